@@ -27,6 +27,7 @@ from clusterkit.entities.reminders.schedule import SECOND
 from clusterkit.errors import NoSuchActor, StoreError
 from clusterkit.inspection.activity import MAX_ROWS, activity_of
 from clusterkit.inspection.failed_posts import failed_posts
+from clusterkit.inspection.outcome_list import outcomes_of
 from clusterkit.inspection.stored_state import show_stored
 from clusterkit.inspection.task_list import steps_of
 from clusterkit.locks.schedule import as_text
@@ -67,6 +68,7 @@ _LISTS: Final = (
     "timers",
     "tasks",
     "steps",
+    "outcomes",
     "reminders",
     "logs",
     "posts",
@@ -189,7 +191,7 @@ class _Report:
         if logs_of(self._cls):
             self.data["logs"] = None
         if has_tasks := request.has_durable_tasks:
-            self.data["steps"] = None
+            self.data["steps"] = self.data["outcomes"] = None
         if is_durable := issubclass(self._cls, DurableEntity):
             self.data["posts"] = None
         if self._lacks_row:
@@ -208,10 +210,13 @@ class _Report:
                 await self._read_logs()
                 await self._read_causes()
             if has_tasks:
-                read = partial(steps_of, request.kind_name, request.key, self._error)
-                self._add(
-                    "steps", await request.store.database().read_in_background(read)
-                )
+                await self._read_tasks()
+
+    async def _read_tasks(self) -> None:
+        request = self._request
+        for name, rows_of in ("steps", steps_of), ("outcomes", outcomes_of):
+            read = partial(rows_of, request.kind_name, request.key, self._error)
+            self._add(name, await request.store.database().read_in_background(read))
 
     async def _read_causes(self) -> None:
         """Add why the entity is stuck, from the operations that the dashboard asks for."""

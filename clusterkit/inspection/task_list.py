@@ -135,26 +135,39 @@ def steps_of(
     return tasks, count
 
 
+def ended_step(name: str, step: rows.Step, show_error: ShowError) -> dict[str, Any]:
+    """Return a step of a task that has ended, in the form of `steps_of`."""
+    return _step(_StoredStep(name, is_open=False, header=step), show_error)
+
+
+def rows_after(
+    which: TaskFilter, last: tuple[str, str, int], id_column: str
+) -> tuple[str, dict[str, Any]]:
+    """Return the condition for the rows after `last`, or "" if none can be; and its values."""
+    # An index serves an equal prefix, followed by a comparison of the remaining columns.
+    columns = "kind", "key", id_column
+    equal = tuple(value for value in which[:3] if value is not None)
+    if equal < last[: len(equal)] or equal == last:
+        return "", {}
+    conditions = [f"{name} = :{name}" for name in columns[: len(equal)]]
+    if equal == last[: len(equal)]:
+        rest = columns[len(equal) :]
+        conditions.append(f"({', '.join(rest)}) > (:{', :'.join(rest)})")
+    values = dict(zip(columns, (*equal, *last[len(equal) :]), strict=True))
+    return " and ".join(conditions), values
+
+
 def _records(
     which: TaskFilter, last: tuple[str, str, int], limit: int, transaction: Transaction
 ) -> list[Row]:
     if not exists(transaction, "task"):
         return []
-    # An index serves an equal prefix, followed by a comparison of the remaining columns.
     by_step = which.only_failed and which.id is None
-    columns = "kind", "key", "step" if by_step else "id"
-    equal = tuple(value for value in which[:3] if value is not None)
-    if equal < last[: len(equal)]:
+    where, values = rows_after(which, last, "step" if by_step else "id")
+    if not where:
         return []
-    conditions = [f"{name} = :{name}" for name in columns[: len(equal)]]
-    if equal == last[: len(equal)]:
-        if not (rest := columns[len(equal) :]):
-            return []
-        conditions.append(f"({', '.join(rest)}) > (:{', :'.join(rest)})")
-    values = dict(zip(columns, (*equal, *last[len(equal) :]), strict=True))
     if by_step:
         values["step"] = rows.id_range(last[2])[1]
-    where = " and ".join(conditions)
     if which.only_failed:
         words = (
             _WITH_INDEX if rows.FAILING_INDEX.is_valid(transaction) else _WITHOUT_INDEX
@@ -211,6 +224,7 @@ _FINISHED: Final = {
     rows.REJECTED: "rejected",
     rows.FAILED: "failed",
     rows.TIMED_OUT: "timed_out",
+    rows.CANCELLED: "cancelled",
 }
 
 

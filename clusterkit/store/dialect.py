@@ -82,7 +82,10 @@ DURABLE_TABLES: Final = ("answer", "post")
 TASK_TABLES: Final = ("task",)
 LOG_TABLES: Final = ("log", "log_entry", "log_removal")
 INTENT_TABLES: Final = ("intent",)
-_ADDED: Final = (*DURABLE_TABLES, *TASK_TABLES, *LOG_TABLES, *INTENT_TABLES)
+OUTCOME_TABLES: Final = ("task_outcome",)
+_ADDED: Final = (
+    DURABLE_TABLES + TASK_TABLES + LOG_TABLES + INTENT_TABLES + OUTCOME_TABLES
+)
 """Those that only some stores have; see `schema.Addition`."""
 
 _VIEW: Final = ("entity", "json", "position", "values", "entity_log", "log_values")

@@ -6,7 +6,15 @@ from typing import TYPE_CHECKING, Final
 
 from clusterkit.store.answer_rows import erase_answers
 from clusterkit.store.log_rows import discard
-from clusterkit.store.schema import CRON, INTENTS, NEXT, exists, extra_range, may_write
+from clusterkit.store.schema import (
+    CRON,
+    INTENTS,
+    NEXT,
+    OUTCOMES,
+    exists,
+    extra_range,
+    may_write,
+)
 from clusterkit.store.step_rows import ALARMS
 
 if TYPE_CHECKING:
@@ -19,6 +27,7 @@ _EXTRA_REMINDERS: Final = "delete from ck_reminder where kind in (:cron, :next) 
 
 _ALARMS: Final = "delete from ck_reminder where kind = :kind and key = :key"
 _INTENTS: Final = "delete from ck_intent where kind = :kind and key = :key"
+_OUTCOMES: Final = "delete from ck_task_outcome where kind = :kind and key = :key"
 
 
 class Erasure:
@@ -56,6 +65,8 @@ class Erasure:
             self.counts["answers"] = erase_answers(kind, key, transaction)
         if may_write(INTENTS, transaction):
             transaction.execute(_INTENTS, kind=kind, key=key)
+        if may_write(OUTCOMES, transaction):
+            transaction.execute(_OUTCOMES, kind=kind, key=key)
         if entries := discard(kind, key, transaction):
             self.counts["entries"] = entries
         transaction.execute(_ALARMS, kind=kind + ALARMS, key=key)

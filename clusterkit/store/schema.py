@@ -2,7 +2,7 @@
 
 Every node needs the tables for values, locks and reminders. Durable entities add
 `ck_answer` and `ck_post`, their tasks add `ck_task`, and their logs add three tables.
-Reminders and tasks add `ck_intent`; see `Addition`.
+Reminders and tasks add `ck_intent`, and tasks `ck_task_outcome`; see `Addition`.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from clusterkit.store.dialect import (
     DURABLE_TABLES,
     INTENT_TABLES,
     LOG_TABLES,
+    OUTCOME_TABLES,
     TABLES,
     TASK_TABLES,
 )
@@ -167,6 +168,26 @@ create table ck_intent (
   primary key (kind, key, id)
 ){strict}"""
 
+_CREATE_OUTCOMES: Final = """\
+create table ck_task_outcome (
+  kind {t} not null,
+  key {t} not null,
+  name {t} not null,
+  task_key {t} not null,
+  id {i} not null,
+  outcome {t} not null,
+  at {i} not null,
+  expires {i} not null,
+  error_type {t} not null,
+  error_message {t} not null,
+  steps {b} not null,
+  result {b},
+  primary key (kind, key, name, task_key)
+){large}"""
+
+HAS_FAILED: Final = "outcome = 'failed'"
+"""The condition for the outcomes that `tasks --failed` lists."""
+
 
 class Addition(NamedTuple):
     """Tables that only some hosts need, and that the first of those creates.
@@ -183,6 +204,7 @@ class Addition(NamedTuple):
         contents: What they hold, for messages.
         part: Their place in the `script`, for messages.
         is_optional: Whether a host starts without them; see `Tables.missing`.
+        indexes: The indexes that a host creates with them.
     """
 
     key: str
@@ -193,6 +215,7 @@ class Addition(NamedTuple):
     contents: str
     part: str
     is_optional: bool = False
+    indexes: tuple[TableIndex, ...] = ()
 
     def statements(self) -> list[str]:
         """Return the templates that add the tables and their row."""
@@ -209,6 +232,7 @@ DURABLE: Final = Addition(
     users="durable entities",
     contents="answers and posts",
     part="second",
+    indexes=(EXPIRES_INDEX, FROM_SQL_INDEX),
 )
 TASKS: Final = Addition(
     key="tasks",
@@ -238,7 +262,21 @@ INTENTS: Final = Addition(
     part="fifth",
     is_optional=True,
 )
-ADDITIONS: Final = (DURABLE, TASKS, LOGS, INTENTS)
+OUTCOMES: Final = Addition(
+    key="outcomes",
+    version=1,
+    tables=OUTCOME_TABLES,
+    create=_CREATE_OUTCOMES,
+    users="outcomes of tasks",
+    contents="outcomes",
+    part="sixth",
+    is_optional=True,
+    indexes=(
+        partial_index("task_outcome", "outcome_expires", "expires", EXPIRING),
+        partial_index("task_outcome", "outcome_failed", "kind, key, id", HAS_FAILED),
+    ),
+)
+ADDITIONS: Final = (DURABLE, TASKS, LOGS, INTENTS, OUTCOMES)
 
 _VERSION: Final = "select version from ck_state where kind = '_format' and key = :key"
 
@@ -299,6 +337,7 @@ def script(dialect: Dialect) -> str:
         f"-- For their durable tasks; a store that has the rest needs only this part.\n{added(TASKS)}",
         f"-- For their logs; a store that has the rest needs only this part.\n{added(LOGS)}",
         f"-- For ExactlyOnce in reminders and hooks; likewise.\n{added(INTENTS)}",
+        f"-- For the outcomes of tasks; likewise.\n{added(OUTCOMES)}\n{indexed(*OUTCOMES.indexes)}",
         (
             "-- For expired answers; in a PostgreSQL store that is in use, write `create "
             f"index concurrently`.\n{indexed(EXPIRES_INDEX)}"
@@ -463,9 +502,8 @@ def _add(addition: Addition, transaction: Transaction, store: str) -> None:
             )
     for statement in addition.statements():
         transaction.execute(statement)
-    if addition is DURABLE:
-        for index in EXPIRES_INDEX, FROM_SQL_INDEX:
-            transaction.execute(index.create(dialect.engine, concurrently=False))
+    for index in addition.indexes:
+        transaction.execute(index.create(dialect.engine, concurrently=False))
 
 
 def _create(transaction: Transaction) -> None:

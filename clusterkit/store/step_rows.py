@@ -126,6 +126,11 @@ class Step(NamedTuple):
         """The column `expires`."""
         return FAILING if self.is_failing else NEVER
 
+    @property
+    def header(self) -> tuple[object, ...]:
+        """Its fields before the result."""
+        return self[: len(_TYPES)]
+
     def noted(self, **notes: object) -> Step:
         """Return the step with further notes; None removes one."""
         merged = {**self.notes, **notes}
@@ -133,7 +138,7 @@ class Step(NamedTuple):
 
     def encode(self) -> bytes:
         """Return the column `data`. It leaves out the last fields if they are empty."""
-        header = [*self[: len(_TYPES)], dict(self.notes)]
+        header = [*self.header, dict(self.notes)]
         while len(header) > 3 and not header[-1]:
             header.pop()
         text = json.dumps(header, ensure_ascii=False, separators=(",", ":"))

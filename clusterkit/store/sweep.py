@@ -1,4 +1,4 @@
-"""The hourly sweep: removes expired claims, unused locks and the rows of deleted values.
+"""The hourly sweep: removes expired claims and outcomes, unused locks and tombstones.
 
 Versions and fencing tokens start at the store's clock. So a row that is made again after
 a day has a higher one than the row that was removed.
@@ -22,6 +22,7 @@ from clusterkit.logs import log
 from clusterkit.store.clock_guard import ClockGuard
 from clusterkit.store.compare_and_set import KEPT_US
 from clusterkit.store.lease_clock import adopt_clock
+from clusterkit.store.schema import EXPIRING, OUTCOMES, may_write
 
 if TYPE_CHECKING:
     from clusterkit.store.database import Database
@@ -92,7 +93,25 @@ class Garbage(NamedTuple):
         )
         return len(transaction.execute_by_index(statement, step=STEP, **parameters))
 
+    def remove_oldest(self, transaction: Transaction) -> int:
+        """Remove up to `STEP`, by an index on `expires` with the condition `EXPIRING`."""
+        rows = (
+            f"from ck_{self.name} where {EXPIRING} and {self.unused} order by expires"
+        )
+        return self.remove(rows, transaction)
 
+    async def remove_expired(self, database: Database) -> None:
+        """Repeat `remove_oldest` until it finds few."""
+        work, removed = self.remove_oldest, STEP
+        while removed > STEP // 100:  # rows expire all the time
+            removed = await database.transact(work, timeout=TIMEOUT)
+
+
+_OUTCOMES: Final = Garbage(
+    "task_outcome",
+    {"kind": "", "key": "", "name": "", "task_key": ""},
+    "expires <= (select {wall})",
+)
 _OLD: Final = f"< (select {{wall}}) - {KEPT_US}"
 _UNCLAIMED: Final = "(select 1 from ck_claim where name = ck_lock.name limit 1) is null"
 _GARBAGE: Final = (
@@ -121,9 +140,11 @@ async def sweep_hourly(database: Database) -> None:
 
 
 async def sweep(database: Database) -> None:
-    """Remove claims, tombstones and locks that are no longer needed."""
+    """Remove claims, tombstones, locks and outcomes that are no longer needed."""
     for garbage in _GARBAGE:
         await sweep_table(garbage, database)
+    if await database.read_in_background(partial(may_write, OUTCOMES)):
+        await _OUTCOMES.remove_expired(database)
 
 
 async def sweep_table(garbage: Garbage, database: Database) -> None:

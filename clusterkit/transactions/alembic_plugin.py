@@ -37,6 +37,7 @@ ADDED_TABLES: Final = (
     "log_entry",
     "log_removal",
     "intent",
+    "task_outcome",
 )
 """The tables that only some stores have. Each has the columns `kind` and `key`."""
 

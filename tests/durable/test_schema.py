@@ -13,6 +13,7 @@ from clusterkit.store.dialect import (
     DURABLE_TABLES,
     INTENT_TABLES,
     LOG_TABLES,
+    OUTCOME_TABLES,
     TABLES,
     TASK_TABLES,
     Dialect,
@@ -99,6 +100,7 @@ async def test_the_documented_backup_has_all_tables(postgres):
         *TASK_TABLES,
         *LOG_TABLES,
         *INTENT_TABLES,
+        *OUTCOME_TABLES,
     ]
 
     def run(program, *arguments, **options):

@@ -18,6 +18,7 @@ _COLUMNS = {
     "log": "kind, key, name, generation, first, last, declared",
     "log_entry": "kind, key, name, generation, number, at, data",
     "intent": "kind, key, id, message_id, since",
+    "task_outcome": "kind, key, name, task_key, id, outcome, at, expires, error_type, error_message, steps",
     "lock": "name, size, last",
     "claim": "name, ticket, owner, weight, ttl, expires",
 }
@@ -82,6 +83,10 @@ def _groups(now):
             "reminder", 1, "'gone/next', 'a' || {newline}, '1', 0, -1, 0, 0",
         ),
         "intents": ("intent", 50_000, "'gone', 'o' || i, 'hook/1', 'm', 1"),
+        "outcomes": (
+            "task_outcome", 50_000,
+            f"'gone', 'o' || i, 'work', '', i, case i % 100 when 0 then 'failed' else 'done' end, 1, {later} + i, '', '', {data}",
+        ),
         "locks": ("lock", 200_000, f"'lock/o' || i, 1, {now}"),
         "claims": (
             "claim", 200_000, f"'lock/o' || i, 1, 'b', 1, {2 * HOUR}, {{now}} + {HOUR}",

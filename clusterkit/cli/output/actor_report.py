@@ -157,14 +157,20 @@ def _sections(data: Mapping[str, Any], style: Style) -> Iterator[tuple[str, str]
             "tasks",
             _with_stacks([_task(row) for row in data["tasks"]], data["tasks"]),
         )
-    if (tasks := data.get("steps", [])) != []:  # 0.2.0 sends none
-        blocks = [_steps(task, style) for task in tasks or ()]
-        yield "steps", "\n".join(blocks) or "the store does not answer"
+    yield from _stored_tasks(data, style)
     if rows := [[feed, str(count)] for feed, count in data["watchers"].items()]:
         yield (
             "watchers",
             table(["FEED", "PROCESSES"], rows, style, numbers=["PROCESSES"]),
         )
+
+
+def _stored_tasks(data: Mapping[str, Any], style: Style) -> Iterator[tuple[str, str]]:
+    if (tasks := data.get("steps", [])) != []:  # 0.2.0 sends none
+        blocks = [_steps(task, task_state(task), style) for task in tasks or ()]
+        yield "steps", "\n".join(blocks) or "the store does not answer"
+    if blocks := [_outcome(each, style) for each in data.get("outcomes") or ()]:
+        yield "outcomes", "\n".join(blocks)
 
 
 def _log(log: Mapping[str, Any]) -> Iterator[str]:
@@ -176,8 +182,13 @@ def _log(log: Mapping[str, Any]) -> Iterator[str]:
         yield f"{_MARGIN}{number:{width}}  {at}  {entry['value']}"
 
 
-def _steps(task: Mapping[str, Any], style: Style) -> str:
-    title = f"{task_title(task)}, id {task['id']}: {task_state(task)}"
+def _outcome(task: Mapping[str, Any], style: Style) -> str:
+    end = f"{task['outcome']} at {time_cell(task['at'])}"
+    return _steps(task, f"{end}: {task['error']}" if task["error"] else end, style)
+
+
+def _steps(task: Mapping[str, Any], state: str, style: Style) -> str:
+    title = f"{task_title(task)}, id {task['id']}: {state}"
     rows = [
         [
             step_title(step),
@@ -190,7 +201,7 @@ def _steps(task: Mapping[str, Any], style: Style) -> str:
     ]
     inner = Style(style.colours, style.width and max(style.width - len(_MARGIN), 1))
     lines = [table(_STEPS, rows, inner, numbers=["FAILURES"])] if rows else []
-    if (more := task["more"]) != 0:
+    if (more := task.get("more", 0)) != 0:
         lines.append(f"… {more:,} more" if more else "… finished steps are not read")
     for step in task["steps"]:
         notes = [

@@ -11,6 +11,7 @@ if TYPE_CHECKING:
 
 _REMINDERS: Final = ("ENTITY", "NAME", "STATE", "DUE", "EVERY", "FAILURES")
 _TASKS: Final = ("ENTITY", "ID", "TASK", "STATE", "STEP", "FAILURES", "NEXT")
+_OUTCOMES: Final = ("ENTITY", "ID", "TASK", "OUTCOME", "ENDED")
 _JOBS: Final = ("NAME", "STATE", "EVERY", "LAST", "NEXT", "MISSED", "NODES")
 _LOCKS: Final = ("NAME", "TYPE", "LEASE", "HOLDERS", "WAITERS")
 
@@ -66,12 +67,24 @@ def task_list(data: Mapping[str, Any], style: Style) -> str:
             [entity, str(task["id"]), task_title(task), task_state(task), *cells]
         )
     listed, refused = table(_TASKS, rows, style, numbers=("FAILURES",)), _refused(data)
+    ended = _outcome_parts(data.get("outcomes", ()), style)
     return _page(
         data,
-        listed if rows else "" if refused else "no tasks",
+        listed if rows else "" if refused or ended else "no tasks",
         "\n".join(errors),
+        *ended,
         refused,
     )
+
+
+def _outcome_parts(outcomes: Sequence[Mapping[str, Any]], style: Style) -> list[str]:
+    rows, errors = [], []
+    for each in outcomes:
+        entity, title = f"{each['kind']}/{each['key']}", task_title(each)
+        at = time_cell(each["at"])
+        rows.append([entity, str(each["id"]), title, each["outcome"], at])
+        errors.append(f"{entity}: {title}: {each['error']}")
+    return [table(_OUTCOMES, rows, style), "\n".join(errors)] if rows else []
 
 
 def task_title(task: Mapping[str, Any]) -> str:

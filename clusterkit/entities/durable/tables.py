@@ -6,6 +6,7 @@ Each request serves a batch of entities. The SQL that creates the tables is in
 
 from __future__ import annotations
 
+import logging
 from enum import Enum
 from functools import cache, partial
 from struct import unpack
@@ -18,6 +19,7 @@ from clusterkit.entities.durable.answers.statements import CALLERS, KEYS, PAGES
 from clusterkit.entities.durable.intents import STORED_INTENTS
 from clusterkit.entities.durable.tasks.statements import STEPS, TASK_RECORDS
 from clusterkit.errors import StoreDown, StoreError
+from clusterkit.logs import log
 from clusterkit.store.batch import BatchQueue
 from clusterkit.store.clock_guard import ClockGuard
 from clusterkit.store.compare_and_set import Save, holds, stamp_for
@@ -28,6 +30,7 @@ from clusterkit.store.schema import (
     DURABLE,
     INTENTS,
     LOGS,
+    OUTCOMES,
     TASKS,
     Addition,
     add_view,
@@ -46,17 +49,25 @@ if TYPE_CHECKING:
     from clusterkit.store.statements import CommitStatement, LoadSubquery
     from clusterkit.store.store import Store
 
+logger = logging.getLogger("clusterkit.entities")
+
 PRUNE_INTERVAL: Final = 300.0
 """Seconds between two removals of expired answers by a host."""
 
 _ENTRY_SIZE: Final = 1_000
 """The bytes that a batch of reads expects of each entry of a log."""
 
+_OUTCOMES_REMEDY: Final = (
+    f"run the {OUTCOMES.part} part of `cluster-cli store sql`, let this user read and "
+    "write its table, and restart the hosts"
+)
+
 _SUBQUERIES: Final = {
     DURABLE: (CALLERS, PAGES, KEYS),
     TASKS: (TASK_RECORDS, STEPS),
     LOGS: (HEADS,),
     INTENTS: (STORED_INTENTS,),
+    OUTCOMES: (),
 }
 """What a load reads beside the value, for each addition that the host uses."""
 
@@ -150,6 +161,7 @@ class Tables:
         self._rows = store.rows()
         self._additions = [DURABLE, *[TASKS] * has_tasks, *[LOGS] * has_logs]
         self._additions += [INTENTS] * (has_tasks or has_reminders)
+        self._additions += [OUTCOMES] * has_tasks
         self.missing: dict[Addition, str] = {}
         self._pages = BatchQueue(database, self._page_batch)
         self._addition_checks = BatchQueue(database, self._addition_batch)
@@ -181,6 +193,9 @@ class Tables:
                     missing[addition] = str(error)
             if not self._is_prepared:
                 self.missing = missing
+                if OUTCOMES in missing:
+                    fields = {"reason": missing[OUTCOMES], "remedy": _OUTCOMES_REMEDY}
+                    log(logger, logging.WARNING, "outcomes_not_kept", **fields)
                 self._additions = [a for a in self._additions if a not in missing]
                 database.spawn(prune_regularly, database, self.clock, PRUNE_INTERVAL)
             self._is_prepared = True

@@ -101,7 +101,9 @@ TASKS: Final = Command(
     '`step` is `null`, or the failing or waiting step as `{"name", "verb", "state", "began", '
     '"seconds", "failures", "deadline", "next_try", "error"}`; `refused` is as for '
     f'`reminders`; {_AFTER}. For `retry` and `cancel` `{{"action", "changed"}}`, with the '
-    "number of tasks",
+    "number of tasks. A list with `--failed` also has `outcomes`: the tasks that have ended as "
+    'failed in the last 30 days, as `{"kind", "key", "id", "name", "task_key", "outcome", '
+    '"at", "error"}`. They begin on the last page of `tasks`, and `--limit` counts for each list',
     example=("tasks retry --of order/17", "1 task is tried again"),
     arguments=(_action("retry", "cancel"),),
     actions={
@@ -139,7 +141,7 @@ TASKS: Final = Command(
         Option(
             flags=("--failed",),
             name="failed",
-            help="Only tasks with a step that is retried.",
+            help="Only tasks with a step that is retried. It adds those that have ended as failed.",
         ),
         Option(
             flags=("--active",), name="active", help="Only tasks that are not parked."

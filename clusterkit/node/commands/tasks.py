@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.errors import ConfigError, Rejected
 from clusterkit.inspection.known_kind import require_known_kind
+from clusterkit.inspection.outcome_list import select_failed
 from clusterkit.inspection.sender import ask
 from clusterkit.inspection.task_list import TaskFilter, select
 from clusterkit.node.commands.admission import Admission, cause_of
@@ -32,6 +33,9 @@ BATCH: Final = 50
 """Tasks that `retry` changes at once. Each may start an entity."""
 
 _MAX_ID: Final = (1 << 63) - 1
+
+_ENDED: Final = "e"
+"""Precedes the id in the cursor of an outcome."""
 
 
 class TasksCommand:
@@ -94,20 +98,32 @@ class TasksCommand:
         return found
 
     async def _list(self) -> dict[str, Any]:
-        limit = limit_in(self._values)
-        found = await self._select(_start_in(self._values), limit + 1)
-        page = found[:limit]
+        """Outcomes follow the last task, so that they push no task to a later page."""
+        values, which = self._values, self._which
+        limit, found, ended = limit_in(values), [], []
+        if which.only_failed and cursor_in(values, 3)[2].startswith(_ENDED):
+            last = _start_in(values, _ENDED)
+        else:
+            found, last = await self._select(_start_in(values), limit + 1), ("", "", 0)
+        if which.only_failed and not found[limit:]:
+            show_error = partial(redact, self._runtime)
+            work = partial(select_failed, which, last, limit + 1, show_error)
+            ended = await self._database.read_in_background(work)
+        page, after = found[:limit] + ended[:limit], None
         keys, refused = await self._admission.sift((t["kind"], t["key"]) for t in page)
-        after = _cursor(page[-1]) if found[limit:] else None
-        if after and (kind := page[-1]["kind"]) not in keys:
-            after = cursor(f"{kind} ", "", "0")  # before all later kinds
+        if found[limit:] or ended[limit:]:
+            kind, key, number = _position(page[-1])
+            if kind not in keys:
+                kind, key, number = f"{kind} ", "", 0  # before all later kinds
+            after = cursor(kind, key, f"{_ENDED if ended else ''}{number}")
+        found, ended = (
+            [row for row in rows[:limit] if row["key"] in keys.get(row["kind"], ())]
+            for rows in (found, ended)
+        )
         hosted = {kind for kind in keys if self._directory.possible_holders(kind)}
-        tasks = [
-            task if task["kind"] in hosted else task | {"state": "no_host"}
-            for task in page
-            if task["key"] in keys.get(task["kind"], ())
-        ]
-        return {"tasks": tasks, "refused": refused, "after": after}
+        tasks = [t if t["kind"] in hosted else t | {"state": "no_host"} for t in found]
+        outcomes = {"outcomes": ended} if which.only_failed else {}
+        return {"tasks": tasks, **outcomes, "refused": refused, "after": after}
 
     async def _change_one(self) -> int:
         name, number = self._values["of"], self._which.id
@@ -207,8 +223,9 @@ def _cursor(task: Mapping[str, Any]) -> str:
     return cursor(*map(str, _position(task)))
 
 
-def _start_in(values: Mapping[str, Any]) -> tuple[str, str, int]:
+def _start_in(values: Mapping[str, Any], prefix: str = "") -> tuple[str, str, int]:
     kind, key, text = cursor_in(values, 3)
+    text = text.removeprefix(prefix)
     is_number = text.isascii() and text.isdigit() and len(text) <= len(str(_MAX_ID))
     if values.get("after") and not (is_number and int(text) <= _MAX_ID):
         raise bad_after(values["after"])

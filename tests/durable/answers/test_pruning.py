@@ -110,7 +110,7 @@ def test_sqlite_reads_no_live_answer_to_find_the_expired():
         file.executemany(insert, [(n,) for n in range(1, 5_000)])
         file.set_progress_handler(lambda: steps.append(1), 100)
         transaction = Transaction(dialect, lambda *a: file.execute(*a).fetchall())
-        assert expiry._EXPIRED.remove(expiry._OLDEST, transaction) == 10
+        assert expiry._EXPIRED.remove_oldest(transaction) == 10
     assert len(steps) < 50
 
 

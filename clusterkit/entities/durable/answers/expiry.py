@@ -7,7 +7,6 @@ lacks that index. Until it is built, `store.sweep` reads the table in batches.
 from __future__ import annotations
 
 import logging
-from functools import partial
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -15,8 +14,8 @@ import trio
 from clusterkit.errors import StoreError
 from clusterkit.logs import log
 from clusterkit.store.index_build import build, warn_not_built
-from clusterkit.store.schema import EXPIRES_INDEX, EXPIRING
-from clusterkit.store.sweep import STEP, TIMEOUT, Garbage, sweep_table
+from clusterkit.store.schema import EXPIRES_INDEX
+from clusterkit.store.sweep import Garbage, sweep_table
 
 if TYPE_CHECKING:
     from clusterkit.store.clock_guard import ClockGuard
@@ -32,10 +31,6 @@ _EXPIRED: Final = Garbage(
     "answer", {"kind": "", "key": "", "id": ""}, "expires <= (select {wall})"
 )
 """Describes the expired rows for the store's sweep. `{wall}` is the store's time."""
-
-_OLDEST: Final = (
-    f"from ck_answer where {EXPIRING} and {_EXPIRED.unused} order by expires"
-)
 
 
 async def prune_regularly(
@@ -59,10 +54,7 @@ async def prune(database: Database) -> bool:
     if not await database.read_in_background(EXPIRES_INDEX.is_valid):
         await sweep_table(_EXPIRED, database)
         return False
-    # One transaction removes up to `STEP` rows.
-    work, removed = partial(_EXPIRED.remove, _OLDEST), STEP
-    while removed > STEP // 100:  # answers expire all the time
-        removed = await database.transact(work, timeout=TIMEOUT)
+    await _EXPIRED.remove_expired(database)
     return True
 
 

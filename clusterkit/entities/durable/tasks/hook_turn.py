@@ -15,6 +15,7 @@ from clusterkit.entities.durable.tasks.lifecycle import (
     Event,
     TaskStatus,
 )
+from clusterkit.entities.durable.tasks.task_outcome import keep_outcome
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -43,6 +44,7 @@ async def run_hook(tasks: DurableTasks, run: Run) -> None:
     if spec.durable:
         name = tasks.activation.name
         turn.message_id = partial(message_id, "task", name, record.id)
+        keep_outcome(turn, record, run)
     attempts.reset_failures(tasks, turn, record)
     status = record.status
     tasks.apply(turn, record, Event.END)

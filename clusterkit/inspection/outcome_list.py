@@ -1,0 +1,74 @@
+"""The outcomes of ended tasks as operators see them, read from the store."""
+
+from __future__ import annotations
+
+import json
+from typing import TYPE_CHECKING, Any, Final
+
+from clusterkit.inspection.activity import MAX_NAME, MAX_ROWS
+from clusterkit.inspection.task_list import ended_step, rows_after
+from clusterkit.locks.schedule import as_text
+from clusterkit.runtime.faults import text_of
+from clusterkit.store.schema import HAS_FAILED, OUTCOMES, may_write
+from clusterkit.store.step_rows import Step
+
+if TYPE_CHECKING:
+    from clusterkit.inspection.activity import Rows
+    from clusterkit.inspection.task_list import ShowError, TaskFilter
+    from clusterkit.store.engine import Row, Transaction
+
+_COLUMNS: Final = (
+    "kind, key, id, name, task_key, outcome, at, error_type, error_message"
+)
+# `+ 0` keeps the index on `expires` out of the plan.
+_KEPT: Final = "from ck_task_outcome where expires + 0 > (select {wall})"
+_OF_KEY: Final = f"{_KEPT} and kind = :kind and key = :key"
+_LATEST: Final = f"""select {_COLUMNS}, steps {_OF_KEY}
+order by {HAS_FAILED} desc, at desc limit {MAX_ROWS}"""
+
+
+def select_failed(
+    which: TaskFilter,
+    last: tuple[str, str, int],
+    limit: int,
+    show_error: ShowError,
+    transaction: Transaction,
+) -> list[dict[str, Any]]:
+    """Return the tasks that have ended as failed, after a kind, key and id."""
+    where, values = rows_after(which, last, "id")
+    if not where or not may_write(OUTCOMES, transaction):
+        return []
+    query = f"""select {_COLUMNS} {_KEPT} and {HAS_FAILED} and {where}
+    order by kind, key, id limit :limit"""
+    found = transaction.execute_by_index(query, **values, limit=limit)
+    return [_outcome(row, show_error) for row in found]
+
+
+def outcomes_of(
+    kind: str, key: str, show_error: ShowError, transaction: Transaction
+) -> Rows:
+    """Return an entity's failed and then its latest outcomes, and the number of all."""
+    if not may_write(OUTCOMES, transaction):
+        return [], 0
+    outcomes = []
+    for row in transaction.execute(_LATEST, kind=kind, key=key):
+        stored = json.loads(row[-1])
+        steps = [ended_step(name, Step(*rest), show_error) for name, *rest in stored]
+        outcomes.append(_outcome(row[:-1], show_error) | {"steps": steps})
+    [(count,)] = transaction.execute(f"select count(*) {_OF_KEY}", kind=kind, key=key)
+    return outcomes, count
+
+
+def _outcome(row: Row, show_error: ShowError) -> dict[str, Any]:
+    kind, key, id_, name, task_key, outcome, at, error_type, message = row
+    error = filter(None, [error_type, message and show_error(message)])
+    return {
+        "kind": kind,
+        "key": key,
+        "id": id_,
+        "name": name,
+        "task_key": text_of(task_key, MAX_NAME),
+        "outcome": outcome,
+        "at": as_text(at),
+        "error": ": ".join(error) or None,
+    }
