@@ -73,6 +73,10 @@ class Runner:
             return await work
         raise TimeoutError(late)
 
+    def current_task(self) -> object:
+        """Return the task of trio or asyncio that runs the calling code."""
+        return trio.lowlevel.current_task()
+
     def is_cancelling(self) -> bool:
         """Return whether the code runs in an asyncio task that was asked to cancel."""
         return False

@@ -133,6 +133,10 @@ class HandlerRunner(Runner):
                 error.args = (late,)
             raise
 
+    def current_task(self) -> object:
+        """Return the task of asyncio that runs the calling code."""
+        return _running_task()
+
     def is_cancelling(self) -> bool:
         """Return whether the code runs in an asyncio task that was asked to cancel."""
         task = _running_task()

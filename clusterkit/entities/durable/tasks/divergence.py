@@ -1,18 +1,153 @@
-"""Notices that a task does not repeat what it did at an earlier start."""
+"""Notices that a task does not repeat what it did at an earlier start.
+
+A deploy may change a task's path, so a run is compared only with the steps that its own
+node has stored since that started. The note `origin` of a step says so. A step at which a saga
+has diverged gets the note `diverged`. All nodes compare it, until a run repeats it.
+"""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+import os
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
 
-from clusterkit.errors import ConfigError
+import trio
+
+from clusterkit.entities.durable.tasks.step_arguments import digest
+from clusterkit.errors import ConfigError, Rejected, StepFailed
+from clusterkit.runtime.crash_barrier import leaves
+from clusterkit.store.step_rows import CANCELLED
 
 if TYPE_CHECKING:
+    from collections.abc import Awaitable, Iterable, Sequence
+
+    from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
     from clusterkit.entities.durable.tasks.step_runner import StepRunner
+    from clusterkit.entities.durable.tasks.task_record import TaskRecord
+    from clusterkit.entities.durable.turn import Turn
+    from clusterkit.store.step_rows import Step
 
 REMEDY: Final = (
     "code outside of steps runs at each start, so take the time, random values and each "
     "decision from a step"
 )
+
+_SECRET_KEY: Final = os.urandom(16)
+"""Keeps a reader of the store from guessing a secret argument by its digest."""
+
+
+class DivergenceCheck:
+    """Compares one run with the stored steps."""
+
+    def __init__(self, tasks: DurableTasks, record: TaskRecord) -> None:
+        self._method_task: object = None  # of trio or asyncio; others are branches
+        self._node = tasks.recovery.node_id
+        self._current_task = tasks.server._clusterkit_runner.current_task  # noqa: SLF001
+        self._origins: dict[str, list[Any]] = {}  # of the steps that this run works on
+        self._digests: dict[str, str] = {}
+        self._expected: dict[str, Step] = {}  # the method's own steps, until reached
+        self._of_branches: list[Step] = []  # the finished ones that they have reached
+        for name, step in (record.open_steps | record.steps).items():
+            node, is_own, arguments = step.notes.get("origin", (None, 0, ""))
+            if node == self._node or "diverged" in step.notes:
+                self._digests[name] = arguments
+                if is_own and step.status != CANCELLED:
+                    self._expected[name] = step
+
+    def __repr__(self) -> str:
+        return f"<DivergenceCheck expected={len(self._expected)}>"
+
+    async def follow(self, runner: StepRunner, method: Awaitable[Any]) -> Any:
+        """Await the method of the task, and compare its end."""
+        self._method_task = self._current_task()
+        try:
+            result = await method
+        except Exception as error:
+            if all(isinstance(one, Rejected | StepFailed) for one in leaves(error)):
+                self._check_end(runner)
+            raise
+        finally:
+            self._method_task = None
+        self._check_end(runner)
+        return result
+
+    def enter(
+        self, runner: StepRunner, name: str, function: object, args: Sequence[Any]
+    ) -> None:
+        """Compare a step that the run has come to; see `report_divergence`."""
+        record, is_own = runner.record, self._current_task() is self._method_task
+        arguments = digest(function, args, _SECRET_KEY if runner.is_secret else b"")
+        self._expected.pop(name, None)
+        if (step := record.steps.get(name)) is None:
+            self._origins[name] = [self._node, int(is_own), arguments]
+            step = record.open_steps.get(name)
+        elif self._digests.get(name, arguments) != arguments:
+            _diverge(runner, [name], "gets other arguments than when it ran")
+            return
+        elif not is_own:
+            self._of_branches.append(step)
+        if step is None:
+            if is_own and self._expected:
+                self._check_skipped(runner, f"begins the new step {name!r}")
+        elif "diverged" in step.notes:
+            _mark(runner, [name], diverged=None)
+
+    def _check_end(self, runner: StepRunner) -> None:
+        if not runner.commits.is_alive:
+            return
+        if self._expected:
+            self._check_skipped(runner, "ends")
+        last = runner.restarts.last if runner.restarts else None
+        if last and last in runner.replay.unreached and last in self._digests:
+            # A branch may skip a step, but hardly the only one that the saga has awaited.
+            _log(runner, last, "is stored, but a restart has not come to it", REMEDY)
+
+    def _check_skipped(self, runner: StepRunner, then: str) -> None:
+        skipped, self._expected = self._expected, {}
+        names = sorted(skipped, key=lambda name: skipped[name].began)
+        end = skipped[names[0]].began + skipped[names[0]].took
+        # The outcome of a branch beside it may have cancelled the method on its way there.
+        if not any(one.began < end < one.began + one.took for one in self._of_branches):
+            _diverge(runner, names, f"is stored, but this start skips it and {then}")
+
+    def noted(self, name: str, step: Step) -> Step:
+        """Return a step that is about to be stored, with its origin."""
+        origin = self._origins.get(name)
+        return step.noted(origin=origin, diverged=None) if origin else step
+
+
+def accept(tasks: DurableTasks, turn: Turn, record: TaskRecord) -> None:
+    """Let a saga that has diverged take its new path, since an operator has asked for it."""
+    steps = record.open_steps | record.steps
+    if any("diverged" in step.notes for step in steps.values()):
+        names = [name for name, step in steps.items() if "origin" in step.notes]
+        _note(tasks, record, names, turn, origin=None, diverged=None)
+        if restarts := tasks.recovery.restarts_of(tasks.activation.name, record):
+            restarts.left = 0
+
+
+def _diverge(runner: StepRunner, names: list[str], what: str) -> None:
+    if runner.record.spec.is_saga:
+        _mark(runner, names, diverged=True)
+    report_divergence(runner, names[0], what)
+
+
+def _mark(runner: StepRunner, names: Iterable[str], **notes: object) -> None:
+    change = partial(_note, runner.tasks, runner.record, names, **notes)
+    runner.commits.queue(change, trio.Event())
+
+
+def _note(
+    tasks: DurableTasks,
+    record: TaskRecord,
+    names: Iterable[str],
+    turn: Turn,
+    **notes: object,
+) -> None:
+    for name in names:
+        step = record.steps.get(name) or record.open_steps[name]
+        if (changed := step.noted(**notes)) != step:
+            tasks.steps.save(turn, record, name, changed)
 
 
 def report_divergence(
@@ -27,16 +162,21 @@ def report_divergence(
         remedy: What the author of the task should change.
     """
     record = runner.record
-    text = f"{record.label_of(name)} {what}"
+    if runner.is_secret or not record.spec.is_saga:  # secrets hide an error's text
+        _log(runner, name, what, remedy)
     if record.spec.is_saga:
-        runner.make_stuck(ConfigError(f"{text}; {remedy}"))
+        runner.make_stuck(ConfigError(f"{record.label_of(name)} {what}; {remedy}"))
         raise runner.run.no_turn()
+
+
+def _log(runner: StepRunner, name: str, what: str, remedy: str) -> None:
+    record = runner.record
     runner.tasks.recovery.report(
         "task_diverged",
         record.spec.name,
         entity=runner.tasks.activation.name,
         task=record.label,
         step=name,
-        reason=text,
+        reason=f"it {what}",
         remedy=remedy,
     )

@@ -22,6 +22,7 @@ from clusterkit.entities.durable.tasks.lifecycle import (
     transition,
 )
 from clusterkit.entities.durable.tasks.parking import Parking
+from clusterkit.entities.durable.tasks.step_runner import runner_of
 from clusterkit.entities.durable.tasks.stored_steps import StoredSteps
 from clusterkit.entities.durable.tasks.task_queues import TaskQueues
 from clusterkit.entities.durable.tasks.task_record import (
@@ -291,7 +292,9 @@ class DurableTasks(Tasks):
             return
         first, status = queue[0], queue[0].committed
         if status is not None and status.is_open:
-            first.run = first.context.run(launch.begin, self, first, status)
+            is_saga = first.spec.is_saga
+            context = self.recovery.context.copy() if is_saga else first.context
+            first.run = context.run(launch.begin, self, first, status)
             if first.run is not None:
                 self.records_of_runs[first.run] = first
 
@@ -319,10 +322,13 @@ class DurableTasks(Tasks):
     def finish(self, run: Run) -> None:
         """Forget a run, and let the next task of its queue begin."""
         super().finish(run)
-        run.steps = None  # breaks a reference cycle
+        runner, run.steps = runner_of(run), None  # breaks a reference cycle
         if (record := self.records_of_runs.pop(run, None)) is not None:
+            is_due = runner and runner.restarts and runner.restarts.is_due
+            if restarts := is_due and not self.is_closing:
+                record.run = None
             self._advance(record)
-            if record.status.is_open:
+            if record.status.is_open and not restarts:
                 self.queue_turn(attempts.reopen, record)
 
     async def close(self, reason: str) -> str:

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import logging
-from typing import TYPE_CHECKING
+from functools import partial
+from typing import TYPE_CHECKING, Any
 
 from clusterkit.entities.durable.tasks import attempts, stuck
 from clusterkit.entities.durable.tasks.lifecycle import (
@@ -12,7 +13,7 @@ from clusterkit.entities.durable.tasks.lifecycle import (
     State,
     TaskStatus,
 )
-from clusterkit.entities.durable.tasks.step_runner import StepRunner
+from clusterkit.entities.durable.tasks.step_runner import StepRunner, runner_of
 from clusterkit.entities.durable.tasks.task_record import (
     TaskRecord,
     gave_up,
@@ -60,6 +61,7 @@ def begin(tasks: DurableTasks, record: TaskRecord, status: TaskStatus) -> Run | 
                 _report_restart(tasks, record, status)
             if status.is_new:
                 tasks.activation.runtime.spawn(attempts.note_begun, tasks, record)
+            spec = spec._replace(function=partial(_follow, spec.function))
             run = tasks.launch(spec, record.key, args, kwargs, attempt)
             run.steps = StepRunner(tasks, record, run) if spec.durable else None
             return run
@@ -79,6 +81,9 @@ def _stick(
 def _report_restart(
     tasks: DurableTasks, record: TaskRecord, status: TaskStatus
 ) -> None:
+    restarts = tasks.recovery.restarts_of(tasks.activation.name, record)
+    if restarts and restarts.is_due:
+        return
     level, reason = logging.INFO, "its entity has moved or started anew"
     if status.cause == "failure":
         level, reason = logging.WARNING, "it has crashed, or its host has died"
@@ -86,6 +91,12 @@ def _report_restart(
     log(
         logger, level, "task_restarted", **fields, attempt=status.attempt, reason=reason
     )
+
+
+def _follow(method: Any, server: object, run: Run, /, *args: Any, **kwargs: Any) -> Any:
+    """Call the method of a task; that of a durable one under its check for divergence."""
+    coroutine, runner = method(server, run, *args, **kwargs), runner_of(run)
+    return runner.divergence.follow(runner, coroutine) if runner else coroutine
 
 
 async def _raise(_: object, __: object, error: Exception) -> None:

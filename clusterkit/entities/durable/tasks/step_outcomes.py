@@ -150,6 +150,7 @@ def save(
     """Let a turn store a step; `error` is that of the try before it."""
     if not runner.record.has_ended:  # or this turn has deleted the entity
         step = step._replace(took=max(runner.clock.now() - step.began, 0))
+        step = runner.divergence.noted(name, step)
         runner.tasks.steps.save(turn, runner.record, name, step)
         turn.after_commit(partial(report_step, runner, name, step, error))
 

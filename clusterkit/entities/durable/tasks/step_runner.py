@@ -25,7 +25,9 @@ from clusterkit.actors.callables import result_of
 from clusterkit.actors.ref import with_answer_type
 from clusterkit.actors.secrecy import is_secret
 from clusterkit.entities.durable.tasks import step_outcomes
+from clusterkit.entities.durable.tasks.divergence import DivergenceCheck
 from clusterkit.entities.durable.tasks.replay import Replay
+from clusterkit.entities.durable.tasks.step_arguments import copied
 from clusterkit.entities.durable.tasks.step_commits import StepCommits
 from clusterkit.entities.durable.tasks.step_function import with_function
 from clusterkit.entities.durable.tasks.step_quota import StepQuota
@@ -73,6 +75,7 @@ class StepRunner:
         record: The record of its task, which has the stored steps.
         run: The run of that task.
         volatile: What the run would lose if it started again now.
+        restarts: Those of a saga in a simulation; otherwise None.
         is_secret: Whether the task's values and errors stay out of logs.
         holds: The errors of `StepTry.hold` that are not stored yet, by step.
         stuck_by: The first error of `make_stuck`.
@@ -93,6 +96,10 @@ class StepRunner:
         self.commits: StepCommits = StepCommits(tasks, record, run, self.replay)
         self.volatile = VolatileState(tasks, run)
         self.waits = StepWaits(tasks, record, self.commits, self.volatile, ask)
+        self.divergence: DivergenceCheck = DivergenceCheck(tasks, record)
+        self.restarts = tasks.recovery.restarts_of(tasks.activation.name, record)
+        if self.restarts:
+            self.restarts.begin()
 
     def __repr__(self) -> str:
         return f"<StepRunner of {self.record.label} in {sorted(self.waits.open)}>"
@@ -111,7 +118,7 @@ class StepRunner:
         limit = inf if timeout is None else check_seconds(timeout, "timeout")
         function = with_answer_type(function, args)
         name = await self._admit(name, function)
-        with self._verb(name):
+        with self._verb(name, function, args):
             while name not in self.record.steps:
                 codec = step_outcomes.codec_for(self, "step", function)
                 await self._pause(name)
@@ -126,7 +133,9 @@ class StepRunner:
                 outcome: bytes | BaseException
                 try:
                     with StepTry(self, name, step):
-                        value = await self._within(limit, result_of(function(*args)))
+                        value = await self._within(
+                            limit, result_of(function(*self._for_try(args)))
+                        )
                         is_final = True  # a second try would repeat its effect
                         outcome = self._encoded(name, codec.encode, value)
                 except BaseException as error:  # a failed try, or a cancellation
@@ -154,7 +163,7 @@ class StepRunner:
         """Try a function in a turn, until that turn commits its result."""
         function = with_answer_type(function, args)
         name = await self._admit(name, function)
-        with self._verb(name):
+        with self._verb(name, function, args):
             while name not in self.record.steps:
                 await self._pause(name)
                 step = self.waits.current(name, "update")
@@ -200,6 +209,8 @@ class StepRunner:
                 else:
                     await self.waits.wait(name, trio.Event())
             await self.replay.share_loop()
+            if self.restarts:
+                await self.restarts.after(self, name)
 
     @property
     def try_number(self) -> int:
@@ -228,11 +239,16 @@ class StepRunner:
         self.commits.refuse()
 
     @contextmanager
-    def _verb(self, name: str) -> Iterator[None]:
+    def _verb(
+        self, name: str, function: object = None, args: Sequence[Any] = ()
+    ) -> Iterator[None]:
         """Surround a verb that is admitted."""
         self.replay.enter(name)
         self.waits.enter(name)
         try:
+            self.divergence.enter(self, name, function, args)
+            if self.restarts:
+                self.restarts.enter(self, name)
             yield
         finally:
             self.replay.leave(name)
@@ -241,6 +257,10 @@ class StepRunner:
                 self.commits.queue(
                     partial(step_outcomes.leave, self, name), trio.Event()
                 )
+
+    def _for_try(self, args: Sequence[Any]) -> Sequence[Any]:
+        """Copy the arguments for a saga, since a later start would miss a try's changes."""
+        return copied(args, {}) if args and self.run.spec.is_saga else args
 
     async def _admit(self, name: str, *functions: object) -> str:
         """Check a verb, which has a function or none; return its name as plain text."""
@@ -324,7 +344,7 @@ class StepRunner:
         with StepTry(self, name, step):
             codec = step_outcomes.codec_for(self, step.verb, function)
             try:
-                value = await result_of(function(*args))
+                value = await result_of(function(*self._for_try(args)))
             except LookupError as error:
                 if not is_condition or isinstance(error, Rejected):
                     raise
@@ -373,6 +393,8 @@ class StepRunner:
             await self._pause(name)
         if name in self.record.open_steps:  # it was unreadable
             await self.commits.commit(partial(step_outcomes.store_again, self, name))
+        if self.restarts:
+            await self.restarts.after(self, name)
         if error is not None:
             self.quota.was_refused |= "full" in self.record.steps[name].notes
             raise error

@@ -106,7 +106,7 @@ class TaskRecord:
         open_steps: Likewise, those that wait or are being retried.
         stuck: Its step `STUCK`, if it has ever been stuck.
         result_bytes: The size of the results in `steps`.
-        context: The context variables for its run.
+        context: The context variables for its run, unless it is a saga.
         run: Its run on this host, once that has begun.
     """
 

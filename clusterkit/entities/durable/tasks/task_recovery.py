@@ -13,14 +13,18 @@ from __future__ import annotations
 import logging
 from collections import Counter
 from contextlib import contextmanager
+from contextvars import copy_context
 from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Final, cast as typed
+from zlib import crc32
 
 import trio
 
+from clusterkit.clock import simulated_clock
 from clusterkit.entities.durable.starter import Starter
 from clusterkit.entities.durable.tasks.alarms import AlarmScheduler
+from clusterkit.entities.durable.tasks.simulated_restarts import SimulatedRestarts
 from clusterkit.entities.durable.tasks.takeover import Takeover
 from clusterkit.entities.durable.tasks.unknown_tasks import REMEDY
 from clusterkit.errors import StoreError
@@ -121,6 +125,8 @@ class TaskRecovery:
             host, although it could not commit that.
         late_errors: By entity, the errors of transactions of `ExactlyOnce` that have
             outlived it. Their keys are the ids of the step and of the transaction.
+        context: The context variables at the node's start. Each start of a saga gets these.
+        node_id: Differs for each start of each node.
         store_file: `Database.path`, for steps that run in other threads.
     """
 
@@ -140,6 +146,9 @@ class TaskRecovery:
         self.alarms = AlarmScheduler(durables.host, kind.name)
         self.timers = RetryTimers(durables.host)
         self.takeover = Takeover(durables, kind, self._wanted.__contains__)
+        self.context = copy_context()
+        self.node_id = crc32(f"{runtime.name} {runtime.kernel.me.incarnation}".encode())
+        self._restarts: dict[tuple[str, int], SimulatedRestarts] = {}
         self._is_trying = False
         self._hosts_changed = trio.Event()
         self._sees_timers = True
@@ -147,6 +156,12 @@ class TaskRecovery:
 
     def __repr__(self) -> str:
         return f"<TaskRecovery of {self._kind.name} held={len(self._held)}>"
+
+    def restarts_of(self, name: str, record: TaskRecord) -> SimulatedRestarts | None:
+        """Return the restarts of an entity's task, if it is a saga in a simulation."""
+        if record.spec.is_saga and self.context.get(simulated_clock):
+            return self._restarts.setdefault((name, record.id), SimulatedRestarts())
+        return None
 
     # What entities report.
 

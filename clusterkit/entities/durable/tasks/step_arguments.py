@@ -1,0 +1,60 @@
+"""The arguments of a step: their copies for a try, and their digest for a later start."""
+
+from __future__ import annotations
+
+from collections import Counter, OrderedDict, defaultdict, deque
+from copy import copy
+from decimal import Decimal
+from functools import partial
+from hashlib import blake2b
+from typing import TYPE_CHECKING, Any, Final
+from uuid import UUID
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+MAX_VALUES: Final = 200
+"""A digest leaves out the levels of nested values from which there would be more."""
+
+_DICTS: Final = frozenset({dict, defaultdict, OrderedDict, Counter})
+_CONTAINERS: Final = _DICTS | {list, deque, set, frozenset, tuple}
+"""Subclasses of the application may be services or belong to an ORM, so they do not count."""
+
+_COMPARED: Final[dict[type, Any]] = {str: str, int: hex, Decimal: str, UUID: str}
+"""Times and floats often come from a clock without harm. Other objects have no stable text."""
+
+
+def copied(value: Any, copies: dict[int, Any]) -> Any:
+    """Copy nested containers, and share all other objects. `copies` has those so far, by id."""
+    cls = type(value)
+    if cls not in _CONTAINERS or id(value) in copies:
+        return copies.get(id(value), value)
+    if cls is tuple:
+        return tuple([copied(item, copies) for item in value])
+    new = copies[id(value)] = copy(value)
+    if cls not in (set, frozenset):
+        for key, item in value.items() if cls in _DICTS else enumerate(value):
+            if type(item) in _CONTAINERS:
+                new[key] = copied(item, copies)
+    return new
+
+
+def digest(function: object, args: Sequence[Any], key: bytes) -> str:
+    """Return a digest of the texts, integers, decimals and UUIDs; "" if there are none.
+
+    It ignores their order, which sets and branches do not keep.
+    """
+    level, room = [*args], MAX_VALUES
+    if type(function) is partial:  # its containers are shared, so a try may change them
+        bound = *function.args, *function.keywords.values()
+        level += [value for value in bound if type(value) in _COMPARED]
+    texts: list[str] = []
+    while level:
+        texts += [_COMPARED[type(v)](v) for v in level if type(v) in _COMPARED]
+        nested = [v for v in level if type(v) in _CONTAINERS]
+        if not nested or (room := room - sum(map(len, nested))) < 0:
+            break
+        nested += [v.values() for v in nested if type(v) in _DICTS]
+        level = [value for container in nested for value in container]
+    data = "\0".join(sorted(texts)).encode(errors="surrogatepass")
+    return blake2b(data, digest_size=4, key=key).hexdigest() if texts else ""

@@ -1,0 +1,368 @@
+"""Each start of a saga sees the same, the simulator restarts it, and a divergence stops it."""
+
+import asyncio  # noqa: TID251
+import logging
+from collections import defaultdict
+from contextlib import suppress
+from contextvars import ContextVar
+from decimal import Decimal
+from functools import partial
+from uuid import UUID
+
+import pytest
+import trio
+
+import clusterkit
+from clusterkit import Rejected, aio
+from clusterkit.entities.durable.tasks import simulated_restarts
+from clusterkit.entities.durable.tasks.step_arguments import copied, digest
+from tests.aio.running import HERE, until
+
+from .sagas import STORE, Saga, events, on_both_loops, once
+
+tenant = ContextVar("tenant", default="nobody")
+
+
+async def nothing(*_: object) -> None:
+    pass
+
+
+async def refuse() -> None:
+    raise Rejected
+
+
+async def stuck_message(saga, caplog):
+    await trio.sleep(4)
+    assert not saga.ends
+    message = events(caplog, "task_stuck")[0].getMessage()
+    caplog.clear()
+    return message
+
+
+async def ends_quietly(saga, caplog):
+    run = await saga.end(within=60)
+    assert run.outcome == "done"
+    assert not events(caplog, "task_stuck", "task_diverged", "task_failed")
+    return run
+
+
+@on_both_loops
+@pytest.mark.parametrize(("is_saga", "seen"), [(True, "node"), (False, "starter")])
+@once
+async def test_a_saga_has_the_context_of_its_node(sim, loop, is_saga, seen):
+    async def script(order, run):
+        if not run.key:
+            tenant.set("starter")
+            await run.update("start", order.work["second"].start)
+            return
+        saga.calls.append((tenant.get(), clusterkit.now().year))
+        tenant.set("earlier start")
+        await run.step("a", nothing)
+
+    saga = Saga(script, loop, is_saga=is_saga)
+    tenant.set("node")
+    await saga.start(sim)
+    await saga.end()
+    assert {*saga.calls} == {(seen, clusterkit.now().year)}
+
+
+@on_both_loops
+@pytest.mark.parametrize("verb", ["step", "update"])
+@pytest.mark.parametrize(("is_saga", "sizes"), [(True, [1, 1, 0]), (False, [1, 2, 2])])
+@once
+async def test_each_try_of_a_saga_gets_copies(sim, loop, verb, is_saga, sizes):
+    def fill(mail) -> None:
+        mail["to"].append("ann")
+        saga.calls.append(len(mail["to"]))
+        if len(saga.calls) == 1:
+            raise OSError
+
+    async def script(_, run):
+        await getattr(run, verb)("fill", fill, mail := {"to": []})
+        return len(mail["to"])
+
+    saga = Saga(script, loop, is_saga=is_saga)
+    await saga.start(sim)
+    run = await saga.end()
+    assert [*saga.calls, run.result] == sizes
+
+
+def test_a_copy_keeps_types_cycles_and_other_objects():
+    service, cycle, groups = object(), [], defaultdict(set, a={1})
+    cycle.append(cycle)
+    [same], ring, first, second = copied(([service], cycle, groups, groups), {})
+    assert same is service
+    assert ring[0] is ring is not cycle
+    assert first is second
+    first["a"].add(2)
+    first["b"].add(3)
+    assert groups == {"a": {1}}
+    assert digest(nothing, [cycle], b"") == ""
+
+
+@pytest.mark.parametrize("make", [str, int, Decimal, lambda n: UUID(int=n)])
+def test_a_digest_tells_values_apart(make):
+    def digests(value):
+        forms = value, [value], {"id": (value,)}, {value: 0.5}, {value}
+        yield from (digest(nothing, [form, [0] * 50], b"") for form in forms)
+        yield digest(partial(nothing, id=value), [[0] * 5000], b"")
+
+    assert [*digests(make(1))] == [*digests(make(1))]
+    assert {*digests(make(1))}.isdisjoint(digests(make(2)))
+
+
+@on_both_loops
+@once
+async def test_a_restart_follows_each_step_and_costs_nothing(sim, loop, caplog):
+    async def script(_, run):
+        await run.step("a", saga.effect, "a")
+        await run.update("b", saga.effect, "b")
+        await run.until("c", lambda: True)
+        await run.sleep("d", 2)
+        with suppress(Rejected):
+            await run.step("e", refuse)
+        return sim.now
+
+    caplog.set_level(logging.INFO)
+    saga = Saga(script, loop, is_saga=True, attempts=1)
+    await saga.start(sim)
+    began = sim.now
+    run = await ends_quietly(saga, caplog)
+    assert (saga.attempts, saga.calls) == ([1] * 6, ["a", "b"])
+    assert run.result - began < 2.2
+    assert not events(caplog, "task_restarted")
+
+
+@once
+async def test_restarts_have_a_bound(sim, monkeypatch):
+    async def script(_, run):
+        for n in range(6):
+            await run.step(str(n), nothing)
+
+    monkeypatch.setattr(simulated_restarts, "MAX_RESTARTS", 3)
+    saga = Saga(script, is_saga=True)
+    await saga.start(sim)
+    await saga.end()
+    assert len(saga.attempts) == 4
+
+
+@on_both_loops
+@pytest.mark.parametrize("case", ["timer", "slept", "open step"])
+@once
+async def test_no_restart_loses_work_or_time(sim, loop, case, caplog):
+    async def slow() -> None:
+        await saga.effect("slow")
+        await saga.sleep(1)
+
+    async def script(_, run):
+        step = partial(run.step, "a", nothing)
+        if case == "slept":
+            await slow()
+            await step()
+        else:
+            other = slow if case == "timer" else partial(run.step, "b", slow)
+            await saga.together(step, other)
+
+    saga = Saga(script, loop, is_saga=True)
+    await saga.start(sim)
+    await ends_quietly(saga, caplog)
+    assert saga.calls == ["slow"]
+
+
+@on_both_loops
+@pytest.mark.parametrize("case", ["name", "argument", "return", "reject", "branches"])
+@pytest.mark.parametrize(
+    "mend", ["path", pytest.param("retry", marks=pytest.mark.long)]
+)
+@once
+async def test_a_diverged_saga_is_stuck_until_mended(sim, loop, case, mend, caplog):
+    drawn = [0]
+
+    async def hold(number: int) -> None:
+        saga.calls.append(number)
+        drawn[0] += case != "branches"
+
+    async def script(_, run):
+        [n] = drawn
+        if n and case == "return":
+            return
+        if n and case == "reject":
+            raise Rejected
+        if not n or case != "branches":
+            with suppress(Exception):
+                await run.step(f"hold {n * (case == 'name')}", hold, n)
+        if case == "branches":
+            await saga.together(partial(run.update, "draw", drawn.__setitem__, 0, 1))
+        await run.step("ship", saga.effect, "ship")
+
+    saga = Saga(script, loop, is_saga=True)
+    await saga.start(sim)
+    for _ in range(2):
+        message = await stuck_message(saga, caplog)
+        assert "the step 'hold 0' of the task work" in message
+        assert "from a step" in message
+        await saga.kill()
+        await sim.skip(20)
+    assert saga.calls == [0]
+    if mend == "retry":
+        assert await saga.repair("retry")
+    else:
+        drawn[0] = 0
+        await sim.skip(600)
+        assert saga.calls == [0, "ship"]
+    await saga.end()
+
+
+@once
+async def test_a_deploy_may_change_a_saga_that_is_back_on_its_path(sim, caplog):
+    async def script(order, run):
+        await run.step("a", nothing, int(len(saga.attempts) == 2))
+        await run.until("go", lambda: order.state.items)
+
+    saga = Saga(script, is_saga=True)
+    await saga.start(sim)
+    await stuck_message(saga, caplog)
+    await sim.crash("a")
+    saga.script = lambda _, run: run.step("b", nothing)
+    await sim.restart("a")
+    await ends_quietly(saga, caplog)
+
+
+@on_both_loops
+@once
+async def test_a_deploy_is_no_divergence(sim, loop, caplog):
+    async def script(release, order, run):
+        await run.step(f"renamed {release}", nothing)
+        await run.step("kept", nothing, release)
+        await run.until("go", lambda: order.state.items)
+
+    await Saga(partial(script, 0), loop, is_saga=True).start(sim)
+    for release, end in (1, sim.stop), (2, sim.crash), (0, sim.stop):
+        await trio.sleep(2)
+        await end("a")
+        saga = Saga(partial(script, release), loop, is_saga=True)
+        await saga.start(sim, begins=False)
+    await saga.call("add", 1)
+    await ends_quietly(saga, caplog)
+
+
+@on_both_loops
+@once
+async def test_harmless_differences_are_no_divergence(sim, loop, caplog):
+    async def script(order, run):
+        saga.calls.append(service := object())
+        items = [0, 8, 16][:: (-1) ** len(saga.attempts)]
+        values = service, order, {*items}, dict.fromkeys(items), clusterkit.now()
+        await run.step("a", nothing, *values, sim.now, lambda: 0, "\ud800", 10**5000)
+        for item in items if len(saga.attempts) > 3 else sorted(items[1:2]):
+            await saga.together(partial(run.step, f"b {item}", nothing, item))
+        await run.step("c", nothing)
+
+    saga = Saga(script, loop, is_saga=True)
+    await saga.start(sim)
+    await ends_quietly(saga, caplog)
+
+
+@on_both_loops
+@once
+async def test_a_branch_may_cancel_the_method_sooner(sim, loop, caplog):
+    async def branch(run):
+        await run.sleep("late", 2)
+        raise Rejected
+
+    async def script(_, run):
+        is_trio = loop == "trio"
+        with suppress(ExceptionGroup):
+            async with trio.open_nursery() if is_trio else asyncio.TaskGroup() as group:
+                if is_trio:
+                    group.start_soon(branch, run)
+                else:
+                    group.create_task(branch(run))
+                await saga.sleep(1)
+                await run.step("own", nothing)
+                await saga.sleep(5)
+        await run.sleep("parked", 60)
+
+    saga = Saga(script, loop, is_saga=True)
+    await saga.start(sim)
+    await sim.skip(120)
+    await ends_quietly(saga, caplog)
+    assert len(saga.attempts) > 1
+
+
+@on_both_loops
+@once
+async def test_a_simulation_reports_a_random_name_in_a_branch(sim, loop, caplog):
+    async def script(_, run):
+        await saga.together(partial(run.step, f"pay {len(saga.attempts)}", nothing))
+
+    saga = Saga(script, loop, is_saga=True)
+    await saga.start(sim)
+    await saga.end()
+    [record] = events(caplog, "task_diverged")
+    assert "pay 1" in record.getMessage()
+    assert len(saga.attempts) == 2
+
+
+@on_both_loops
+@once
+async def test_a_plain_task_logs_a_divergence_and_goes_on(sim, loop, caplog):
+    async def script(_, run):
+        await run.step("hold", nothing, len(saga.attempts))
+        await run.sleep("wait", 60)
+
+    saga = Saga(script, loop)
+    await saga.start(sim)
+    await sim.skip(120)
+    assert (await saga.end()).outcome == "done"
+    [record] = events(caplog, "task_diverged")
+    assert "hold" in record.getMessage()
+
+
+@once
+async def test_a_secret_argument_cannot_be_guessed_from_the_store(sim, caplog):
+    async def script(_, run):
+        await run.step("hold", nothing, f"pin-{len(saga.attempts)}")
+
+    saga = Saga(script, is_saga=True, secret=True)
+    await saga.start(sim)
+    await trio.sleep(1)
+    assert "pin-1" not in caplog.text
+    assert "from a step" in events(caplog, "task_diverged")[0].getMessage()
+    assert digest(nothing, ["pin-1"], b"") not in saga.steps()["hold"].notes["origin"]
+    await stuck_message(saga, caplog)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("run_in", ["loop", "thread"])
+@pytest.mark.parametrize("library", ["asyncio", "uvloop"])
+def test_the_rules_hold_on_a_real_node(library, run_in, tmp_path, caplog):
+    async def pay(paid: list[str]) -> None:
+        paid.append(tenant.get())
+        saga.calls += paid
+
+    async def script(order, run):
+        if not run.key:
+            tenant.set("starter")
+            await run.update("start", order.work["second"].start)
+            return
+        await saga.together(partial(run.step, f"branch {run.attempt}", nothing))
+        await run.step(f"pay {run.attempt}", pay, paid := [])
+        saga.calls.append(paid)
+        await run.sleep("wait", 3600)
+
+    async def main():
+        options = {"entities": [saga.cls], "store": str(tmp_path / STORE), **HERE}
+        cluster = aio.create_cluster("a", run_in=run_in, **options)
+        async with asyncio.timeout(60), cluster as saga.node:
+            await saga.call("begin")
+            await until(lambda: len(saga.calls) == 2 and saga.ends)
+            assert saga.attempts == [1, 1]
+            with pytest.raises(clusterkit.ClusterError):
+                await saga.call("crash")
+            await until(lambda: events(caplog, "task_stuck"))
+
+    saga = Saga(script, "asyncio" if run_in == "loop" else "trio", is_saga=True)
+    pytest.importorskip(library).run(main())
+    assert saga.calls == ["nobody", []]
+    assert "the step 'pay 1'" in events(caplog, "task_stuck")[0].getMessage()
