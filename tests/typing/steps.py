@@ -6,10 +6,19 @@ Each expected error is marked; `warn_unused_ignores` makes a missing one fail.
 from __future__ import annotations
 
 from dataclasses import dataclass
-from datetime import timedelta
+from datetime import datetime, timedelta
 from typing import assert_type
 
-from clusterkit import StepFailed, TaskRun, aio, task
+from clusterkit import (
+    DurableEntity,
+    RetryAfter,
+    StepFailed,
+    TaskRun,
+    aio,
+    now,
+    saga,
+    task,
+)
 
 
 @dataclass
@@ -59,3 +68,42 @@ class Order(aio.DurableEntity[Facts], kind="order"):
         await run.update("d", self.go, 1)  # type: ignore[arg-type]
         await run.until("e", self.state.approved)  # type: ignore[call-overload]
         await run.sleep("f", "1")  # type: ignore[arg-type]
+
+    @saga
+    async def checkout(self, run: TaskRun, cents: int, *, due: datetime) -> None:
+        assert_type(await run.step("a", charge, cents, timeout=30), Receipt)
+        assert_type(
+            await run.step("b", self.notify, tries=2, timeout=timedelta(1)), str
+        )
+        assert_type(await run.update("c", lambda: run.try_number), int)
+        found = await run.until("d", lambda: self.state.receipt, timeout=due)
+        assert_type(found, Receipt | None)
+        await run.sleep("e", due)
+        assert_type(RetryAfter(due).when, float | timedelta | datetime)
+        await run.step("f", self.notify, timeout=due)  # type: ignore[arg-type]
+        await run.sleep("g", due.date())  # type: ignore[arg-type]
+        run.try_number = 2  # type: ignore[misc]
+        raise RetryAfter("1")  # type: ignore[arg-type]
+
+    @checkout.ended
+    async def checked_out(self, run: TaskRun) -> None:
+        await self.checkout["key"].start(1, due=now())
+        assert_type(self.checkout.running, bool)
+        await self.checkout.start("1", due=now())  # type: ignore[arg-type]
+        await self.checkout.start(1)  # type: ignore[call-arg]
+
+
+class Parcel(DurableEntity[Facts], kind="parcel"):
+    @saga(grace=timedelta(1), attempts=3)
+    async def deliver(self, run: TaskRun, street: str) -> None: ...
+
+    @deliver.ended
+    async def delivered(self, run: TaskRun) -> None:
+        await self.deliver.start("a")
+        await self.deliver.start(1)  # type: ignore[arg-type]
+
+    @saga  # type: ignore[arg-type]
+    def plain(self, run: TaskRun) -> None: ...
+
+
+saga(durable=True)  # type: ignore[call-overload]

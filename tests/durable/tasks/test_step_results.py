@@ -2,7 +2,7 @@
 
 import asyncio  # noqa: TID251
 from dataclasses import dataclass, field, make_dataclass
-from datetime import UTC, datetime
+from datetime import UTC, date, datetime
 from decimal import Decimal
 from enum import Enum, StrEnum
 from functools import partial
@@ -10,7 +10,7 @@ from functools import partial
 import pytest
 import trio
 
-from clusterkit import Rejected, StepFailed, aio, call, now, saga
+from clusterkit import Log, Rejected, StepFailed, aio, call, now, saga
 from clusterkit.entities.durable.tasks import step_quota
 from clusterkit.errors import DecodeError, EncodeError
 from clusterkit.wire.state.condition import ConditionCodec
@@ -39,6 +39,7 @@ class Poll:
 
 
 VALUES = [
+    AT.date(),
     *(AT, Verdict.YES, Namesake.OTHER, Vote(AT), {"ann": Vote(AT)}, [Vote(AT)], "yes"),
     *({1: 2}, {1: Decimal(2)}, (1, b"\x1e"), {(1, b"")}, Poll(Verdict.YES), "\x1e"),
 ]
@@ -49,6 +50,8 @@ async def test_a_condition_returns_each_type_of_the_state_at_each_start(sim):
     seen = []
 
     class Ballot(aio.DurableEntity[Poll], kind="ballot"):
+        days = Log(date)
+
         @call
         async def begin(self):
             await self.count.start()

@@ -264,7 +264,7 @@ async def test_an_error_in_an_update_or_condition_is_a_failed_try(sim, loop, cap
     async def script(order, run):
         await saga.together(
             partial(run.update, "typo", lambda: typo(order)),
-            partial(run.until, "item", lambda: order.state.items[0], timeout=1),
+            partial(run.until, "item", lambda: max(order.state.items), timeout=1),
         )
 
     saga = Saga(script, loop, attempts=1)
@@ -272,7 +272,7 @@ async def test_an_error_in_an_update_or_condition_is_a_failed_try(sim, loop, cap
     await trio.sleep(3)
     steps = saga.steps()
     assert "return annotation" in steps["typo"].error_message
-    assert (steps["item"].error_type, steps["item"].is_failing) == ("IndexError", True)
+    assert (steps["item"].error_type, steps["item"].is_failing) == ("ValueError", True)
     is_broken = False
     await saga.call("add", 3)
     assert (await saga.end()).outcome == "done"

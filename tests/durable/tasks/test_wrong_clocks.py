@@ -1,5 +1,7 @@
 """A wrong clock of the store, or a frozen host, neither stops a task nor shortens a wait."""
 
+from datetime import UTC, datetime
+
 import pytest
 import trio
 
@@ -59,6 +61,20 @@ async def test_a_wait_counts_again_after_a_clock_that_was_ahead_for_long(sim, wa
     await saga.parked()
     saga.store.set_clock(0)
     await ends_in_time(saga, sim.now, late=WAIT + 40)
+
+
+@pytest.mark.parametrize(("ahead", "seconds"), [(DAY, 10), (120, PROBATION + 5)])
+@pytest.mark.long
+@once
+async def test_a_clock_that_was_ahead_moves_no_datetime(sim, ahead, seconds):
+    saga = Saga(lambda _, run: run.sleep("wait", end))
+    await saga.start(sim, begins=False)
+    began, end = sim.now + 120, datetime.fromtimestamp(sim.wall() + 120 + WAIT, UTC)
+    saga.store.set_clock(ahead)
+    await saga.call("begin")
+    await trio.sleep(seconds)
+    saga.store.set_clock(0)
+    await ends_in_time(saga, began, late=5)
 
 
 @pytest.mark.parametrize("ahead", [DAY, -DAY])

@@ -50,7 +50,8 @@ async def tasks(node, kind):
 class Order(DurableEntity[list[str]], kind="order"):
     @task(durable=True)
     async def fulfil(self, run) -> str:
-        total = await run.step("charge", self.charge, 5)
+        total = await run.step("charge", self.charge, 5, timeout=60)
+        assert await run.update("count", lambda: run.try_number) == 1
         await run.update("note", self.note, f"charged {total}")
         await run.until("approval", lambda: "approved" in self.state)
         await run.sleep("pack", 0.01)
