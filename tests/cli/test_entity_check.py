@@ -52,12 +52,16 @@ class Desk(DurableEntity[Notebook], kind="desk"):
 
     @task(durable=True, grace=0.01)
     async def work(self, run):
+        def local():
+            self.state.lines.append("waits")
+
         await run.step("partial", partial(quote, "sesame"))
         await run.step("imported", test_tasks.reserve)
         await run.step("call", self.ref.call, Desk.write)
         await run.update("method", self.stamp)
         await run.until("condition", self.stamp)
-        await run.update("lambda", lambda: self.state.lines.append("waits"))
+        await run.until("lambda", lambda: self.state)
+        await run.update("local", local)
         await run.sleep("open", 3600)
 
 
@@ -100,8 +104,8 @@ async def test_results_are_read_by_their_functions(foo, check, monkeypatch):
     monkeypatch.setattr(pages, "PAGE", 4)
     await begin(foo, "a", "b")
     same = await check()
-    assert (same.data["steps"], same.data["unchecked"]) == (10, 2)
-    assert "desk/a: did not check a step of work: it is from a lambda" in same.err
+    assert (same.data["steps"], same.data["unchecked"]) == (12, 2)
+    assert "desk/a: did not check a step of work: it is from a local" in same.err
     secret = await check(stamp=number, __clusterkit_secret__=True)
     assert failed_steps(secret) == {"method", "condition"}
     assert "sesame" not in secret.out + secret.err
@@ -110,6 +114,18 @@ async def test_results_are_read_by_their_functions(foo, check, monkeypatch):
     monkeypatch.setattr(test_tasks, "reserve", number)
     monkeypatch.setattr(Desk, "write", number)
     assert failed_steps(await check()) == {"partial", "imported", "call"}
+
+
+async def test_a_lambda_is_read_by_the_types_of_the_state(foo, check):
+    class Counter(DurableEntity[int], kind="desk", version=2):
+        migrate = staticmethod(lambda old, version: 0)
+
+        @task(durable=True)
+        async def work(self, run):
+            pass
+
+    await begin(foo, "a")
+    assert failed_steps(await check(Counter)) == {"lambda"}
 
 
 async def test_a_host_without_pages_of_steps(foo, check, monkeypatch):

@@ -389,7 +389,7 @@ async def _operators(node, command, folder):
     assert (await entity("rewrite", "invoice"))["entries"] == 1
     await command("show", "order/busy")
     await entity("check", "invoice", f"{__name__}:Invoice")
-    assert (await entity("check", "parcel", f"{__name__}:Parcel"))["unchecked"]
+    assert (await entity("check", "parcel", f"{__name__}:Parcel"))["steps"]
     for kind in ("order", "gone"):  # with many answers, and with many steps
         start = {"kind": kind, "key": "", "id": "s"}
         read = partial(pages._read, pages.TABLES["steps"], start, 100_000)

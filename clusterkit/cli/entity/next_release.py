@@ -21,6 +21,7 @@ from clusterkit.entities.durable.field_history import retired_of
 from clusterkit.entities.durable.posts.post import Content
 from clusterkit.entities.durable.tasks.lifecycle import RUNNING
 from clusterkit.entities.durable.tasks.step_function import find_function
+from clusterkit.entities.durable.tasks.step_outcomes import codec_in
 from clusterkit.entities.durable.tasks.task_record import TaskRecord
 from clusterkit.errors import DecodeError, NoSuchHandler
 from clusterkit.store.step_rows import (
@@ -33,7 +34,6 @@ from clusterkit.store.step_rows import (
 )
 from clusterkit.store.store import Store
 from clusterkit.wire.codec import Codec
-from clusterkit.wire.state.result import result_codec
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -139,15 +139,11 @@ class NextRelease:
         if step.status != DONE or step.verb == "sleep":
             return
         if type(name := step.notes.get("function")) is not str:
-            raise NotChecked(
-                "it is from a lambda, a local function or clusterkit 0.3.0"
-            )
+            raise NotChecked("it is from a local function or clusterkit 0.3.0")
         if (function := find_function(name, self.cls)) is None:
             raise NotChecked(f"this release has no function {name!r:.200}")
-        hides, is_step = is_secret(self.cls, task), step.verb == "step"
-        result_codec(function, is_secret=hides, needs_annotation=is_step).decode(
-            step.result
-        )
+        hides = is_secret(self.cls, task)
+        codec_in(self.cls, step.verb, function, is_secret=hides).decode(step.result)
 
 
 class _Named(NoProcess):

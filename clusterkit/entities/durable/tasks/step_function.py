@@ -22,13 +22,15 @@ MAX_NAME: Final = 120
 
 
 def with_function(step: Step, function: Any, entity: object) -> Step:
-    """Return a step with the name of its function; a lambda or local function has none."""
+    """Return a step with the name of its function; a local function has none."""
     while isinstance(function, partial):
         function = function.func
     if not hasattr(function, "__qualname__"):
         function = type(function).__call__
     name, module = function.__qualname__, getattr(function, "__module__", None)
-    if getattr(function, "__self__", None) is entity:
+    if name.endswith("<lambda>"):
+        name = "lambda"
+    elif getattr(function, "__self__", None) is entity:
         name = f"self.{name.rpartition('.')[2]}"
     elif module != type(entity).__module__:
         name = f"{module}:{name}"
@@ -38,6 +40,8 @@ def with_function(step: Step, function: Any, entity: object) -> Step:
 
 def find_function(name: str, cls: type) -> Callable[..., Any] | None:
     """Return the function with a noted name. A stored name causes no import."""
+    if name == "lambda":  # none has an annotation, so any can stand for it
+        return lambda: None
     module, _, path = name.rpartition(":")
     is_method = path.startswith("self.")
     found: Any = cls if is_method else sys.modules.get(module or cls.__module__)

@@ -52,12 +52,18 @@ def codec_for(
     runner: StepRunner, verb: str, function: Callable[..., Any]
 ) -> ResultCodec | ConditionCodec:
     """Return the codec of a verb's results, or raise `ConfigError`."""
-    codec = result_codec(
-        function, is_secret=runner.is_secret, needs_annotation=verb == "step"
+    return codec_in(
+        type(runner.tasks.server), verb, function, is_secret=runner.is_secret
     )
+
+
+def codec_in(
+    cls: type, verb: str, function: Callable[..., Any], *, is_secret: bool
+) -> ResultCodec | ConditionCodec:
+    """Return what `codec_for` does, for a class of entities."""
+    codec = result_codec(function, is_secret=is_secret, needs_annotation=verb == "step")
     if verb != "until" or not codec.is_plain:
         return codec
-    cls = type(runner.tasks.server)
     logs = ((name, entry_codec(cls, name)) for name in logs_of(cls))
     return ConditionCodec(codec, (("state", state_codec(cls)), *logs))
 
