@@ -440,6 +440,14 @@ def saga(
     It is started, cancelled and given a hook as any `task` is. A deploy may switch between
     `@saga` and `@task(durable=True)`; the running tasks go on.
 
+    Its code outside of steps runs at each start, and must be deterministic:
+
+    - It never has the context variables of its starter.
+    - Each try of a step gets copies of the lists, dicts and sets among its arguments.
+    - A `run.turn()` there may only read. Change the state with `run.update`.
+    - The simulator restarts it after each step, up to 100 times. If it then skips a step, or
+      gives one other texts, integers, decimals or UUIDs, it is stuck before a new step acts.
+
     Args:
         function: The method. It is async, and takes a `TaskRun` after `self`.
         grace: See `task`.
@@ -447,6 +455,11 @@ def saga(
 
     Raises:
         ConfigError: As for `task`.
+
+    Guarantees:
+        Of its errors, only `Rejected` and `StepFailed` end it. Any other makes it *stuck*: it
+        keeps its steps and ids, and its hook does not run. It starts again after pauses that
+        double to ten minutes, or by `cluster-cli tasks retry`.
     """
     return _marked(function, grace, attempts, durable=True, is_saga=True)
 

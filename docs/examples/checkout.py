@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from datetime import timedelta
 from typing import Protocol
 
-from clusterkit import Rejected, TaskRun, aio, call, task
+from clusterkit import Rejected, TaskRun, aio, call, saga
 
 
 class Payments(Protocol):
@@ -43,7 +43,7 @@ class Order(aio.DurableEntity[Purchase], kind="order"):
     def status(self) -> str:
         return self.state.status
 
-    @task(durable=True, grace=30)
+    @saga(grace=30)
     async def checkout(self, run: TaskRun, cents: int) -> str:
         try:
             receipt = await run.step("charge", self.charge, cents)

@@ -142,7 +142,7 @@ PRINTED = {
 CRASH = {"counter.py", "supervisor.py", "workers.py"}
 """Examples in which actors crash, to show what happens then. The log is on stderr."""
 
-IMPORTED = {"bank.py", "checkout.py"}
+IMPORTED = {"bank.py", "checkout.py", "inbox.py"}
 """These only define classes. `bank_crashes.py` and `checkout_outage.py` run them."""
 
 PROGRAMS = sorted(p for p in EXAMPLES.glob("*.py") if p.name not in IMPORTED)

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from datetime import timedelta
 from typing import Final
 
-from clusterkit import DurableEntity, Log, Rejected, TaskRun, call, task
+from clusterkit import DurableEntity, Log, Rejected, TaskRun, call, saga
 
 OPENING_BALANCE: Final = 1000
 
@@ -75,7 +75,7 @@ class Order(DurableEntity[Purchase], kind="order"):
         self.state.is_confirmed = True
         return "confirmed"
 
-    @task(durable=True)
+    @saga
     async def checkout(self, run: TaskRun, buyer: str, seller: str, cents: int) -> str:
         """Charge, wait and pay; return which node has done what."""
         try:

@@ -12,7 +12,7 @@ from adapter import Steps
 from pydantic_ai import Agent, ModelRetry, RunContext, ToolCallPart
 from pydantic_ai.models import Model
 
-from clusterkit import Rejected, TaskRun, aio, call, task
+from clusterkit import Rejected, TaskRun, aio, call, saga
 
 
 class Shop(Protocol):
@@ -54,7 +54,7 @@ class Ticket(aio.DurableEntity[Case], kind="ticket"):
     def outcome(self) -> tuple[str, str]:
         return self.state.status, self.state.answer
 
-    @task(durable=True, grace=60)
+    @saga(grace=60)
     async def work(self, run: TaskRun, question: str) -> str:
         steps = Steps(run, self.approval)
         result = await agent.run(

@@ -6,7 +6,7 @@ from uuid import UUID
 
 from sqlalchemy.ext.asyncio import AsyncSession
 
-from clusterkit import Rejected, TaskRun, aio, call, task
+from clusterkit import Rejected, TaskRun, aio, call, saga
 
 from . import stock
 from .models import Order
@@ -28,15 +28,15 @@ class Checkout(aio.DurableEntity[Decision], kind="checkout"):
 
     @call
     async def begin(self, user_id: int) -> None:
-        await self.saga.start(user_id)
+        await self.checkout.start(user_id)
 
     @call
     def cancel(self) -> None:
         if self.decide("cancelled") != "cancelled":
             raise Rejected("it is too late to cancel this order")
 
-    @task(durable=True)
-    async def saga(self, run: TaskRun, user_id: int) -> None:
+    @saga
+    async def checkout(self, run: TaskRun, user_id: int) -> None:
         cents = await run.step("reserve", self.reserve)
         if cents is None:
             return
