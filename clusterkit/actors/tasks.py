@@ -370,8 +370,8 @@ def task(
     hosts, for up to 24 seconds. If the entity cannot start, the host logs `tasks_wait` and
     keeps trying. A task whose stored arguments have a renamed field waits, too, and uses no
     attempt. If the host otherwise cannot decode or bind the arguments, the task fails. A
-    task that the class lacks waits in the store; the host logs `task_unknown` if the class
-    has other durable tasks. `delete` and `store.delete` remove the tasks of a key.
+    task that the class lacks waits in the store; the host logs `task_unknown`.
+    `delete` and `store.delete` remove the tasks of a key.
 
     Only two things use up one of the `attempts`:
 
