@@ -185,7 +185,7 @@ SHOW: Final = Command(
     name="show",
     help="Show the state of an actor or entity, and what it does or why it is stuck.",
     data='`{"name", "node", "type", "status", "state", "state_note", "handling", '
-    '"mailbox", "timers", "tasks", "steps", "reminders", "logs", "posts", "error", "watchers", "more"}`; `state_note` says '
+    '"mailbox", "timers", "tasks", "steps", "outcomes", "reminders", "logs", "posts", "error", "watchers", "more"}`; `state_note` says '
     "why `state` is `null`, or what to know about it; `handling` is a list of "
     '`{"handler", "concurrent", "stack", "branches"}`, `mailbox` of `{"handler", "kind", '
     '"count"}`, `timers` of `{"seconds", "message"}`, `tasks` of `{"name", "key", '
@@ -195,7 +195,9 @@ SHOW: Final = Command(
     'where each entry is `{"number", "at", "value"}`; `steps` is likewise `null` or '
     "a list of the tasks that have steps, as in the command `tasks`, but with a list `steps` "
     "for `step`, and with `more`, the number of steps left out, or `null` if only open ones "
-    "were read; `posts` is likewise `null` or the failed posts to the entity, as in the command "
+    "were read; `outcomes` is likewise `null` or the tasks that have ended lately, as in "
+    "`tasks --failed`, each with its last 50 `steps`; "
+    "`posts` is likewise `null` or the failed posts to the entity, as in the command "
     "`posts`; `error` says why its stored state cannot be loaded; a stack is a "
     'list of `{"file", "line", "function", "code"}`, the innermost last, and `branches` '
     "has the stacks of the tasks that it waits for; `watchers` counts the processes that "
