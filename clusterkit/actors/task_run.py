@@ -141,9 +141,9 @@ class TaskRun:
         Raises:
             Rejected: The function has raised this. It is not tried again. The task gets a
                 copy; if an attribute has another type there, the host logs `rejection_changed`.
-            StepFailed: Its last try has failed, it has raised a `ConfigError` without
-                `may_pass`, or its result cannot be stored. That includes a result for
-                which the task has no room left.
+            StepFailed: Its last try has failed, or it has raised `KeyReused`. A task that is
+                no saga also gets this for a `ConfigError` without `may_pass`, and for a
+                result that cannot be stored or finds no room.
             ConfigError: The task is not durable, has used the name, or has too many steps;
                 this code is in a step or a turn; or the annotation is missing or cannot be
                 stored. The function has not run.
@@ -154,8 +154,7 @@ class TaskRun:
             step; pass that to services as an idempotency key.
 
         Cancellation:
-            Cancels the function. That is not stored, so a later start runs it again. Put
-            timeouts inside the function.
+            Cancels the function. That is not stored, so a later start runs it again.
         """
         result: T = await self._step_runner().step(name, function, args, tries, timeout)
         return result
