@@ -95,7 +95,7 @@ def select(
     tasks = []
     for record, found in zip(records, _open_steps(records, transaction), strict=True):
         steps = _parsed(found)
-        first = min(steps, key=lambda s: (s.state != "retrying", s.order), default=None)
+        first = min(steps, key=lambda s: (-s.urgency, s.order), default=None)
         tasks.append(
             _task(record, steps) | {"step": first and _step(first, show_error)}
         )
@@ -126,7 +126,7 @@ def steps_of(
         limit = 2 * MAX_STEPS if is_whole else MAX_ROWS  # a step may have two rows
         steps = _parsed(transaction.execute(_STEPS, **values, limit=limit))
         room -= len(steps)
-        steps.sort(key=lambda s: (s.state == "retrying", s.is_open, s.order))
+        steps.sort(key=lambda s: (s.urgency, s.is_open, s.order))
         latest = sorted(steps[-MAX_ROWS:], key=lambda step: step.order)
         if latest or not is_whole:
             listed = [_step(each, show_error) for each in latest]
@@ -211,14 +211,23 @@ class _StoredStep(NamedTuple):
         if self.header is None:
             return "damaged"
         if self.header.status == rows.OPEN:
+            if self.name == rows.STUCK:
+                return "stuck"
+            if self.header.is_held:
+                return "held"
             return "retrying" if self.header.is_failing else "waiting"
         return _FINISHED[self.header.status]
+
+    @property
+    def urgency(self) -> int:
+        return _URGENCY.get(self.state, 0)
 
     @property
     def order(self) -> tuple[int, str]:
         return self.header.began if self.header else 0, self.name
 
 
+_URGENCY: Final = {"retrying": 1, "held": 2, "stuck": 3}
 _FINISHED: Final = {
     rows.DONE: "done",
     rows.REJECTED: "rejected",
@@ -246,8 +255,8 @@ def _task(record: Row, steps: Sequence[_StoredStep]) -> dict[str, Any]:
     states, is_parked = {step.state for step in steps}, stored == rows.PARKED
     if stored != RUNNING and not is_parked:
         state = stored.replace(" ", "_")
-    elif "retrying" in states:
-        state = "retrying"
+    elif failing := states & _URGENCY.keys():
+        state = max(failing, key=_URGENCY.__getitem__)
     else:
         state = "waiting" if is_parked or "waiting" in states else "running"
     return {
@@ -275,6 +284,7 @@ def _step(stored: _StoredStep, show_error: ShowError) -> dict[str, Any]:
         "deadline": _time(step.deadline * stored.is_open),
         "next_try": _time(step.retry * stored.is_open),
         "error": ": ".join(filter(None, [step.error_type, message])) or None,
+        "at": step.notes.get("at"),
     }
 
 

@@ -60,6 +60,7 @@ GAUGES: Final = {
     "jobs_stuck": ("", "Jobs whose run waits for longer than stuck_after."),
     "tasks": ("class task", "Tasks that run."),
     "task_oldest_seconds": ("class task", "Age of the oldest task that runs."),
+    "tasks_stuck": ("kind", "Stuck tasks and held steps in the store, of all hosts."),
     "pending_calls": ("", "Calls that wait for a reply."),
     "streams": ("", "Open ends of streams."),
     "clients": ("", "Connected clients and tools."),

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.cli.output.store_lists import (
     post_parts,
+    step_error,
     step_title,
     task_state,
     task_title,
@@ -205,7 +206,7 @@ def _steps(task: Mapping[str, Any], state: str, style: Style) -> str:
         lines.append(f"… {more:,} more" if more else "… finished steps are not read")
     for step in task["steps"]:
         notes = [
-            step["error"],
+            step_error(step),
             step["next_try"] and f"next try at {time_cell(step['next_try'])}",
             step["deadline"] and f"waits until {time_cell(step['deadline'])}",
         ]

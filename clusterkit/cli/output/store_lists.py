@@ -62,7 +62,7 @@ def task_list(data: Mapping[str, Any], style: Style) -> str:
                 due,
             ]
             if step["error"]:
-                errors.append(f"{entity}: {step['name']}: {step['error']}")
+                errors.append(f"{entity}: {step['name']}: {step_error(step)}")
         rows.append(
             [entity, str(task["id"]), task_title(task), task_state(task), *cells]
         )
@@ -97,6 +97,11 @@ def task_title(task: Mapping[str, Any]) -> str:
 def task_state(task: Mapping[str, Any]) -> str:
     """Return the state of a stored task, and whether it is parked."""
     return f"{task['state'].replace('_', ' ')}{' (parked)' * task['parked']}"
+
+
+def step_error(step: Mapping[str, Any]) -> str:
+    """Return the last error of a step, with its file and line if they are stored."""
+    return ", at ".join(filter(None, (step["error"], step.get("at"))))
 
 
 def step_title(step: Mapping[str, Any]) -> str:

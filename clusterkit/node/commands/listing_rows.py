@@ -97,9 +97,10 @@ TASKS: Final = Command(
     help="List the durable tasks; retry their failing steps now, or cancel one.",
     data='`{"action", "tasks", "refused", "after"}`; `tasks` is a list of `{"kind", "key", '
     '"id", "name", "task_key", "state", "parked", "attempt", "step"}`; `state` is `running`, '
-    "`waiting`, `retrying` or `no_host`, or `cancelled` or `gave_up` until the hook has run; "
+    "`waiting`, `retrying`, `held`, `stuck` or `no_host`, or `cancelled` or `gave_up` until the hook has run; "
     '`step` is `null`, or the failing or waiting step as `{"name", "verb", "state", "began", '
-    '"seconds", "failures", "deadline", "next_try", "error"}`; `refused` is as for '
+    '"seconds", "failures", "deadline", "next_try", "error", "at"}`; a stuck task has '
+    "the step `(stuck)`, with a file and line in `at`; `refused` is as for "
     f'`reminders`; {_AFTER}. For `retry` and `cancel` `{{"action", "changed"}}`, with the '
     "number of tasks. A list with `--failed` also has `outcomes`: the tasks that have ended as "
     'failed in the last 30 days, as `{"kind", "key", "id", "name", "task_key", "outcome", '
@@ -116,7 +117,7 @@ TASKS: Final = Command(
             only_reads=True,
         ),
         "retry": Action(
-            "End the pauses of failing steps.",
+            "End the pauses of failing steps and stuck tasks.",
             "--of order",
             "It needs `--of`. With `--id` it also ends a pause between attempts. It works "
             "for half of `--timeout`, and exits with 1 if tasks are left.",

@@ -20,7 +20,7 @@ _TONES: Final = {
     "actor_restarted actor_waits dropped refused undelivered busy service_down "
     "retrying slow unknown",
     "bad": "dead down given_up member_down actor_gave_up link_given_up entity_lost "
-    "service_failed removed post_set_aside set_aside failed damaged",
+    "service_failed removed post_set_aside set_aside failed damaged stuck held",
 }
 _TONE_OF: Final = {word: t for t, words in _TONES.items() for word in words.split()}
 

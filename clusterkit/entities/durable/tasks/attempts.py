@@ -47,6 +47,9 @@ def _must_wait(tasks: DurableTasks, record: TaskRecord) -> bool:
 
 
 def _open(tasks: DurableTasks, turn: Turn, record: TaskRecord) -> None:
+    tasks.check_arguments(turn, record)
+    if record.is_parked:
+        return
     status, stuck = record.status, record.stuck
     if status.is_paused and not record.is_running and stuck and stuck.is_failing:
         if not stuck.is_held:

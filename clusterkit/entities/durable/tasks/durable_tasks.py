@@ -29,7 +29,7 @@ from clusterkit.entities.durable.tasks.task_record import (
     TaskRecord,
     rows_for,
 )
-from clusterkit.entities.durable.tasks.task_turn import DurableTaskTurn
+from clusterkit.entities.durable.tasks.task_turn import DurableTaskTurn, SagaTurn
 from clusterkit.entities.durable.turn import Turn
 from clusterkit.errors import TaskRunning
 from clusterkit.runtime.process.loop import CALLBACK
@@ -154,7 +154,7 @@ class DurableTasks(Tasks):
 
     def turn(self, run: Run) -> DurableTaskTurn:
         """Return the block of `run.turn()`."""
-        return DurableTaskTurn(self, run)
+        return (SagaTurn if run.spec.is_saga else DurableTaskTurn)(self, run)
 
     def clear(self, turn: Turn) -> None:
         """Let a turn remove the tasks without their hooks. `deletion` removes unknown ones."""
@@ -295,8 +295,7 @@ class DurableTasks(Tasks):
             is_saga = first.spec.is_saga
             context = self.recovery.context.copy() if is_saga else first.context
             first.run = context.run(launch.begin, self, first, status)
-            if first.run is not None:
-                self.records_of_runs[first.run] = first
+            self.records_of_runs[first.run] = first
 
     def begin_turn(self, event: str) -> Turn:
         """Begin a turn for a task or its hook; the log of a crash names the `event`."""
@@ -306,6 +305,11 @@ class DurableTasks(Tasks):
         """Return the `message_id` of a `run.turn()`, with a warning."""
         self.recovery.report_random_id(self.activation.name, record.spec.name)
         return Turn(self.activation).message_id
+
+    def check_arguments(self, turn: Turn, record: TaskRecord) -> None:
+        """Let a turn make a ready task stuck, if this release cannot take its arguments."""
+        if record.id <= self.last_loaded_id and record.is_running:
+            stuck.check_arguments(self, turn, record)
 
     def gets_stuck(self, run: Run) -> bool:
         """Return whether a run has met a bug, and no turn has cancelled its task."""

@@ -6,11 +6,10 @@ import logging
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from clusterkit.entities.durable.tasks import attempts, stuck
+from clusterkit.entities.durable.tasks import attempts
 from clusterkit.entities.durable.tasks.lifecycle import (
     CANCELLED,
     RUNNING,
-    State,
     TaskStatus,
 )
 from clusterkit.entities.durable.tasks.step_runner import StepRunner, runner_of
@@ -21,20 +20,15 @@ from clusterkit.entities.durable.tasks.task_record import (
 from clusterkit.errors import DecodeError
 from clusterkit.logs import log
 from clusterkit.runtime.process.task_run import Run
-from clusterkit.wire.state.rename_detector import RenamedField
 
 if TYPE_CHECKING:
     from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
-    from clusterkit.entities.durable.turn import Turn
 
 logger = logging.getLogger("clusterkit.entities")
 
 
-def begin(tasks: DurableTasks, record: TaskRecord, status: TaskStatus) -> Run | None:
-    """Start the method. A task that is ending gets a run which only leads to its hook.
-
-    One that its arguments make stuck gets none.
-    """
+def begin(tasks: DurableTasks, record: TaskRecord, status: TaskStatus) -> Run:
+    """Start the method. A task that is ending gets a run which only leads to its hook."""
     spec, attempt = record.spec, status.attempt
     if status.stored_state == CANCELLED:
         run = Run(tasks, spec, record.key, attempt)
@@ -45,17 +39,9 @@ def begin(tasks: DurableTasks, record: TaskRecord, status: TaskStatus) -> Run | 
     error: Exception
     if status.stored_state == RUNNING:
         try:
-            activation, is_loaded = tasks.activation, record.id <= tasks.last_loaded_id
-            retired = activation.kind.retired if is_loaded else None
-            args, kwargs = record.decode(activation.host.store, retired)
-            if is_loaded and record.can_be_stuck:
-                spec.check(args, kwargs)
-        except (DecodeError, TypeError) as unfit:
-            if isinstance(error := unfit, RenamedField):
-                tasks.recovery.report_refused(activation.name, record, error)
-            if record.can_be_stuck or isinstance(error, RenamedField):
-                tasks.queue_turn(_stick, record, error)
-                return None
+            args, kwargs = record.decode(tasks.activation.host.store)
+        except DecodeError as undecodable:
+            error = undecodable
         else:
             if attempt > 1 and status.cause != "wake":
                 _report_restart(tasks, record, status)
@@ -69,13 +55,6 @@ def begin(tasks: DurableTasks, record: TaskRecord, status: TaskStatus) -> Run | 
         error = gave_up(record, status)
     failing = spec._replace(function=_raise)
     return tasks.launch(failing, record.key, (error,), {}, attempt)
-
-
-def _stick(
-    tasks: DurableTasks, turn: Turn, record: TaskRecord, error: Exception
-) -> None:
-    if record.status.state is State.RUNNING and record.run is None:
-        stuck.stick(tasks, turn, record, error, "task")
 
 
 def _report_restart(

@@ -65,7 +65,7 @@ class Event(Enum):
     WITHDRAW = auto()  # the same, before its method has begun
     END_PAUSE = auto()  # the pause after a failure is over
     PARK = auto()  # it has only waited until its entity went idle
-    STICK = auto()  # the attempt that was just released has met a bug
+    STICK = auto()  # its last attempt has met a bug, or its arguments do not fit
     WAKE = auto()
     CANCEL = auto()
     END = auto()  # its hook has run, or its entity is deleted

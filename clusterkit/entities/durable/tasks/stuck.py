@@ -17,11 +17,12 @@ from clusterkit.entities.durable.tasks.lifecycle import STUCK_PAUSE, Event
 from clusterkit.entities.durable.tasks.step_runner import runner_of
 from clusterkit.entities.durable.tasks.step_waits import SECOND
 from clusterkit.entities.retry_pause import retry_pause
-from clusterkit.errors import Rejected, StepFailed
+from clusterkit.errors import DecodeError, Rejected, StepFailed
 from clusterkit.runtime.faults import text_of
 from clusterkit.runtime.process.crash_hints import hint_for
 from clusterkit.runtime.process.task_run import failures_in
 from clusterkit.store.step_rows import MAX_MESSAGE, MAX_TYPE, NEVER, OPEN, Step
+from clusterkit.wire.state.rename_detector import RenamedField
 
 if TYPE_CHECKING:
     from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
@@ -46,6 +47,20 @@ def bug_of(run: Run) -> BaseException | None:
     return next((e for e in errors if not isinstance(e, Rejected | StepFailed)), None)
 
 
+def check_arguments(tasks: DurableTasks, turn: Turn, record: TaskRecord) -> None:
+    """Make a task stuck if its arguments do not fit, unless that has to reach its hook."""
+    activation = tasks.activation
+    try:
+        record.spec.check(
+            *record.decode(activation.host.store, activation.kind.retired)
+        )
+    except (DecodeError, TypeError) as error:
+        if is_renamed := isinstance(error, RenamedField):
+            tasks.recovery.report_refused(activation.name, record, error)
+        if is_renamed or record.can_be_stuck:
+            stick(tasks, turn, record, error, "task")
+
+
 def stick(
     tasks: DurableTasks,
     turn: Turn,
@@ -53,7 +68,7 @@ def stick(
     error: BaseException,
     part: Literal["task", "hook"],
 ) -> None:
-    """Let a turn end the attempt of a task as stuck. The turn must end without an undo."""
+    """Let a turn make a task stuck. Its open attempt does not count."""
     activation, cls, name = tasks.activation, type(tasks.server), record.spec.name
     now, last = activation.durables.tables.now(), record.stuck
     if last is None or last.retry < now - MENDED:
@@ -61,6 +76,7 @@ def stick(
     pause = retry_pause(last.tries + 1, activation.runtime.kernel.rng, STUCK_PAUSE)
     is_held = turn.intent is not None and turn.intent.refusal is not None
     line = raising_line(error)
+    turn.after_undo(partial(setattr, record, "stuck", record.stuck))
     step = record.stuck = Step(
         OPEN,
         part,
@@ -70,10 +86,11 @@ def stick(
         error_type=text_of(type(error).__name__, MAX_TYPE),
         error_message="" if is_secret(cls, name) else text_of(error, MAX_MESSAGE),
     ).noted(at=line and text_of(line[-MAX_LINE:]))
-    tasks.apply(turn, record, Event.RELEASE if record.run else Event.WITHDRAW)
+    if record.status.is_open:
+        tasks.apply(turn, record, Event.RELEASE)
     tasks.apply(turn, record, Event.STICK)
     turn.after_commit(partial(setattr, record, "run", None))
-    record.alarm = 0 if is_held else step.retry
+    record.alarm = step.retry
     turn.after_commit(partial(tasks.recovery.alarms.expect, pause))
     if record.run is not None:
         record.run.is_cut = True  # its outcome does not count

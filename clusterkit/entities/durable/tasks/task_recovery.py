@@ -25,6 +25,7 @@ from clusterkit.clock import simulated_clock
 from clusterkit.entities.durable.starter import Starter
 from clusterkit.entities.durable.tasks.alarms import AlarmScheduler
 from clusterkit.entities.durable.tasks.simulated_restarts import SimulatedRestarts
+from clusterkit.entities.durable.tasks.statements import count_stuck
 from clusterkit.entities.durable.tasks.takeover import Takeover
 from clusterkit.entities.durable.tasks.unknown_tasks import REMEDY
 from clusterkit.errors import StoreError
@@ -51,6 +52,9 @@ PAGE: Final = 1000
 PAUSE: Final = 5.0
 IDLE_PAUSE: Final = 30.0
 """Seconds between two pages; `IDLE_PAUSE` applies while the kind has no records."""
+
+COUNT_PAUSE: Final = 25.0
+"""The least seconds between two counts of the stuck tasks."""
 
 RETRY: Final = 1.0
 """Seconds between two tries to start an entity, or to read a page."""
@@ -121,6 +125,7 @@ class TaskRecovery:
         timers: The timers of the tasks that wait in memory.
         takeover: Holds tasks back after another host has won a conflict of commits.
         step_counts: What `step_log` has counted, by metric, task and further labels.
+        stuck_count: The last result of `count_stuck`, which covers all hosts.
         unrecorded: By entity, the ids of the records whose attempts have ended on this
             host, although it could not commit that.
         late_errors: By entity, the errors of transactions of `ExactlyOnce` that have
@@ -143,6 +148,7 @@ class TaskRecovery:
         self.late_errors: dict[str, dict[tuple[str, str], Exception]] = {}
         self.store_file = durables.host.store.database().path
         self.step_counts: Counter[tuple[str, ...]] = Counter()
+        self.stuck_count, self._counted_at = 0, -inf
         self.alarms = AlarmScheduler(durables.host, kind.name)
         self.timers = RetryTimers(durables.host)
         self.takeover = Takeover(durables, kind, self._wanted.__contains__)
@@ -328,15 +334,23 @@ class TaskRecovery:
         return has_records
 
     async def _read(self, after: Row) -> list[Row]:
-        def query(transaction: Transaction) -> tuple[list[Row], float, int]:
+        def query(transaction: Transaction) -> tuple[list[Row], float, int, int]:
             page = _page(self._kind.name, after, transaction)
-            return page, *self.alarms.seconds_to_first(transaction)
+            wait, now = self.alarms.seconds_to_first(transaction)
+            stuck = self.stuck_count
+            if is_count_due and (stuck or page or wait < inf):
+                stuck = count_stuck(self._kind.name, transaction)
+            return page, wait, now, stuck
 
+        if is_count_due := trio.current_time() >= self._counted_at + COUNT_PAUSE:
+            self._counted_at = trio.current_time()
         while True:
             try:
                 await self._durables.tables.prepare()
                 asked_at = trio.current_time()
-                page, wait, now = await self._durables.host.poll.read(query, self._rows)
+                page, wait, now, self.stuck_count = await self._durables.host.poll.read(
+                    query, self._rows
+                )
             except StoreError as error:
                 self.report("tasks_not_read", error=describe(error))
             else:

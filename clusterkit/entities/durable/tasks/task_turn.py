@@ -15,7 +15,7 @@ from clusterkit.entities.durable import outcome
 from clusterkit.entities.durable.tasks import attempts
 from clusterkit.entities.durable.tasks.step_runner import runner_of
 from clusterkit.entities.durable.tasks.step_try import current_try
-from clusterkit.errors import Rejected
+from clusterkit.errors import ConfigError, Rejected
 from clusterkit.runtime.faults import ungrouped
 from clusterkit.runtime.process.task_turn import TaskTurn
 
@@ -56,7 +56,7 @@ class DurableTaskTurn(TaskTurn):
         current_turn.set(None)
         raised, error = error, None if error is None else ungrouped(error)
         await super().__aexit__(kind, error, traceback)
-        if error is None or isinstance(error, Rejected):
+        if error is None or (isinstance(error, Exception) and self._only_undoes(error)):
             await self._tasks.wait(self._settled)
             if not self._has_succeeded:  # the entity restarts
                 self.run.cut()
@@ -64,9 +64,12 @@ class DurableTaskTurn(TaskTurn):
         if error is not None and error is not raised:
             raise error from error.__cause__  # so that `except Rejected` catches it
 
+    def _only_undoes(self, error: BaseException) -> bool:
+        return isinstance(error, Rejected)
+
     def failed(self, error: BaseException) -> None:
         """Stop the task without its hook, unless the error only undoes the turn."""
-        if not isinstance(error, Rejected):
+        if not self._only_undoes(error):
             super().failed(error)
 
     async def run_block(self) -> None:
@@ -81,7 +84,7 @@ class DurableTaskTurn(TaskTurn):
         if record.spec.durable:
             turn.message_id = partial(tasks.random_id, record)
             turn.has_stable_id = False
-        await outcome.run_info(turn, self._lend_block)
+        await self._run_in(turn)
         if turn.error is None:
             if self._is_bare and turn.has_changes and (runner := runner_of(run)):
                 runner.volatile.has_bare_change = True
@@ -90,6 +93,9 @@ class DurableTaskTurn(TaskTurn):
             attempts.note_crash(tasks, turn, record)
         self._has_succeeded = turn.error is None
         tasks.activation.end(turn)
+
+    async def _run_in(self, turn: Turn) -> None:
+        await outcome.run_info(turn, self._lend_block)
 
     async def _lend_block(self) -> None:
         try:
@@ -101,3 +107,41 @@ class DurableTaskTurn(TaskTurn):
     def _settle(self, error: NotSaved | None) -> None:
         self._has_succeeded = self._has_succeeded and error is None
         self._settled.set()
+
+
+class SagaTurn(DurableTaskTurn):
+    """One turn of a saga. Any error only undoes it. Outside of steps it may only read."""
+
+    _late_error: Exception | None = None
+
+    async def __aexit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> None:
+        await super().__aexit__(kind, error, traceback)
+        if error is None and self._late_error is not None:
+            raise self._late_error
+
+    def _only_undoes(self, error: BaseException) -> bool:
+        return True
+
+    async def _run_in(self, turn: Turn) -> None:
+        try:
+            await TaskTurn.run_block(self)
+            if self._is_bare:
+                self._refuse_changes(turn)
+            await outcome.finish(turn)
+        except Exception as error:  # noqa: BLE001 - it is raised in the saga
+            self._late_error = error
+            outcome.undo(turn)
+
+    def _refuse_changes(self, turn: Turn) -> None:
+        kept = turn.activation.kept
+        is_marked = turn.deleted is not None or turn.reminders is not None
+        if is_marked or turn.has_effects or kept.encode() != kept.row:
+            raise ConfigError(
+                f"a run.turn() of the saga {self.run.label} may only read, since it runs "
+                "again at each start; its change is undone. Make it with run.update"
+            )

@@ -1,0 +1,320 @@
+"""A bug keeps a saga, or the hook of a task with steps, until a deploy mends it."""
+
+import asyncio  # noqa: TID251
+from functools import partial
+from itertools import pairwise
+
+import pytest
+import trio
+import uvloop
+
+import clusterkit
+from clusterkit import aio
+from clusterkit.actors.callables import result_of
+from clusterkit.cli.output.store_lists import step_error
+from clusterkit.entities.durable.tasks.statements import count_stuck
+from clusterkit.errors import ConfigError, Rejected, StepFailed
+from clusterkit.inspection.task_list import TaskFilter, select
+from clusterkit.metrics import Metrics
+from tests.aio.running import HERE, until
+from tests.durable.tasks.sagas import STORE, Facts, Saga, events, on_both_loops, once
+from tests.metrics.samples import total
+from tests.store.nodes import node_with
+
+
+def buggy(where, loop="asyncio", **options):
+    """Return a saga that raises in its `task` or `hook`, while it `has_bug`."""
+
+    def check(part):
+        if saga.has_bug and part == where:
+            saga.failures.append(saga.sim.wall())
+            raise NameError("typo")
+
+    async def script(order, run):
+        await run.step("charge", saga.effect, "charge")
+        check("task")
+        return await run.step("ship", saga.effect, "ship")
+
+    class Ends(list):
+        def append(self, run):
+            check("hook")
+            super().append(run)
+
+    saga = Saga(script, loop, **{"is_saga": True, "attempts": 1} | options)
+    saga.has_bug, saga.failures, saga.ends = True, [], Ends()
+    return saga
+
+
+async def failed(saga):
+    which = TaskFilter(None, None, only_failed=True)
+    work = partial(select, which, ("", "", 0), 9, str)
+    return await saga.node.store.database().read_in_background(work)
+
+
+async def deploy(saga, cls, **options):
+    await saga.sim.stop(saga.node.name)
+    saga.cls, name = cls, saga.node.name + "a"
+    saga.node = await saga.sim.start(name, entities=[cls], store=STORE, **options)
+
+
+async def fail(error) -> None:
+    raise error
+
+
+@pytest.mark.long
+@on_both_loops
+@pytest.mark.parametrize(("where", "is_saga"), [("task", True), ("hook", False)])
+@once
+async def test_pauses_double_to_ten_minutes_until_a_rollback(sim, loop, where, is_saga):
+    saga = buggy(where, loop, is_saga=is_saga)
+    await saga.start(sim)
+    await sim.skip(3000)
+    pauses = [b - a for a, b in pairwise(saga.failures)]
+    assert len(pauses) > 11
+    for n, pause in enumerate(pauses):
+        assert min(2**n, 600) / 2 <= pause <= min(2**n, 600) + 3
+    await saga.kill()
+    saga.has_bug = False
+    await sim.skip(601)
+    assert (await saga.end()).result == "ship"
+    assert saga.calls == ["charge", "ship"]
+
+
+@pytest.mark.parametrize("where", ["task", "hook"])
+@pytest.mark.parametrize("secret", [False, True])
+@once
+async def test_an_operator_finds_it_and_retries(sim, caplog, where, secret):
+    saga, metrics = buggy(where, secret=secret), Metrics()
+    await saga.start(sim)
+    await sim.skip(100)
+    await deploy(saga, saga.cls, middleware=[metrics])
+    await trio.sleep(1)
+    assert total(metrics, "tasks_stuck", kind="order") == 1
+    [task] = await failed(saga)
+    assert (task["state"], task["step"]["verb"]) == ("stuck", where)
+    error = "NameError" if secret else "NameError: typo"
+    assert step_error(task["step"]).startswith(f"{error}, at {__file__}:")
+    assert ("typo" in events(caplog, "task_stuck")[0].getMessage()) != secret
+    assert not events(caplog, "task_failed")
+    saga.has_bug = False
+    assert await saga.repair("retry")
+    assert (await saga.end(within=2)).result == "ship"
+    await trio.sleep(60)
+    assert total(metrics, "tasks_stuck", kind="order") == 0
+
+
+@pytest.mark.parametrize("where", ["task", "hook"])
+@once
+async def test_a_cancelled_task_runs_only_its_hook_until_that_works(sim, where):
+    saga = buggy(where)
+    await saga.start(sim)
+    await sim.skip(20)
+    assert await saga.repair("cancel")
+    starts = len(saga.attempts)
+    if where == "hook":
+        await sim.skip(3000)
+        await saga.kill()
+        [task] = await failed(saga)
+        assert task["state"] == "cancelled"
+        assert 11 < task["step"]["failures"] < 22
+        saga.has_bug = False
+        await sim.skip(601)
+    assert (await saga.end()).outcome == "cancelled"
+    assert len(saga.attempts) == starts
+
+
+@once
+async def test_no_change_wakes_it_and_a_mended_one_is_not_listed(sim):
+    async def script(order, run):
+        assert not bugs
+        await run.until("two", lambda: order.state.items[1:])
+
+    saga, bugs = Saga(script, is_saga=True), []
+    await saga.start(sim)
+    await saga.parked()
+    bugs.append(True)
+    await saga.call("add", 1)
+    await sim.skip(600)
+    starts = len(saga.attempts)
+    await saga.call("note", "a change")
+    with pytest.raises(Rejected):
+        await saga.call("cancel_and_reject")
+    assert len(saga.attempts) == starts
+    assert await failed(saga)
+    bugs.clear()
+    await sim.skip(620)
+    assert not await failed(saga)
+    await saga.call("add", 2)
+    assert (await saga.end()).outcome == "done"
+
+
+def group(*errors):
+    return ExceptionGroup("", errors)
+
+
+@pytest.mark.parametrize(
+    ("error", "bug"),
+    [
+        (Rejected(), None),
+        (group(Rejected(), group(StepFailed("a", "OSError", ""))), None),
+        (group(Rejected(), group(KeyError())), "KeyError"),
+        (asyncio.CancelledError(), "CancelledError"),
+    ],
+)
+@once
+async def test_only_rejections_and_failed_steps_end_a_saga(sim, error, bug):
+    saga = Saga(lambda *_: fail(error), "asyncio", is_saga=True)
+    await saga.start(sim)
+    await trio.sleep(0.3)
+    assert [run.error for run in saga.ends] == ([] if bug else [error])
+    if bug:
+        assert bug in (await failed(saga))[0]["step"]["error"]
+        await saga.call("remove")
+        assert not any((saga.records(), saga.steps(), saga.alarms()))
+
+
+@once
+async def test_a_config_error_in_a_step_is_a_failed_try(sim):
+    saga = Saga(lambda _, run: run.step("a", fail, ConfigError("x")), is_saga=True)
+    await saga.start(sim)
+    await trio.sleep(4)
+    assert saga.steps()["a"].tries > 1
+
+
+@once
+async def test_after_a_deploy_of_a_plain_task_the_error_reaches_the_hook(sim):
+    saga = buggy("task")
+    await saga.start(sim)
+    await trio.sleep(2)
+    plain = Saga(saga.script, "asyncio")
+    saga.ends = plain.ends
+    await deploy(saga, plain.cls)
+    assert type((await saga.end()).error) is NameError
+    assert saga.calls == ["charge"]
+
+
+@pytest.mark.parametrize("mark", [clusterkit.saga, clusterkit.task(durable=True)])
+@once
+async def test_arguments_that_do_not_fit_wait_for_a_rollback(sim, mark):
+    class Next(clusterkit.DurableEntity[Facts], kind="order"):
+        @mark
+        async def work(self, run, added):
+            raise AssertionError
+
+    saga = Saga(lambda _, run: run.sleep("a", 30), attempts=1)
+    await saga.start(sim)
+    await trio.sleep(1)
+    good = saga.cls
+    await deploy(saga, Next)
+    await sim.skip(100)
+    [task] = await failed(saga)
+    assert "'added'" in task["step"]["error"]
+    assert task["step"]["failures"] > 5
+    await deploy(saga, good)
+    await sim.skip(601)
+    assert (await saga.end()).outcome == "done"
+
+
+async def take_turns(order, run):
+    """Try each kind of change in a bare turn; return the items that have stayed."""
+
+    async def in_turn(change) -> None:
+        async with run.turn():
+            await result_of(change())
+
+    async def change_and_fail():
+        order.state.items.append(0)
+        raise KeyError
+
+    for change in (
+        lambda: order.state.items.append(1),
+        lambda: order.history.append("a"),
+        order.delete,
+        order.work["other"].start,
+        order.work.cancel,
+    ):
+        with pytest.raises(ConfigError, match=r"run\.update"):
+            await in_turn(change)
+    with pytest.raises(KeyError):
+        await in_turn(change_and_fail)
+    await run.step("add", in_turn, lambda: order.state.items.append(2))
+    async with run.turn():
+        return [*order.state.items]
+
+
+@on_both_loops
+@once
+async def test_a_bare_turn_only_reads_and_an_error_only_undoes(sim, caplog, loop):
+    saga = Saga(take_turns, loop, is_saga=True)
+    await saga.start(sim)
+    assert (await saga.end()).result == [2]
+    assert not [r for r in caplog.records if r.levelname == "ERROR"]
+
+
+@once
+async def test_a_timeout_only_undoes_a_turn(sim):
+    async def script(order, run):
+        with trio.move_on_after(1):
+            async with run.turn():
+                order.state.count = 1
+                await trio.sleep(2)
+
+    saga = Saga(script, is_saga=True)
+    await saga.start(sim)
+    assert (await saga.end()).attempt == 1
+    assert (await saga.call("show"))[2] == 0
+
+
+@pytest.mark.long
+def test_a_real_node_under_uvloop(tmp_path):
+    async def script(order, run):
+        items = await take_turns(order, run)
+        async with asyncio.TaskGroup() as branches:
+            if run.attempt == 1:
+                branches.create_task(fail(NameError()))
+        return items
+
+    class Ends(list):
+        def append(self, run):
+            assert run.attempt > 2
+            super().append(run)
+
+    async def main():
+        options = {"store": str(tmp_path / STORE), **HERE}
+        async with (
+            asyncio.timeout(60),
+            aio.create_cluster("a", entities=[saga.cls], **options) as saga.node,
+        ):
+            await saga.call("begin")
+            await until(lambda: saga.ends)
+
+    saga = Saga(script, "asyncio", is_saga=True, attempts=1)
+    saga.ends = Ends()
+    uvloop.run(main())
+    assert [(run.result, run.attempt) for run in saga.ends] == [([2], 3)]
+
+
+@pytest.mark.long
+async def test_each_engine_counts_the_stuck_and_the_held(store_url):
+    async def unstorable() -> int:
+        return object()
+
+    async def script(order, run):
+        if order.key == "held":
+            await run.step("a", unstorable)
+        if order.key == "retrying":
+            await run.step("a", fail, OSError())
+        raise NameError
+
+    def states_and_count(transaction):
+        tasks = select(TaskFilter(None, None), ("", "", 0), 9, str, transaction)
+        return [task["state"] for task in tasks], count_stuck("order", transaction)
+
+    saga, keys = Saga(script, is_saga=True), ["held", "retrying", "stuck"]
+    async with node_with(store_url, entities=[saga.cls]) as saga.node:
+        for key in keys:
+            await saga.call("begin", key=key)
+        read = saga.node.store.database().read_in_background
+        with trio.fail_after(30):
+            while await read(states_and_count) != (keys, 2):
+                await trio.sleep(0.05)
