@@ -251,6 +251,9 @@ async def test_a_task_waits_until_a_rollback_or_a_cancel(sim, caplog, end):
     await (await bank.deploy("amount")).call(bank.cls.begin, bank.refund(500))
     await bank.deploy("cents")
     await eventually(lambda: "as after a rename" in caplog.text)
+    await eventually(
+        lambda: bank.store.execute("select 1 from ck_task where state = 'parked'")
+    )
     [row] = bank.store.execute("select name, state, data, attempt from ck_task")
     await sim.crash("a")
     bank.node = None
@@ -262,6 +265,7 @@ async def test_a_task_waits_until_a_rollback_or_a_cancel(sim, caplog, end):
         NextRelease("account", bank.cls).bind_task("ann", 1, *row[:3])
     if end == "done":
         await bank.deploy("amount")
+        await sim.skip(30)
     else:
         await account.call(bank.cls.cancel)
     assert await eventually(lambda: bank.ends) == [end]

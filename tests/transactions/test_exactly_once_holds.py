@@ -105,7 +105,9 @@ async def test_only_an_operator_ends_the_hold(sim, caplog, way, prefix, left, st
     assert await results(node, way) == []
     assert "more than keep" in caplog.text
     if way != "reminder":
-        assert "step_held" in caplog.text
+        assert (
+            "step_held" if way in ("step", "update") else "task_stuck"
+        ) in caplog.text
         assert f"message_id={World.seen[0]}" in caplog.text
         await retry_failed(node)  # alone, it permits nothing
         assert await results(node, way) == []

@@ -114,7 +114,9 @@ def _show_if_failed(
         show(activation, handler, record, origin, error, None)
 
 
-async def run_info(turn: Turn, handle: Callable[[], Awaitable[None]]) -> None:
+async def run_info(
+    turn: Turn, handle: Callable[[], Awaitable[None]], *, may_crash: bool = True
+) -> None:
     """Run a turn for `handle_info`. It has no sender, and middleware does not see it."""
     try:
         await handle()
@@ -123,7 +125,7 @@ async def run_info(turn: Turn, handle: Callable[[], Awaitable[None]]) -> None:
         turn.has_ended = True
         if not is_crash(error):
             raise
-        _fail(turn, error, is_answer=False)
+        _fail(turn, error, is_answer=not may_crash)
 
 
 async def finish(turn: Turn) -> None:

@@ -54,7 +54,7 @@ async def run_hook(tasks: DurableTasks, run: Run) -> None:
         )
         if spec.durable:
             hook = partial(Intent(f"{OF_HOOK}{record.id}").run, turn, hook)
-        await outcome.run_info(turn, hook)
+        await outcome.run_info(turn, hook, may_crash=not spec.is_saga)
     refusal = turn.intent.refusal if turn.intent else None
     if turn.error is not None and (refusal or record.can_be_stuck):
         stuck.stick(tasks, turn, record, refusal or turn.error, "hook")

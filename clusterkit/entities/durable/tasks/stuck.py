@@ -99,8 +99,8 @@ def stick(
         "task_stuck",
         name,
         level=logging.ERROR,
-        # The crash of a hook is logged with its traceback.
-        raised=as_logged(error, cls, name) if part == "task" else None,
+        # The log of a crash has the traceback already.
+        raised=as_logged(error, cls, name) if turn.crash is None else None,
         entity=activation.name,
         task=record.label,
         message_id=turn.message_id if is_held else None,
