@@ -5,8 +5,10 @@ import logging
 from collections import defaultdict
 from contextlib import suppress
 from contextvars import ContextVar
+from dataclasses import dataclass
 from decimal import Decimal
 from functools import partial
+from typing import NamedTuple
 from uuid import UUID
 
 import pytest
@@ -18,9 +20,18 @@ from clusterkit.entities.durable.tasks import simulated_restarts
 from clusterkit.entities.durable.tasks.step_arguments import copied, digest
 from tests.aio.running import HERE, until
 
-from .sagas import STORE, Saga, events, on_both_loops, once
+from .sagas import STORE, Facts, Saga, events, on_both_loops, once
 
 tenant = ContextVar("tenant", default="nobody")
+
+
+@dataclass(frozen=True)
+class Payment:
+    id: object
+
+
+class Line(NamedTuple):
+    id: object
 
 
 async def nothing(*_: object) -> None:
@@ -104,6 +115,7 @@ def test_a_copy_keeps_types_cycles_and_other_objects():
 def test_a_digest_tells_values_apart(make):
     def digests(value):
         forms = value, [value], {"id": (value,)}, {value: 0.5}, {value}
+        forms += Payment(value), [Line(value)]
         yield from (digest(nothing, [form, [0] * 50], b"") for form in forms)
         yield digest(partial(nothing, id=value), [[0] * 5000], b"")
 
@@ -253,6 +265,7 @@ async def test_harmless_differences_are_no_divergence(sim, loop, caplog):
         saga.calls.append(service := object())
         items = [0, 8, 16][:: (-1) ** len(saga.attempts)]
         values = service, order, {*items}, dict.fromkeys(items), clusterkit.now()
+        values += Facts(count=len(saga.attempts)), Payment(saga.attempts)
         await run.step("a", nothing, *values, sim.now, lambda: 0, "\ud800", 10**5000)
         for item in items if len(saga.attempts) > 3 else sorted(items[1:2]):
             await saga.together(partial(run.step, f"b {item}", nothing, item))
@@ -288,6 +301,30 @@ async def test_a_branch_may_cancel_the_method_sooner(sim, loop, caplog):
     await sim.skip(120)
     await ends_quietly(saga, caplog)
     assert len(saga.attempts) > 1
+
+
+@on_both_loops
+@once
+async def test_a_step_that_a_timer_has_cancelled_is_no_divergence(sim, loop, caplog):
+    async def hang() -> None:
+        await saga.sleep(100)
+
+    async def script(_, run):
+        if loop == "trio":
+            with trio.move_on_after(2):
+                await run.step("hang", hang)
+        else:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(2):
+                    await run.step("hang", hang)
+        await run.step("undo", saga.effect, "undo")
+        await run.sleep("parked", 60)
+
+    saga = Saga(script, loop, is_saga=True)
+    await saga.start(sim)
+    await sim.skip(120)
+    await ends_quietly(saga, caplog)
+    assert (saga.attempts, saga.calls) == ([1, 1], ["undo"])
 
 
 @on_both_loops

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter, OrderedDict, defaultdict, deque
 from copy import copy
+from dataclasses import fields, is_dataclass
 from decimal import Decimal
 from functools import partial
 from hashlib import blake2b
@@ -44,13 +45,13 @@ def digest(function: object, args: Sequence[Any], key: bytes) -> str:
 
     It ignores their order, which sets and branches do not keep.
     """
-    level, room = [*args], MAX_VALUES
-    if type(function) is partial:  # its containers are shared, so a try may change them
-        bound = *function.args, *function.keywords.values()
-        level += [value for value in bound if type(value) in _COMPARED]
+    if not args and type(function) is not partial:
+        return ""
+    level, room = [function, *args], MAX_VALUES
     texts: list[str] = []
     while level:
-        texts += [_COMPARED[type(v)](v) for v in level if type(v) in _COMPARED]
+        parts = [part for value in level for part in _fixed_parts(value)]
+        texts += [_COMPARED[type(v)](v) for v in parts if type(v) in _COMPARED]
         nested = [v for v in level if type(v) in _CONTAINERS]
         if not nested or (room := room - sum(map(len, nested))) < 0:
             break
@@ -58,3 +59,18 @@ def digest(function: object, args: Sequence[Any], key: bytes) -> str:
         level = [value for container in nested for value in container]
     data = "\0".join(sorted(texts)).encode(errors="surrogatepass")
     return blake2b(data, digest_size=4, key=key).hexdigest() if texts else ""
+
+
+def _fixed_parts(value: Any) -> Sequence[Any]:
+    """Return the fields of a partial, named tuple or frozen dataclass, or a plain value.
+
+    Containers in those are not copied, so a try may change them.
+    """
+    cls = type(value)
+    if cls in _COMPARED or cls in _CONTAINERS:
+        return (value,)
+    if cls is partial:
+        return *value.args, *value.keywords.values()
+    if is_dataclass(cls) and cls.__hash__ not in (None, object.__hash__):
+        return [getattr(value, f.name, None) for f in fields(cls) if f.compare]
+    return value if issubclass(cls, tuple) and hasattr(cls, "_fields") else ()
