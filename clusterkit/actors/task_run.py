@@ -133,6 +133,8 @@ class TaskRun:
             function: It needs a return annotation, so it cannot be a lambda. The `call`
                 of a reference has that of its handler.
             args: Its arguments. They are not stored.
+                In a saga, each try gets copies of the lists, dicts and sets among them.
+                Their texts, integers, decimals and UUIDs must be the same at each start.
             tries: How many tries may fail. Give a number only if you catch `StepFailed`.
                 The death of a host uses up none.
             timeout: Seconds, or a `timedelta`, for each try. A slower try is cancelled, and

@@ -8,6 +8,9 @@ The record of a durable task is a row in the store. An entity
 that is loaded resumes its recorded tasks with the turn of `init` (`resumption`), and `task_recovery`
 starts the entities that have such rows.
 
+`divergence` compares a run with the stored steps and their `step_arguments`. In a test,
+`simulated_restarts` provokes that after each step of a saga.
+
 `takeover` holds an attempt back while another host runs the task. `attempt_release`
 keeps a shutdown from using up attempts.
 
