@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 from collections import deque
+from contextlib import AbstractContextManager, nullcontext
 from contextvars import Context
 from math import inf
 from typing import TYPE_CHECKING, Final
@@ -131,7 +133,8 @@ class Waiter:
         while not (self.is_notified or is_late):
             self._future = loop.create_future()
             try:
-                await self._future
+                with _anyio_shield(cancelled):
+                    await self._future
             except asyncio.CancelledError as error:
                 # anyio cancels again at each await, but any other comes only once.
                 if cancelled is None or "cancel scope" in str(cancelled):
@@ -139,3 +142,11 @@ class Waiter:
         if timer is not None:
             timer.cancel()
         return cancelled
+
+
+def _anyio_shield(cancelled: BaseException | None) -> AbstractContextManager[object]:
+    """Keep anyio from repeating its cancellation in each pass of the loop."""
+    if "cancel scope" in str(cancelled) and (anyio := sys.modules.get("anyio")):
+        scope: AbstractContextManager[object] = anyio.CancelScope(shield=True)
+        return scope
+    return nullcontext()

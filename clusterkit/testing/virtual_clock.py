@@ -22,6 +22,8 @@ from typing import TYPE_CHECKING, Any, Final
 import trio
 from trio.abc import Clock
 
+from clusterkit.actors.tasks import current_run
+
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Generator, Iterator
     from random import Random
@@ -299,11 +301,13 @@ _sleep, _sleep_until = trio.sleep, trio.sleep_until
 
 
 def _virtual_clock() -> VirtualClock | None:
-    """Return the clock of the current run, if it is virtual.
+    """Return the clock of the current run, if it is virtual and the caller may sleep on it.
 
     A module that is imported during a simulation can keep the two functions below, with
     `from trio import sleep`. So they must work in every later run.
     """
+    if getattr(current_run.get(), "steps", None) is not None:
+        return None  # a durable task's timers must show as cancel scopes
     runner = getattr(_run.GLOBAL_RUN_CONTEXT, "runner", None)
     return runner.clock if runner and type(runner.clock) is VirtualClock else None
 

@@ -73,7 +73,7 @@ class StepWaits:
         self.open: dict[str, float] = {}
         self._waiting: set[str] = set()  # those of them that pause, sleep or watch
         self._blocked: dict[str, trio.Event] = {}  # those that are blocked in `wait`
-        self._deferred: dict[str, trio.Event] = {}  # those that are blocked in `defer`
+        self._deferral: trio.Event | None = None  # wakes those in `defer`
         self._changed_at = 0
         self._had_loss = False  # at the last check since that time
 
@@ -163,24 +163,41 @@ class StepWaits:
         return activation.host.holds.is_leaving(activation)
 
     async def defer(self, name: str) -> None:
-        """Leave a try to the next host. This returns only if the entity stays after all."""
+        """Leave a try to the next host. This returns only if the entity stays after all.
+
+        Cancellation:
+            Only the end of the run ends the wait. Otherwise a deploy would make a timeout
+            around the step expire.
+        """
         self._waiting.add(name)
         self._note_change()
-        try:
-            await self._ask(self._block_while_leaving, name)
-        finally:
-            self._deferred.pop(name, None)
-        self._commits.require_alive()
+        while self.is_entity_leaving:
+            await self._ask(self._block_shielded)
+            self._commits.require_alive()
 
-    async def _block_while_leaving(self, name: str) -> None:
-        while self.is_entity_leaving and self._commits.is_alive:
-            woken = self._deferred[name] = trio.Event()
-            with trio.move_on_after(MOVE_CHECK):
-                await woken.wait()
+    async def _block_shielded(self) -> None:
+        if self._commits.is_alive and self._runtime.nursery is not None:
+            if self._deferral is None or self._deferral.is_set():
+                self._deferral = trio.Event()
+                self._runtime.spawn(self._watch_move, self._deferral)
+            with trio.CancelScope(shield=True):
+                await self._deferral.wait()
+        await trio.lowlevel.checkpoint()
+
+    async def _watch_move(self, over: trio.Event) -> None:
+        """Set an event when the move is called off, or the node ends."""
+        try:
+            while self.is_entity_leaving and not over.is_set():
+                with trio.move_on_after(MOVE_CHECK):
+                    await over.wait()
+        finally:
+            over.set()
 
     def wake(self) -> None:
         """Let all waits read their steps again."""
-        for woken in (*self._blocked.values(), *self._deferred.values()):
+        if self._deferral is not None:
+            self._deferral.set()
+        for woken in self._blocked.values():
             woken.set()
 
     @property
