@@ -198,6 +198,18 @@ tests:
             exp_annotations: {summary: "No host can read some rows of cart; deploy the newer release."}
   - interval: 1m
     input_series:
+      - series: clusterkit_tasks_stuck{job="clusterkit", node="a", kind="order"}
+        values: 0x9 1x9 0 1x9 0x20
+    alert_rule_test:
+      - {alertname: ClusterkitTaskStuck, eval_time: 9m}
+      - alertname: ClusterkitTaskStuck
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: clusterkit, kind: order}
+            exp_annotations: {summary: "A task of order is stuck; see cluster-cli tasks --failed."}
+      - {alertname: ClusterkitTaskStuck, eval_time: 40m}
+  - interval: 1m
+    input_series:
       - series: clusterkit_step_stuck_retries_total{job="clusterkit", node="a", kind="order", task="pay"}
         values: 0x20 1x59 2x90
     alert_rule_test:

@@ -142,7 +142,7 @@ TASKS: Final = Command(
         Option(
             flags=("--failed",),
             name="failed",
-            help="Only tasks with a step that is retried. It adds those that have ended as failed.",
+            help="Only tasks that are stuck or have a failing step. It adds those that have ended as failed.",
         ),
         Option(
             flags=("--active",), name="active", help="Only tasks that are not parked."

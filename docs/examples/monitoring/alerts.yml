@@ -118,6 +118,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.class }}.{{ $labels.task }} has failed on {{ $labels.node }}; see task_failed in its log."
+      # A stuck task does not count while it tries again.
+      - alert: ClusterkitTaskStuck
+        expr: max by (job, kind) (max_over_time(clusterkit_tasks_stuck[5m])) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "A task of {{ $labels.kind }} is stuck; see cluster-cli tasks --failed."
       # The tries of a step are up to an hour apart.
       - alert: ClusterkitStepFailing
         expr: sum by (job, kind, task) (increase(clusterkit_step_stuck_retries_total[75m])) > 0

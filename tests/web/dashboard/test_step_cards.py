@@ -5,8 +5,20 @@ import trio
 from clusterkit.testing import simulated
 from clusterkit.web.dashboard.renderer import compiled_templates
 from tests.cli.test_tasks import OUTAGE, Order
+from tests.durable.tasks.test_stuck_tasks import buggy
 from tests.web.dashboard.clusters import MARKUP
 from tests.web.dashboard.test_kind_page import Page
+
+
+@simulated(seeds=[0])
+async def test_a_stuck_task_has_its_error_file_and_line(sim):
+    compiled_templates()
+    await (saga := buggy("task")).start(sim)
+    await sim.skip(1000)
+    for key in ({}, {"key": "k"}):
+        text = " ".join((await Page(saga.node).cards(entities="order", **key)).values())
+        assert "NameError: typo" in text
+        assert "test_stuck_tasks.py:" in text
 
 
 @simulated(seeds=[0])

@@ -2,7 +2,7 @@
 
 A turn only changes the `task_record` of a task, and `durable_tasks` starts or stops the
 task after the commit. `lifecycle` has the states, and `attempts` counts the runs. `launch`
-begins one, and `hook_turn` ends the task.
+begins one, and `hook_turn` ends the task. `stuck` keeps one that has met a bug.
 
 The record of a durable task is a row in the store. An entity
 that is loaded resumes its recorded tasks with the turn of `init` (`resumption`), and `task_recovery`
