@@ -365,6 +365,9 @@ def task(
     `drain_timeout` for a handler that may start one. A cancelled task has a quarter of
     `drain_timeout` to end. After that the actor logs `task_abandoned`, and ends without it.
 
+    During the grace, no try of a `step` or `update` begins. The task moves as soon as its
+    running tries are stored, so a grace only has to cover its longest step.
+
     A durable task starts again about a second after its entity has crashed, and as soon as
     its key has a new owner. A new host with seeds or discovery first looks for the other
     hosts, for up to 24 seconds. If the entity cannot start, the host logs `tasks_wait` and

@@ -233,7 +233,8 @@ class ClusterSimulation(Simulation):
         The clock of trio and asyncio does not jump. At each stop it moves by the time that
         the work takes, plus a twentieth of a second. So sleeps, timers, leases and `idle`
         hardly notice a skip. Only an entity with a task that waits in a step counts skipped
-        time as idle, so that task is parked as in real time.
+        time as idle, so that task is parked as in real time. One that must stay in memory logs
+        `task_not_parked`; its stored waits follow the skip, and its own timers do not.
 
         Each stop costs time, however far apart the stops are. For tens of thousands of
         stops, raise the `limit` of `simulated`.

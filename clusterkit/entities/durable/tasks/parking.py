@@ -4,6 +4,8 @@ A task that only waits is *parked* when its entity goes idle. Its method is canc
 record gets the state `PARKED`, and an alarm stands for its first deadline. It starts from its
 top again when the alarm is due, or when a turn changes what its conditions may read. That
 turn's own commit unparks it, so a host that dies cannot lose the wake-up.
+
+A task stays in memory while it has `volatile_state`.
 """
 
 from __future__ import annotations
