@@ -77,6 +77,10 @@ class Runner:
         """Return the task of trio or asyncio that runs the calling code."""
         return trio.lowlevel.current_task()
 
+    async def checkpoint(self) -> None:
+        """Let the loop of the calling method make one pass."""
+        await trio.lowlevel.checkpoint()
+
     def is_cancelling(self) -> bool:
         """Return whether the code runs in an asyncio task that was asked to cancel."""
         return False

@@ -38,7 +38,9 @@ class TaskRun:
 
     Each of these is a *step*, and is stored under its name. A name counts once in a run, so
     a loop puts its item into the name. Steps may run in any order, and at the same time.
-    The store does not keep their order, so pass the winner of a race through `update`.
+    Their outcomes return in the order in which they were stored, so a race keeps its winner.
+    After a step has raised its failure, a new `step` or `update` waits for the tries that were
+    running then. The hook waits for all tries.
     After a deploy, an added step runs, a removed one is ignored, and a renamed one runs again.
     A task has at most 10,000 steps and 16 MiB of results. The commit of its hook deletes them.
     After the first refusal it may store 1,000 more steps of 1 KiB each, so it can compensate.
@@ -156,7 +158,8 @@ class TaskRun:
             step; pass that to services as an idempotency key.
 
         Cancellation:
-            Cancels the function. That is not stored, so a later start runs it again.
+            Cancels the function. The next new step stores that. A later start waits here to
+            be cancelled again, so a timer around the step runs anew; prefer `timeout`.
         """
         result: T = await self._step_runner().step(name, function, args, tries, timeout)
         return result
@@ -190,7 +193,8 @@ class TaskRun:
             Its changes, posts, events and log entries take effect once.
 
         Cancellation:
-            Undoes the turn, unless the function has returned.
+            Undoes the turn, unless the function has returned. It stays cancelled, as a
+            `step` does.
         """
         return await self._step_runner().update(name, function, args)
 
@@ -234,7 +238,7 @@ class TaskRun:
             ConfigError: The name or the place is wrong, as for `step`.
 
         Cancellation:
-            Ends the wait. A later start keeps the deadline.
+            Ends the wait. It stays cancelled, as a `step` does.
         """
         return await self._step_runner().until(name, condition, timeout)
 
@@ -250,7 +254,7 @@ class TaskRun:
             ConfigError: The name or the place is wrong, as for `step`.
 
         Cancellation:
-            Ends the wait. A later start keeps the deadline.
+            Ends the wait. It stays cancelled, as a `step` does.
         """
         await self._step_runner().sleep(name, duration)
 
@@ -285,6 +289,9 @@ class StepBackend(Protocol):
     @property
     def try_number(self) -> int:
         """See `TaskRun.try_number`."""
+
+    async def wait_for_tries(self) -> None:
+        """Wait on trio for the tries that the method has left behind."""
 
     def refuse(self) -> None:
         """End all waits, since the run is over."""

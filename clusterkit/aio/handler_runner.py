@@ -137,6 +137,10 @@ class HandlerRunner(Runner):
         """Return the task of asyncio that runs the calling code."""
         return _running_task()
 
+    async def checkpoint(self) -> None:
+        """Let the asyncio loop make one pass."""
+        await asyncio.sleep(0)
+
     def is_cancelling(self) -> bool:
         """Return whether the code runs in an asyncio task that was asked to cancel."""
         task = _running_task()

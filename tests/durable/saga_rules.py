@@ -24,6 +24,7 @@ from clusterkit.entities.durable.tasks import (
 from clusterkit.entities.durable.tasks.alarms import AlarmScheduler
 from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
 from clusterkit.entities.durable.tasks.parking import Parking, tasks_of
+from clusterkit.entities.durable.tasks.step_runner import StepRunner
 from clusterkit.entities.durable.tasks.stored_steps import StoredSteps
 from clusterkit.entities.durable.tasks.takeover import Takeover
 from clusterkit.entities.reminders.clock_watch import ClockWatch
@@ -86,6 +87,11 @@ def stay_on_standby(takeover, _, name):
     del takeover._conflicts[name]
 
 
+def begin_steps_at_once(patch):
+    returns_later(StepRunner, "_begin")(patch)
+    returns_later(step_commits.StepCommits, "check")(patch)
+
+
 def new_step_ids(patch):
     patch.setattr(step_try, "message_id", lambda *_: str(next(numbers)))
     numbers = count()
@@ -122,7 +128,7 @@ RULES = {
         saga(0.5),
     ),
     "a stored failure cancels the other branches before they try": SagaRule(
-        returns_later(step_commits.StepCommits, "check"),
+        begin_steps_at_once,
         "resumes",
         options=saga(0, seconds=1.5, timeout=0.5, action="", rest=4) | {"settled": 30},
     ),

@@ -95,6 +95,7 @@ class Run(TaskRun):
         self.overdue: TimeoutError | None = None
         self.stopped, self.finished = trio.Event(), trio.Event()
         self._scope = trio.CancelScope()
+        self._tries_scope: trio.CancelScope | None = None
         self._coroutine: object = None
         self._cancel_timer: Timer | None = None
 
@@ -149,8 +150,10 @@ class Run(TaskRun):
 
     def cancel(self) -> None:
         """Cancel the method, as soon as it is not in a turn."""
+        if self._tries_scope is not None and (self.is_cut or not self.is_cancelled):
+            self._tries_scope.cancel()
         self.is_cancelled = True
-        if self.stopped.is_set() or self._scope.cancel_called:
+        if self.stopped.is_set() or self._scope.cancel_called or self._tries_scope:
             return
         if not any(turn.is_open for turn in self.turns):
             self._scope.cancel()
@@ -220,6 +223,9 @@ class Run(TaskRun):
                 self._cancel_timer.cancel()
         self.outcome = self.outcome or "cancelled"
         self._refuse_turns()  # asyncio tasks that the method started may still wait
+        if self.steps is not None and not self.is_cut:
+            with trio.CancelScope() as self._tries_scope:
+                await self.steps.wait_for_tries()
         if not self.stopped.is_set():
             self.stopped.set()
             self.tasks.stopped(self)

@@ -5,7 +5,7 @@ import asyncio  # noqa: TID251
 import pytest
 import trio
 
-from clusterkit.entities.durable.tasks import replay
+from clusterkit.entities.durable.tasks import step_order
 
 from .sagas import Saga, on_both_loops, once
 
@@ -16,7 +16,7 @@ STEPS = 12
 @pytest.mark.parametrize("verb", ["step", "sleep"])
 @once
 async def test_other_tasks_run_while_it_skips(sim, monkeypatch, loop, verb):
-    monkeypatch.setattr(replay, "SLICE", 4)
+    monkeypatch.setattr(step_order, "SLICE", 4)
     passed, seen = [], set()
 
     async def skip(run):
@@ -44,7 +44,7 @@ async def test_other_tasks_run_while_it_skips(sim, monkeypatch, loop, verb):
 
 @once
 async def test_a_loser_does_not_run_while_the_winner_skips(sim, monkeypatch):
-    monkeypatch.setattr(replay, "SLICE", 1)
+    monkeypatch.setattr(step_order, "SLICE", 1)
 
     async def winner(run):
         for n in range(60):

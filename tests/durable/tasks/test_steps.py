@@ -299,7 +299,7 @@ async def test_a_check_that_finds_nothing_is_undone(sim, loop):
 
 @on_both_loops
 @once
-async def test_a_cancellation_undoes_an_update_and_is_not_stored(sim, loop):
+async def test_a_cancellation_undoes_an_update_and_is_stored(sim, loop):
     async def slow(order) -> None:
         saga.calls.append(count(order))
         await saga.sleep(1)
@@ -319,7 +319,7 @@ async def test_a_cancellation_undoes_an_update_and_is_not_stored(sim, loop):
     await trio.sleep(1)
     await saga.kill()
     assert (await saga.end()).outcome == "done"
-    assert saga.calls == [1, 1]
+    assert saga.calls == [1]
     assert await saga.call("show") == (False, [], 0)
 
 

@@ -121,7 +121,7 @@ def accept(tasks: DurableTasks, turn: Turn, record: TaskRecord) -> None:
     steps = record.open_steps | record.steps
     if any("diverged" in step.notes for step in steps.values()):
         names = [name for name, step in steps.items() if "origin" in step.notes]
-        _note(tasks, record, names, turn, origin=None, diverged=None)
+        tasks.steps.note(record, names, turn, origin=None, diverged=None)
         if restarts := tasks.recovery.restarts_of(tasks.activation.name, record):
             restarts.left = 0
 
@@ -133,21 +133,8 @@ def _diverge(runner: StepRunner, names: list[str], what: str) -> None:
 
 
 def _mark(runner: StepRunner, names: Iterable[str], **notes: object) -> None:
-    change = partial(_note, runner.tasks, runner.record, names, **notes)
+    change = partial(runner.tasks.steps.note, runner.record, names, **notes)
     runner.commits.queue(change, trio.Event())
-
-
-def _note(
-    tasks: DurableTasks,
-    record: TaskRecord,
-    names: Iterable[str],
-    turn: Turn,
-    **notes: object,
-) -> None:
-    for name in names:
-        step = record.steps.get(name) or record.open_steps[name]
-        if (changed := step.noted(**notes)) != step:
-            tasks.steps.save(turn, record, name, changed)
 
 
 def report_divergence(

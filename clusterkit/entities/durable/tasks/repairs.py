@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal
 from clusterkit.actors.turn import WAKE
 from clusterkit.entities.durable import outcome
 from clusterkit.entities.durable.tasks import attempts, divergence
+from clusterkit.entities.durable.tasks.cancelled_steps import reopen_overdue
 from clusterkit.entities.durable.tasks.lifecycle import State
 from clusterkit.entities.durable.tasks.statements import ALARM_DELETED
 from clusterkit.entities.durable.tasks.step_runner import runner_of
@@ -92,7 +93,7 @@ def _retry(tasks: DurableTasks, turn: Turn, record: TaskRecord) -> bool:
     failing = {n: step for n, step in steps.items() if step.is_failing}
     for name, step in failing.items():
         tasks.steps.save(turn, record, name, step._replace(retry=now))
-    is_stuck = record.status.state is State.STUCK
+    is_stuck = reopen_overdue(tasks, turn, record) or record.status.state is State.STUCK
     if record.is_running:
         divergence.accept(tasks, turn, record)
     if failing or is_stuck:

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final
-
-import trio
+from typing import TYPE_CHECKING
 
 from clusterkit.errors import (
     ConfigError,
@@ -14,41 +12,24 @@ from clusterkit.store.step_rows import (
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from clusterkit.entities.durable.tasks.task_record import TaskRecord
-
-SLICE: Final = 250
-"""Stored steps after which a task that skips them lets other tasks run."""
 
 
 class Replay:
     """Which steps a run has reached, and whether it may begin a new one.
 
-    Args:
-        ask: Runs a function of trio for the task, whatever its loop.
-
     Attributes:
         unreached: The stored steps that the run has not come to.
         reached_at: For each open verb, the earliest time at which an earlier attempt may have
             reached it; `NEVER` in the first attempt. A try that dies with its host stores none.
-        is_resuming: Whether a stored outcome may still cancel a branch. That ends when a check
-            of the revision has followed the last of them.
-        yields: How often `share_loop` has let other tasks run.
-        ended_yields: How many of those are over.
     """
 
-    def __init__(
-        self, record: TaskRecord, attempt: int, ask: Callable[..., Any]
-    ) -> None:
+    def __init__(self, record: TaskRecord, attempt: int) -> None:
         self._record = record
-        self._ask = ask
         self._names: set[str] = set()
         self.unreached = record.steps.keys() | record.open_steps.keys()
         self.reached_at: dict[str, int] = {}
         self._last_end = record.id if attempt > 1 else NEVER  # of the steps so far
-        self.is_resuming = bool(self.unreached)
-        self.yields = self.ended_yields = 0
 
     def __repr__(self) -> str:
         return f"<Replay of {self._record.label} unreached={len(self.unreached)}>"
@@ -74,12 +55,3 @@ class Replay:
         del self.reached_at[name]
         if step := self._record.steps.get(name):
             self._last_end = max(self._last_end, step.began + step.took)
-
-    async def share_loop(self) -> None:
-        """Let other tasks run now and then, since a stored step returns without a wait."""
-        if self.is_resuming and len(self._names) // SLICE > self.yields:
-            self.yields += 1
-            try:
-                await self._ask(trio.lowlevel.cancel_shielded_checkpoint)
-            finally:
-                self.ended_yields += 1

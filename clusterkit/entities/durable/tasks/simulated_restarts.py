@@ -63,6 +63,7 @@ class SimulatedRestarts:
             and now - run.began - self._saved <= MAX_REPEATED
             and self.last not in runner.replay.unreached  # or it may never get further
             and runner.commits.is_alive
+            and not runner.cancelled.unstored
             and not (run.turns or runner.waits.is_entity_leaving)
             and runner.volatile.loss() is None
         ):

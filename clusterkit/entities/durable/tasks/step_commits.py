@@ -10,7 +10,6 @@ if TYPE_CHECKING:
 
     from clusterkit.actors.runner import Event
     from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
-    from clusterkit.entities.durable.tasks.replay import Replay
     from clusterkit.entities.durable.tasks.task_record import TaskRecord
     from clusterkit.entities.durable.turn import Turn
     from clusterkit.errors import NotSaved
@@ -30,13 +29,10 @@ class StepCommits:
         new_event: Makes an event for `begin_turn`, which the task's own loop can await.
     """
 
-    def __init__(
-        self, tasks: DurableTasks, record: TaskRecord, run: Run, replay: Replay
-    ) -> None:
+    def __init__(self, tasks: DurableTasks, record: TaskRecord, run: Run) -> None:
         self._tasks = tasks
         self._record = record
         self._run = run
-        self._replay = replay
         self._runtime = tasks.activation.runtime
         self._loop = tasks.server._clusterkit_runner  # noqa: SLF001
         self.new_event: Callable[[], Event] = self._loop.new_event
@@ -102,7 +98,6 @@ class StepCommits:
         activation = self._tasks.activation
         return (
             self._runtime.now() <= self._current_until
-            and not self._replay.is_resuming
             and self.is_alive
             and not self._loop.is_cancelling()  # an ending loop does not tell the run
             and activation.state == "running"
@@ -114,21 +109,13 @@ class StepCommits:
     async def check(self) -> None:
         """Wait until the store confirms that no other host has changed the entity.
 
-        That host may have finished the step. The wait also lets a stored outcome in another
-        branch cancel this one, as it did in the earlier run.
+        That host may have finished the step.
         """
-        follows_all, yields = not self._replay.unreached, self._replay.ended_yields
         for _ in range(2):
             began = self._runtime.now()
             await self.commit(lambda _: None)
             if self._runtime.now() - began <= SLOW_CHECK:
                 break
-        if (
-            self._replay.yields > yields
-        ):  # that branch may have been on its way to the outcome
-            await self.check()
-        elif follows_all:
-            self._replay.is_resuming = False
 
     async def wait_for(self, settled: Event) -> None:
         """Wait for the event of `begin_turn`; raise `NoTurn` if the task is over."""

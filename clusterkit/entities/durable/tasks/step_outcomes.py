@@ -156,6 +156,10 @@ def save(
     """Let a turn store a step; `error` is that of the try before it."""
     if not runner.record.has_ended:  # or this turn has deleted the entity
         step = step._replace(took=max(runner.clock.now() - step.began, 0))
+        rows = runner.tasks.steps.count_unwritten(runner.record)
+        step = runner.order.noted(name, step, rows)
+        if name in runner.delayed.after:
+            step = step.noted(after=runner.delayed.after[name])
         step = runner.divergence.noted(name, step)
         runner.tasks.steps.save(turn, runner.record, name, step)
         turn.after_commit(partial(report_step, runner, name, step, error))

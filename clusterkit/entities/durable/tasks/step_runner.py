@@ -9,6 +9,7 @@ in turns, which wait in the mailbox like messages.
 
 `replay` follows the run through its stored steps, and `step_commits` queues its turns.
 `step_waits` has its deadlines and pauses, and `step_outcomes` stores what a try has given.
+Concurrent steps need `step_order`, `cancelled_steps`, `delayed_steps` and `running_tries`.
 """
 
 from __future__ import annotations
@@ -25,11 +26,15 @@ from clusterkit.actors.callables import result_of
 from clusterkit.actors.ref import with_answer_type
 from clusterkit.actors.secrecy import is_secret
 from clusterkit.entities.durable.tasks import step_outcomes
+from clusterkit.entities.durable.tasks.cancelled_steps import CancelledSteps
+from clusterkit.entities.durable.tasks.delayed_steps import DelayedSteps
 from clusterkit.entities.durable.tasks.divergence import DivergenceCheck
 from clusterkit.entities.durable.tasks.replay import Replay
+from clusterkit.entities.durable.tasks.running_tries import RunningTries
 from clusterkit.entities.durable.tasks.step_arguments import copied
 from clusterkit.entities.durable.tasks.step_commits import StepCommits
 from clusterkit.entities.durable.tasks.step_function import with_function
+from clusterkit.entities.durable.tasks.step_order import StepOrder
 from clusterkit.entities.durable.tasks.step_quota import StepQuota
 from clusterkit.entities.durable.tasks.step_times import NO_EXPIRY, checked_expiry
 from clusterkit.entities.durable.tasks.step_try import StepTry, current_try
@@ -90,10 +95,15 @@ class StepRunner:
         self.is_secret = is_secret(type(tasks.server), run.name)
         self.holds: dict[str, Exception] = {}
         self.stuck_by: BaseException | None = None
-        ask = partial(tasks.server._clusterkit_runner.ask, tasks.server)  # noqa: SLF001
-        self.replay: Replay = Replay(record, run.attempt, ask)
+        loop = tasks.server._clusterkit_runner  # noqa: SLF001
+        self._ask = ask = partial(loop.ask, tasks.server)
+        self.replay: Replay = Replay(record, run.attempt)
+        self.order: StepOrder = StepOrder(record, self.replay, loop)
+        self.delayed: DelayedSteps = DelayedSteps(record)
+        self.cancelled: CancelledSteps = CancelledSteps()
+        self._tries = RunningTries(tasks, record)
         self.quota = StepQuota(record, ask)
-        self.commits: StepCommits = StepCommits(tasks, record, run, self.replay)
+        self.commits: StepCommits = StepCommits(tasks, record, run)
         self.volatile = VolatileState(tasks, run)
         self.waits = StepWaits(tasks, record, self.commits, self.volatile, ask)
         self.divergence: DivergenceCheck = DivergenceCheck(tasks, record)
@@ -119,9 +129,11 @@ class StepRunner:
         function = with_answer_type(function, args)
         name = await self._admit(name, function)
         with self._verb(name, function, args):
+            await self._begin(name, "step")
             while name not in self.record.steps:
                 codec = step_outcomes.codec_for(self, "step", function)
                 await self._pause(name)
+                self._tries.add(name)
                 if not self.commits.is_current:
                     await self.commits.check()
                 elif trio.lowlevel.in_trio_task():
@@ -164,6 +176,7 @@ class StepRunner:
         function = with_answer_type(function, args)
         name = await self._admit(name, function)
         with self._verb(name, function, args):
+            await self._begin(name, "update")
             while name not in self.record.steps:
                 await self._pause(name)
                 step = self.waits.current(name, "update")
@@ -177,6 +190,7 @@ class StepRunner:
         expiry = NO_EXPIRY if timeout is None else checked_expiry(timeout, "timeout")
         name = await self._admit(name, condition)
         with self._verb(name):
+            await self._begin(name, "until")
             while name not in self.record.steps:
                 step, changed = self.waits.current(name, "until", expiry), trio.Event()
                 try:
@@ -192,13 +206,12 @@ class StepRunner:
         expiry = checked_expiry(duration, "duration")
         name = await self._admit(name)
         with self._verb(name):
+            await self._begin(name, "sleep")
             while name not in self.record.steps:
                 step = self.waits.current(name, "sleep", expiry)
                 if not self.clock.is_steady and step.deadline != step.began:
                     await self.waits.wait(name, trio.Event())
                 elif step.due <= self.clock.now():
-                    if self.replay.is_resuming:
-                        await self.commits.check()
                     await self.commits.commit(
                         partial(step_outcomes.conclude, self, name, step, b"null")
                     )
@@ -208,7 +221,7 @@ class StepRunner:
                     )
                 else:
                     await self.waits.wait(name, trio.Event())
-            await self.replay.share_loop()
+            await self._keep_order(name)
             if self.restarts:
                 await self.restarts.after(self, name)
 
@@ -233,6 +246,12 @@ class StepRunner:
             self.stuck_by = error
         self.run.cancel()
 
+    async def wait_for_tries(self) -> None:
+        """Wait on trio for the tries that the method has left behind."""
+        self._tries.add_barrier()
+        if (barrier := self._tries.barrier) is not None:
+            await self._tries.wait(barrier)
+
     def refuse(self) -> None:
         """End all waits, since the run is over. `asyncio.gather` leaves some behind."""
         self.waits.wake()
@@ -245,18 +264,57 @@ class StepRunner:
         """Surround a verb that is admitted."""
         self.replay.enter(name)
         self.waits.enter(name)
+        is_decided = name in self.record.steps or "cancelled" in self.record.notes_of(
+            name
+        )
         try:
             self.divergence.enter(self, name, function, args)
             if self.restarts:
                 self.restarts.enter(self, name)
             yield
+        except BaseException as error:
+            if not (is_decided or isinstance(error, Exception)):
+                self.cancelled.add(self, name)
+            raise
         finally:
+            self._tries.discard(name)
+            self.order.leave(name)
             self.replay.leave(name)
             self.waits.leave(name)
             if self.commits.is_alive and name not in self.record.steps:
                 self.commits.queue(
                     partial(step_outcomes.leave, self, name), trio.Event()
                 )
+
+    async def _begin(self, name: str, verb: str) -> None:
+        """Wait for what must come before a step, and store what has led to it."""
+        self.delayed.enter(self, name)
+        if "cancelled" in self.record.notes_of(name):
+            await self.cancelled.wait(self, name)
+        barrier, is_finished = self._tries.barrier, name in self.record.steps
+        if verb == "step" and not is_finished:
+            self._tries.add(name)
+        is_delayed = name in self.delayed.after
+        await self.order.enter(name, is_delayed=is_delayed)
+        if is_finished:
+            return
+        if self.cancelled.unstored:
+            await self.commits.commit(self.cancelled.take(self))
+        if is_delayed and verb == "step":  # the others act only by their commits
+            step = self.waits.current(name, verb)
+            await self.commits.commit(partial(step_outcomes.save, self, name, step))
+        if barrier is not None and verb in ("step", "update"):
+            await self._ask(self._tries.wait, barrier)
+        self.commits.require_alive()
+
+    async def _keep_order(self, name: str) -> None:
+        """Wait until a finished step may return its outcome."""
+        self._tries.discard(name)
+        if "order" in self.record.steps[name].notes:
+            await self.order.wait(name)
+            await self.delayed.wait(self, name)
+            self.commits.require_alive()
+        self.delayed.last_event = self.runtime.now()
 
     def _for_try(self, args: Sequence[Any]) -> Sequence[Any]:
         """Copy the arguments for a saga, since a later start would miss a try's changes."""
@@ -330,8 +388,6 @@ class StepRunner:
             ):
                 self.tasks.parking.conditions[changed] = None
 
-        if self.replay.is_resuming:
-            await self.commits.check()
         await StepTurn(self, conclude).call(
             partial(self._call, name, step, function, args)
         )
@@ -361,6 +417,7 @@ class StepRunner:
         while (step := self.record.open_steps.get(name)) and self.waits.pause_left(
             name
         ) > 0:
+            self._tries.discard(name)
             if step.status == CANCELLED:
                 await self.commits.commit(
                     partial(step_outcomes.save, self, name, step._replace(status=OPEN))
@@ -368,6 +425,7 @@ class StepRunner:
             else:
                 await self.waits.wait(name, trio.Event())
         if self.waits.is_entity_leaving:
+            self._tries.discard(name)
             await self.waits.defer(name)
         self.waits.resume(name)
 
@@ -377,7 +435,7 @@ class StepRunner:
         If that cannot be decoded, it waits for another release. An exception would make
         the task compensate, only because of a bad deploy.
         """
-        await self.replay.share_loop()
+        await self._keep_order(name)
         while True:
             try:
                 value, error = step_outcomes.decode(self, name, verb, function)
@@ -397,6 +455,7 @@ class StepRunner:
             await self.restarts.after(self, name)
         if error is not None:
             self.quota.was_refused |= "full" in self.record.steps[name].notes
+            self._tries.add_barrier()
             raise error
         return value
 

@@ -48,7 +48,7 @@ class StepWaits:
     """Lets the verbs of a run wait until their steps are due.
 
     Args:
-        ask: See `Replay`.
+        ask: Runs a function of trio for the task, whatever its loop.
 
     Attributes:
         open: When each verb under way began.
@@ -73,6 +73,7 @@ class StepWaits:
         self.open: dict[str, float] = {}
         self._waiting: set[str] = set()  # those of them that pause, sleep or watch
         self._blocked: dict[str, trio.Event] = {}  # those that are blocked in `wait`
+        self._staying: dict[str, trio.Event] = {}  # those in `stay`
         self._deferral: trio.Event | None = None  # wakes those in `defer`
         self._changed_at = 0
         self._had_loss = False  # at the last check since that time
@@ -193,11 +194,29 @@ class StepWaits:
         finally:
             over.set()
 
+    async def stay(self, name: str, woken: trio.Event, seconds: float) -> None:
+        """Wait for an event or a time. The task may move meanwhile, but is not parked."""
+
+        async def block() -> None:
+            with trio.move_on_after(seconds):
+                await woken.wait()
+
+        self._commits.require_alive()
+        self._staying[name] = woken
+        self._waiting.add(name)
+        self._tasks.note_activity()
+        try:
+            await self._ask(block)
+        finally:
+            del self._staying[name]
+            self.resume(name)
+        self._commits.require_alive()
+
     def wake(self) -> None:
         """Let all waits read their steps again."""
         if self._deferral is not None:
             self._deferral.set()
-        for woken in self._blocked.values():
+        for woken in (*self._blocked.values(), *self._staying.values()):
             woken.set()
 
     @property

@@ -27,7 +27,7 @@ from clusterkit.store.step_rows import (
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Container, Mapping, Sequence
+    from collections.abc import Container, Iterable, Mapping, Sequence
 
     from clusterkit.entities.durable.activation import DurableActivation
     from clusterkit.entities.durable.tables import Loaded
@@ -81,6 +81,18 @@ class StoredSteps:
         # An open step is no progress: each start may store it again.
         if not step.is_open:
             attempts.note_progress(tasks, turn, record)
+
+    def note(
+        self, record: TaskRecord, names: Iterable[str], turn: Turn, **notes: object
+    ) -> None:
+        """Let a turn change the notes of stored steps; see `Step.noted`."""
+        for name in names:
+            if (step := record.step(name)) and (changed := step.noted(**notes)) != step:
+                self.save(turn, record, name, changed)
+
+    def count_unwritten(self, record: TaskRecord) -> int:
+        """Return how many rows of a task's steps await the next commit."""
+        return len(self._unwritten.get(record, ()))
 
     def save_stuck(self, changes: Mapping[TaskRecord, TaskStatus]) -> None:
         """Let the commit that begins write the errors of stuck tasks, or cancel them."""

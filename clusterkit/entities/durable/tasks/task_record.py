@@ -138,6 +138,14 @@ class TaskRecord:
         """Return how messages name one of its steps."""
         return f"the step {step!r} of the task {self.label}"
 
+    def step(self, name: str) -> Step | None:
+        """Return a stored step, finished or open."""
+        return self.steps.get(name) or self.open_steps.get(name)
+
+    def notes_of(self, name: str) -> Mapping[str, Any]:
+        """Return the notes of a step; none if it is not stored."""
+        return step.notes if (step := self.step(name)) else {}
+
     @property
     def is_running(self) -> bool:
         """Whether no turn has cancelled or removed it so far."""

@@ -1,0 +1,70 @@
+"""`RunningTries`: lets a compensation and the hook wait for the tries that are under way.
+
+`asyncio.gather` raises the first failure, and leaves its other branches running.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+if TYPE_CHECKING:
+    from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
+    from clusterkit.entities.durable.tasks.task_record import TaskRecord
+
+WARN_AFTER: Final = 60.0
+"""Seconds after which a wait for a try is logged."""
+
+
+class RunningTries:
+    """The steps of a run that are in a try, or about to begin one."""
+
+    def __init__(self, tasks: DurableTasks, record: TaskRecord) -> None:
+        self._tasks = tasks
+        self._record = record
+        self._latest: set[str] = set()  # those that came after the last barrier
+        self._groups: dict[str, set[str]] = {}
+        self._barriers: deque[tuple[set[str], trio.Event]] = deque()
+
+    def __repr__(self) -> str:
+        return f"<RunningTries {sorted(self._groups)}>"
+
+    @property
+    def barrier(self) -> trio.Event | None:
+        """The event for the end of all tries before the last barrier, while one runs."""
+        return self._barriers[-1][1] if self._barriers else None
+
+    def add_barrier(self) -> None:
+        """Separate the tries that run now from later ones."""
+        if self._latest:
+            self._barriers.append((self._latest, trio.Event()))
+            self._latest = set()
+
+    async def wait(self, barrier: trio.Event) -> None:
+        """Wait on trio for the tries before a barrier."""
+        with trio.move_on_after(WARN_AFTER):
+            await barrier.wait()
+        if not barrier.is_set():
+            self._tasks.recovery.report(
+                "step_left_running",
+                self._record.spec.name,
+                entity=self._tasks.activation.name,
+                task=self._record.label,
+                step=next(iter(self._groups)),
+                remedy="a later step or the hook waits for this try; cancel its branch, "
+                "as a task group does, or give the step a timeout=",
+            )
+            await barrier.wait()
+
+    def add(self, name: str) -> None:
+        """Note that a try of a step is due."""
+        self._groups.setdefault(name, self._latest).add(name)
+
+    def discard(self, name: str) -> None:
+        """Note that a step pauses or has ended."""
+        if group := self._groups.pop(name, None):
+            group.remove(name)
+            while self._barriers and not self._barriers[0][0]:
+                self._barriers.popleft()[1].set()

@@ -1,0 +1,325 @@
+"""Races, timeouts and failures of concurrent steps end at each start as at the first."""
+
+import asyncio  # noqa: TID251
+import random
+from contextlib import suppress
+from functools import partial
+
+import pytest
+import trio
+
+from clusterkit import Rejected
+
+from .sagas import Saga, events, on_both_loops, once
+
+long = pytest.mark.long
+
+
+async def act(saga, name, seconds=0) -> str:
+    await saga.sleep(seconds)
+    return await saga.effect(name)
+
+
+async def refuse(saga, seconds) -> None:
+    await saga.sleep(seconds)
+    raise Rejected
+
+
+async def take(saga, run, verb, name, seconds):
+    """Run a verb that takes some time."""
+    if verb == "sleep":
+        await run.sleep(name, seconds)
+    elif verb == "until":
+        await run.until(name, lambda: False, timeout=seconds)
+    else:
+        await getattr(run, verb)(name, act, saga, name, seconds)
+    return name
+
+
+async def nested(saga, depth, function):
+    results = []
+
+    async def inner():
+        results.append(await nested(saga, depth - 1, function))
+
+    if not depth:
+        return await function()
+    await saga.together(inner)
+    return results[0]
+
+
+async def by_wait(branches):
+    tasks = [asyncio.create_task(branch()) for branch in branches]
+    done, _ = await asyncio.wait(tasks, return_when="FIRST_COMPLETED")
+    return sorted(task.result() for task in done)
+
+
+async def by_as_completed(branches):
+    tasks = [asyncio.create_task(branch()) for branch in branches]
+    return [await each for each in asyncio.as_completed(tasks)]
+
+
+async def by_nursery(branches):
+    async def compete(branch):
+        winners.append(await branch())
+        nursery.cancel_scope.cancel()
+
+    winners = []
+    async with trio.open_nursery() as nursery:
+        for branch in branches:
+            nursery.start_soon(compete, branch)
+    return winners
+
+
+async def by_wait_for(function, seconds):
+    with suppress(TimeoutError):
+        return await asyncio.wait_for(function(), seconds)
+
+
+async def by_timeout(function, seconds):
+    with suppress(TimeoutError):
+        async with asyncio.timeout(seconds):
+            return await function()
+
+
+async def by_shield(function, seconds):
+    return await by_wait_for(lambda: asyncio.shield(function()), seconds)
+
+
+async def by_cancel(function, seconds):
+    task = asyncio.create_task(function())
+    await asyncio.wait([task], timeout=seconds)
+    return None if task.cancel() else task.result()
+
+
+async def by_scope(function, seconds):
+    with trio.move_on_after(seconds):
+        return await function()
+
+
+RACES = [by_wait, by_as_completed, by_nursery]
+TIMEOUTS = [by_wait_for, by_timeout, by_shield, by_cancel, by_scope]
+
+
+def loop_of(form):
+    return "trio" if form in (by_nursery, by_scope) else "asyncio"
+
+
+@pytest.mark.parametrize(
+    "seed", [0, *(pytest.param(n, marks=long) for n in range(1, 8))]
+)
+@pytest.mark.parametrize("race", RACES)
+@once
+async def test_a_race_keeps_its_winners(sim, race, seed):
+    async def script(order, run):
+        rng, branches = random.Random(seed), []
+        for name in "abcd":
+            verb = rng.choice(["step", "step", "update", "until", "sleep"])
+            seconds = 0 if verb == "update" else rng.choice([0, 0.5, 0.5])
+            branch = partial(take, saga, run, verb, name, seconds)
+            branches.append(partial(nested, saga, rng.randrange(5), branch))
+        seen.append(await race(branches))
+        await run.sleep("rest", 4)
+
+    saga, seen = Saga(script, loop_of(race)), []
+    await saga.start(sim)
+    await trio.sleep(2)
+    await saga.kill()
+    assert (await saga.end()).outcome == "done"
+    assert seen == [seen[0]] * 2
+    assert len(saga.calls) == len(set(saga.calls))
+
+
+@pytest.mark.parametrize(
+    "verb",
+    ["step", *(pytest.param(v, marks=long) for v in ("update", "until", "sleep"))],
+)
+@pytest.mark.parametrize("limit", TIMEOUTS)
+@once
+async def test_a_timeout_comes_at_each_start(sim, limit, verb):
+    async def script(order, run):
+        first = partial(take, saga, run, verb, "first", 0 if seen else 2)
+        seen.append(await limit(first, 1))
+        await run.step("fallback", saga.effect, "fallback")
+        await run.sleep("rest", 4)
+
+    saga, seen = Saga(script, loop_of(limit)), []
+    await saga.start(sim)
+    await trio.sleep(3)
+    await saga.kill()
+    assert (await saga.end()).outcome == "done"
+    assert seen == [None, None]
+    assert saga.calls == ["fallback"] or limit is by_shield
+
+
+@once
+async def test_a_step_that_is_cancelled_during_its_commit_stays_cancelled(sim):
+    async def script(order, run):
+        seen.append(await by_timeout(partial(run.step, "a", slow_down), 0.2))
+        saga.store.latency(0)
+        await run.sleep("rest", 4)
+
+    async def slow_down() -> str:
+        saga.store.latency(0.5)
+        return "a"
+
+    saga, seen = Saga(script, "asyncio"), []
+    await saga.start(sim)
+    await trio.sleep(3)
+    assert saga.steps()["a"].status == "done"
+    await saga.kill()
+    await saga.end()
+    assert seen == [None, None]
+
+
+@once
+async def test_a_cancellation_with_no_step_after_it_outlasts_parking(sim):
+    async def script(order, run):
+        first = partial(take, saga, run, "step", "a", 2 * (len(saga.attempts) == 1))
+        return await asyncio.gather(by_timeout(first, 1), run.sleep("rest", 12))
+
+    saga = Saga(script, "asyncio")
+    await saga.start(sim)
+    await trio.sleep(2)
+    await saga.parked()
+    assert (await saga.end()).result == [None, None]
+
+
+@on_both_loops
+@once
+async def test_a_step_that_a_bug_has_cancelled_runs_after_the_rollback(sim, loop):
+    async def script(order, run):
+        async def buggy():
+            await saga.sleep(0.5)
+            assert len(saga.attempts) > 1
+
+        await saga.together(buggy, partial(take, saga, run, "step", "a", 1))
+
+    saga = Saga(script, loop, is_saga=True)
+    await saga.start(sim)
+    assert (await saga.end()).outcome == "done"
+    assert saga.calls == ["a"]
+
+
+@long
+@pytest.mark.parametrize("remedy", [None, "retry", "rollback"])
+@once
+async def test_a_deploy_that_removes_a_timeout_is_a_divergence(sim, caplog, remedy):
+    async def script(order, run):
+        await by_timeout(partial(take, saga, run, "step", "a", 2), seconds)
+        await run.sleep("rest", 4)
+
+    saga, seconds = Saga(script, "asyncio", is_saga=bool(remedy)), 1
+    await saga.start(sim)
+    await trio.sleep(3)
+    seconds = None
+    await saga.kill()
+    await trio.sleep(70)
+    [line] = events(caplog, "task_stuck" if remedy else "task_diverged")
+    assert "was cancelled at an earlier start" in line.getMessage()
+    assert saga.calls == ([] if remedy else ["a"])
+    if remedy == "retry":
+        assert await saga.repair("retry")
+    elif remedy == "rollback":
+        seconds = 1
+        await saga.kill()
+    assert (await saga.end()).outcome == "done"
+    assert saga.calls == ([] if remedy == "rollback" else ["a"])
+
+
+@pytest.mark.parametrize("later", ["cba", "c", "xca"])
+@pytest.mark.parametrize("limit", [by_timeout, pytest.param(by_scope, marks=long)])
+@once
+async def test_a_deploy_may_remove_and_reorder_concurrent_steps(sim, limit, later):
+    async def branch(run, name, delay):
+        await saga.sleep(delay)
+        await take(saga, run, "step", name, 1)
+
+    async def script(order, run):
+        if run.attempt == 1:
+            await saga.together(
+                *(partial(branch, run, name, n / 4) for n, name in enumerate("abc"))
+            )
+        for name in later * (run.attempt > 1):
+            assert await limit(partial(take, saga, run, "step", name, 1), 1.5)
+        await run.sleep("rest", 4)
+
+    saga = Saga(script, loop_of(limit))
+    await saga.start(sim)
+    await trio.sleep(3)
+    await saga.kill()
+    assert (await saga.end()).outcome == "done"
+    assert sorted(saga.calls) == sorted({*"abc", *later})
+
+
+@pytest.mark.parametrize("is_killed", [False, pytest.param(True, marks=long)])
+@pytest.mark.parametrize("verb", ["step", "update"])
+@once
+async def test_a_compensation_waits_for_running_tries(sim, verb, is_killed):
+    async def script(order, run):
+        with suppress(Rejected):
+            await asyncio.gather(
+                run.step("flight", refuse, saga, 1), take(saga, run, "step", "hotel", 3)
+            )
+        assert not saga.calls
+        await take(saga, run, verb, "undo", 0)
+
+    saga = Saga(script, "asyncio")
+    await saga.start(sim)
+    if is_killed:
+        await trio.sleep(2)
+        await saga.kill()
+    assert (await saga.end()).outcome == "done"
+    assert saga.calls == ["hotel", "undo"]
+
+
+@once
+async def test_a_compensation_does_not_wait_for_a_step_that_pauses(sim):
+    async def down() -> None:
+        await asyncio.sleep(2)
+        raise OSError
+
+    async def script(order, run):
+        with suppress(Rejected):
+            await asyncio.gather(run.step("a", refuse, saga, 1), run.step("b", down))
+        return await take(saga, run, "step", "undo", 0)
+
+    saga = Saga(script, "asyncio")
+    await saga.start(sim)
+    assert (await saga.end()).result == "undo"
+
+
+@pytest.mark.parametrize("outcome", ["done", "failed", "cancelled"])
+@once
+async def test_the_hook_waits_for_running_tries(sim, outcome):
+    async def script(order, run):
+        hotel = asyncio.create_task(take(saga, run, "step", "hotel", 12))
+        await asyncio.wait([hotel], timeout=2)
+        if outcome == "failed":
+            raise Rejected
+
+    saga = Saga(script, "asyncio")
+    await saga.start(sim)
+    if outcome == "cancelled":
+        await trio.sleep(1)
+        await saga.call("cancel")
+    assert (await saga.end()).outcome == outcome
+    assert saga.calls == ["hotel"]
+
+
+@pytest.mark.parametrize("end", ["cancel", "stop"])
+@once
+async def test_a_try_that_hangs_holds_up_no_cancel_and_no_shutdown(sim, caplog, end):
+    async def script(order, run):
+        await by_shield(partial(take, saga, run, "step", "a", 1000), 1)
+
+    saga = Saga(script, "asyncio", grace=1)
+    await saga.start(sim)
+    await trio.sleep(2)
+    with trio.fail_after(5):
+        if end == "cancel":
+            await saga.call("cancel")
+            await saga.end()
+        else:
+            await sim.stop("a")
+    assert not events(caplog, "task_abandoned")
