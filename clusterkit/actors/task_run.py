@@ -93,6 +93,9 @@ class TaskRun:
         task is cancelled without its hook. `Rejected` does not crash a durable entity: it
         undoes the block, and the task can catch it.
 
+        In a saga, any error or timeout only undoes the block. Outside of steps the block may
+        only read: a change is undone, and raises a `ConfigError`. Use `update` for it.
+
         Outside of a turn a task cannot use `save`, or the `state` of a `DurableEntity`. It
         can call its own actor there; in a turn that raises `CallingSelf`. A task never has
         a `caller`.

@@ -250,6 +250,9 @@ class TaskMethod(Generic[P]):
         because its actor stops, moves or crashes. A task that has ended by itself before that
         still gets its hook, unless the actor has crashed.
 
+        An error in the hook of a saga only undoes its turn. A saga or a task with steps is
+        then stuck: it starts again later, skips its steps, and runs the hook again.
+
         Args:
             hook: The method.
 
@@ -371,8 +374,10 @@ def task(
     A durable task starts again about a second after its entity has crashed, and as soon as
     its key has a new owner. A new host with seeds or discovery first looks for the other
     hosts, for up to 24 seconds. If the entity cannot start, the host logs `tasks_wait` and
-    keeps trying. A task whose stored arguments have a renamed field waits, too, and uses no
-    attempt. If the host otherwise cannot decode or bind the arguments, the task fails. A
+    keeps trying. A task whose stored arguments have a renamed field is *stuck*: it logs
+    `task_stuck`, uses no attempt, and starts again after pauses that double to ten minutes.
+    So is a task with steps whose hook raises, or whose arguments the host otherwise cannot
+    decode or bind. Such arguments fail a task without steps. A
     task that the class lacks waits in the store; the host logs `task_unknown`.
     `delete` and `store.delete` remove the tasks of a key.
 
@@ -381,7 +386,7 @@ def task(
     - The host dies during an attempt, or loses the key before it can tell the store. A
       stored step, a second of waiting in steps, or a `run.turn()` that changes something
       resets this count.
-    - The task's own `run.turn()` or hook crashes the entity.
+    - The task's own `run.turn()` crashes the entity, or the hook of a task without steps does.
 
     A shutdown uses up none for the tasks that ran when it began, even if the host is killed
     during the grace. The exception is a store that is down then; the host logs
@@ -397,8 +402,8 @@ def task(
     the third, and then ten minutes. A task that waits is `running`, and can be cancelled.
 
     Until the store knows that the method has begun, a task has at least five attempts.
-    After the last attempt the hook gets `TaskGaveUp`. If it crashes then, the host drops the
-    task and publishes `EntityLost`. This hook, and that of a cancelled task, have attempts
+    After the last attempt the hook gets `TaskGaveUp`. If it crashes then, the host drops a
+    task without steps, and publishes `EntityLost`. This hook, and that of a cancelled task, have attempts
     of their own for hosts that die: as many as the task, and at least five.
 
     Args:
