@@ -18,6 +18,7 @@ import clusterkit
 from clusterkit import Rejected, aio
 from clusterkit.entities.durable.tasks import simulated_restarts
 from clusterkit.entities.durable.tasks.step_arguments import copied, digest
+from clusterkit.errors import CallError
 from tests.aio.running import HERE, until
 
 from .sagas import STORE, Facts, Saga, events, on_both_loops, once
@@ -305,6 +306,30 @@ async def test_a_branch_may_cancel_the_method_sooner(sim, loop, caplog):
 
 @on_both_loops
 @once
+async def test_a_step_that_a_timer_has_cancelled_is_no_divergence(sim, loop, caplog):
+    async def hang() -> None:
+        await saga.sleep(100)
+
+    async def script(_, run):
+        if loop == "trio":
+            with trio.move_on_after(2):
+                await run.step("hang", hang)
+        else:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(2):
+                    await run.step("hang", hang)
+        await run.step("undo", saga.effect, "undo")
+        await run.sleep("parked", 60)
+
+    saga = Saga(script, loop, is_saga=True)
+    await saga.start(sim)
+    await sim.skip(120)
+    await ends_quietly(saga, caplog)
+    assert (saga.attempts, saga.calls) == ([1, 1], ["undo"])
+
+
+@on_both_loops
+@once
 async def test_a_simulation_reports_a_random_name_in_a_branch(sim, loop, caplog):
     async def script(_, run):
         await saga.together(partial(run.step, f"pay {len(saga.attempts)}", nothing))
@@ -371,7 +396,7 @@ def test_the_rules_hold_on_a_real_node(library, run_in, tmp_path, caplog):
             await saga.call("begin")
             await until(lambda: len(saga.calls) == 2 and saga.ends)
             assert saga.attempts == [1, 1]
-            with pytest.raises(clusterkit.CallError):
+            with pytest.raises(CallError):
                 await saga.call("crash")
             await until(lambda: events(caplog, "task_stuck"))
 

@@ -132,7 +132,7 @@ def _diverge(runner: StepRunner, names: list[str], what: str) -> None:
     report_divergence(runner, names[0], what)
 
 
-def _mark(runner: StepRunner, names: Iterable[str], **notes: object) -> None:
+def _mark(runner: StepRunner, names: Iterable[str], **notes: Any) -> None:
     change = partial(runner.tasks.steps.note, runner.record, names, **notes)
     runner.commits.queue(change, trio.Event())
 

@@ -40,7 +40,7 @@ def copied(value: Any, copies: dict[int, Any]) -> Any:
     return new
 
 
-def digest(function: object, args: Sequence[Any], key: bytes) -> str:
+def digest(function: Any, args: Sequence[Any], key: bytes) -> str:
     """Return a digest of the texts, integers, decimals and UUIDs; "" if there are none.
 
     It ignores their order, which sets and branches do not keep.

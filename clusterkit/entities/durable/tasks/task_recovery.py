@@ -165,7 +165,7 @@ class TaskRecovery:
 
     def restarts_of(self, name: str, record: TaskRecord) -> SimulatedRestarts | None:
         """Return the restarts of an entity's task, if it is a saga in a simulation."""
-        if record.spec.is_saga and self.context.get(simulated_clock):
+        if record.spec.is_saga and self.context.get(simulated_clock) is not None:
             return self._restarts.setdefault((name, record.id), SimulatedRestarts())
         return None
 
