@@ -238,8 +238,9 @@ class DurableEntity(Entity, Generic[S]):
         From here on `state` is `initial()` again, or missing with `must_exist=True`. For about
         a day the store keeps the key, and no read brings it back: what `init` does counts
         only with a later change. Stored answers stay until they expire: ten minutes after a
-        call's deadline, and a day more for an idempotency key. `ClusterNode.erase` removes
-        them at once, and all posts.
+        call's deadline, and a day more for an idempotency key. The keys that tasks have sent
+        and the outcomes of ended tasks stay for up to 30 days. `ClusterNode.erase` removes all
+        these at once, and all posts.
         """
         _backend(self, "delete").delete_state(self)
 

@@ -59,7 +59,7 @@ _ENTRY_SIZE: Final = 1_000
 
 _OUTCOMES_REMEDY: Final = (
     f"run the {OUTCOMES.part} part of `cluster-cli store sql`, let this user read and "
-    "write its table, and restart the hosts"
+    "write its table, and restart this host"
 )
 
 _SUBQUERIES: Final = {

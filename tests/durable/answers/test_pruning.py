@@ -41,8 +41,7 @@ def advice(caplog):
 
 @pytest.mark.parametrize("is_indexed", [True, False])
 async def test_only_expired_answers_go(store_url, monkeypatch, is_indexed):
-    for module in sweep, expiry:
-        monkeypatch.setattr(module, "STEP", 2)
+    monkeypatch.setattr(sweep, "STEP", 2)
     async with opened(store_url) as (tables, database):
         if not is_indexed:
             await drop_index(database)
