@@ -50,6 +50,10 @@ class TaskRun:
     Its `finally` blocks run then, but can begin no step. Work outside of steps is repeated at
     each start. Such work in another branch of a waiting task is put off until the next start.
 
+    A task is not parked while it holds or awaits a lock or semaphore, while it has a timer of
+    asyncio or trio outside of its steps, or after a `turn` outside of steps has changed
+    something. The host logs `task_not_parked`, since a crash or a move still starts it again.
+
     Attributes:
         name: The name of the task's method.
         key: The key in `self.work[key].start()`; "" without one.
