@@ -292,7 +292,7 @@ async def test_a_branch_may_cancel_the_method_sooner(sim, loop, caplog):
                     group.start_soon(branch, run)
                 else:
                     group.create_task(branch(run))
-                await saga.sleep(1)
+                await saga.sleep(0.015)  # too short to keep the branch back
                 await run.step("own", nothing)
                 await saga.sleep(5)
         await run.sleep("parked", 60)
