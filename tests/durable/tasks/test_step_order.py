@@ -8,9 +8,11 @@ from functools import partial
 import pytest
 import trio
 
-from clusterkit import Rejected
+from clusterkit import Rejected, aio
+from clusterkit.errors import CallError
+from tests.aio.running import until
 
-from .sagas import Saga, events, on_both_loops, once
+from .sagas import STORE, Saga, events, on_both_loops, once
 
 long = pytest.mark.long
 
@@ -46,6 +48,16 @@ async def nested(saga, depth, function):
         return await function()
     await saga.together(inner)
     return results[0]
+
+
+def random_branches(saga, run, seed, slow):
+    rng, branches = random.Random(seed), []
+    for name in "abcd":
+        verb = rng.choice(["step", "step", "update", "until", "sleep"])
+        seconds = 0 if verb == "update" else rng.choice([0, slow, slow])
+        branch = partial(take, saga, run, verb, f"{name} {seed}", seconds)
+        branches.append(partial(nested, saga, rng.randrange(5), branch))
+    return branches
 
 
 async def by_wait(branches):
@@ -112,13 +124,7 @@ def loop_of(form):
 @once
 async def test_a_race_keeps_its_winners(sim, race, seed):
     async def script(order, run):
-        rng, branches = random.Random(seed), []
-        for name in "abcd":
-            verb = rng.choice(["step", "step", "update", "until", "sleep"])
-            seconds = 0 if verb == "update" else rng.choice([0, 0.5, 0.5])
-            branch = partial(take, saga, run, verb, name, seconds)
-            branches.append(partial(nested, saga, rng.randrange(5), branch))
-        seen.append(await race(branches))
+        seen.append(await race(random_branches(saga, run, seed, 0.5)))
         await run.sleep("rest", 4)
 
     saga, seen = Saga(script, loop_of(race)), []
@@ -323,3 +329,80 @@ async def test_a_try_that_hangs_holds_up_no_cancel_and_no_shutdown(sim, caplog, 
         else:
             await sim.stop("a")
     assert not events(caplog, "task_abandoned")
+
+
+@long
+@once
+async def test_a_long_wait_for_a_try_is_logged(sim, caplog):
+    saga = Saga(
+        lambda _, run: by_shield(partial(take, saga, run, "step", "a", 65), 1),
+        "asyncio",
+    )
+    await saga.start(sim)
+    await saga.end(within=70)
+    [line] = events(caplog, "step_left_running")
+    assert "step=a" in line.getMessage()
+
+
+@long
+@pytest.mark.parametrize("run_in", ["loop", "thread"])
+@pytest.mark.parametrize("library", ["asyncio", "uvloop"])
+def test_a_real_node_repeats_races_and_timeouts(library, run_in, tmp_path):
+    async def slow() -> str:
+        await saga.sleep(0 if seen else 3600)
+        return "slow"
+
+    async def hotel(failed) -> str:
+        await failed.wait()
+        return await act(saga, "hotel", 0.05)
+
+    async def script(order, run):
+        results = []
+        for form in RACES + TIMEOUTS:
+            if loop_of(form) != saga.loop or form is by_shield:
+                continue
+            if form in TIMEOUTS:
+                results.append(await form(partial(run.step, form.__name__, slow), 0.05))
+                continue
+            for seed in range(5):
+                results.append(
+                    await form(
+                        random_branches(saga, run, f"{form.__name__}{seed}", 0.01)
+                    )
+                )
+        if saga.loop == "asyncio":
+            failed = asyncio.Event()
+            with suppress(Rejected):
+                await asyncio.gather(
+                    run.step("flight", refuse, saga, 0),
+                    run.step("hotel", hotel, failed),
+                )
+            failed.set()
+        await take(saga, run, "step", "undo", 0)
+        seen.append(results)
+        await run.until("again", lambda: len(seen) == 2)
+
+    async def main():
+        options = {
+            "entities": [saga.cls],
+            "store": str(tmp_path / STORE),
+            "run_in": run_in,
+        }
+        cluster = aio.create_cluster(
+            "a", host="127.0.0.1", port=0, cookie="t", **options
+        )
+        async with asyncio.timeout(60), cluster as saga.node:
+            await saga.call("begin")
+            await until(lambda: seen)
+            with pytest.raises(CallError):
+                await saga.call("crash")
+            await until(lambda: saga.ends)
+
+    saga, seen = (
+        Saga(script, "asyncio" if run_in == "loop" else "trio", is_saga=True),
+        [],
+    )
+    pytest.importorskip(library).run(main())
+    assert seen == [seen[0]] * 2
+    assert saga.calls[-1] == "undo"
+    assert len(saga.calls) == len(set(saga.calls))
