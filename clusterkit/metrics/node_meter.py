@@ -131,7 +131,7 @@ class NodeMeter:
                 for name, value in host.durables.posts.samples(row.kind):
                     yield name, (row.kind,), value
                 if recovery := host.durables.task_recoveries.get(row.kind):
-                    yield "tasks_stuck", (row.kind,), recovery.stuck_count
+                    yield "tasks_stuck", (row.kind,), recovery.stuck_count.total
                     yield from _step_samples(host.kinds[row.kind], recovery.step_counts)
 
     def _store(self) -> Iterator[Sample]:

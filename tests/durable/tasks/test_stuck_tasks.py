@@ -12,7 +12,7 @@ import clusterkit
 from clusterkit import aio
 from clusterkit.actors.callables import result_of
 from clusterkit.cli.output.store_lists import step_error
-from clusterkit.entities.durable.tasks.statements import count_stuck
+from clusterkit.entities.durable.tasks import stuck_count
 from clusterkit.errors import ConfigError, Rejected, StepFailed
 from clusterkit.inspection.task_list import TaskFilter, select
 from clusterkit.metrics import Metrics
@@ -146,6 +146,18 @@ async def test_no_change_wakes_it_and_a_mended_one_is_not_listed(sim):
     assert not await failed(saga)
     await saga.call("add", 2)
     assert (await saga.end()).outcome == "done"
+
+
+@once
+async def test_the_metric_counts_page_by_page(sim, monkeypatch):
+    monkeypatch.setattr(stuck_count, "PAGE", 2)
+    saga, metrics = buggy("task"), Metrics()
+    await saga.start(sim, begins=False)
+    await deploy(saga, saga.cls, middleware=[metrics])
+    for key in "abcde":
+        await saga.call("begin", key=key)
+    await trio.sleep(150)
+    assert total(metrics, "tasks_stuck", kind="order") == 5
 
 
 def group(*errors):
@@ -308,7 +320,8 @@ async def test_each_engine_counts_the_stuck_and_the_held(store_url):
 
     def states_and_count(transaction):
         tasks = select(TaskFilter(None, None), ("", "", 0), 9, str, transaction)
-        return [task["state"] for task in tasks], count_stuck("order", transaction)
+        count = stuck_count.StuckCount().advanced("order", transaction)
+        return [task["state"] for task in tasks], count.total
 
     saga, keys = Saga(script, is_saga=True), ["held", "retrying", "stuck"]
     async with node_with(store_url, entities=[saga.cls]) as saga.node:

@@ -5,20 +5,16 @@ A commit has at most one row for each record: an insert, an update or a delete.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from clusterkit.entities.reminders.rows import COUNTS
-from clusterkit.store.schema import EXPIRING
 from clusterkit.store.statements import (
     CommitStatement,
     LoadSubquery,
     given_ctids,
     matching_ctids,
 )
-from clusterkit.store.step_rows import ALARMS, FAILING, NEVER, STUCK
-
-if TYPE_CHECKING:
-    from clusterkit.store.engine import Transaction
+from clusterkit.store.step_rows import ALARMS
 
 _PROGRESS: Final = {"state": str, "attempt": int, "unfinished": int, "crashes": int}
 _COLUMNS: Final = {"id": int, "name": str, "task_key": str, **_PROGRESS, "data": bytes}
@@ -112,19 +108,3 @@ ALARM_DELETED: Final = CommitStatement(
     lock=_LOCK_ALARMS,
 )
 """Removes the alarm of a task."""
-
-_COUNT_STUCK: Final = f"""
-with failing as materialized (
-  select kind, id, data from ck_answer where expires = {FAILING} and {EXPIRING})
-select count(*) from failing where kind = :kind and (id like :stuck or {{}} > 0)"""  # noqa: S608
-_IS_HELD: Final = {
-    "sqlite": "instr(data, :never)",
-    "postgresql": "position(:never::bytea in data)",
-}
-
-
-def count_stuck(kind: str, transaction: Transaction) -> int:
-    """Return the number of a kind's stuck tasks and held steps."""
-    query = _COUNT_STUCK.format(_IS_HELD[transaction.dialect.engine])
-    values = {"kind": kind, "stuck": f"s%+{STUCK}", "never": b",%d," % NEVER}
-    return int(transaction.execute_by_index(query, **values)[0][0])

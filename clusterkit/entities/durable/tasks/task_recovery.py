@@ -25,7 +25,7 @@ from clusterkit.clock import simulated_clock
 from clusterkit.entities.durable.starter import Starter
 from clusterkit.entities.durable.tasks.alarms import AlarmScheduler
 from clusterkit.entities.durable.tasks.simulated_restarts import SimulatedRestarts
-from clusterkit.entities.durable.tasks.statements import count_stuck
+from clusterkit.entities.durable.tasks.stuck_count import StuckCount
 from clusterkit.entities.durable.tasks.takeover import Takeover
 from clusterkit.entities.durable.tasks.unknown_tasks import REMEDY
 from clusterkit.errors import StoreError
@@ -54,7 +54,7 @@ IDLE_PAUSE: Final = 30.0
 """Seconds between two pages; `IDLE_PAUSE` applies while the kind has no records."""
 
 COUNT_PAUSE: Final = 25.0
-"""The least seconds between two counts of the stuck tasks."""
+"""The least seconds between two pages of `StuckCount`."""
 
 RETRY: Final = 1.0
 """Seconds between two tries to start an entity, or to read a page."""
@@ -125,7 +125,7 @@ class TaskRecovery:
         timers: The timers of the tasks that wait in memory.
         takeover: Holds tasks back after another host has won a conflict of commits.
         step_counts: What `step_log` has counted, by metric, task and further labels.
-        stuck_count: The last result of `count_stuck`, which covers all hosts.
+        stuck_count: The stuck tasks and held steps of all hosts.
         unrecorded: By entity, the ids of the records whose attempts have ended on this
             host, although it could not commit that.
         late_errors: By entity, the errors of transactions of `ExactlyOnce` that have
@@ -148,7 +148,7 @@ class TaskRecovery:
         self.late_errors: dict[str, dict[tuple[str, str], Exception]] = {}
         self.store_file = durables.host.store.database().path
         self.step_counts: Counter[tuple[str, ...]] = Counter()
-        self.stuck_count, self._counted_at = 0, -inf
+        self.stuck_count, self._counted_at = StuckCount(), -inf
         self.alarms = AlarmScheduler(durables.host, kind.name)
         self.timers = RetryTimers(durables.host)
         self.takeover = Takeover(durables, kind, self._wanted.__contains__)
@@ -334,12 +334,12 @@ class TaskRecovery:
         return has_records
 
     async def _read(self, after: Row) -> list[Row]:
-        def query(transaction: Transaction) -> tuple[list[Row], float, int, int]:
+        def query(transaction: Transaction) -> tuple[list[Row], float, int, StuckCount]:
             page = _page(self._kind.name, after, transaction)
             wait, now = self.alarms.seconds_to_first(transaction)
             stuck = self.stuck_count
-            if is_count_due and (stuck or page or wait < inf):
-                stuck = count_stuck(self._kind.name, transaction)
+            if is_count_due and (stuck.total or page or wait < inf):
+                stuck = stuck.advanced(self._kind.name, transaction)
             return page, wait, now, stuck
 
         if is_count_due := trio.current_time() >= self._counted_at + COUNT_PAUSE:

@@ -1,0 +1,60 @@
+"""`StuckCount`: counts a kind's stuck tasks and held steps in the store, for a metric.
+
+After an outage, many steps are failing. So each read takes only one page of them.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from clusterkit.store.schema import EXPIRING
+from clusterkit.store.step_rows import FAILING, FAILING_INDEX, IS_FAILING, NEVER, STUCK
+
+if TYPE_CHECKING:
+    from clusterkit.store.engine import Transaction
+
+PAGE: Final = 500
+
+_NEXT: Final = """select key, id, {is_held} > 0 from {failing} and kind = :kind
+and (key, id) > (:key, :id) order by key, id limit :page"""
+_IS_HELD: Final = {
+    "sqlite": "instr(data, :never)",
+    "postgresql": "position(:never::bytea in data)",
+}
+_WITH_INDEX: Final = f"ck_answer where {IS_FAILING}"
+# Until a host has built that index, the count covers one page of all kinds.
+_WITHOUT_INDEX: Final = f"""(select kind, key, id, data from ck_answer
+where expires = {FAILING} and {EXPIRING} limit :page) failing where true"""  # noqa: S608
+
+
+class StuckCount(NamedTuple):
+    """The state of a count that passes over the failing steps again and again.
+
+    Attributes:
+        total: The result of the last pass, or of this one if that is higher already.
+        so_far: What this pass has found.
+        after: The key and the id of its last row.
+    """
+
+    total: int = 0
+    so_far: int = 0
+    after: tuple[str, str] = "", ""
+
+    def advanced(self, kind: str, transaction: Transaction) -> StuckCount:
+        """Return the state after one more page."""
+        query = _NEXT.format(
+            is_held=_IS_HELD[transaction.dialect.engine],
+            failing=_WITH_INDEX
+            if FAILING_INDEX.is_valid(transaction)
+            else _WITHOUT_INDEX,
+        )
+        key, last = self.after
+        rows = transaction.execute_by_index(
+            query, kind=kind, key=key, id=last, never=b",%d," % NEVER, page=PAGE
+        )
+        found = self.so_far + sum(
+            held or id_.endswith(f"+{STUCK}") for _, id_, held in rows
+        )
+        if len(rows) < PAGE:
+            return StuckCount(found)
+        return StuckCount(max(self.total, found), found, rows[-1][:2])
