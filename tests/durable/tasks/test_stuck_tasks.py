@@ -3,6 +3,7 @@
 import asyncio  # noqa: TID251
 from functools import partial
 from itertools import pairwise
+from types import SimpleNamespace
 
 import pytest
 import trio
@@ -307,7 +308,13 @@ def test_a_real_node_under_uvloop(tmp_path):
 
 
 @pytest.mark.long
-async def test_each_engine_counts_the_stuck_and_the_held(store_url):
+@pytest.mark.parametrize("has_index", [False, True])
+async def test_each_engine_counts_the_stuck_and_the_held(
+    store_url, monkeypatch, has_index
+):
+    index = SimpleNamespace(is_valid=lambda _: has_index)
+    monkeypatch.setattr(stuck_count, "FAILING_INDEX", index)
+
     async def unstorable() -> int:
         return object()
 
