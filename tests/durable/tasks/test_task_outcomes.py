@@ -133,6 +133,14 @@ async def test_only_the_commit_of_the_hook_writes_it(sim):
     assert await shown(node, "a") == [("done", None, ["nap"])]
 
 
+@once
+async def test_a_task_that_is_dropped_without_its_hook_has_failed(sim):
+    node = await sim.start("a", entities=[Job], store=STORE)
+    await node.entity(Job, "a").call(Job.begin, "crash")
+    await trio.sleep(200)
+    assert stored(sim, "outcome, error_type") == [("failed", "TaskGaveUp")]
+
+
 @pytest.mark.parametrize("engine", ["sqlite", "postgres"])
 async def test_a_later_run_or_an_erasure_removes_it_but_no_deletion(request, engine):
     failure = [("failed", "OSError: broken", [])]

@@ -16,12 +16,14 @@ from clusterkit.entities.durable.tasks.lifecycle import (
     allows,
     transition,
 )
+from clusterkit.entities.durable.tasks.task_outcome import keep_outcome
 from clusterkit.entities.durable.tasks.task_record import (
     TaskRecord,
     attempt_of,
 )
 from clusterkit.entities.durable.turn import Turn
 from clusterkit.entities.retry_pause import LONGEST_PAUSE
+from clusterkit.errors import TaskGaveUp
 
 if TYPE_CHECKING:
     from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
@@ -64,7 +66,7 @@ def _open(tasks: DurableTasks, turn: Turn, record: TaskRecord) -> None:
             return
     tasks.apply(turn, record, Event.OPEN)
     if record.has_ended:
-        turn.after_commit(partial(_report_lost, tasks, record, "has not ended"))
+        _report_lost(tasks, turn, record, "has not ended")
     else:
         tasks.attempted_ids.add(record.id)
 
@@ -127,7 +129,7 @@ def note_crash(tasks: DurableTasks, turn: Turn, record: TaskRecord) -> None:
     if allows(record.status, Event.CRASH):
         tasks.apply(turn, record, Event.CRASH)
         if record.has_ended:
-            turn.after_commit(partial(_report_lost, tasks, record, "has crashed"))
+            _report_lost(tasks, turn, record, "has crashed")
 
 
 def reopen(tasks: DurableTasks, turn: Turn, record: TaskRecord) -> None:
@@ -165,7 +167,9 @@ def release_all(tasks: DurableTasks) -> None:
     tasks.activation.end(turn)
 
 
-def _report_lost(tasks: DurableTasks, record: TaskRecord, what: str) -> None:
-    tasks.activation.report_lost(
-        f"its task {record.label} is dropped: it gave up, and then its hook {what}"
-    )
+def _report_lost(
+    tasks: DurableTasks, turn: Turn, record: TaskRecord, what: str
+) -> None:
+    text = f"its task {record.label} is dropped: it gave up, and then its hook {what}"
+    keep_outcome(tasks, turn, record, "failed", TaskGaveUp(text))
+    turn.after_commit(partial(tasks.activation.report_lost, text))

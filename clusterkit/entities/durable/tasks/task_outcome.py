@@ -12,9 +12,9 @@ from clusterkit.store.statements import CommitStatement, matching_ctids, to_json
 from clusterkit.store.step_rows import CANCELLED, MAX_MESSAGE, MAX_TYPE
 
 if TYPE_CHECKING:
+    from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
     from clusterkit.entities.durable.tasks.task_record import TaskRecord
     from clusterkit.entities.durable.turn import Turn
-    from clusterkit.runtime.process.task_run import Run
 
 DONE_LIFE: Final = 86_400_000_000
 OTHER_LIFE: Final = 30 * DONE_LIFE
@@ -56,27 +56,33 @@ _REMOVED: Final = CommitStatement(
 )
 
 
-def keep_outcome(turn: Turn, record: TaskRecord, run: Run) -> None:
-    """Let the turn of a hook replace the outcome of the task's run before.
+def keep_outcome(
+    tasks: DurableTasks,
+    turn: Turn,
+    record: TaskRecord,
+    outcome: str | None,
+    error: BaseException | None,
+) -> None:
+    """Let the turn that ends a task replace the outcome of its run before.
 
     The next run of that task begins after this commit, so no commit has a row twice.
     """
     tables, key = turn.activation.durables.tables, (record.spec.name, record.key)
-    if OUTCOMES in tables.missing:
+    if OUTCOMES in tables.missing or not record.spec.durable:
         return
     steps, error_type, message = _last_steps(record), "", ""
-    if not steps and run.outcome != "failed":
+    if not steps and outcome != "failed":
         turn.add(_REMOVED, key)
         return
-    if run.error is not None:
-        error = ungrouped(run.error)
+    if error is not None:
+        error = ungrouped(error)
         error_type = text_of(type(error).__name__, MAX_TYPE)
-        if not is_secret(type(run.tasks.server), run.name):
+        if not is_secret(type(tasks.server), record.spec.name):
             message = text_of(error, MAX_MESSAGE).replace("\0", "\\x00")
-    life = DONE_LIFE if run.outcome == "done" else OTHER_LIFE
+    life = DONE_LIFE if outcome == "done" else OTHER_LIFE
     times = tables.clock.now(), tables.clock.at_most() + life
     details = error_type, message, to_json(steps).encode()
-    turn.add(_KEPT, (*key, record.id, run.outcome, *times, *details))
+    turn.add(_KEPT, (*key, record.id, outcome, *times, *details))
 
 
 def _last_steps(record: TaskRecord) -> list[list[object]]:
