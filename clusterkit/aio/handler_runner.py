@@ -24,6 +24,7 @@ the asyncio loop of its thread.
 from __future__ import annotations
 
 import asyncio
+import logging
 import sys
 from contextvars import copy_context
 from copy import copy
@@ -44,6 +45,7 @@ from clusterkit.aio.task_timers import watch_timers
 from clusterkit.errors import ConfigError
 from clusterkit.runtime.crash_barrier import leaves
 from clusterkit.runtime.process.handler_code import waiting_task
+from clusterkit.runtime.process.task_run import is_no_turn
 from clusterkit.trio_internals import (
     Interrupted,
     can_hide_task,
@@ -155,6 +157,12 @@ class HandlerRunner(Runner):
         """Keep asyncio from logging that nobody has retrieved such an error of this task."""
         if (task := _running_task()) is not None:
             task.add_done_callback(partial(_retrieve, kind))
+            logging.getLogger("asyncio").addFilter(_is_worth_logging)
+
+
+def _is_worth_logging(record: logging.LogRecord) -> bool:
+    """Drop the `NoTurn` of a task that has awaited a branch. asyncio names no such parent."""
+    return not (record.exc_info and is_no_turn(record.exc_info[1]))
 
 
 def _retrieve(kind: type[BaseException], task: asyncio.Task[Any]) -> None:

@@ -23,6 +23,7 @@ import trio
 from trio.testing import wait_all_tasks_blocked
 
 from clusterkit.errors import ConfigError
+from clusterkit.runtime.process.task_run import is_no_turn
 from clusterkit.testing.asyncio_order import (
     CountedFuture,
     CountedTask,
@@ -313,7 +314,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
                 super().default_exception_handler(context)
         elif error is None or self.is_closed():
             super().default_exception_handler(context)
-        else:
+        elif not is_no_turn(error):
             error.add_note(f"in the asyncio loop of {self.name}: {context['message']}")
             self.lost.append(error)
 

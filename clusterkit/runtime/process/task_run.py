@@ -57,6 +57,11 @@ class NoTurn(BaseException):
     """
 
 
+def is_no_turn(error: BaseException | None) -> bool:
+    """Return whether an error, or all of a group, is `NoTurn`."""
+    return error is not None and all(isinstance(e, NoTurn) for e in leaves(error))
+
+
 def failures_in(error: BaseException) -> list[BaseException]:
     """Return the errors in a group, without those that only end a branch of a task."""
     return [e for e in leaves(error) if not isinstance(e, NoTurn | Interrupted)]

@@ -1,13 +1,16 @@
 """Steps in the branches of a task, and beside cancellations and interruptions."""
 
 import asyncio  # noqa: TID251
+import gc
 
 import pytest
 import trio
 
-from clusterkit import StepFailed
+from clusterkit import StepFailed, aio
 from clusterkit.entities.durable.tasks import step_quota
 from clusterkit.inspection import ending
+from clusterkit.runtime.process.task_run import NoTurn
+from tests.aio.running import HERE, on_asyncio, until
 
 from .sagas import Saga, events, on_both_loops, once
 
@@ -163,3 +166,33 @@ async def test_ending_an_entity_in_an_update_does_not_end_its_task(sim, loop, ca
     assert await ending.stop(saga.calls[0].tasks.activation, "an operator") == "work"
     assert (await saga.end()).result == 1
     assert not events(caplog, "task_failed")
+
+
+async def wait_in_nested_branches(_, run):
+    async def branch():
+        await asyncio.gather(run.sleep("a", 20), run.sleep("b", 20))
+
+    await asyncio.wait([asyncio.create_task(branch())])
+
+
+@once
+async def test_parking_leaves_no_error_in_a_branch_that_awaits_others(sim):
+    saga = Saga(wait_in_nested_branches, "asyncio")
+    await saga.start(sim)
+    await saga.parked()
+    assert (await saga.end()).outcome == "done"
+
+
+@on_asyncio
+async def test_asyncio_logs_only_the_real_errors_of_branches(tmp_path, caplog):
+    saga = Saga(wait_in_nested_branches, "asyncio")
+    options = {"entities": [saga.cls], "store": str(tmp_path / "app.db")}
+    async with aio.create_cluster("a", **HERE, **options) as saga.node:
+        await saga.call("begin")
+        await until(lambda: saga.attempts)
+        await saga.call("cancel")
+        await until(lambda: saga.ends)
+    asyncio.Future().set_exception(BaseExceptionGroup("real", [NoTurn(), OSError()]))
+    gc.collect()
+    [error] = [r.exc_info[1] for r in caplog.records if r.name == "asyncio"]
+    assert error.message == "real"
