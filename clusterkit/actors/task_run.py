@@ -37,18 +37,22 @@ class TaskRun:
             await run.step("ship", ship, receipt)
 
     Each of these is a *step*, and is stored under its name. A name counts once in a run, so
-    a loop puts its item into the name. Steps may run in any order, and at the same time.
-    Their outcomes return in the order in which they were stored, so a race keeps its winner.
+    a loop puts its item into the name. The code outside of steps runs at each start, so it
+    must be deterministic; see `saga`.
+
+    Steps may run at the same time. Their outcomes return in the order in which they were
+    stored, so a race keeps its winner.
     After a step has raised its failure, a new `step` or `update` waits for the tries that were
     running then. The hook waits for all tries.
+
     After a deploy, an added step runs, a removed one is ignored, and a renamed one runs again.
     A task has at most 10,000 steps and 16 MiB of results. The commit of its hook deletes them.
     After the first refusal it may store 1,000 more steps of 1 KiB each, so it can compensate.
 
     A task whose steps all wait does not keep its entity in memory. When the entity goes idle,
     the task is *parked*: it is cancelled without its hook, and starts again when a wait ends.
-    Its `finally` blocks run then, but can begin no step. Work outside of steps is repeated at
-    each start. Such work in another branch of a waiting task is put off until the next start.
+    Its `finally` blocks run then, but can begin no step. If another branch works outside of
+    steps, that work is put off until the next start.
 
     A task is not parked while it holds or awaits a lock or semaphore, while it has a timer of
     asyncio or trio outside of its steps, or after a `turn` outside of steps has changed
@@ -58,7 +62,7 @@ class TaskRun:
         name: The name of the task's method.
         key: The key in `self.work[key].start()`; "" without one.
         attempt: 1 at first. It rises each time that a durable task starts again, except
-            after it was parked.
+            after it was parked, or restarted by the simulator.
         outcome: None while the task runs; then `done`, `cancelled` or `failed`.
         result: What the task has returned, if it is `done`.
         error: What it has raised, if it has `failed`.

@@ -374,12 +374,13 @@ def task(
     A durable task starts again about a second after its entity has crashed, and as soon as
     its key has a new owner. A new host with seeds or discovery first looks for the other
     hosts, for up to 24 seconds. If the entity cannot start, the host logs `tasks_wait` and
-    keeps trying. A task whose stored arguments have a renamed field is *stuck*: it logs
-    `task_stuck`, uses no attempt, and starts again after pauses that double to ten minutes.
-    So is a task with steps whose hook raises, or whose arguments the host otherwise cannot
-    decode or bind. Such arguments fail a task without steps. A
-    task that the class lacks waits in the store; the host logs `task_unknown`.
+    keeps trying. A task that the class lacks waits in the store; the host logs `task_unknown`.
     `delete` and `store.delete` remove the tasks of a key.
+
+    For work in steps, write a `saga`: an error between the steps ends any other task for good.
+    A task with steps is *stuck* if its hook raises, or if its stored arguments no longer fit.
+    It logs `task_stuck`, uses no attempt, and starts again after pauses that double to ten
+    minutes. Such arguments fail a task without steps, except that a renamed field makes it stuck.
 
     Only two things use up one of the `attempts`:
 
@@ -387,6 +388,7 @@ def task(
       stored step, a second of waiting in steps, or a `run.turn()` that changes something
       resets this count.
     - The task's own `run.turn()` crashes the entity, or the hook of a task without steps does.
+      In a saga, neither crashes it.
 
     A shutdown uses up none for the tasks that ran when it began, even if the host is killed
     during the grace. The exception is a store that is down then; the host logs
@@ -403,8 +405,8 @@ def task(
 
     Until the store knows that the method has begun, a task has at least five attempts.
     After the last attempt the hook gets `TaskGaveUp`. If it crashes then, the host drops a
-    task without steps, and publishes `EntityLost`. This hook, and that of a cancelled task, have attempts
-    of their own for hosts that die: as many as the task, and at least five.
+    task without steps, and publishes `EntityLost`. This hook, and that of a cancelled task, have
+    attempts of their own for hosts that die: as many as the task, and at least five.
 
     Args:
         function: The method. It is async, and takes a `TaskRun` after `self`.
@@ -448,13 +450,15 @@ def saga(
     It is started, cancelled and given a hook as any `task` is. A deploy may switch between
     `@saga` and `@task(durable=True)`; the running tasks go on.
 
-    Its code outside of steps runs at each start, and must be deterministic:
+    Its code outside of steps runs at each start, and must be deterministic. Take the time,
+    random values and the state from steps. These rules help with that:
 
-    - It never has the context variables of its starter.
+    - A saga never has the context variables of its starter.
     - Each try of a step gets copies of the lists, dicts and sets among its arguments.
-    - A `run.turn()` there may only read. Change the state with `run.update`.
+    - A `run.turn()` outside of steps may only read. Change the state with `run.update`.
     - The simulator restarts it after each step, up to 100 times. If it then skips a step, or
       gives one other texts, integers, decimals or UUIDs, it is stuck before a new step acts.
+      This check can miss a mistake in a branch, and compares no floats or times.
 
     Args:
         function: The method. It is async, and takes a `TaskRun` after `self`.

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 from clusterkit.inspection.activity import MAX_NAME, MAX_ROWS
 from clusterkit.inspection.task_list import ended_step, rows_after
 from clusterkit.locks.schedule import as_text
-from clusterkit.runtime.faults import text_of
+from clusterkit.runtime.faults import error_line, text_of
 from clusterkit.store.schema import HAS_FAILED, OUTCOMES, may_write
 from clusterkit.store.step_rows import Step
 
@@ -61,7 +61,6 @@ def outcomes_of(
 
 def _outcome(row: Row, show_error: ShowError) -> dict[str, Any]:
     kind, key, id_, name, task_key, outcome, at, error_type, message = row
-    error = filter(None, [error_type, message and show_error(message)])
     return {
         "kind": kind,
         "key": key,
@@ -70,5 +69,5 @@ def _outcome(row: Row, show_error: ShowError) -> dict[str, Any]:
         "task_key": text_of(task_key, MAX_NAME),
         "outcome": outcome,
         "at": as_text(at),
-        "error": ": ".join(error) or None,
+        "error": error_line(error_type, message and show_error(message)) or None,
     }

@@ -14,7 +14,7 @@ from clusterkit.entities.reminders.schedule import SECOND
 from clusterkit.errors import DecodeError
 from clusterkit.inspection.activity import MAX_NAME, MAX_ROWS
 from clusterkit.locks.schedule import as_text
-from clusterkit.runtime.faults import text_of
+from clusterkit.runtime.faults import error_line, text_of
 from clusterkit.store import step_rows as rows
 from clusterkit.store.schema import EXPIRING, exists
 from clusterkit.text.passwords import without_passwords
@@ -283,7 +283,7 @@ def _step(stored: _StoredStep, show_error: ShowError) -> dict[str, Any]:
         "failures": step.tries,
         "deadline": _time(step.deadline * stored.is_open),
         "next_try": _time(step.retry * stored.is_open),
-        "error": ": ".join(filter(None, [step.error_type, message])) or None,
+        "error": error_line(step.error_type, message) or None,
         "at": step.notes.get("at"),
     }
 

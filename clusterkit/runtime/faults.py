@@ -87,8 +87,12 @@ def text_of(error: object, most: int = MAX_TEXT) -> str:
 
 def describe(error: BaseException) -> str:
     """Return the class and the text of an error, as logs and events show it."""
-    text = text_of(error)
-    return f"{type(error).__name__}: {text}" if text else type(error).__name__
+    return error_line(type(error).__name__, text_of(error))
+
+
+def error_line(error_type: str, text: str | None) -> str:
+    """Return `Class: text`, or only the class for an error without a text."""
+    return f"{error_type}: {text}" if text else error_type
 
 
 def traceback_of(error: BaseException) -> str:

@@ -24,10 +24,10 @@ if TYPE_CHECKING:
     from clusterkit.entities.durable.tasks.task_record import TaskRecord
     from clusterkit.entities.durable.turn import Turn
 
-LATE: Final = 60.0
+OVERDUE_AFTER: Final = 60.0
 """Seconds without a pending timer after which a cancellation is overdue."""
 
-LATEST: Final = 3600.0
+MAX_DELAY: Final = 3600.0
 """Seconds by which it may be later than at first. A pending timer can have another purpose."""
 
 
@@ -88,11 +88,11 @@ class CancelledSteps:
         self._waiting[name] = None
         try:
             while "cancelled" in (notes := record.notes_of(name)):
-                due = max(began, self._last_timer(runner)) + LATE
+                due = max(began, self._last_timer(runner)) + OVERDUE_AFTER
                 if runner.order.queued or now() < min(
-                    due, began + notes["cancelled"] + LATEST
+                    due, began + notes["cancelled"] + MAX_DELAY
                 ):
-                    await runner.waits.stay(name, trio.Event(), LATE / 4)
+                    await runner.waits.stay(name, trio.Event(), OVERDUE_AFTER / 4)
                     continue
                 if record.spec.is_saga:
                     overdue = partial(note, [*self._waiting], overdue=True)
@@ -120,7 +120,7 @@ class CancelledSteps:
 
 def reopen_overdue(tasks: DurableTasks, turn: Turn, record: TaskRecord) -> bool:
     """Let the steps run whose cancellation has not come; return whether there is one."""
-    steps = record.open_steps | record.steps if record.is_running else {}
+    steps = record.all_steps() if record.is_running else {}
     names = [name for name, step in steps.items() if "overdue" in step.notes]
     tasks.steps.note(record, names, turn, cancelled=None, overdue=None)
     return bool(names)

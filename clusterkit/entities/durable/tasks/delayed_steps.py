@@ -36,7 +36,7 @@ class DelayedSteps:
     def __init__(self, record: TaskRecord) -> None:
         self.after: dict[str, int] = {}
         self.last_event = inf
-        steps = (record.open_steps | record.steps).items()
+        steps = record.all_steps().items()
         stored = ((s.notes["after"], name) for name, s in steps if "after" in s.notes)
         self._expected = sorted(stored, reverse=True)
         self._reached: trio.Event | None = None  # while the last of those is awaited

@@ -14,7 +14,8 @@ from typing import TYPE_CHECKING, Any, Final
 import trio
 
 from clusterkit.entities.durable.tasks.step_arguments import digest
-from clusterkit.errors import ConfigError, Rejected, StepFailed
+from clusterkit.entities.durable.tasks.task_errors import is_bug
+from clusterkit.errors import ConfigError
 from clusterkit.runtime.crash_barrier import leaves
 from clusterkit.store.step_rows import CANCELLED
 
@@ -47,7 +48,7 @@ class DivergenceCheck:
         self._digests: dict[str, str] = {}
         self._expected: dict[str, Step] = {}  # the method's own steps, until reached
         self._of_branches: list[Step] = []  # the finished ones that they have reached
-        for name, step in (record.open_steps | record.steps).items():
+        for name, step in record.all_steps().items():
             node, is_own, arguments = step.notes.get("origin", (None, 0, ""))
             if node == self._node or "diverged" in step.notes:
                 self._digests[name] = arguments
@@ -63,7 +64,7 @@ class DivergenceCheck:
         try:
             result = await method
         except Exception as error:
-            if all(isinstance(one, Rejected | StepFailed) for one in leaves(error)):
+            if not any(map(is_bug, leaves(error))):
                 self._check_end(runner)
             raise
         finally:
@@ -118,7 +119,7 @@ class DivergenceCheck:
 
 def accept(tasks: DurableTasks, turn: Turn, record: TaskRecord) -> None:
     """Let a saga that has diverged take its new path, since an operator has asked for it."""
-    steps = record.open_steps | record.steps
+    steps = record.all_steps()
     if any("diverged" in step.notes for step in steps.values()):
         names = [name for name, step in steps.items() if "origin" in step.notes]
         tasks.steps.note(record, names, turn, origin=None, diverged=None)

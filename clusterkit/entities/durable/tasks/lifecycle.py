@@ -9,8 +9,10 @@
 
     ready ── STICK ──► stuck ── WAKE ──► ready
 
+A ready, parked or stuck task can be cancelled, too.
+
 An attempt is counted before it begins, and is then *open*. A host that ends it in good order
-releases it, which takes the count back. So only the death of a host uses up an attempt.
+releases it, which takes the count back. So only a host's death or a `CRASH` uses one up.
 
 This module does no I/O. `task_record` stores a status, and `DurableTasks.apply` ties each
 transition to a turn.

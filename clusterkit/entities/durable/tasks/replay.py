@@ -27,7 +27,7 @@ class Replay:
     def __init__(self, record: TaskRecord, attempt: int) -> None:
         self._record = record
         self._names: set[str] = set()
-        self.unreached = record.steps.keys() | record.open_steps.keys()
+        self.unreached = set(record.all_steps())
         self.reached_at: dict[str, int] = {}
         self._last_end = record.id if attempt > 1 else NEVER  # of the steps so far
 

@@ -9,9 +9,9 @@ import logging
 from typing import TYPE_CHECKING, Final
 
 from clusterkit.actors.time_limits import raising_line
-from clusterkit.entities.durable.answers.call_attempt import message_id
+from clusterkit.entities.durable.tasks.step_try import step_message_id
 from clusterkit.errors import EncodeError, Rejected
-from clusterkit.runtime.faults import changed_attributes
+from clusterkit.runtime.faults import changed_attributes, error_line
 from clusterkit.store.step_rows import FAILED
 
 if TYPE_CHECKING:
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from clusterkit.store.step_rows import Step
 
 STUCK_TRIES: Final = 10
-"""Failed tries from which a step counts as stuck. Their pauses take 4 to 9 minutes."""
+"""Failed tries from which `step_stuck_retries_total` counts. They take 4 to 9 minutes."""
 
 
 def report_step(
@@ -53,9 +53,10 @@ def report_step(
         entity=runner.tasks.activation.name,
         task=runner.record.label,
         step=name,
-        message_id=_held_id(runner, name) if step.is_held else None,
+        # Secrets may hide the error's text, which names this id.
+        message_id=step_message_id(runner, name) if step.is_held else None,
         tries=step.tries,
-        error=": ".join(filter(None, (step.error_type, step.error_message))),
+        error=error_line(step.error_type, step.error_message),
         at=raising_line(error),
         remedy=remedy,
     )
@@ -77,11 +78,6 @@ def report_changes(
             remedy="the task gets these with other types; register() their classes, or "
             "use plain data",
         )
-
-
-def _held_id(runner: StepRunner, name: str) -> str:
-    """Return the `message_id` of a step, since secrets may hide the error's text."""
-    return message_id("step", runner.tasks.activation.name, runner.record.id, name)
 
 
 def _count(runner: StepRunner, name: str, step: Step, *, has_failed: bool) -> None:

@@ -11,6 +11,7 @@ from clusterkit.entities.durable.encoded_answer import encode_error, error_in
 from clusterkit.entities.durable.tasks.step_log import report_changes, report_step
 from clusterkit.entities.durable.tasks.step_times import checked_expiry
 from clusterkit.entities.durable.tasks.step_waits import LONGEST_PAUSE, SECOND
+from clusterkit.entities.durable.tasks.task_errors import stored_error
 from clusterkit.entities.retry_pause import retry_pause
 from clusterkit.errors import (
     ConfigError,
@@ -22,13 +23,11 @@ from clusterkit.errors import (
     rebuilt,
 )
 from clusterkit.runtime.crash_barrier import leaves
-from clusterkit.runtime.faults import is_final_rejection, text_of, ungrouped
+from clusterkit.runtime.faults import is_final_rejection, ungrouped
 from clusterkit.store.step_rows import (
     CANCELLED,
     DONE,
     FAILED,
-    MAX_MESSAGE,
-    MAX_TYPE,
     NEVER,
     OPEN,
     REJECTED,
@@ -138,11 +137,9 @@ def hold(
 
 def with_error(runner: StepRunner, step: Step, error: BaseException) -> Step:
     """Return a step with one more failed try."""
+    error_type, message = stored_error(error, is_secret=runner.is_secret)
     return step._replace(
-        tries=step.tries + 1,
-        retry=0,
-        error_type=text_of(type(error).__name__, MAX_TYPE),
-        error_message="" if runner.is_secret else text_of(error, MAX_MESSAGE),
+        tries=step.tries + 1, retry=0, error_type=error_type, error_message=message
     )
 
 

@@ -38,7 +38,7 @@ class StepQuota:
     def __init__(self, record: TaskRecord, ask: Callable[..., Any]) -> None:
         self._record = record
         self._ask = ask
-        self._count = len(record.steps.keys() | record.open_steps.keys())
+        self._count = len(record.all_steps())
         self.was_refused = False
         self.reserved: set[str] = set()
 

@@ -123,8 +123,12 @@ class StepTry:
     @property
     def message_id(self) -> str:
         """The id of the step. It is the same in each try, and on each host."""
-        entity, task = self.runner.tasks.activation.name, self.runner.record.id
-        return message_id("step", entity, task, self.name)
+        return step_message_id(self.runner, self.name)
+
+
+def step_message_id(runner: StepRunner, name: str) -> str:
+    """Return the `message_id` that each try of a step has."""
+    return message_id("step", runner.tasks.activation.name, runner.record.id, name)
 
 
 def current_try() -> StepTry | None:

@@ -16,12 +16,13 @@ from clusterkit.actors.time_limits import raising_line
 from clusterkit.entities.durable.tasks.lifecycle import STUCK_PAUSE, Event
 from clusterkit.entities.durable.tasks.step_runner import runner_of
 from clusterkit.entities.durable.tasks.step_waits import SECOND
+from clusterkit.entities.durable.tasks.task_errors import is_bug, stored_error
 from clusterkit.entities.retry_pause import retry_pause
-from clusterkit.errors import DecodeError, Rejected, StepFailed
-from clusterkit.runtime.faults import text_of
+from clusterkit.errors import DecodeError
+from clusterkit.runtime.faults import error_line, text_of
 from clusterkit.runtime.process.crash_hints import hint_for
 from clusterkit.runtime.process.task_run import failures_in
-from clusterkit.store.step_rows import MAX_MESSAGE, MAX_TYPE, NEVER, OPEN, Step
+from clusterkit.store.step_rows import NEVER, OPEN, Step
 from clusterkit.wire.state.rename_detector import RenamedField
 
 if TYPE_CHECKING:
@@ -30,7 +31,7 @@ if TYPE_CHECKING:
     from clusterkit.entities.durable.turn import Turn
     from clusterkit.runtime.process.task_run import Run
 
-MENDED: Final = 3600 * SECOND
+BACKOFF_RESET: Final = 3600 * SECOND
 """If a task was last stuck longer ago than this, its pauses begin anew."""
 
 MAX_LINE: Final = 200
@@ -43,8 +44,7 @@ def bug_of(run: Run) -> BaseException | None:
         return None
     if runner.stuck_by is not None or run.error is None or not run.spec.is_saga:
         return runner.stuck_by
-    errors = failures_in(run.error)
-    return next((e for e in errors if not isinstance(e, Rejected | StepFailed)), None)
+    return next(filter(is_bug, failures_in(run.error)), None)
 
 
 def check_arguments(tasks: DurableTasks, turn: Turn, record: TaskRecord) -> None:
@@ -71,11 +71,12 @@ def stick(
     """Let a turn make a task stuck. Its open attempt does not count."""
     activation, cls, name = tasks.activation, type(tasks.server), record.spec.name
     now, last = activation.durables.tables.now(), record.stuck
-    if last is None or last.retry < now - MENDED:
+    if last is None or last.retry < now - BACKOFF_RESET:
         last = Step(OPEN, part, now)
     pause = retry_pause(last.tries + 1, activation.runtime.kernel.rng, STUCK_PAUSE)
     is_held = turn.intent is not None and turn.intent.refusal is not None
     line = raising_line(error)
+    error_type, message = stored_error(error, is_secret=is_secret(cls, name))
     turn.after_undo(partial(setattr, record, "stuck", record.stuck))
     step = record.stuck = Step(
         OPEN,
@@ -83,8 +84,8 @@ def stick(
         last.began,
         tries=last.tries + 1,
         retry=NEVER if is_held else now + round(pause * SECOND),
-        error_type=text_of(type(error).__name__, MAX_TYPE),
-        error_message="" if is_secret(cls, name) else text_of(error, MAX_MESSAGE),
+        error_type=error_type,
+        error_message=message,
     ).noted(at=line and text_of(line[-MAX_LINE:]))
     if record.status.is_open:
         tasks.apply(turn, record, Event.RELEASE)
@@ -105,7 +106,7 @@ def stick(
         task=record.label,
         message_id=turn.message_id if is_held else None,
         tries=step.tries,
-        error=": ".join(filter(None, (step.error_type, step.error_message))),
+        error=error_line(step.error_type, step.error_message),
         at=line,
         hint=hint_for(error, cls) if step.error_message else None,
         remedy=f"remove the cause, then {retry}"

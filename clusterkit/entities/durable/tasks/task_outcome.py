@@ -6,10 +6,11 @@ from heapq import nlargest
 from typing import TYPE_CHECKING, Final
 
 from clusterkit.actors.secrecy import is_secret
-from clusterkit.runtime.faults import text_of, ungrouped
+from clusterkit.entities.durable.tasks.task_errors import stored_error
+from clusterkit.runtime.faults import ungrouped
 from clusterkit.store.schema import OUTCOMES
 from clusterkit.store.statements import CommitStatement, matching_ctids, to_json
-from clusterkit.store.step_rows import CANCELLED, MAX_MESSAGE, MAX_TYPE
+from clusterkit.store.step_rows import CANCELLED
 
 if TYPE_CHECKING:
     from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
@@ -75,10 +76,9 @@ def keep_outcome(
         turn.add(_REMOVED, key)
         return
     if error is not None:
-        error = ungrouped(error)
-        error_type = text_of(type(error).__name__, MAX_TYPE)
-        if not is_secret(type(tasks.server), record.spec.name):
-            message = text_of(error, MAX_MESSAGE).replace("\0", "\\x00")
+        has_secrets = is_secret(type(tasks.server), record.spec.name)
+        error_type, message = stored_error(ungrouped(error), is_secret=has_secrets)
+        message = message.replace("\0", "\\x00")  # PostgreSQL refuses it in a text
     life = DONE_LIFE if outcome == "done" else OTHER_LIFE
     times = tables.clock.now(), tables.clock.at_most() + life
     details = error_type, message, to_json(steps).encode()

@@ -142,6 +142,10 @@ class TaskRecord:
         """Return a stored step, finished or open."""
         return self.steps.get(name) or self.open_steps.get(name)
 
+    def all_steps(self) -> dict[str, Step]:
+        """Return a new dict with the `step` of each name."""
+        return self.open_steps | self.steps
+
     def notes_of(self, name: str) -> Mapping[str, Any]:
         """Return the notes of a step; none if it is not stored."""
         return step.notes if (step := self.step(name)) else {}

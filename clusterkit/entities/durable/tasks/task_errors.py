@@ -1,0 +1,18 @@
+"""Which errors of a saga are bugs, and what the store keeps of a task's error."""
+
+from __future__ import annotations
+
+from clusterkit.errors import Rejected, StepFailed
+from clusterkit.runtime.faults import text_of
+from clusterkit.store.step_rows import MAX_MESSAGE, MAX_TYPE
+
+
+def is_bug(error: BaseException) -> bool:
+    """Return whether an error makes a saga stuck, instead of ending it."""
+    return not isinstance(error, Rejected | StepFailed)
+
+
+def stored_error(error: BaseException, *, is_secret: bool) -> tuple[str, str]:
+    """Return the class and the text of an error. A secret one has no text."""
+    message = "" if is_secret else text_of(error, MAX_MESSAGE)
+    return text_of(type(error).__name__, MAX_TYPE), message
