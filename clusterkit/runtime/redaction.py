@@ -29,5 +29,13 @@ def redact_error(
     """Return a row after `redact` of its error, `Class: text`. The class always stays."""
     if not (error := row[field]):
         return row
-    mask = re.sub(r"(?s)(: |\n).*", f": {HIDDEN}", error)
+    name = error_class(error)
+    mask = name if name == error else f"{name}: {HIDDEN}"
     return row | {field: redact(runtime, error, mask=mask)}
+
+
+def error_class(error: BaseException | str) -> str:
+    """Return the name of the class of an error, or of its line `Class: text`."""
+    if isinstance(error, BaseException):
+        return type(error).__name__
+    return re.split(": |\n", error, maxsplit=1)[0]

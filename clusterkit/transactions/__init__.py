@@ -4,7 +4,7 @@
 back with it. `drivers` runs such a statement on each supported library.
 
 `aio.ExactlyOnce` goes the other way. `once_table` commits the id of a message with the
-application's SQL, in a transaction that `sources` begins.
+application's SQL, in a transaction that `sources` begins and `postgres_guard` protects.
 
 No module imports a driver before the application has done so, and none needs a node.
 """

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, Final
 from clusterkit.clock import now
 from clusterkit.errors import ConfigError
 from clusterkit.store.dialect import Dialect
+from clusterkit.transactions import postgres_guard
 from clusterkit.transactions.drivers import (
     NO_PRIVILEGE,
     READ_ONLY,
@@ -27,12 +28,11 @@ from clusterkit.transactions.drivers import (
     sqlstate_of,
 )
 from clusterkit.transactions.sql_text import (
-    MUST_NOT_COMMIT,
     MUST_NOT_ROLL_BACK,
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Iterator, Sequence
+    from collections.abc import Awaitable, Callable, Iterator
 
     from clusterkit.transactions.sources import AppTransaction, Source
 
@@ -51,37 +51,16 @@ _CREATE: Final = (
 )
 _GRANT: Final = "grant select, insert, update, delete on ck_once to USER"
 _CREATION_LOCK: Final = f"select pg_advisory_xact_lock({int.from_bytes(b'ck_once')})"
-_EXISTS: Final = "select 1 from pg_tables where schemaname = current_schema() and tablename = 'ck_once'"
-_NO_RIGHT: Final = (NO_PRIVILEGE, "3F000")  # the second: the user can see no schema
-_LOST_TABLE: Final = (
+_TABLE_EXISTS: Final = "select 1 from pg_tables where schemaname = current_schema() and tablename = 'ck_once'"
+_ACCESS_DENIED: Final = (
+    NO_PRIVILEGE,
+    "3F000",
+)  # the second: the user can see no schema
+_TABLE_NOT_VISIBLE: Final = (
     "ExactlyOnce has created the table ck_once, but its next connection does not see it; "
     "give all connections the same database and search_path, and on SQLite use a file"
 )
-_NOT_SERIALIZABLE, _HAS_BEGUN = "40001", "25001"
-
-_NO_COMMIT: Final = "ExactlyOnce forbids this commit"
-_GUARD: Final = (
-    f"declare ck_once cursor with hold for select current_setting('{_NO_COMMIT}')"
-)
-"""PostgreSQL runs the query of such a cursor at the commit, and this query fails. So
-nothing commits or prepares while it is open, not even by text on a raw cursor."""
-
-_NAMES: Final = (
-    "session_authorization",
-    "role",
-    "search_path",
-)  # the first resets role
-_SETTINGS: Final = ", ".join(f"current_setting('{name}')" for name in _NAMES)
-_STATE: Final = f"txid_current(), {_SETTINGS}"
-_IS_GUARDED: Final = "exists (select from pg_cursors where name = 'ck_once')"
-_SET: Final = "select " + ", ".join(
-    f"set_config('{name}', ${number}, true)" for number, name in enumerate(_NAMES, 1)
-)
-_MARK: Final = f"select set_config('clusterkit.left', row({_SETTINGS})::text, false)"
-_IS_MARKED: Final = (
-    f"select current_setting('clusterkit.left', true) = row({_SETTINGS})::text"
-)
-"""Whether a function's settings have outlived it. A second table would forget the ids."""
+_SERIALIZATION_FAILURE: Final = "40001"
 
 
 def is_inside_once() -> bool:
@@ -123,23 +102,25 @@ class OnceTable:
             with suppress(_NoTable):
                 if next(self._uses) % SWEEP_EVERY == 0:
                     await self._sweep(key)
-                return await self._run(key, work)
+                return await self._run_transaction(key, work)
             await self._create()
-            return await self._run(key, work)
+            return await self._run_transaction(key, work)
         except _NoTable as missing:
-            raise ConfigError(_LOST_TABLE, may_pass=True) from missing.__cause__
+            raise ConfigError(_TABLE_NOT_VISIBLE, may_pass=True) from missing.__cause__
         finally:
             ended.set()
             _run_ended.reset(token)
 
-    async def _run(self, key: str, work: Work) -> bytes:
+    async def _run_transaction(self, key: str, work: Work) -> bytes:
         async with self._source.begin() as transaction:
             result, *state = await self._claim(transaction, key)
             if result is None and transaction.engine == "postgresql":
-                result = await _work_guarded(transaction, work)
-                await _store_with(state, transaction, key, result)
+                async with postgres_guard.refusing_commits(transaction):
+                    result = await work(transaction)
+                async with postgres_guard.restored(transaction, state):
+                    await _store_result(transaction, key, result)
             elif result is None:
-                await _store(transaction, key, result := await work(transaction))
+                await _store_result(transaction, key, result := await work(transaction))
         if result is None:  # the block has swallowed a `psycopg.Rollback`
             raise ConfigError(MUST_NOT_ROLL_BACK)
         return bytes(result)
@@ -147,11 +128,13 @@ class OnceTable:
     async def _claim(self, transaction: AppTransaction, key: str) -> Any:
         """Insert or renew the row of an id, which locks it.
 
-        Return its result or None, and on PostgreSQL also the `_STATE`.
+        Return its result or None, and on PostgreSQL also the guard's `TRANSACTION_STATE`.
         """
-        state = f", {_STATE}" * (transaction.engine == "postgresql")
+        state = f", {postgres_guard.TRANSACTION_STATE}" * (
+            transaction.engine == "postgresql"
+        )
         most = "greatest" if transaction.engine == "postgresql" else "max"
-        with _using_table(transaction):
+        with _translating_errors(transaction):
             [row] = await transaction.rows(
                 "insert into ck_once (id, expires) "  # noqa: S608 - of constants
                 f"values ($1, {most}({WALL[transaction.engine]}, $2) + $3) on conflict (id) "
@@ -167,7 +150,7 @@ class OnceTable:
         try:
             async with self._source.begin() as transaction:
                 skip = "for update skip locked" * (transaction.engine == "postgresql")
-                with _using_table(transaction):
+                with _translating_errors(transaction):
                     await transaction.fetch(
                         "delete from ck_once where id in (select id from ck_once "  # noqa: S608 - of constants
                         f"where expires < {WALL[transaction.engine]} and id <> $1 "
@@ -176,28 +159,23 @@ class OnceTable:
                         _host_time(),
                     )
         except Exception as error:  # after a collision, the next sweep takes the rows
-            if sqlstate_of(error) != _NOT_SERIALIZABLE:
+            if sqlstate_of(error) != _SERIALIZATION_FAILURE:
                 raise
 
     async def _create(self) -> None:
         async with self._source.begin() as transaction:
             statements = [*map(Dialect(transaction.engine, "ck_").render, _CREATE)]
             if transaction.engine == "postgresql":
-                if await transaction.fetch(_IS_MARKED):
-                    raise ConfigError(
-                        "an earlier function of ExactlyOnce has left its search_path or "
-                        "role on this connection, which hides ck_once; use SET LOCAL",
-                        may_pass=True,
-                    )
+                await postgres_guard.refuse_leaked_settings(transaction)
                 # `if not exists` fails in a race.
                 await transaction.fetch(_CREATION_LOCK)
-                if await transaction.fetch(_EXISTS):
+                if await transaction.fetch(_TABLE_EXISTS):
                     return  # `create index` would wait for all runs that have begun
             try:
                 for statement in statements:
                     await transaction.fetch(statement)
             except Exception as error:
-                _explain(error, "create", *statements, _GRANT)
+                _raise_if_denied(error, "create", *statements, _GRANT)
                 raise
 
 
@@ -206,46 +184,7 @@ def _host_time() -> int:
     return int(now().timestamp() * 1_000_000)
 
 
-async def _work_guarded(transaction: AppTransaction, work: Work) -> bytes:
-    """Run work on PostgreSQL; raise a `ConfigError` if it tries to commit."""
-    await transaction.fetch(_GUARD)
-    try:
-        return await work(transaction)
-    except Exception as error:
-        code = sqlstate_of(error)
-        if code and _NO_COMMIT in str(error):
-            raise ConfigError(MUST_NOT_COMMIT) from error
-        if code == _HAS_BEGUN:
-            raise ConfigError(
-                "ExactlyOnce has begun the transaction, so its function cannot run this "
-                "statement; set an isolation level on the engine or pool"
-            ) from error
-        raise
-
-
-async def _store_with(
-    state: Sequence[object], transaction: AppTransaction, key: str, result: bytes
-) -> None:
-    """Lift the guard, and store a result in the transaction and settings of its claim.
-
-    The function's settings then apply again, for the last flush and deferred triggers.
-    """
-    claimed_in, *settings = state
-    [row] = await transaction.rows(f"select {_IS_GUARDED}, {_STATE}")
-    is_guarded, now_in, *changed = row
-    if now_in != claimed_in:
-        raise ConfigError(MUST_NOT_ROLL_BACK)
-    if is_guarded:  # the function may have sent CLOSE ALL
-        await transaction.fetch("close ck_once")
-    if changed != settings:
-        await transaction.fetch(_MARK)
-        await transaction.fetch(_SET, *settings)
-    await _store(transaction, key, result)
-    if changed != settings:
-        await transaction.fetch(_SET, *changed)
-
-
-async def _store(transaction: AppTransaction, key: str, result: bytes) -> None:
+async def _store_result(transaction: AppTransaction, key: str, result: bytes) -> None:
     upsert = (
         "insert into ck_once (id, expires) values ($1, 0) on conflict (id) "
         "do update set result = $2 returning expires"
@@ -255,7 +194,7 @@ async def _store(transaction: AppTransaction, key: str, result: bytes) -> None:
 
 
 @contextmanager
-def _using_table(transaction: AppTransaction) -> Iterator[None]:
+def _translating_errors(transaction: AppTransaction) -> Iterator[None]:
     """Raise `_NoTable` or a `ConfigError` if a transaction cannot use `ck_once`."""
     if transaction.engine not in WALL:
         raise ConfigError(
@@ -266,11 +205,11 @@ def _using_table(transaction: AppTransaction) -> Iterator[None]:
     except Exception as error:
         if is_missing_table(error, "ck_once"):
             raise _NoTable from error
-        _explain(error, "use", _GRANT)
+        _raise_if_denied(error, "use", _GRANT)
         raise
 
 
-def _explain(error: Exception, verb: str, *remedy: str) -> None:
+def _raise_if_denied(error: Exception, verb: str, *remedy: str) -> None:
     """Raise a `ConfigError` if an error is about a missing right."""
     if sqlstate_of(error) == READ_ONLY:
         raise ConfigError(
@@ -278,7 +217,7 @@ def _explain(error: Exception, verb: str, *remedy: str) -> None:
             "the primary",
             may_pass=True,
         ) from error
-    if sqlstate_of(error) in _NO_RIGHT:
+    if sqlstate_of(error) in _ACCESS_DENIED:
         raise ConfigError(
             f"this database user may not {verb} the table ck_once, which ExactlyOnce "
             f"needs; let an administrator or a migration run `{'; '.join(remedy)}`",

@@ -32,7 +32,7 @@ _reading: Final[WeakSet[Any]] = WeakSet()
 """The transactions of these further connections."""
 _unreleased: Final[WeakSet[Any]] = WeakSet()
 """Transactions on SQLite that release no savepoint."""
-_borrowers: Final[dict[Any, object]] = {}
+_session_by_connection: Final[dict[Any, object]] = {}
 """The session of `ExactlyOnce` that uses each `Connection` of the application."""
 
 
@@ -59,7 +59,10 @@ def connection_for_once(session: Any) -> Iterator[Any]:
     """Yield a new session's connection for writes, which no other run then takes."""
     remedy = "give ExactlyOnce a sessionmaker with bind=, one for each database"
     bind = _bind_for_writes(session, "ck_once", remedy)
-    if bind is not bind.engine and _borrowers.setdefault(bind, session) is not session:
+    if (
+        bind is not bind.engine
+        and _session_by_connection.setdefault(bind, session) is not session
+    ):
         raise ConfigError(
             "two runs of ExactlyOnce would share the transaction of one Connection; bind "
             "the sessionmaker to an engine",
@@ -72,7 +75,7 @@ def connection_for_once(session: Any) -> Iterator[Any]:
         keep_savepoints(connection)
         yield connection
     finally:
-        _borrowers.pop(bind, None)
+        _session_by_connection.pop(bind, None)
 
 
 @contextmanager

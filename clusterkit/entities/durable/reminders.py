@@ -15,7 +15,7 @@ from clusterkit.actors.entity import REMIND, Entity
 from clusterkit.actors.runner import run_method
 from clusterkit.entities.durable import intents, outcome
 from clusterkit.entities.durable.answers.call_attempt import message_id
-from clusterkit.entities.reminders.arguments import checked_name, checked_timing
+from clusterkit.entities.reminders.arguments import checked_name
 from clusterkit.entities.reminders.reminders import listed, name_in
 from clusterkit.entities.reminders.rows import rows_of
 from clusterkit.entities.reminders.schedule import (
@@ -170,8 +170,7 @@ async def remind(
 ) -> None:
     """Set a reminder with `at`, `after`, `every` and `zone`; see `Entity.remind`."""
     activation, table = turn.activation, _table(turn)
-    name, timing = checked_name(name), checked_timing(*times)
-    timing = timing._replace(earliest=table.guard.earliest())
+    name, timing = checked_name(name), table.timing(*times)
     if timing.has_first_time and not activation.is_in_init:
         kept, now = None, await turn.ask_store("a reminder", table.now)
     else:

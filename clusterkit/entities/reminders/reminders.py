@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 import trio
 
 from clusterkit.actors.entity import Entity
-from clusterkit.entities.reminders.arguments import checked_name, checked_timing
+from clusterkit.entities.reminders.arguments import checked_name
 from clusterkit.entities.reminders.delivery import ReminderDelivery, expect_running
 from clusterkit.entities.reminders.schedule import (
     SECOND,
@@ -138,8 +138,7 @@ class Reminders:
     ) -> None:
         """Set a reminder with `at`, `after`, `every` and `zone`; see `Entity.remind`."""
         table = self.table_of(activation)
-        name, timing = checked_name(name), checked_timing(*times)
-        timing = timing._replace(earliest=table.guard.earliest())
+        name, timing = checked_name(name), table.timing(*times)
         expect_running(activation, entity)
         stamp = self._host.store.database().rng.getrandbits(STAMP_BITS)
         if delivery := self._delivery_of(activation, name):

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from clusterkit.entities.reminders import sql
+from clusterkit.entities.reminders.arguments import checked_timing
 from clusterkit.entities.reminders.clock_watch import ClockWatch
 from clusterkit.entities.reminders.schedule import SECOND
 from clusterkit.store.batch import BatchQueue
@@ -20,7 +21,7 @@ if TYPE_CHECKING:
 
     from clusterkit.entities.poll_batcher import PollBatcher
     from clusterkit.entities.reminders.rows import Id
-    from clusterkit.entities.reminders.schedule import Schedule
+    from clusterkit.entities.reminders.schedule import Schedule, Timing
     from clusterkit.store.database import Database
 
 MAX_CLOCK_AGE: Final = 2.0
@@ -28,7 +29,7 @@ MAX_CLOCK_AGE: Final = 2.0
 
 
 class ReminderTable:
-    """Reads and changes reminders. Each method may raise `StoreError`.
+    """Reads and changes reminders. Each async method may raise `StoreError`.
 
     Args:
         polls: Runs the periodic reads of the host.
@@ -80,6 +81,11 @@ class ReminderTable:
         """Tell the scheduler of schedules that the store has at its time `now`."""
         self.clock_watch.see(now, changed)
         self._on_change(min((s.retry - now for s in changed), default=inf) / SECOND)
+
+    def timing(self, at: object, after: object, every: object, zone: object) -> Timing:
+        """Return `checked_timing`, guarded against a clock of the store that is behind."""
+        timing = checked_timing(at, after, every, zone)
+        return timing._replace(earliest=self.guard.earliest())
 
     async def now(self) -> int:
         """Return the store's time, or one that is a little later; mostly without a read."""

@@ -12,6 +12,7 @@ from clusterkit import events
 from clusterkit.names import Address, NodeInfo
 from clusterkit.node.overview.snapshot import EventRow
 from clusterkit.runtime.faults import text_of
+from clusterkit.runtime.redaction import error_class
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -101,7 +102,7 @@ def _text(event: events.Event) -> str:
     for field in fields(event):
         value = getattr(event, field.name)
         if field.name == QUOTES_ERROR.get(type(event)):
-            value = value.partition(": ")[0]
+            value = error_class(value)
         if word := _word(value):
             words.append(f"{field.name}={word}")
     return text_of(" ".join(words), MAX_TEXT)

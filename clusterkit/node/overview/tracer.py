@@ -18,7 +18,7 @@ from clusterkit.node.overview.trace_rows import TraceBatch, TracedMessage
 from clusterkit.runtime.crash_barrier import is_crash
 from clusterkit.runtime.faults import describe, is_an_answer, text_of
 from clusterkit.runtime.middleware.outcome import when_settled
-from clusterkit.runtime.redaction import redact
+from clusterkit.runtime.redaction import error_class, redact
 from clusterkit.text.passwords import LOOK_AHEAD, safe_head
 
 if TYPE_CHECKING:
@@ -152,7 +152,7 @@ class _Recorder(Middleware):
             answered = message.kind != "cast" and is_an_answer(error)
             outcome = "rejected" if answered else "failed"
             text = (
-                type(error).__name__
+                error_class(error)
                 if arguments is None
                 else redact(self._runtime, describe(error))
             )
@@ -199,7 +199,7 @@ def _arguments(message: Message) -> str | None:
         words = [short.repr(value) for value in message.args[:MAX_ARGUMENTS]]
         words += [f"{name}={short.repr(value)}" for name, value in named]
     except Exception as error:  # noqa: BLE001 - a trace must not refuse the message
-        return f"<repr raised {type(error).__name__}>"
+        return f"<repr raised {error_class(error)}>"
     if len(words) < len(message.args) + len(message.kwargs):
         words.append("…")
     return text_of(", ".join(words), MAX_TEXT)

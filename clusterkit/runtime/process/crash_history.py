@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 from clusterkit.actors.secrecy import is_secret
 from clusterkit.errors import ChildGaveUp
 from clusterkit.runtime.faults import describe, text_of
-from clusterkit.runtime.redaction import redact
+from clusterkit.runtime.redaction import error_class, redact
 
 if TYPE_CHECKING:
     from clusterkit.actors.statistics import ActorStatistics
@@ -65,7 +65,7 @@ class CrashMemory:
         if isinstance(error, ChildGaveUp):  # it quotes the error of the child
             text = traceback = f"ChildGaveUp: {text_of(error).partition(':')[0]}"
         elif not text or is_secret(type(loop.server), event):
-            text = type(error).__name__
+            text = error_class(error)
             traceback = "".join([*format_tb(error.__traceback__), text])
         if len(traceback) > MAX_TRACEBACK:
             # A long text would take the room of the frames.
