@@ -217,6 +217,27 @@ async def uses_class(self):
     self.effects.append(1)
 
 
+@dataclass
+class Folder:
+    lines: list[Path] = field(default_factory=list)
+
+
+class WithPaths(DurableEntity[Folder], kind="desk"):
+    history = Log(str)
+
+    async def init(self):
+        for file in self.state.lines:
+            self.history.append(file.read_text())
+            file.unlink()
+
+
+async def test_init_gets_no_paths(foo, check, tmp_path):
+    (file := tmp_path / "lines").touch()
+    await foo.entity(Desk, "a").call(Desk.write, str(file))
+    ran = await check(WithPaths)
+    assert (file.exists(), ran.data.get("unchecked")) == (True, 1)
+
+
 async def test_init_has_no_effects(foo, check, tmp_path):
     file = tmp_path / "effect"
     await foo.entity(Desk, "a").call(Desk.write, str(file))

@@ -3,7 +3,8 @@
 The check must have no effects. So `init` and the functions that it calls get only a copy of
 the state, logs that store nothing, constants, pure builtins and the classes of the entries.
 The run ends at the first use of anything else. This guards against accidents, and is no
-sandbox: the methods of states and entries run as they are.
+sandbox: the methods of states and entries run as they are. A `Path` has effects, so a state
+that may hold one is withheld.
 """
 
 from __future__ import annotations
@@ -11,14 +12,17 @@ from __future__ import annotations
 import builtins
 from collections import Counter
 from contextlib import closing, suppress
-from functools import partial
+from functools import cache, partial
 from inspect import getattr_static, iscoroutine
+from pathlib import Path
 from types import FunctionType, NoneType, SimpleNamespace
 from typing import TYPE_CHECKING, Any, Final, get_args
 
+from clusterkit.actors.durable import state_codec
 from clusterkit.actors.log import entry_codec, logs_of
 from clusterkit.entities.durable.logs import require_room
 from clusterkit.errors import EncodeError
+from clusterkit.wire.state.secrets import inner_schemas
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -59,7 +63,9 @@ def run_init(
         )
         for log in logs_of(cls)
     }
-    vars(entity).update(logs, state=state, name=name, key=name.partition("/")[2])
+    vars(entity).update(logs, name=name, key=name.partition("/")[2])
+    if not _has_paths(cls):
+        vars(entity)["state"] = state
     try:
         if iscoroutine(run := entity.init()):
             with closing(run), suppress(StopIteration):
@@ -69,6 +75,14 @@ def run_init(
         raise EncodeError(f"init fails, so the key would not start: {error}") from None
     except Exception as error:  # noqa: BLE001 - the dry run itself may be the cause
         raise NotChecked(f"it raises {type(error).__name__} in a dry run") from None
+
+
+@cache
+def _has_paths(cls: type) -> bool:
+    schemas = [state_codec(cls)._schema]  # noqa: SLF001
+    for each in schemas:  # the list grows meanwhile
+        schemas += [one for one in inner_schemas(each.resolved()) if one not in schemas]
+    return any(type(Path()) in each.resolved().types for each in schemas)
 
 
 class _Entity:
