@@ -274,8 +274,9 @@ def _task(record: Row, steps: Sequence[_StoredStep]) -> dict[str, Any]:
 def _step(stored: _StoredStep, show_error: ShowError) -> dict[str, Any]:
     step = stored.header or rows.Step("", "", 0, 0, 0, 0, 0, "", "", b"")
     message = step.error_message and show_error(step.error_message)
+    name = stored.name.rstrip() if stored.name == rows.STUCK else stored.name
     return {
-        "name": without_passwords(stored.name),
+        "name": without_passwords(name),
         "verb": step.verb or None,
         "state": stored.state,
         "began": _time(step.began),
@@ -285,6 +286,7 @@ def _step(stored: _StoredStep, show_error: ShowError) -> dict[str, Any]:
         "next_try": _time(step.retry * stored.is_open),
         "error": error_line(step.error_type, message) or None,
         "at": step.notes.get("at"),
+        "diverged": "diverged" in step.notes,
     }
 
 

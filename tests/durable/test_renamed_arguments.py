@@ -265,7 +265,6 @@ async def test_a_task_waits_until_a_rollback_or_a_cancel(sim, caplog, end):
         NextRelease("account", bank.cls).bind_task("ann", 1, *row[:3])
     if end == "done":
         await bank.deploy("amount")
-        await sim.skip(30)
     else:
         await account.call(bank.cls.cancel)
     assert await eventually(lambda: bank.ends) == [end]

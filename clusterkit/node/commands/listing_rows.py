@@ -99,7 +99,7 @@ TASKS: Final = Command(
     '"id", "name", "task_key", "state", "parked", "attempt", "step"}`; `state` is `running`, '
     "`waiting`, `retrying`, `held`, `stuck` or `no_host`, or `cancelled` or `gave_up` until the hook has run; "
     '`step` is `null`, or the failing or waiting step as `{"name", "verb", "state", "began", '
-    '"seconds", "failures", "deadline", "next_try", "error", "at"}`; a stuck task has '
+    '"seconds", "failures", "deadline", "next_try", "error", "at", "diverged"}`; a stuck task has '
     "the step `(stuck)`, with a file and line in `at`; `refused` is as for "
     f'`reminders`; {_AFTER}. For `retry` and `cancel` `{{"action", "changed"}}`, with the '
     "number of tasks. A list with `--failed` also has `outcomes`: the tasks that have ended as "
@@ -120,7 +120,8 @@ TASKS: Final = Command(
             "End the pauses of failing steps and stuck tasks.",
             "--of order",
             "It needs `--of`. With `--id` it also ends a pause between attempts. It works "
-            "for half of `--timeout`, and exits with 1 if tasks are left.",
+            "for half of `--timeout`, and exits with 1 if tasks are left. A held step runs again. "
+            "A saga that has diverged takes its new path, but only if `--of` names its entity.",
             takes=("after",),
         ),
         "cancel": Action(

@@ -175,10 +175,17 @@ class TasksCommand:
         return count
 
     async def _change(self, task: Mapping[str, Any]) -> bool:
+        name, step = f"{task['kind']}/{task['key']}", task["step"]
+        if self._which.key is None and step and step["diverged"]:
+            await self._admission.require(task["kind"], [task["key"]])
+            raise Rejected(
+                f"{name} has diverged, so a step may act again; check its steps, then "
+                f"`tasks retry --of {name}`"
+            )
         is_done: bool = await ask(
             self._runtime,
             "repair_task",
-            f"{task['kind']}/{task['key']}",
+            name,
             {"action": self._action, "id": task["id"]},
             requester=self._requester,
             action=f"{self._action}_tasks",

@@ -13,10 +13,11 @@ import clusterkit
 from clusterkit import aio
 from clusterkit.actors.callables import result_of
 from clusterkit.cli.output.store_lists import step_error
-from clusterkit.entities.durable.tasks import stuck_count
+from clusterkit.entities.durable.tasks import stuck, stuck_count
 from clusterkit.errors import ConfigError, Rejected, StepFailed
 from clusterkit.inspection.task_list import TaskFilter, select
 from clusterkit.metrics import Metrics
+from clusterkit.store.step_rows import OPEN, STUCK, Step, step_id
 from tests.aio.running import HERE, until
 from tests.durable.tasks.sagas import STORE, Facts, Saga, events, on_both_loops, once
 from tests.metrics.samples import total
@@ -159,6 +160,57 @@ async def test_the_metric_counts_page_by_page(sim, monkeypatch):
         await saga.call("begin", key=key)
     await trio.sleep(150)
     assert total(metrics, "tasks_stuck", kind="order") == 5
+
+
+@once
+async def test_each_new_host_starts_it_at_once_and_only_once(sim, monkeypatch):
+    monkeypatch.setattr(stuck_count, "PAGE", 2)
+    monkeypatch.setattr(stuck, "retry_pause", lambda *_: 600.0)
+    saga = buggy("task")
+    await saga.start(sim, begins=False)
+    for key in "abcde":
+        await saga.call("begin", key=key)
+    await trio.sleep(1)
+    await deploy(saga, saga.cls)
+    await trio.sleep(10)
+    await saga.call("show", key="a")
+    await trio.sleep(1)
+    assert len(saga.failures) == 10
+    saga.has_bug = False
+    await deploy(saga, saga.cls)
+    await saga.end(within=5)
+
+
+@once
+async def test_a_new_host_clears_the_error_that_release_0_3_has_left(sim):
+    saga = Saga(lambda _, run: run.sleep("a", 3600), is_saga=True)
+    await saga.start(sim)
+    await saga.parked()
+    [(task,)] = saga.store.execute("select id from ck_task")
+    id_, step = step_id(task, STUCK, is_open=True), Step(OPEN, "task", 1, retry=1)
+    saga.store.execute(
+        "insert into ck_answer (kind, key, id, expires, data) values "
+        f"('order', 'k', '{id_}', {step.expires}, x'{step.encode().hex()}')"
+    )
+    assert await failed(saga)
+    await deploy(saga, saga.cls)
+    await trio.sleep(3)
+    assert not await failed(saga)
+
+
+@once
+async def test_a_stale_host_does_not_log_it(sim, caplog):
+    async def script(order, run):
+        if run.attempt == 1:
+            saga.store.execute(
+                "update ck_state set version = version + 1 where key = 'k'"
+            )
+            raise NameError
+
+    saga = Saga(script, is_saga=True)
+    await saga.start(sim)
+    assert (await saga.end(within=120)).outcome == "done"
+    assert not events(caplog, "task_stuck")
 
 
 def group(*errors):

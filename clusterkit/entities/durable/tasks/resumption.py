@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING
 
-from clusterkit.entities.durable.tasks import attempts
+from clusterkit.entities.durable.tasks import attempts, stuck
 from clusterkit.entities.durable.tasks.lifecycle import (
     Event,
     transition,
@@ -53,6 +53,7 @@ def resume(
     tasks.steps.load(tasks.records.by_id, steps)
     tasks.parking.load()
     attempts.open_all(tasks, turn)
+    stuck.wake_moved(tasks, turn)
 
 
 def request_recovery(tasks: DurableTasks) -> None:

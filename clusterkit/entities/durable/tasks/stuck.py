@@ -1,7 +1,9 @@
 """Keeps a task that has met a bug, and starts it again until a deploy mends it.
 
-A *stuck* task waits in the store like a parked one, but only its alarm or an operator wakes
-it. Its error is stored like a failing step, so the same index finds it. A task that is ending
+A *stuck* task waits in the store like a parked one, but no change of the state wakes it. Its
+alarm does, or an operator, or a move to another host.
+
+Its error is stored like a failing step, so the same index finds it. A task that is ending
 keeps that state, or a host would run its method again. It waits for its hook in memory.
 """
 
@@ -61,6 +63,24 @@ def check_arguments(tasks: DurableTasks, turn: Turn, record: TaskRecord) -> None
             stick(tasks, turn, record, error, "task")
 
 
+def wake_moved(tasks: DurableTasks, turn: Turn) -> None:
+    """Wake the tasks that have got stuck on another node, since this may have other code."""
+    for record in () if tasks.is_on_standby else tasks.records.heads():
+        step = record.stuck
+        if (
+            step
+            and step.is_failing
+            and not step.is_held
+            and step.notes.get("node") != tasks.recovery.node_id
+        ):
+            tasks.parking.unpark(turn, record)
+
+
+def _has_diverged(record: TaskRecord) -> bool:
+    steps = record.open_steps | record.steps if record.is_running else {}
+    return any("diverged" in s.notes or "overdue" in s.notes for s in steps.values())
+
+
 def stick(
     tasks: DurableTasks,
     turn: Turn,
@@ -86,7 +106,11 @@ def stick(
         retry=NEVER if is_held else now + round(pause * SECOND),
         error_type=error_type,
         error_message=message,
-    ).noted(at=line and text_of(line[-MAX_LINE:]))
+    ).noted(
+        at=line and text_of(line[-MAX_LINE:]),
+        node=tasks.recovery.node_id,
+        diverged=_has_diverged(record) or None,
+    )
     if record.status.is_open:
         tasks.apply(turn, record, Event.RELEASE)
     tasks.apply(turn, record, Event.STICK)
@@ -96,7 +120,10 @@ def stick(
     if record.run is not None:
         record.run.is_cut = True  # its outcome does not count
     retry = f"`tasks retry --of {activation.name}`"
-    tasks.recovery.report(
+    if "diverged" in step.notes:
+        retry += ", which accepts its new path, so a step may act again"
+    report = partial(
+        tasks.recovery.report,
         "task_stuck",
         name,
         level=logging.ERROR,
@@ -113,3 +140,4 @@ def stick(
         if is_held
         else f"mend the {part} or roll back; it goes on within ten minutes, or at {retry}",
     )
+    turn.after_commit(report)  # on a stale host, a hook fails without a bug

@@ -34,11 +34,13 @@ class StuckCount(NamedTuple):
         total: The result of the last pass, or of this one if that is higher already.
         so_far: What this pass has found.
         after: The key and the id of its last row.
+        keys: The keys with a stuck task on its last page, unless that is held.
     """
 
     total: int = 0
     so_far: int = 0
     after: tuple[str, str] = "", ""
+    keys: tuple[str, ...] = ()
 
     def advanced(self, kind: str, transaction: Transaction) -> StuckCount:
         """Return the state after one more page."""
@@ -52,9 +54,8 @@ class StuckCount(NamedTuple):
         rows = transaction.execute_by_index(
             query, kind=kind, key=key, id=last, never=b",%d," % NEVER, page=PAGE
         )
-        found = self.so_far + sum(
-            held or id_.endswith(f"+{STUCK}") for _, id_, held in rows
-        )
+        keys = tuple(key for key, id_, held in rows if id_.endswith(STUCK) and not held)
+        found = self.so_far + len(keys) + sum(held for _, _, held in rows)
         if len(rows) < PAGE:
-            return StuckCount(found)
-        return StuckCount(max(self.total, found), found, rows[-1][:2])
+            return StuckCount(found, keys=keys)
+        return StuckCount(max(self.total, found), found, rows[-1][:2], keys)

@@ -296,13 +296,28 @@ class TaskRecovery:
         while True:
             if is_urgent := self._hosts_changed.is_set():
                 self._hosts_changed = trio.Event()
+                self.stuck_count = StuckCount(self.stuck_count.total)
+                self._counted_at = -inf
             has_records = await self._sweep(is_urgent=is_urgent)
-            if is_urgent:  # a host that is gone may have had a commit under way
+            if is_urgent:
+                await self._start_stuck()
+                # A host that is gone may have had a commit under way.
                 until = trio.current_time() + PAUSE
             else:
                 until = poll.next_time(PAUSE if has_records else IDLE_PAUSE)
             with trio.move_on_at(until):
                 await self._hosts_changed.wait()
+
+    async def _start_stuck(self) -> None:
+        """Finish the count, and start its entities on this host; see `stuck.wake_moved`."""
+        runtime = self._runtime
+        while not self._hosts_changed.is_set():
+            names = (f"{self._kind.name}/{key}" for key in self.stuck_count.keys)
+            self._want([n for n in names if runtime.router.owner(n) == runtime.name])
+            if not any(self.stuck_count.after):
+                return
+            self._counted_at = -inf
+            await self._read(_FIRST)
 
     async def _follow_hosts(self) -> None:
         router = self._runtime.router
@@ -338,7 +353,7 @@ class TaskRecovery:
             page = _page(self._kind.name, after, transaction)
             wait, now = self.alarms.seconds_to_first(transaction)
             stuck = self.stuck_count
-            if is_count_due and (stuck.total or page or wait < inf):
+            if is_count_due and (stuck != StuckCount() or page or wait < inf):
                 stuck = stuck.advanced(self._kind.name, transaction)
             return page, wait, now, stuck
 
