@@ -239,7 +239,8 @@ class TaskRun:
         Args:
             name: As for `step`.
             condition: A plain function. Without a return annotation, it must return plain JSON,
-                a type that the state or a log names, or a list of such a type.
+                a time, `Decimal`, `UUID` or `bytes`, a type that the state or a log names, or
+                built-in containers of these. Any other value is a failed try.
             timeout: Seconds, a `timedelta`, or a `datetime` with a zone, after which the result
                 is None. The deadline is stored, and follows the store's clock. A deploy cannot
                 move it. If a deploy adds one, it counts from the beginning of the wait.

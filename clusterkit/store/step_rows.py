@@ -68,7 +68,7 @@ MAX_TYPE: Final = 100
 MAX_MESSAGE: Final = 500
 """The characters that are stored of an error's class and text."""
 
-HEADER_BYTES: Final = 4096
+HEADER_BYTES: Final = 6144
 """The first line of a row is shorter than this, even if JSON escapes each character."""
 
 

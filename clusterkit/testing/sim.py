@@ -120,6 +120,7 @@ class ClusterSimulation(Simulation):
         self._readings: dict[str, float] = {}
         self._stores: dict[str, MemoryStore] = {}
         self._engines: list[MemoryEngine] = []
+        self._failing_tasks: list[str] = []
         self._closing = ExitStack()
         self._loops = ProcessLoops(self.scheduler, self._end_with)
 
@@ -441,6 +442,10 @@ class ClusterSimulation(Simulation):
             async with self._loops.running(), trio.open_nursery() as self._nursery:
                 try:
                     yield
+                except BaseException:
+                    for store in self._stores.values():
+                        self._failing_tasks += store._failing_tasks()  # noqa: SLF001
+                    raise
                 finally:
                     if self.recording is not None:
                         self.recording.is_over = True
@@ -484,7 +489,7 @@ class ClusterSimulation(Simulation):
                 user.clock_skipped(seconds)
 
     def _causes_of(self, error: BaseException) -> list[str]:
-        return self._loops.notes(error)
+        return self._loops.notes(error) + self._failing_tasks
 
     def _observe(self, runtime: Runtime) -> None:
         self._loops.serve(runtime)

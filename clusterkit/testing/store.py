@@ -14,11 +14,12 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 import trio
 
-from clusterkit.errors import ConfigError, StoreError, StoreFull
+from clusterkit.errors import ConfigError, DecodeError, StoreError, StoreFull
 from clusterkit.names import Duration, to_seconds
 from clusterkit.store.dialect import Dialect
 from clusterkit.store.engine import READS, Attempt, Unavailable
 from clusterkit.store.sqlite import run_work
+from clusterkit.store.step_rows import FAILING, STUCK, parse_id, parse_step, task_name
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -170,6 +171,30 @@ class MemoryStore:
         if self._app is not None:
             self._app.close()
         self._connection.close()
+
+    def _failing_tasks(self) -> Iterator[str]:
+        """Describe some stuck tasks and failing steps, for the error of a test."""
+        tables = "select name from sqlite_master where name glob '*answer'"
+        for (table,) in self.execute(tables):
+            query = (
+                f"select kind, key, t.name, a.id, a.data from {table} a "  # noqa: S608
+                f"join {table.removesuffix('answer')}task t using (kind, key) "
+                f"where expires = {FAILING} and a.id glob 's' || t.id || '+*' limit 5"
+            )
+            with suppress(sqlite3.Error, DecodeError):  # a test may damage its store
+                for kind, key, task, row_id, data in self.execute(query):
+                    name, step = parse_id(row_id)[1], parse_step(data)
+                    what = (
+                        "is stuck" if name == STUCK else f"fails in the step {name!r}"
+                    )
+                    parts = (
+                        what,
+                        step.notes.get("at"),
+                        step.error_type,
+                        step.error_message,
+                    )
+                    text = ": ".join(filter(None, parts))
+                    yield f"the task {task_name(task)} of {kind}/{key} {text}"
 
     def _set_outage(self, host: str | None, *, silent: bool | None) -> None:
         if host is None:

@@ -2,27 +2,44 @@
 
 A value that is no plain JSON takes a type that the entity's state or logs name. The name of
 that type and its place follow the JSON, so a later release may change one of the two.
+Any other built-in container is stored item by item.
 """
 
 from __future__ import annotations
 
+import json
 from contextlib import suppress
+from datetime import date, datetime, time, timedelta
+from decimal import Decimal
 from functools import lru_cache
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
+from uuid import UUID
 
 from clusterkit.errors import DecodeError, EncodeError
 from clusterkit.wire.state.containers import Items
 from clusterkit.wire.state.objects import Object
-from clusterkit.wire.state.result import SEPARATOR, ResultCodec
+from clusterkit.wire.state.result import MAX_RESULT, SEPARATOR, ResultCodec
+from clusterkit.wire.state.row import StateCodec
 from clusterkit.wire.state.secrets import inner_schemas
 
 if TYPE_CHECKING:
-    from clusterkit.wire.state.row import StateCodec
+    from collections.abc import Callable
+
     from clusterkit.wire.state.schema import Schema
 
     Sources = tuple[tuple[str, StateCodec], ...]
 
 # ruff: noqa: SLF001 - the codecs are of this package
+
+_STANDARD: Final = tuple[datetime, date, time, timedelta, Decimal, UUID, bytes]
+"""The types that a condition may return although its state does not name them."""
+
+_CONTAINERS: Final[dict[str, Callable[[list[Any]], Any]]] = {
+    **{cls.__name__: cls for cls in (list, tuple, set, frozenset, dict)},
+    "dict_keys": lambda keys: dict.fromkeys(keys).keys(),
+    "dict_values": lambda values: dict(enumerate(values)).values(),
+    "dict_items": lambda pairs: dict(pairs).items(),
+}
 
 
 class ConditionCodec:
@@ -42,15 +59,33 @@ class ConditionCodec:
                 with suppress(EncodeError):
                     forms.append((codec.encode(value), *label))
             if not forms:
+                is_container = type(value).__name__ in _CONTAINERS
+                if is_container and len(data := self._by_item(value)) <= MAX_RESULT:
+                    return data
                 raise
         # The narrowest type has the shortest JSON, and a shorter name than its unions.
         return SEPARATOR.join(min(forms, key=lambda form: [*map(len, form)]))
+
+    def _by_item(self, value: Any) -> bytes:
+        """Return an array, no name, and the container's class with each item's size and type."""
+        items = value.items() if type(value) is dict else value
+        forms = [self.encode(item).partition(SEPARATOR) for item in items]
+        labels = [(len(text), (mark + label).decode()) for text, mark, label in forms]
+        layout = json.dumps([type(value).__name__, *labels], separators=(",", ":"))
+        array = b"[%s]" % b",".join(form[0] for form in forms)
+        return SEPARATOR.join((array, b"", layout.encode()))
 
     def decode(self, data: bytes) -> Any:
         """Return a stored value; raise `DecodeError` if its type is gone or has changed."""
         if SEPARATOR not in data:
             return self._plain.decode(data)
         name, _, place = data.partition(SEPARATOR)[2].partition(SEPARATOR)
+        if not name:
+            (container, *labels), items, start = json.loads(place), [], 1
+            for size, suffix in labels:
+                items.append(self.decode(data[start : start + size] + suffix.encode()))
+                start += size + 1
+            return _CONTAINERS[container](items)
         codecs = _codecs(self._plain, self._sources)
         label = max(codecs, key=lambda one: (one[0] == name, one[1] == place))
         if label[0] != name and label[1] != place:
@@ -67,6 +102,7 @@ def _codecs(
 ) -> dict[tuple[bytes, bytes], ResultCodec]:
     """Return a codec for each type and for a list of it, by its name and its first place."""
     places: dict[Schema, str] = {}
+    sources += (("(standard)", StateCodec(_STANDARD, plain._owner)),)
     waiting = [(place, codec._schema) for place, codec in sources]
     for place, each in waiting:  # the list grows meanwhile
         if (schema := each.resolved()) not in places:

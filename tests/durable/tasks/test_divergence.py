@@ -9,8 +9,9 @@ from dataclasses import dataclass
 from decimal import Decimal
 from functools import partial
 from typing import NamedTuple
-from uuid import UUID
+from uuid import UUID, uuid4
 
+import pydantic
 import pytest
 import trio
 
@@ -19,6 +20,7 @@ from clusterkit import Rejected, aio
 from clusterkit.entities.durable.tasks import simulated_restarts
 from clusterkit.entities.durable.tasks.step_arguments import copied, digest
 from clusterkit.errors import CallError
+from clusterkit.testing import simulate
 from tests.aio.running import HERE, until
 
 from .sagas import STORE, Facts, Saga, events, on_both_loops, once
@@ -32,6 +34,10 @@ class Payment:
 
 
 class Line(NamedTuple):
+    id: object
+
+
+class Model(pydantic.BaseModel):
     id: object
 
 
@@ -264,15 +270,20 @@ async def test_a_deploy_is_no_divergence(sim, loop, caplog):
 async def test_harmless_differences_are_no_divergence(sim, loop, caplog):
     async def script(order, run):
         saga.calls.append(service := object())
+        shared.count += 1
         items = [0, 8, 16][:: (-1) ** len(saga.attempts)]
         values = service, order, {*items}, dict.fromkeys(items), clusterkit.now()
-        values += Facts(count=len(saga.attempts)), Payment(saga.attempts)
+        values += shared, Facts(saga.attempts), Payment(saga.attempts)
         await run.step("a", nothing, *values, sim.now, lambda: 0, "\ud800", 10**5000)
         for item in items if len(saga.attempts) > 3 else sorted(items[1:2]):
             await saga.together(partial(run.step, f"b {item}", nothing, item))
-        await run.step("c", nothing)
+        await run.step("c", count, own := Facts())
+        await run.step("d", nothing, own)
 
-    saga = Saga(script, loop, is_saga=True)
+    def count(facts) -> None:
+        facts.count += 1
+
+    saga, shared = Saga(script, loop, is_saga=True), Facts()
     await saga.start(sim)
     await ends_quietly(saga, caplog)
 
@@ -330,16 +341,96 @@ async def test_a_step_that_a_timer_has_cancelled_is_no_divergence(sim, loop, cap
 
 @on_both_loops
 @once
-async def test_a_simulation_reports_a_random_name_in_a_branch(sim, loop, caplog):
+async def test_a_simulation_finds_a_random_name_in_a_branch(sim, loop, caplog):
     async def script(_, run):
-        await saga.together(partial(run.step, f"pay {len(saga.attempts)}", nothing))
+        name = f"pay {len(saga.attempts)}"
+        await saga.together(partial(run.step, name, saga.effect, "pay"))
 
     saga = Saga(script, loop, is_saga=True)
     await saga.start(sim)
+    assert "pay 1" in await stuck_message(saga, caplog)
+    assert saga.calls == ["pay"]
+
+
+@pytest.mark.parametrize("wrap", [Facts, lambda id_: [Model(id=Line({1: str(id_)}))]])
+@once
+async def test_a_simulation_finds_a_random_field(sim, wrap, caplog):
+    saga = Saga(lambda _, run: run.step("a", nothing, wrap(uuid4())), is_saga=True)
+    await saga.start(sim)
+    assert "other arguments" in await stuck_message(saga, caplog)
+    assert await saga.repair("retry")
     await saga.end()
-    [record] = events(caplog, "task_diverged")
-    assert "pay 1" in record.getMessage()
-    assert len(saga.attempts) == 2
+
+
+@on_both_loops
+@pytest.mark.parametrize("is_branch", [False, True])
+@pytest.mark.parametrize("bug", ["name", "method", "key"])
+@once
+async def test_a_bug_never_leads_to_both_paths(sim, loop, is_branch, bug, caplog):
+    async def deliver(order, run):
+        try:
+            if bug == "name":
+                raise NameError  # noqa: TRY301
+            if bug:
+                return order.shipp if bug == "method" else {}[bug]
+            await run.step("ship", saga.effect, "ship")
+        except Exception:
+            await run.step("refund", saga.effect, "refund")
+            raise
+
+    async def in_branch(*args):
+        await saga.together(partial(deliver, *args))
+
+    saga = Saga(in_branch if is_branch else deliver, loop, is_saga=True)
+    await saga.start(sim)
+    await stuck_message(saga, caplog)
+    await sim.crash("a")
+    is_typo, bug = bug != "key", None
+    saga.node = await sim.restart("a")
+    await sim.skip(20)
+    assert saga.calls == ["ship" if is_typo else "refund"]
+    if not is_typo:
+        assert "for a bug" in await stuck_message(saga, caplog)
+        assert await saga.repair("retry")
+    await saga.end()
+
+
+@pytest.mark.parametrize("limit", [2, 100])
+def test_a_failed_simulation_names_the_tasks_that_cannot_go_on(limit):
+    async def script(_, run):
+        await (
+            run.until("odd", lambda: run)
+            if run.key
+            else run.step(str(uuid4()), nothing)
+        )
+
+    async def main(sim):
+        await (saga := Saga(script, is_saga=True)).start(sim)
+        await saga.call("begin", "second")
+        await saga.end(within=3)
+
+    with pytest.raises(trio.TooSlowError) as caught:
+        simulate(main, seed=0, limit=limit)
+    assert caught.match("the task work of order/k is stuck: .* from a step")
+    assert caught.match("fails in the step 'odd': .* a return annotation")
+
+
+def test_a_saga_may_handle_its_own_errors_and_run_in_a_handler(caplog):
+    async def script(_, run):
+        await run.step("first", nothing)
+        try:
+            None.group()
+        except AttributeError:
+            await run.step("no match", nothing)
+
+    async def main(sim):
+        await (saga := Saga(script, is_saga=True)).start(sim)
+        await ends_quietly(saga, caplog)
+
+    try:
+        trio.missing()
+    except AttributeError:
+        simulate(main, seed=0)
 
 
 @on_both_loops

@@ -1,5 +1,6 @@
 """A move or a shutdown waits for the running tries of a task, and begins no new one."""
 
+import asyncio  # noqa: TID251
 from functools import partial
 from itertools import count
 
@@ -130,6 +131,40 @@ async def test_a_lone_host_stores_a_failed_try_and_begins_no_other(sim, loop):
     await sim.stop("a")
     assert saga.calls == ["try"]
     assert (saga.steps()["fail"].tries, saga.steps()["slow"].status) == (1, "done")
+
+
+@pytest.mark.parametrize("rival", ["timer", "sleep", "until"])
+@pytest.mark.parametrize("has_fallback", [False, True])
+@once
+async def test_nothing_beats_a_deferred_try(sim, rival, has_fallback):
+    async def work(seconds) -> None:
+        await asyncio.sleep(seconds)
+
+    async def script(_, run):
+        if run.key:  # it keeps the grace going
+            return await run.step("slow", work, 6)
+        await run.step("first", work, 1)
+        rivals = {
+            "timer": partial(asyncio.sleep, 2),
+            "sleep": partial(run.sleep, "limit", 2),
+            "until": partial(run.until, "limit", lambda: False, timeout=2),
+        }
+        limit = asyncio.create_task(rivals[rival]())
+        book = asyncio.create_task(run.step("book", work, 0.5))
+        await asyncio.wait([limit, book], return_when="FIRST_COMPLETED")
+        limit.cancel()
+        if (is_late := book.cancel()) and has_fallback:
+            await run.step("fallback", work, 0)
+        return "late" if is_late else "booked"
+
+    saga = Saga(script, "asyncio", is_saga=True, grace=100)
+    await saga.start(sim)
+    await saga.call("begin", "other")
+    await trio.sleep(0.5)
+    await sim.stop("a")
+    assert "fallback" not in saga.steps()
+    await sim.restart("a")
+    assert (await saga.end()).result == "booked"
 
 
 APP = """

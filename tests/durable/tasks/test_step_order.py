@@ -345,6 +345,24 @@ async def test_a_long_wait_for_a_try_is_logged(sim, caplog):
 
 
 @long
+@pytest.mark.parametrize("compensates", [False, True])
+@once
+async def test_a_plain_task_outlasts_a_try_that_never_ends(sim, compensates):
+    async def script(order, run):
+        await by_shield(partial(take, saga, run, "step", "listen", 10**6), 1)
+        if compensates:
+            with suppress(Rejected):
+                await run.step("book", refuse, saga, 0)
+            await take(saga, run, "step", "undo", 0)
+
+    saga = Saga(script, "asyncio")
+    await saga.start(sim)
+    await trio.sleep(290)
+    assert not saga.calls + saga.ends
+    assert (await saga.end()).outcome == "done"
+
+
+@long
 @pytest.mark.parametrize("run_in", ["loop", "thread"])
 @pytest.mark.parametrize("library", ["asyncio", "uvloop"])
 def test_a_real_node_repeats_races_and_timeouts(library, run_in, tmp_path):

@@ -6,6 +6,7 @@ from datetime import UTC, date, datetime
 from decimal import Decimal
 from enum import Enum, StrEnum
 from functools import partial
+from uuid import UUID
 
 import pytest
 import trio
@@ -42,6 +43,8 @@ VALUES = [
     AT.date(),
     *(AT, Verdict.YES, Namesake.OTHER, Vote(AT), {"ann": Vote(AT)}, [Vote(AT)], "yes"),
     *({1: 2}, {1: Decimal(2)}, (1, b"\x1e"), {(1, b"")}, Poll(Verdict.YES), "\x1e"),
+    *(("é", Vote(AT), (AT - AT, ())), {"ann"}, frozenset({1}), {AT: [UUID(int=1), 2]}),
+    *({"a": 1}.keys(), {"a": AT}.values(), {"a": Verdict.YES}.items(), AT.time()),
 ]
 
 

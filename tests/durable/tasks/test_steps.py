@@ -11,7 +11,7 @@ import pytest
 import trio
 
 from clusterkit import GenServer, Rejected, StepFailed, TaskRun, call, task
-from clusterkit.entities.durable.tasks import step_quota
+from clusterkit.entities.durable.tasks import step_function, step_quota, stuck
 from clusterkit.entities.durable.tasks.step_try import current_work
 from clusterkit.errors import ConfigError, DecodeError, TaskGaveUp
 from clusterkit.store.database import Database
@@ -536,6 +536,14 @@ def test_the_annotation_is_found_behind_wrappers():
 
 def test_the_longest_header_of_a_step_can_be_read_without_its_result():
     step = Step("failed", "step", *[2**62] * 5, "\1" * 101, "\1" * 501, b"\n" * 5000)
+    step = step.noted(
+        **dict.fromkeys(["order", "after", "cancelled"], 2**62),
+        **dict.fromkeys(["follows", "overdue", "absolute", "full"], True),
+        diverged="bug",
+        origin=[2**32, 1, "f" * 8],
+        function="\1" * step_function.MAX_NAME,
+        at="\1" * stuck.MAX_LINE,
+    )
     assert parse_step(step.encode()) == step
     assert parse_step(step.encode()[:HEADER_BYTES])._replace(result=step.result) == step
     for damaged in (b"", b"{}", b"[]", b'["done","step","1"]'):

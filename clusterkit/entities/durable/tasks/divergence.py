@@ -3,12 +3,17 @@
 A deploy may change a task's path, so a run is compared only with the steps that its own
 node has stored since that started. The note `origin` of a step says so. A step at which a saga
 has diverged gets the note `diverged`. All nodes compare it, until a run repeats it.
+
+So does a step that a bug has led to, as under `finally`. Otherwise an order could be refunded
+for a bad deploy, and shipped after its rollback.
 """
 
 from __future__ import annotations
 
 import os
+import sys
 from functools import partial
+from types import ModuleType
 from typing import TYPE_CHECKING, Any, Final
 
 import trio
@@ -48,7 +53,14 @@ class DivergenceCheck:
         self._digests: dict[str, str] = {}
         self._expected: dict[str, Step] = {}  # the method's own steps, until reached
         self._of_branches: list[Step] = []  # the finished ones that they have reached
+        self._required: dict[str, None] = {}  # the diverged ones, until reached
+        self._handled: list[tuple[str, Exception]] = []  # steps under an error
+        self._outer_error: BaseException | None = (
+            None  # the loop may run in an `except`
+        )
         for name, step in record.all_steps().items():
+            if "diverged" in step.notes and record.spec.is_saga:
+                self._required[name] = None
             node, is_own, arguments = step.notes.get("origin", (None, 0, ""))
             if node == self._node or "diverged" in step.notes:
                 self._digests[name] = arguments
@@ -60,15 +72,23 @@ class DivergenceCheck:
 
     async def follow(self, runner: StepRunner, method: Awaitable[Any]) -> Any:
         """Await the method of the task, and compare its end."""
-        self._method_task = self._current_task()
+        self._method_task, self._outer_error = self._current_task(), sys.exception()
         try:
             result = await method
         except Exception as error:
-            if not any(map(is_bug, leaves(error))):
+            bugs = _bugs_in(error)
+            causes = {
+                id(one) for bug in bugs for one in (bug, *_bugs_in(bug.__context__))
+            }
+            if names := [n for n, one in self._handled if id(one) in causes]:
+                _mark(runner, names, diverged="bug")
+            await runner.waits.defer_end()
+            if not bugs:
                 self._check_end(runner)
             raise
         finally:
-            self._method_task = None
+            self._method_task, self._handled = None, []
+        await runner.waits.defer_end()
         self._check_end(runner)
         return result
 
@@ -79,10 +99,15 @@ class DivergenceCheck:
         record, is_own = runner.record, self._current_task() is self._method_task
         arguments = digest(function, args, _SECRET_KEY if runner.is_secret else b"")
         self._expected.pop(name, None)
+        self._required.pop(name, None)
+        if record.spec.is_saga and sys.exception() is not self._outer_error:
+            self._enter_handler(runner, name)
+        restarts = runner.restarts
+        is_same = not restarts or restarts.repeats(runner, name, [function, *args])
         if (step := record.steps.get(name)) is None:
             self._origins[name] = [self._node, int(is_own), arguments]
             step = record.open_steps.get(name)
-        elif self._digests.get(name, arguments) != arguments:
+        elif self._digests.get(name, arguments) != arguments or not is_same:
             _diverge(runner, [name], "gets other arguments than when it ran")
             return
         elif not is_own:
@@ -93,15 +118,36 @@ class DivergenceCheck:
         elif "diverged" in step.notes:
             _mark(runner, [name], diverged=None)
 
+    def _enter_handler(self, runner: StepRunner, name: str) -> None:
+        """Note a step under `except` or `finally`. For a misspelled name, none begins."""
+        for error in _bugs_in(sys.exception()):
+            self._handled.append((name, error))
+            owner = error.obj if isinstance(error, AttributeError) else None
+            code = ModuleType, type(runner.tasks.server), type(runner.run)
+            if isinstance(error, NameError) or isinstance(owner, code):
+                runner.make_stuck(error)
+                raise runner.run.no_turn()
+
+    def check_required(self, runner: StepRunner) -> None:
+        """Compare the steps that not even a branch may skip, once the stored ones have returned.
+
+        A simulated restart follows a step that the saga has awaited alone, so that is one.
+        """
+        last = runner.restarts.last if runner.restarts else None
+        name = next(iter(self._required), None if last in self._expected else last)
+        if (
+            name in self._digests
+            and runner.commits.is_alive
+            and not runner.volatile.has_timer()
+        ):
+            _diverge(runner, [name], "is stored, but this start does not come to it")
+
     def _check_end(self, runner: StepRunner) -> None:
         if not runner.commits.is_alive:
             return
         if self._expected:
             self._check_skipped(runner, "ends")
-        last = runner.restarts.last if runner.restarts else None
-        if last and last in runner.replay.unreached and last in self._digests:
-            # A branch may skip a step, but hardly the only one that the saga has awaited.
-            _log(runner, last, "is stored, but a restart has not come to it", REMEDY)
+        self.check_required(runner)
 
     def _check_skipped(self, runner: StepRunner, then: str) -> None:
         skipped, self._expected = self._expected, {}
@@ -127,10 +173,22 @@ def accept(tasks: DurableTasks, turn: Turn, record: TaskRecord) -> None:
             restarts.left = 0
 
 
+def _bugs_in(error: BaseException | None) -> list[Exception]:
+    """Return the errors in a group that make a saga stuck, unless it catches them."""
+    errors = () if error is None else leaves(error)
+    return [e for e in errors if isinstance(e, Exception) and is_bug(e)]
+
+
 def _diverge(runner: StepRunner, names: list[str], what: str) -> None:
-    if runner.record.spec.is_saga:
+    remedy = REMEDY
+    if runner.record.notes_of(names[0]).get("diverged") == "bug":
+        remedy = (
+            "it ran under `except` or `finally` for a bug; check its effect, then "
+            "`tasks retry` or `tasks cancel`"
+        )
+    elif runner.record.spec.is_saga:
         _mark(runner, names, diverged=True)
-    report_divergence(runner, names[0], what)
+    report_divergence(runner, names[0], what, remedy)
 
 
 def _mark(runner: StepRunner, names: Iterable[str], **notes: Any) -> None:

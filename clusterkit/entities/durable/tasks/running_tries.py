@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 from collections import deque
+from math import inf
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -16,6 +17,9 @@ if TYPE_CHECKING:
 
 WARN_AFTER: Final = 60.0
 """Seconds after which a wait for a try is logged."""
+
+PLAIN_LIMIT: Final = 300.0
+"""Seconds after which a task that is no saga goes on. It may leave a try that never ends."""
 
 
 class RunningTries:
@@ -56,7 +60,12 @@ class RunningTries:
                 remedy="a later step or the hook waits for this try; cancel its branch, "
                 "as a task group does, or give the step a timeout=",
             )
-            await barrier.wait()
+            limit = inf if self._record.spec.is_saga else PLAIN_LIMIT
+            with trio.move_on_after(limit - WARN_AFTER):
+                await barrier.wait()
+            while not barrier.is_set():
+                for name in [*self._barriers[0][0]]:
+                    self.discard(name)
 
     def add(self, name: str) -> None:
         """Note that a try of a step is due."""

@@ -6,9 +6,11 @@ its attempt, and stores nothing.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import trio
+
+from clusterkit.entities.durable.tasks.step_arguments import Snapshot
 
 if TYPE_CHECKING:
     from clusterkit.entities.durable.tasks.step_runner import StepRunner
@@ -28,13 +30,17 @@ class SimulatedRestarts:
 
     Attributes:
         left: How many may still come.
-        last: The step after which the latest one came.
+        last: The step after which the latest one came, until a run comes to it again.
         is_due: Whether the present run was cut for a restart.
     """
 
     def __init__(self) -> None:
         self.left = MAX_RESTARTS
         self.last: str | None = None
+        self.is_due = False
+        self._arguments: dict[
+            str, tuple[Snapshot, Any]
+        ] = {}  # until a run repeats them
         self.begin()
 
     def __repr__(self) -> str:
@@ -42,7 +48,8 @@ class SimulatedRestarts:
 
     def begin(self) -> None:
         """Note that a run begins."""
-        self.is_due = False
+        self._is_restart, self.is_due = self.is_due, False
+        self._snapshot = Snapshot()
         self._saved = 0.0  # the seconds of the run that its stored steps save the next
         self._saved_before: dict[str, float] = {}  # each unfinished step
 
@@ -50,6 +57,23 @@ class SimulatedRestarts:
         """Note that a verb begins."""
         if name not in runner.record.steps:
             self._saved_before[name] = self._saved
+        elif name == self.last:
+            self.last = None
+
+    def repeats(self, runner: StepRunner, name: str, arguments: Any) -> bool:
+        """Return whether a step gets what it got before the restart, also in mutable objects."""
+        if not self.left:
+            return True
+        self._snapshot.add(arguments)
+        if (step := runner.record.steps.get(name)) is None:
+            self._arguments[name] = self._snapshot, arguments
+        elif name in self._arguments:
+            now, (then, earlier) = self._snapshot, self._arguments[name]
+            is_compared = self._is_restart or "diverged" in step.notes
+            if is_compared and now.texts(arguments, then) != then.texts(earlier, now):
+                return False
+            del self._arguments[name]
+        return True
 
     async def after(self, runner: StepRunner, name: str) -> None:
         """End the run, if it has just finished this step and would lose nothing."""

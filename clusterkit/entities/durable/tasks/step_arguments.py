@@ -74,3 +74,52 @@ def _fixed_parts(value: Any) -> Sequence[Any]:
     if is_dataclass(cls) and cls.__hash__ not in (None, object.__hash__):
         return [getattr(value, f.name, None) for f in fields(cls) if f.compare]
     return value if issubclass(cls, tuple) and hasattr(cls, "_fields") else ()
+
+
+class Snapshot:
+    """The contents of one run's arguments, before a try could change them.
+
+    Unlike a digest, it can look into mutable dataclasses and pydantic models. Those may be
+    services, but then two runs share the same object.
+    """
+
+    def __init__(self) -> None:
+        self._parts: dict[int, tuple[object, list[Any]]] = {}  # the object keeps its id
+
+    def __repr__(self) -> str:
+        return f"<Snapshot of {len(self._parts)} objects>"
+
+    def add(self, root: object) -> None:
+        """Note all that an object contains, unless it is known."""
+        waiting = [root]
+        while waiting:
+            value = waiting.pop()
+            if id(value) not in self._parts and (parts := _parts(value)) is not None:
+                self._parts[id(value)] = value, parts
+                waiting += parts
+
+    def texts(self, root: object, other: Snapshot) -> set[str]:
+        """Return the compared values in an object, without what another run shares."""
+        waiting, seen, texts = [root], set(), set()
+        while waiting:
+            key = id(value := waiting.pop())
+            if type(value) in _COMPARED:
+                texts.add(_COMPARED[type(value)](value))
+            elif key in self._parts and key not in other._parts and key not in seen:
+                seen.add(key)
+                waiting += self._parts[key][1]
+        return texts
+
+
+def _parts(value: Any) -> list[Any] | None:
+    """Return the items or fields of a value; None if it is no container or record."""
+    cls = type(value)
+    if cls in _CONTAINERS:
+        return [*value, *value.values()] if cls in _DICTS else [*value]
+    if is_dataclass(cls):
+        names = [f.name for f in fields(cls) if f.compare]
+    elif not (names := getattr(cls, "model_fields", [])):
+        return None if cls in _COMPARED else [*_fixed_parts(value)] or None
+    # Not `getattr`: an ORM would load a relation.
+    known = getattr(value, "__dict__", None)
+    return [known.get(name) if known else getattr(value, name, None) for name in names]

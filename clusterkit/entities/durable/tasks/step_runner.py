@@ -34,7 +34,7 @@ from clusterkit.entities.durable.tasks.running_tries import RunningTries
 from clusterkit.entities.durable.tasks.step_arguments import copied
 from clusterkit.entities.durable.tasks.step_commits import StepCommits
 from clusterkit.entities.durable.tasks.step_function import with_function
-from clusterkit.entities.durable.tasks.step_order import StepOrder
+from clusterkit.entities.durable.tasks.step_order import PASSES, StepOrder
 from clusterkit.entities.durable.tasks.step_quota import StepQuota
 from clusterkit.entities.durable.tasks.step_times import NO_EXPIRY, checked_expiry
 from clusterkit.entities.durable.tasks.step_try import StepTry, current_try
@@ -298,14 +298,25 @@ class StepRunner:
         await self.order.enter(name, is_delayed=is_delayed)
         if is_finished:
             return
+        self.divergence.check_required(self)
         if self.cancelled.unstored:
             await self.commits.commit(self.cancelled.take(self))
+        if self.waits.is_entity_leaving and name not in self.record.open_steps:
+            self._tries.discard(name)
+            if verb in ("step", "update") or await self._has_deferred_rival():
+                await self.waits.defer(name)
         if is_delayed and verb == "step":  # the others act only by their commits
             step = self.waits.current(name, verb)
             await self.commits.commit(partial(step_outcomes.save, self, name, step))
         if barrier is not None and verb in ("step", "update"):
             await self._ask(self._tries.wait, barrier)
         self.commits.require_alive()
+
+    async def _has_deferred_rival(self) -> bool:
+        """Return whether a new wait could beat a deferred try, also one about to begin."""
+        for _ in range(PASSES):
+            await self.tasks.server._clusterkit_runner.checkpoint()  # noqa: SLF001
+        return self.waits.has_deferred
 
     async def _keep_order(self, name: str) -> None:
         """Wait until a finished step may return its outcome."""

@@ -52,6 +52,7 @@ class StepWaits:
 
     Attributes:
         open: When each verb under way began.
+        has_deferred: Whether a verb is left to the next host.
     """
 
     def __init__(
@@ -71,6 +72,7 @@ class StepWaits:
         self._clock = tasks.activation.durables.tables.clock
         self._now = self._clock.now
         self.open: dict[str, float] = {}
+        self.has_deferred = False
         self._waiting: set[str] = set()  # those of them that pause, sleep or watch
         self._blocked: dict[str, trio.Event] = {}  # those that are blocked in `wait`
         self._staying: dict[str, trio.Event] = {}  # those in `stay`
@@ -164,7 +166,7 @@ class StepWaits:
         return activation.host.holds.is_leaving(activation)
 
     async def defer(self, name: str) -> None:
-        """Leave a try to the next host. This returns only if the entity stays after all.
+        """Leave a verb to the next host. This returns only if the entity stays after all.
 
         Cancellation:
             Only the end of the run ends the wait. Otherwise a deploy would make a timeout
@@ -172,6 +174,19 @@ class StepWaits:
         """
         self._waiting.add(name)
         self._note_change()
+        self.has_deferred = True
+        try:
+            await self._outlast_move()
+        finally:
+            self.has_deferred = self.is_entity_leaving
+        self.resume(name)
+
+    async def defer_end(self) -> None:
+        """Leave the method's end to the next host, if a timer may have beaten a deferred verb."""
+        if self.has_deferred:
+            await self._outlast_move()
+
+    async def _outlast_move(self) -> None:
         while self.is_entity_leaving:
             await self._ask(self._block_shielded)
             self._commits.require_alive()
