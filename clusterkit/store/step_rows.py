@@ -57,12 +57,12 @@ OPEN: Final = "open"
 CANCELLED: Final = "cancelled"
 """The statuses of a step. A cancelled step is open, but its task does not wait for it."""
 
-STUCK: Final = "(stuck)"
-"""The name of the open step that holds the error of a stuck task. Its verb is `task` or
-`hook`, and its note `at` has the file and line. It is cancelled when the task starts again."""
-
 MAX_NAME: Final = 256
 """The most bytes in the name of a step."""
+
+STUCK: Final = "(stuck)".ljust(MAX_NAME + 1)  # so no step of a task has this name
+"""The name of the open step that holds the error of a stuck task. Its verb is `task` or
+`hook`, and its note `at` has the file and line. It is cancelled when the task starts again."""
 
 MAX_TYPE: Final = 100
 MAX_MESSAGE: Final = 500

@@ -213,6 +213,14 @@ async def test_a_stale_host_does_not_log_it(sim, caplog):
     assert not events(caplog, "task_stuck")
 
 
+@once
+async def test_a_step_may_be_named_like_the_error(sim):
+    saga = Saga(lambda _, run: run.sleep("(stuck)", 10), is_saga=True)
+    await saga.start(sim)
+    await saga.parked()
+    assert (await saga.end(within=8)).outcome == "done"
+
+
 def group(*errors):
     return ExceptionGroup("", errors)
 
