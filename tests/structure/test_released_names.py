@@ -33,6 +33,7 @@ DOCUMENTED = [
 ]
 LOGGERS = {
     "alembic.autogenerate.clusterkit",
+    "asyncio",  # it only gets a filter
     "clusterkit",
     "clusterkit.actors",
     "clusterkit.bridge",
