@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     import asyncio
     from collections.abc import Callable
 
+    from clusterkit.entities.durable.tasks.expired_timers import ExpiredTimers
     from clusterkit.runtime.runtime import Runtime
 
 _wrapped: Final[dict[asyncio.AbstractEventLoop, _Wrappers]] = {}
@@ -99,7 +100,7 @@ def _set_timer(
         or time == inf
     ):
         return method(time, callback, *args, context=context)
-    callback = _Callback(callback, runner.volatile.timers)
+    callback = _Callback(callback, runner.volatile.timers, runner.expired)
     handle = method(time, callback, *args, context=context)
     runner.volatile.add_timer(callback, handle)
     return handle
@@ -109,14 +110,25 @@ class _Callback:
     """Removes a timer from the pending ones when it runs, which its handle does not show."""
 
     def __init__(
-        self, function: Callable[..., Any], pending: dict[object, Any]
+        self,
+        function: Callable[..., Any],
+        pending: dict[object, Any],
+        expired: ExpiredTimers,
     ) -> None:
         self._function = function
         self._pending = pending
+        self._expired = expired
+        self._returned = expired.returned
 
     def __repr__(self) -> str:
         return repr(self._function)
 
+    @property
+    def spans_step(self) -> bool:
+        """Whether a step has returned since the timer was set."""
+        return self._returned < self._expired.returned
+
     def __call__(self, *args: Any) -> None:
+        self._expired.has_expired |= self.spans_step
         self._pending.pop(self, None)
         self._function(*args)

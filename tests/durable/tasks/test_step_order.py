@@ -158,6 +158,34 @@ async def test_a_timeout_comes_at_each_start(sim, limit, verb):
     assert saga.calls == ["fallback"] or limit is by_shield
 
 
+@pytest.mark.parametrize("limit", [by_timeout, by_wait_for])
+@pytest.mark.parametrize("inner", ["sleep", "timeout"])
+@pytest.mark.parametrize("killed_at", [3, pytest.param(5, marks=long)])
+@once
+async def test_a_timeout_around_several_steps_expires_at_the_same_place(
+    sim, limit, inner, killed_at
+):
+    async def deliver(run):
+        await take(saga, run, "step", "pack", 2)
+        if inner == "sleep":
+            await asyncio.sleep(1)
+        else:
+            await by_timeout(partial(take, saga, run, "step", "ask", 9), 1)
+        return await take(saga, run, "step", "ship", 0)
+
+    async def script(order, run):
+        if not await limit(partial(deliver, run), 2.5):
+            await by_wait_for(partial(take, saga, run, "step", "refund", 1), 2)
+        await run.sleep("rest", 4)
+
+    saga = Saga(script, "asyncio", is_saga=True)
+    await saga.start(sim)
+    await trio.sleep(killed_at)
+    await saga.kill()
+    await saga.end()
+    assert saga.calls == ["pack", "refund"]
+
+
 @once
 async def test_a_step_that_is_cancelled_during_its_commit_stays_cancelled(sim):
     async def script(order, run):

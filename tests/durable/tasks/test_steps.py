@@ -540,6 +540,7 @@ def test_the_longest_header_of_a_step_can_be_read_without_its_result():
         **dict.fromkeys(["order", "after", "cancelled"], 2**62),
         **dict.fromkeys(["follows", "overdue", "absolute", "full"], True),
         diverged="bug",
+        expired=[2**62] * 2,
         origin=[2**32, 1, "f" * 8],
         function="\1" * step_function.MAX_NAME,
         at="\1" * stuck.MAX_LINE,

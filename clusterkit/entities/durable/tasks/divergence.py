@@ -70,6 +70,11 @@ class DivergenceCheck:
     def __repr__(self) -> str:
         return f"<DivergenceCheck expected={len(self._expected)}>"
 
+    @property
+    def is_in_method(self) -> bool:
+        """Whether the calling code is the method itself, and no branch."""
+        return self._current_task() is self._method_task
+
     async def follow(self, runner: StepRunner, method: Awaitable[Any]) -> Any:
         """Await the method of the task, and compare its end."""
         self._method_task, self._outer_error = self._current_task(), sys.exception()
@@ -96,7 +101,7 @@ class DivergenceCheck:
         self, runner: StepRunner, name: str, function: object, args: Sequence[Any]
     ) -> None:
         """Compare a step that the run has come to; see `report_divergence`."""
-        record, is_own = runner.record, self._current_task() is self._method_task
+        record, is_own = runner.record, self.is_in_method
         arguments = digest(function, args, _SECRET_KEY if runner.is_secret else b"")
         self._expected.pop(name, None)
         self._required.pop(name, None)

@@ -157,6 +157,8 @@ def save(
         step = runner.order.noted(name, step, rows)
         if name in runner.delayed.after:
             step = step.noted(after=runner.delayed.after[name])
+        if name in runner.expired.notes:
+            step = step.noted(expired=runner.expired.notes[name])
         step = runner.divergence.noted(name, step)
         runner.tasks.steps.save(turn, runner.record, name, step)
         turn.after_commit(partial(report_step, runner, name, step, error))

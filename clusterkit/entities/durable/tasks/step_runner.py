@@ -29,6 +29,7 @@ from clusterkit.entities.durable.tasks import step_outcomes
 from clusterkit.entities.durable.tasks.cancelled_steps import CancelledSteps
 from clusterkit.entities.durable.tasks.delayed_steps import DelayedSteps
 from clusterkit.entities.durable.tasks.divergence import DivergenceCheck
+from clusterkit.entities.durable.tasks.expired_timers import ExpiredTimers
 from clusterkit.entities.durable.tasks.replay import Replay
 from clusterkit.entities.durable.tasks.running_tries import RunningTries
 from clusterkit.entities.durable.tasks.step_arguments import copied
@@ -101,6 +102,7 @@ class StepRunner:
         self.order: StepOrder = StepOrder(record, self.replay, loop)
         self.delayed: DelayedSteps = DelayedSteps(record)
         self.cancelled: CancelledSteps = CancelledSteps()
+        self.expired: ExpiredTimers = ExpiredTimers(record)
         self._tries = RunningTries(tasks, record)
         self.quota = StepQuota(record, ask)
         self.commits: StepCommits = StepCommits(tasks, record, run)
@@ -305,7 +307,8 @@ class StepRunner:
             self._tries.discard(name)
             if verb in ("step", "update") or await self._has_deferred_rival():
                 await self.waits.defer(name)
-        if is_delayed and verb == "step":  # the others act only by their commits
+        has_note = is_delayed or name in self.expired.notes
+        if has_note and verb == "step":  # the others act only by their commits
             step = self.waits.current(name, verb)
             await self.commits.commit(partial(step_outcomes.save, self, name, step))
         if barrier is not None and verb in ("step", "update"):
@@ -325,6 +328,7 @@ class StepRunner:
             await self.order.wait(name)
             await self.delayed.wait(self, name)
             self.commits.require_alive()
+        self.expired.returned += 1
         self.delayed.last_event = self.runtime.now()
 
     def _for_try(self, args: Sequence[Any]) -> Sequence[Any]:
@@ -346,6 +350,7 @@ class StepRunner:
                 f"{what} needs a function, not a {type(function).__name__}; pass the "
                 "function and its arguments, and do not call it"
             )
+        await self.expired.admit(self, name)
         await self.quota.admit(name)
         return name
 

@@ -31,7 +31,7 @@ class VolatileState:
 
     def __init__(self, tasks: DurableTasks, run: Run) -> None:
         self.has_bare_change = False
-        self.timers: dict[object, Any] = {}
+        self.timers: dict[Any, Any] = {}
         self._tasks = tasks
         self._run = run
         self._prune_at = 0
