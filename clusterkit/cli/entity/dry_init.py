@@ -12,7 +12,7 @@ from __future__ import annotations
 import builtins
 from collections import Counter
 from contextlib import closing, suppress
-from functools import cache, partial
+from functools import partial
 from inspect import getattr_static, iscoroutine
 from pathlib import Path
 from types import FunctionType, NoneType, SimpleNamespace
@@ -77,7 +77,6 @@ def run_init(
         raise NotChecked(f"it raises {type(error).__name__} in a dry run") from None
 
 
-@cache
 def _has_paths(cls: type) -> bool:
     schemas = [state_codec(cls)._schema]  # noqa: SLF001
     for each in schemas:  # the list grows meanwhile
