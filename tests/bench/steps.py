@@ -19,7 +19,7 @@ from time import perf_counter, process_time
 
 import psycopg
 
-from clusterkit import Config, TaskRun, aio, call, task
+from clusterkit import Config, TaskRun, aio, call, saga
 from tests.store.postgres import Postgres, find_programs
 
 WARM_UP = 10
@@ -43,7 +43,7 @@ class Saga(aio.DurableEntity[int], kind="saga"):
     def total(self) -> int:
         return self.state
 
-    @task(durable=True)
+    @saga
     async def work(self, run: TaskRun, steps: int) -> int:
         return sum([await run.step(f"step {n}", echo, n) for n in range(steps)])
 
