@@ -52,6 +52,10 @@ class OneStatement(partial[R]):
     __slots__ = ()
 
 
+class GivenUp(Unavailable):
+    """The task no longer waits for an attempt. That says nothing about the database."""
+
+
 class Attempt:
     """What a task and the thread that works for it know of one attempt.
 
@@ -76,7 +80,7 @@ class Attempt:
     def check(self) -> None:
         """Raise `Unavailable` if the attempt was given up."""
         if self.given_up:
-            raise Unavailable("the attempt was given up")
+            raise GivenUp("the attempt was given up")
 
     def before_commit(self) -> None:
         """Note that the commit follows; raise `Unavailable` if it must not."""

@@ -255,6 +255,8 @@ async def test_without_the_standby_no_write_returns_and_no_backends_pile_up(
             await run_sync(standby.stop)
             insert = "insert into ck_lock values (md5(random()::text), 1, 1)"
             database.timeout = 0.05
+            with pytest.raises(StoreDown):  # it is given up before its commit
+                await database.transact(lambda t: t.execute("select pg_sleep(0.1)"))
             for n in range(2 * MOST_CONNECTIONS):
                 errors = await together(
                     store.save("k", str(n), 0, 1),

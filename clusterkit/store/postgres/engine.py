@@ -12,7 +12,14 @@ import trio
 
 from clusterkit.errors import StoreError, StoreFull, StoreReadOnly
 from clusterkit.store.dialect import Dialect
-from clusterkit.store.engine import READS, Attempt, ReadOnly, Transaction, Unavailable
+from clusterkit.store.engine import (
+    READS,
+    Attempt,
+    GivenUp,
+    ReadOnly,
+    Transaction,
+    Unavailable,
+)
 from clusterkit.store.pool import Pool
 from clusterkit.store.postgres.primary import Primary
 from clusterkit.store.postgres.session import reason_of
@@ -146,7 +153,7 @@ class _Connection:
             failure = error
         else:
             return result
-        if isinstance(failure, Unavailable):
+        if isinstance(failure, Unavailable) and not isinstance(failure, GivenUp):
             self._primary.next_epoch()
         if session.closed or isinstance(failure, ReadOnly):
             self.close()  # the address may lead to a new primary
