@@ -3,7 +3,8 @@
     charge ─► paid ─► packing ─► rest ─► ship ─► shipped ─► close
        └───────┴────────┴─────────────────┴─► aborted ─► refund ─► cool ─► refunded ─► close
 
-Packing has four branches. After a `cancel`, the hook starts a second task for the refund.
+Packing has four branches. A race and a timeout may come before it.
+After a `cancel`, the hook starts a second task for the refund.
 Each run of a step or an update goes into a `Log` outside of the store. Its result is the id
 of that run, so the audit knows which run has counted.
 """
@@ -12,6 +13,8 @@ from __future__ import annotations
 
 import asyncio  # noqa: TID251
 import json
+import sys
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from typing import NamedTuple
@@ -21,12 +24,17 @@ import trio
 import clusterkit
 from clusterkit import StepFailed, aio, call, task
 from clusterkit.errors import Rejected
+from clusterkit.runtime.crash_barrier import leaves
 from tests.kinds import either
 
 from .bank import Broken, Refused
+from .tasks.random_sagas import OnAsyncio, OnTrio
 
 IDLE = 2.0
 SHIPPING_TRIES = 3
+
+BUGS = ("top", "branch", "end", "compensation", "hook", "condition")
+"""The places at which a bad release can raise."""
 
 
 class Saga(NamedTuple):
@@ -52,6 +60,10 @@ class Saga(NamedTuple):
     action: str = "approve"
     """Or `cancel`, or "": what the customer does after `delay` seconds."""
     delay: float = 0
+    races: bool = False
+    """Whether two carriers race. The loser is cancelled, unless the saga `gathers`."""
+    patience: float = 0
+    """Seconds of a timeout of the loop, around a step and a sleep; 0 leaves those out."""
 
     @classmethod
     def of(cls, plan):
@@ -108,12 +120,26 @@ async def together(branches, *, gathers):
         raise errors[0]
 
 
-def order_class(log, seen, *, version, on_asyncio, grace):
+async def ends_within(seconds, function):
+    with suppress(TimeoutError, trio.TooSlowError):
+        if either.on_asyncio():
+            await asyncio.wait_for(function(), seconds)
+        else:
+            with trio.fail_after(seconds):
+                await function()
+        return True
+    return False
+
+
+def order_class(log, seen, *, version, on_asyncio, grace, is_saga, reach):
     """Return the class of the orders in one release. Each even release has one more step.
 
-    The set `seen` gets each id that a verb returns.
+    The set `seen` gets each id that a verb returns. `reach(saga, place)` is called at each of
+    `BUGS`, and raises `NameError` if the release has that one.
     """
     base = aio.DurableEntity if on_asyncio else clusterkit.DurableEntity
+    mark = clusterkit.saga if is_saga else partial(task, durable=True)
+    first = (OnAsyncio if on_asyncio else OnTrio).first
 
     class Order(base[Facts], kind="saga"):
         idle = IDLE
@@ -180,6 +206,7 @@ def order_class(log, seen, *, version, on_asyncio, grace):
             with self.run_of(saga, "approval") as run:
                 self.write(run)
                 self.meet_fate(saga, run)
+            reach(saga, "condition")
             if saga.number not in self.state.approvals:
                 return None
             self.state.approvals.remove(saga.number)
@@ -195,23 +222,47 @@ def order_class(log, seen, *, version, on_asyncio, grace):
         async def update(self, run, saga, name):
             seen.add(await run.update(name, self.note, saga, name))
 
-        @task(durable=True, grace=grace)
+        @mark(grace=grace)
         async def checkout(self, run, plan):
             saga = Saga.of(plan)
+            reach(saga, "top")
             try:
                 await self.deliver(run, saga)
             except* (Rejected, StepFailed):
                 await self.update(run, saga, "aborted")
                 await self.step(run, saga, "refund")
+                reach(saga, "compensation")
                 await run.sleep("cool", saga.rest)
                 await self.update(run, saga, "refunded")
             finally:
-                await self.step(run, saga, "close")
+                errors = leaves(error) if (error := sys.exception()) else []
+                if not any(isinstance(one, NameError) for one in errors):
+                    await self.step(run, saga, "close")
+
+        async def choose_carrier(self, run, saga):
+            async def book(winner):
+                await self.update(run, saga, f"carrier {winner}")
+
+            slower = saga._replace(seconds=saga.seconds + saga.gap)
+            quotes = [
+                partial(self.step, run, slower, "quote a"),
+                partial(self.step, run, saga, "quote b"),
+            ]
+            await (first(quotes, book) if saga.gathers else book(await first(quotes)))
+
+        async def insure(self, run, saga):
+            async def apply():
+                await self.step(run, saga, "insure")
+                await run.sleep("cover", saga.rest)
+
+            is_insured = await ends_within(saga.patience, apply)
+            await self.update(run, saga, "insured" if is_insured else "uninsured")
 
         async def deliver(self, run, saga):
             async def fill():
                 await self.step(run, saga, "pick")
                 await either.sleep(saga.gap)
+                reach(saga, "branch")
                 await self.update(run, saga, "picked")
 
             async def seal():
@@ -229,11 +280,16 @@ def order_class(log, seen, *, version, on_asyncio, grace):
             await self.update(run, saga, "paid")
             if version % 2 == 0:
                 await self.step(run, saga, "added")
+            if saga.races:
+                await self.choose_carrier(run, saga)
+            if saga.patience:
+                await self.insure(run, saga)
             label = partial(self.step, run, saga, "label")
             await together([fill, seal, approval, label], gathers=saga.gathers)
             await run.sleep("rest", saga.rest)
             await self.step(run, saga, "ship", SHIPPING_TRIES)
             await self.update(run, saga, "shipped")
+            reach(saga, "end")
 
         @checkout.ended
         async def checked_out(self, run):
@@ -241,8 +297,9 @@ def order_class(log, seen, *, version, on_asyncio, grace):
             await self.note(Saga.of(plan), f"hook {run.outcome}")
             if run.outcome != "done":
                 await self.undo[run.key].start(plan)
+            reach(Saga.of(plan), "hook")
 
-        @task(durable=True, grace=grace, attempts=100)
+        @mark(grace=grace, attempts=100)
         async def undo(self, run, plan):
             saga = Saga.of(plan)
             await run.sleep("settle", saga.rest)

@@ -54,7 +54,7 @@ class Hosts:
             process.kill()
             process.communicate()
 
-    async def start(self, name, *entities, package=ROOT):
+    async def start(self, name, *entities, package=ROOT, module="clusterkit"):
         """Start a host of these entities, with the clusterkit in the folder `package`."""
         port = self.addresses.get(name, ":0").rpartition(":")[2]
         words = ["run", name, "--host", "127.0.0.1", "--port", port]
@@ -64,7 +64,7 @@ class Hosts:
         log = self._folder / f"{name}.log"
         with log.open("a") as file:
             process = self._processes[name] = subprocess.Popen(  # noqa: ASYNC220
-                [sys.executable, "-m", "clusterkit", *words],
+                [sys.executable, "-m", module, *words],
                 cwd=self._folder,
                 env=environment(package),
                 stdout=subprocess.PIPE,

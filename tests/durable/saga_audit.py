@@ -7,7 +7,9 @@
 | `results` | a verb returns only what is stored |
 | `ids` | all runs of a step have one `message_id`, which no other has |
 | `resumes` | a saga that is compensated or cancelled never goes on forwards |
-| `outcome` | a saga has done all of one path, and only deaths make it give up |
+| `outcome` | a saga has done all of one path, no bug changes that, and only deaths make it give up |
+| `verdict` | a race or a timeout is decided once, and what it has cancelled never begins again |
+| `listed` | under a bad release, each task ends or is listed with its error |
 | `early` | no wait ends before its deadline, and no timeout passes over an approval |
 | `late` | unless a fault interferes, a wait ends promptly |
 | `waste` | only a fault makes a step run again, and each fault only a few times |
@@ -30,10 +32,14 @@ from .audit import Violation
 from .workshop_audit import ORDERLY, RECOVERY, REPEATS
 
 STEPS = {"charge", "added", "pick", "seal", "label", "ship", "refund", "close", "pay back"}  # fmt: skip
+STEPS |= {"quote a", "quote b", "insure"}
 PACKING = {"pick", "picked", "full", "seal", "approval", "label"}
 FORWARDS = {"charge", "paid", *PACKING, "rest", "ship", "shipped"}
 BACKWARDS = {"aborted", "refund", "cool", "refunded"}
 UNDO = {"settle", "pay back", "paid back"}
+
+DEPLOYS = {"bad_deploy": 2, "roll_back": 1}
+"""How many deploys these faults make."""
 
 IN_FLIGHT = 1.0
 """Seconds for which a host trusts the store's answer that its entity is not stale."""
@@ -93,7 +99,8 @@ class Commits:
             known = self.steps[tasks[key, id_][0]]
             if name not in known:
                 changes.add(f"{step.verb}s")
-            if known.setdefault(name, Stored(at, host, step)).step != step:
+            first = known.setdefault(name, Stored(at, host, step)).step
+            if first._replace(notes=step.notes) != step:
                 self._fail("repeat", key, f"at {at:.2f} {known[name]} became {step}")
         return changes
 
@@ -126,6 +133,7 @@ class Audit:
         self.counts = world.commits.counts + Counter(
             sagas=len(world.sagas),
             faults=len(world.faults),
+            broken=len(world.hits),
             steps=sum(map(len, world.commits.steps.values())),
         )
         for key, one in books.items():
@@ -135,6 +143,9 @@ class Audit:
             self._saga, self._stored = saga, world.commits.steps[saga.number]
             self._runs = [run for run in runs if run.number == saga.number]
             self._check_runs()
+            self._check_verdicts()
+            if saga.number in world.unlisted:
+                self._fail("listed", f"it has stopped unseen, after {[*self._stored]}")
             if saga.number in unfinished:
                 self._fail("progress", f"it has not ended, after {[*self._stored]}")
                 continue
@@ -177,11 +188,32 @@ class Audit:
             for name in sorted(FORWARDS.intersection(stored)):
                 if stored[name].at > aborted.at:
                     self._fail("resumes", f"{name} was stored after {aborted}")
-        allowed = 1 + sum(REPEATS.get(fault.name, 2) for fault in self._faults)
+        repeats = REPEATS | {name: n * REPEATS["deploy"] for name, n in DEPLOYS.items()}
+        allowed = 1 + sum(repeats.get(fault.name, 2) for fault in self._faults)
+        hits = self._world.hits[self._saga.number]  # each cancels the other branches
         for name, count in Counter(r.part for r in runs if r.how != "fails").items():
             self.counts["repeats"] += count - 1
-            if count > allowed:
+            if count > allowed + hits * (name in PACKING):
                 self._fail("waste", f"{name} has run {count} times")
+
+    def _check_verdicts(self):
+        saga, stored = self._saga, self._stored
+        quotes = set() if saga.gathers else {"quote a", "quote b"}
+        for names, cancelled in (
+            (("carrier a", "carrier b"), quotes),
+            (("insured", "uninsured"), {"insure"}),
+        ):
+            verdicts = [stored[name] for name in names if name in stored]
+            self.counts["verdicts"] += len(verdicts)
+            if len(verdicts) > 1:
+                self._fail("verdict", f"it has stored both of {names}")
+            for run in self._runs if verdicts else ():
+                if run.part in cancelled and self._began_after(run, *verdicts[0][:2]):
+                    self._fail("verdict", f"{run} began after {verdicts[0]}")
+        # A restart begins the timer anew, but parking must not.
+        is_undisturbed = self._world.schedule.plan and not self._faults
+        if is_undisturbed and "insured" in stored and saga.rest > saga.patience:
+            self._fail("verdict", "its timeout has not come")
 
     def _check_effects(self, books):
         prefix = f"{self._saga.number}/"
@@ -209,6 +241,9 @@ class Audit:
             self._fail("once", f"its hooks are {hooks}")
             return
         done = {name for name, one in stored.items() if one.step.status == DONE}
+        for name in sorted(stored.keys() - done - {saga.refusing, saga.failing}):
+            if stored[name].step.status != TIMED_OUT:
+                self._fail("outcome", f"{name} has failed, as {stored[name]}")
         if hooks == ["hook done"]:
             ships = done == stored.keys()
             path, other = (FORWARDS, BACKWARDS) if ships else (BACKWARDS, {"shipped"})
@@ -218,7 +253,7 @@ class Audit:
             is_right = saga.action == "cancel" and done >= UNDO
             self.counts["cancelled"] += 1
         else:
-            deaths = sum(fault.name not in ORDERLY for fault in self._faults)
+            deaths = sum(f.name not in {*ORDERLY, *DEPLOYS} for f in self._faults)
             has_given_up = saga.number in self._world.commits.ends
             is_right = has_given_up and deaths >= ATTEMPTS and done >= UNDO
             self.counts["given up"] += 1
@@ -250,6 +285,10 @@ class Audit:
                 continue
             if at < due - IN_FLIGHT:
                 self._fail("early", f"{name} ended at {at:.2f}, before {due:.2f}")
+            if timers := saga.patience + saga.gap:  # each start waits for them again
+                for start in self._world.starts[saga.number]:
+                    if start <= due + PROMPT:
+                        due = max(due, start + timers)
             if at > due + PROMPT and name != saga.failing and self._is_calm(at):
                 self._fail("late", f"{name} ended at {at:.2f}, not at {due:.2f}")
 

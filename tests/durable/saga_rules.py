@@ -19,14 +19,18 @@ from clusterkit.entities.durable.tasks import (
     step_commits,
     step_try,
     step_waits,
+    stuck,
     task_record,
 )
 from clusterkit.entities.durable.tasks.alarms import AlarmScheduler
+from clusterkit.entities.durable.tasks.cancelled_steps import CancelledSteps
 from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
 from clusterkit.entities.durable.tasks.parking import Parking, tasks_of
+from clusterkit.entities.durable.tasks.step_order import StepOrder
 from clusterkit.entities.durable.tasks.step_runner import StepRunner
 from clusterkit.entities.durable.tasks.stored_steps import StoredSteps
 from clusterkit.entities.durable.tasks.takeover import Takeover
+from clusterkit.entities.durable.tasks.volatile_state import VolatileState
 from clusterkit.entities.reminders.clock_watch import ClockWatch
 from clusterkit.store.clock_guard import ClockGuard
 from clusterkit.store.step_rows import DONE, parse_step
@@ -100,6 +104,12 @@ def new_step_ids(patch):
 def saga(seconds, /, **plan):
     """Return the options for faults during some seconds, and for sagas with these fields."""
     return {"seconds": seconds, "plan": {"timeout": None, **plan}}
+
+
+def bug(place, **options):
+    """Return the options for one bad release, which a saga meets."""
+    usual = {"marks": ("saga",), "bugs": (place,), "settled": 200}
+    return saga(0.01, rest=8) | usual | options
 
 
 TRIALS = saga(25) | {"trials": 4, "tempo": 5, "settled": 60}
@@ -182,6 +192,34 @@ RULES = {
     ),
     "the hook's commit deletes the steps": SagaRule(
         replaces(task_record, "id_range", lambda _: ("s", "s")), "rows", options=saga(0)
+    ),
+    "a bug makes a saga stuck": SagaRule(
+        returns(stuck, "bug_of"), "outcome", "bad_deploy", options=bug("end")
+    ),
+    "a failing hook costs no attempt": SagaRule(
+        replaces(task_record.TaskRecord, "can_be_stuck", False),
+        "once outcome",
+        "bad_deploy",
+        options=bug("hook"),
+    ),
+    "a stuck task stores its error": SagaRule(
+        returns(StoredSteps, "save_stuck"),
+        "listed",
+        "bad_deploy",
+        options=bug("end", rolls_back_late=True),
+    ),
+    "outcomes return in their stored order": SagaRule(
+        returns_later(StepOrder, "wait"),
+        "verdict",
+        options=saga(0, races=True, gathers=True, gap=0.5, rest=4),
+    ),
+    "a cancelled step stays cancelled": SagaRule(
+        returns(CancelledSteps, "add"), "verdict", options=saga(0, patience=1, rest=4)
+    ),
+    "a task with a timer is not parked": SagaRule(
+        returns(VolatileState, "has_timer", False),
+        "verdict",
+        options=saga(0, patience=5, rest=8) | {"settled": 40},
     ),
 }
 

@@ -9,19 +9,21 @@ To play seeds and count what they have checked, or to tell the story of one:
 from __future__ import annotations
 
 import sys
+from collections import Counter, defaultdict
 from contextlib import suppress
 from dataclasses import dataclass, field
-from functools import cache
+from functools import cache, partial
 from random import Random
 
 import trio
 
 from clusterkit.errors import ClusterError
+from clusterkit.inspection.task_list import TaskFilter, select
 from clusterkit.store.engine import READS
 from clusterkit.store.step_rows import parse_id, parse_step
 from clusterkit.testing import simulate
 
-from .checkouts import Ledger, Saga, order_class
+from .checkouts import BUGS, Ledger, Saga, order_class
 from .saga_audit import Audit, Books, Commits
 from .trials import Trials
 from .workshop import UNFINISHED, Log
@@ -61,6 +63,11 @@ class Schedule:
     trials: int = 0
     """Keys that are deleted and go stale; see `trials`."""
     on_asyncio: bool = False
+    marks: tuple[str, ...] = ("task",)
+    """`saga` or `task`. The releases take them in turn."""
+    bugs: tuple[str, ...] = BUGS
+    rolls_back_late: bool = False
+    """Whether a bad release stays until each task has ended, or is listed as failing."""
     grace: float = 0.0
     tempo: float = 5.0
     latency: float = 0.03
@@ -73,13 +80,21 @@ class Schedule:
 
     @classmethod
     def draw(cls, seed):
-        """Of each seven seeds, one has no fault, one only shutdowns, and one only aimed faults."""
+        """Of each seven seeds, one has no fault, one only shutdowns, and one only aimed faults.
+
+        Two have bad deploys, one of them among other faults.
+        """
         rng = Random(f"{seed}/sagas")
         mixed = rng.sample((*FAULTS, "split", *AIMED, *AIMED), rng.choice([2, 3, 5, 8]))
         special = {0: [], 1: rng.sample(sorted(ORDERLY), 2), 2: AIMED}
+        special |= {3: ["bad_deploy"], 4: [*mixed, *["bad_deploy"] * len(mixed)]}
+        faults = tuple(sorted(special.get(seed % 7, mixed)))
+        marks = rng.choice([("saga",), ("task",), ("saga", "task"), ("task", "saga")])
         return cls(
             seed,
-            tuple(sorted(special.get(seed % 7, mixed))),
+            faults,
+            marks=("saga",) if "bad_deploy" in faults else marks,
+            rolls_back_late=rng.random() < 0.5,
             keys=rng.choice([1, 3, 6, 6]),
             trials=2,
             on_asyncio=seed % 2 == 1,
@@ -97,6 +112,10 @@ class SagaWorld(World):
         seen: The ids that verbs have returned.
         approvals: By the number of a saga, when its approval was answered.
         epoch: The store's time at the start of the simulation.
+        bugs: The places at which the newest release raises.
+        hits: By the number of a saga, how often it has met a bug.
+        starts: By that number, when its checkout has started from the top.
+        unlisted: The sagas that a bad release has stopped unseen.
     """
 
     def __init__(self, sim, schedule):
@@ -105,16 +124,21 @@ class SagaWorld(World):
         self.log, self.commits = Log(lambda: sim.now), Commits()
         self.sagas, self.seen, self.approvals = [], set(), {}
         self.epoch = sim.wall() - sim.now
+        self.bugs, self.hits, self.unlisted = (), Counter(), set()
+        self.starts = defaultdict(list)
         self.order, self.trials = None, Trials(self)
         self._states, self._aims, self._parse = {}, [], cache(parse_step)
 
     def options(self):
+        marks = self.schedule.marks
         self.order = order_class(
             self.log,
             self.seen,
             version=self.version,
             on_asyncio=self.schedule.on_asyncio,
             grace=self.schedule.grace,
+            is_saga=marks[self.version % len(marks)] == "saga",
+            reach=partial(self.reach, self.bugs),
         )
         return {"entities": [self.order, Ledger, *self.trials.entities]}
 
@@ -143,6 +167,8 @@ class SagaWorld(World):
             refusing=rng.choice(REFUSING),
             action=action,
             delay=rng.choice([0, 8, 20, 40]) * rng.uniform(0.5, 1),
+            races=rng.random() < 0.5,
+            patience=rng.choice([0, 0, 1, 5]),
         )
 
     async def operate(self, node, caller, rng):
@@ -251,6 +277,43 @@ class SagaWorld(World):
         """A long partition, with a client on each side."""
         await self.divide([self.victim(), CLIENTS[1]], seconds=(30, 60))
 
+    # Bad releases.
+
+    def reach(self, bugs, saga, place):
+        if place == "top":
+            self.starts[saga.number].append(self.sim.now)
+        if place in bugs:
+            self.hits[saga.number] += 1
+            raise NameError(place)
+
+    async def release(self, bugs):
+        self.bugs = bugs
+        self.tell(f"the next version has the bugs {bugs}")
+        await self.deploy()
+
+    async def bad_deploy(self):
+        await self.release(self.rng.choices(self.schedule.bugs, k=2))
+        await self.last("the bad release stays", 3, 15, 60)
+        if not self.schedule.rolls_back_late:
+            await self.release(())
+
+    async def roll_back(self):
+        """Mend the release, once `tasks --failed` has shown the bug of each task that is left."""
+        which, listed = TaskFilter("saga", None, only_failed=True), set()
+        database = self.sim.nodes["h0"].store.database()
+        failing = partial(select, which, ("", "", 0), 100, str)
+        with trio.move_on_after(self.schedule.settled):
+            while self.unfinished() - listed:
+                for task in await insist(database.read_in_background, failing):
+                    if "NameError" in str(task["step"]):
+                        listed.add(int(task["task_key"]))
+                await trio.sleep(2)
+        self.unlisted = self.unfinished() - listed
+        await self.release(())
+
+    def unfinished(self):
+        return {int(row[2]) for row in self.store.execute(_TASKS)}
+
     async def books(self, key):
         order = self.clients["c0"].entity(self.order, key)
         journal = await insist(order.call, self.order.journal)
@@ -264,10 +327,12 @@ class SagaWorld(World):
             self.follow_commits()
             await self.trials.play_faults()
             await trio.sleep(LATE if "late_commits" in self.schedule.faults else 0)
+            if self.bugs:
+                await self.fault("roll_back")
             with trio.move_on_after(self.schedule.settled):
                 while self.store.execute(UNFINISHED) != [(0,)]:
                     await trio.sleep(1)
-            unfinished = {int(row[2]) for row in self.store.execute(_TASKS)}
+            unfinished = self.unfinished()
             keys = sorted({saga.key for saga in self.sagas})
             return Audit(self, {key: await self.books(key) for key in keys}, unfinished)
 

@@ -11,6 +11,7 @@ from tests.store.postgres import Postgres, find_programs
 
 RELEASE = "c94f369c"
 RELEASE_WITHOUT_LOGS = "b563842b"
+RELEASE_WITHOUT_SAGAS = "b4510f83"
 
 
 def _missing(program, package):
@@ -77,6 +78,12 @@ def release(tmp_path_factory):
 def release_without_logs(tmp_path_factory):
     """The same for a release that has durable entities, but no logs."""
     return _unpack(RELEASE_WITHOUT_LOGS, tmp_path_factory.mktemp("release"))
+
+
+@pytest.fixture(scope="session")
+def release_without_sagas(tmp_path_factory):
+    """The same for 0.3.0, which has steps, but no `@saga`."""
+    return _unpack(RELEASE_WITHOUT_SAGAS, tmp_path_factory.mktemp("release"))
 
 
 def _unpack(commit, folder):

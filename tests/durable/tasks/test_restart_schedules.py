@@ -1,0 +1,106 @@
+"""A random saga that is restarted or parked at any point has the effects of one that is not."""
+
+import asyncio  # noqa: TID251
+import random
+from collections import defaultdict
+from functools import partial
+
+import pytest
+import trio
+import uvloop
+
+from clusterkit import aio
+from clusterkit.entities.durable.tasks import simulated_restarts
+from clusterkit.entities.durable.tasks.running_tries import RunningTries
+from clusterkit.testing import simulate
+from tests.aio.running import HERE, until
+from tests.marks import schedule_seeds, some_long
+
+from .random_sagas import Model, check, draw, player_class
+from .sagas import STORE, events
+
+FAULTS = ("none", "parking", "each step", "crash", "stop", "bug")
+
+
+def play(keys, loop, fault, seed):
+    """Run sagas on one simulated host; return the arguments of `check` for each."""
+    journal, bugs, results = defaultdict(list), set(), []
+    cls = player_class(journal, loop, bugs=bugs)
+    if fault == "none":
+        cls.idle = 1000
+
+    async def main(sim):
+        rng, store = sim.generator("faults"), sim.store(STORE)
+        node = await sim.start("a", entities=[cls], store=STORE)
+        latency = rng.choice([0, 0.002, 0.05])
+        store.latency(latency, spread=latency)
+        for key in keys:
+            await node.entity(cls, key).call(cls.begin)
+        for _ in range(4):  # steps end, and commit, just after a whole tick
+            await trio.sleep(rng.randrange(4) + rng.uniform(0, 8 * latency))
+            if fault in ("crash", "stop"):
+                await getattr(sim, fault)("a")
+                node = await sim.restart("a")
+            elif fault == "bug":
+                bugs.symmetric_difference_update([rng.choice(["saga", "condition"])])
+        bugs.clear()
+        with trio.move_on_after(600):
+            while store.execute("select 1 from ck_task"):
+                await trio.sleep(1)
+        for key in keys:
+            updates = await node.entity(cls, key).call(cls.updates)
+            results.append((key, journal[key], updates))
+
+    with pytest.MonkeyPatch.context() as patch:
+        if fault != "each step":
+            patch.setattr(simulated_restarts, "MAX_RESTARTS", 0)
+        simulate(main, seed=seed, limit=10_000)
+    return results
+
+
+@pytest.mark.parametrize("fault", some_long(FAULTS, "none", "parking", "stop", "bug"))
+@pytest.mark.parametrize("loop", ["trio", "asyncio"])
+def test_a_saga_has_the_effects_of_one_run(sim_seed, loop, fault, caplog):
+    keys = [f"{fault} {number}" for number in schedule_seeds(sim_seed, 6)]
+    for key, lines, updates in play(keys, loop, fault, sim_seed):
+        check(key, lines, updates)
+        starts = sum(line.event == "start" for line in lines)
+        assert (starts == 1) == (fault == "none")
+    for record in events(caplog, "task_stuck", "task_diverged"):
+        assert "NameError" in record.getMessage()
+
+
+@pytest.mark.full
+def test_the_model_notices_a_compensation_that_overtakes_a_try(monkeypatch):
+    monkeypatch.setattr(RunningTries, "add_barrier", lambda _: None)
+    keys = [key for key in map(str, range(40)) if "left behind" in str(draw(key))]
+    results = play(keys, "asyncio", "none", 0)
+    assert any(any(Model(*seen).problems(draw(key))) for key, *seen in results)
+
+
+@pytest.mark.long
+@pytest.mark.full_cases
+@pytest.mark.parametrize(("loop", "run_in"), [("asyncio", "loop"), ("trio", "thread")])
+def test_it_has_them_on_a_real_node_under_uvloop(loop, run_in, tmp_path, caplog):
+    def has_lines(least):
+        return sum(map(len, journal.values())) >= least
+
+    async def main():
+        for least in sorted(random.Random(0).sample(range(4 * len(keys)), 3)):
+            async with host() as node:
+                for key in keys:
+                    await node.entity(cls, key).idempotent("once").call(cls.begin)
+                await until(partial(has_lines, least))
+        async with host() as node:
+            for key in keys:
+                updates = partial(node.entity(cls, key).call, cls.updates)
+                while "done" not in await updates():
+                    assert not events(caplog, "task_stuck", "task_failed")
+                    await asyncio.sleep(0.5)
+                check(key, journal[key], await updates())
+
+    journal, keys = defaultdict(list), [f"{run_in} {number}" for number in range(20)]
+    cls = player_class(journal, loop, seconds=0.15)
+    options = {"entities": [cls], "store": str(tmp_path / STORE), "run_in": run_in}
+    host = partial(aio.create_cluster, "a", **HERE, **options)
+    uvloop.run(asyncio.wait_for(main(), 100))
