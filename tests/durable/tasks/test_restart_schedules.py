@@ -104,3 +104,9 @@ def test_it_has_them_on_a_real_node_under_uvloop(loop, run_in, tmp_path, caplog)
     options = {"entities": [cls], "store": str(tmp_path / STORE), "run_in": run_in}
     host = partial(aio.create_cluster, "a", **HERE, **options)
     uvloop.run(asyncio.wait_for(main(), 100))
+
+
+def test_quick_steps_do_not_overtake_a_winner_that_still_leaves_its_gather():
+    keys = [f"parking {number}" for number in schedule_seeds(22, 6)]
+    for result in play(keys, "asyncio", "parking", 22):
+        check(*result)

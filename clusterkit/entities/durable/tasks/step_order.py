@@ -46,6 +46,7 @@ class StepOrder:
         self._tickets = count()
         self._passes = PASSES  # since the task last had something to react to
         self._last = -inf  # the order of the last outcome
+        self._last_of_burst = -1
         self._newest = ""  # the last verb to begin, unless one has ended since
         self._is_alone = True  # whether that began with no other one open
         self._must_settle = False
@@ -59,8 +60,12 @@ class StepOrder:
         is_newest = name == self._newest
         if step.is_open or (is_newest and self._is_alone):
             return step
-        follows = is_newest or rows >= BURST
-        return step.noted(order=len(self._record.steps), follows=follows or None)
+        order = len(self._record.steps)
+        # The task has reacted to the outcome before it, if that has led to this step.
+        follows = is_newest and order - 1 == self._last != self._last_of_burst
+        if rows >= BURST:
+            follows, self._last_of_burst = True, order
+        return step.noted(order=order, follows=follows or None)
 
     async def enter(self, name: str, *, is_delayed: bool) -> None:
         """Hold an unfinished step back until no stored outcome can cancel its branch.
