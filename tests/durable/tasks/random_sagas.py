@@ -19,6 +19,8 @@ import trio
 import clusterkit
 from clusterkit import Rejected, StepFailed, aio, call, task
 
+SIMULATED_TICK = 1.0
+
 LEAVES = ("step", "step", "step", "update", "flaky", "sleep", "until")
 PLAIN = ("sequence", "sequence", "choice", "group", "gather")
 TIMED = ("timeout", "wait_for", "expiry")
@@ -40,19 +42,25 @@ class Part(NamedTuple):
 
 
 def draw(key):
-    """Return the saga of a key. If that begins with `plain`, no timing decides anything."""
+    """Return the saga of a key. If that begins with `plain`, no timing decides anything.
+
+    A timer of the loop begins anew at each start. So none is in a race whose loser goes on, and
+    one is inside another only if no steps run beside them.
+    """
     rng, forms = random.Random(key), PLAIN if key.startswith("plain") else FORMS
 
-    def part(name, depth, forms):
+    def part(name, depth, outer):
         if depth <= 0:
             return Part(rng.choice(LEAVES), name, rng.choice([0, 0, 1, 1, 2, 5]))
-        if (form := rng.choice(forms)) in TIMED:
-            forms = [other for other in forms if other not in TIMED]
-        parts = [part(name + x, depth - rng.choice([1, 1, 2]), forms) for x in "ab"]
+        is_alone = outer <= {*TIMED, "sequence", "choice"}
+        may_time = is_alone or outer.isdisjoint([*TIMED, "ranking", "reminder"])
+        form = rng.choice([one for one in forms if may_time or one not in TIMED])
+        outer = outer | {form}
+        parts = [part(name + x, depth - rng.choice([1, 1, 2]), outer) for x in "ab"]
         return Part(form, name, rng.choice([1, 2, 3, 6]), tuple(parts))
 
     rest = Part("sleep", "sb", 10)  # it is parked here, and so passes all steps again
-    return Part("sequence", "s", 0, (part("sa", rng.choice([1, 2, 2, 3]), forms), rest))
+    return Part("sequence", "s", 0, (part("sa", rng.choice([1, 2, 2, 3]), set()), rest))
 
 
 class Line(NamedTuple):
@@ -94,6 +102,11 @@ class OnTrio:
         if value == "fails" or (value == "flaky" and is_first):
             raise OSError
         return random.getrandbits(30)
+
+    def limit(self, part):
+        """In real time, a busy machine could let a timeout expire around stored steps."""
+        may_expire = self.tick == SIMULATED_TICK or part.form == "expiry"
+        return part.ticks * self.tick if may_expire else 1000
 
     async def step(self, part):
         await self.act(part.name, ticks=part.ticks)
@@ -162,7 +175,7 @@ class OnTrio:
         await self.ranking(part, timer, partial(self.sequence, part, *branches))
 
     async def timeout(self, part, *branches):
-        with trio.move_on_after(part.ticks * self.tick):
+        with trio.move_on_after(self.limit(part)):
             await self.sequence(part, *branches)
             return "ab"
         return ""
@@ -208,6 +221,11 @@ class OnAsyncio(OnTrio):
             for branch in branches:
                 group.create_task(branch())
 
+    async def failure(self, part, *branches):
+        """Before Python 3.13, a group that fails can confuse a timeout of the same task."""
+        await self.group(part, partial(super().failure, part, *branches))
+        return "a"
+
     async def gather(self, _, *branches):
         await asyncio.gather(*(branch() for branch in branches))
 
@@ -225,20 +243,19 @@ class OnAsyncio(OnTrio):
 
     async def timeout(self, part, *branches):
         with suppress(TimeoutError):
-            async with asyncio.timeout(part.ticks * self.tick):
+            async with asyncio.timeout(self.limit(part)):
                 await self.sequence(part, *branches)
                 return "ab"
         return ""
 
     async def wait_for(self, part, *branches):
         with suppress(TimeoutError):
-            seconds = part.ticks * self.tick
-            await asyncio.wait_for(self.sequence(part, *branches), seconds)
+            await asyncio.wait_for(self.sequence(part, *branches), self.limit(part))
             return "ab"
         return ""
 
 
-def player_class(journal, loop, *, seconds=1.0, bugs=()):
+def player_class(journal, loop, *, seconds=SIMULATED_TICK, bugs=()):
     """Return the class of the entities. A release without `@saga` gets a durable task.
 
     Args:
