@@ -40,6 +40,9 @@ class DelayedSteps:
         stored = ((s.notes["after"], name) for name, s in steps if "after" in s.notes)
         self._expected = sorted(stored, reverse=True)
         self._reached: trio.Event | None = None  # while the last of those is awaited
+        self._timers: set[object] = set()  # at the last step that began alone
+        self._offset = 0.0  # from stored times to this run's, at the newest of those
+        self._saved: dict[str, float] = {}  # for that step, the seconds gained since
 
     def __repr__(self) -> str:
         return f"<DelayedSteps expected={len(self._expected)}>"
@@ -52,16 +55,29 @@ class DelayedSteps:
             self.after[name] = len(runner.record.steps)
         if self._expected and self._expected[-1][1] == name:
             self._pop()
+        if self._expected and len(runner.waits.open) == 1:
+            self._count_saved(runner, name)
+
+    def _count_saved(self, runner: StepRunner, name: str) -> None:
+        """Note how much time the stored steps before this one have saved each timer."""
+        if (step := runner.record.steps.get(name)) is not None:
+            earlier, self._timers = self._timers, set(runner.volatile.pending_timers())
+            offset = self.last_event - step.began / SECOND
+            if not (self._timers and self._timers <= earlier):
+                self._offset = offset
+            self._saved = {name: max(self._offset - offset, 0)}
 
     async def wait(self, runner: StepRunner, name: str) -> None:
         """Keep an outcome back while a timer may lead to a step that began before it.
 
-        It waits no longer than it once took, so it trips no timeout of its own.
+        It waits no longer than it once took, together with the steps before it under the same
+        timers. So it trips no timeout of its own.
         """
         step = runner.record.steps[name]
+        took = step.took / SECOND + self._saved.get(name, 0)
         while self._expected and self._expected[-1][0] <= step.notes.get("order", -1):
             waited = runner.runtime.now() - runner.waits.open[name]
-            left = min(step.took / SECOND, LONGEST_WAIT) - waited
+            left = min(took, LONGEST_WAIT) - waited
             is_ahead = left > DELAY and self._expected[-1][1] in runner.replay.unreached
             if not (
                 is_ahead and (self._reached is not None or runner.volatile.has_timer())

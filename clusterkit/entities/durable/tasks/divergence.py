@@ -186,6 +186,8 @@ def _bugs_in(error: BaseException | None) -> list[Exception]:
 
 def _diverge(runner: StepRunner, names: list[str], what: str) -> None:
     remedy = REMEDY
+    if runner.volatile.has_timer():
+        remedy += "; a timer of the loop begins anew, so use run.sleep() or timeout="
     if runner.record.notes_of(names[0]).get("diverged") == "bug":
         remedy = (
             "it ran under `except` or `finally` for a bug; check its effect, then "

@@ -2,7 +2,7 @@
 
 Stored steps return at once, so a later start has time left where the first had none. It would
 begin a step that the timeout has ruled out, perhaps after the compensation. So the
-first step after such a timer gets the note `expired`. Only asyncio shows when a timer fires.
+first step after such a timer gets the note `expired`.
 """
 
 from __future__ import annotations
@@ -33,6 +33,7 @@ class ExpiredTimers:
         self.returned = 0
         self.has_expired = False
         self.notes: dict[str, list[int]] = {}
+        self._scopes: set[trio.CancelScope] = set()  # on trio, those that span a step
         steps = record.all_steps().items()
         self._expected = {
             n: s.notes["expired"] for n, s in steps if "expired" in s.notes
@@ -41,9 +42,19 @@ class ExpiredTimers:
     def __repr__(self) -> str:
         return f"<ExpiredTimers expected={len(self._expected)}>"
 
+    def note_return(self, runner: StepRunner) -> None:
+        """Count a finished step. Of concurrent ones, only the last looks for scopes."""
+        self.returned += 1
+        if len(runner.waits.open) == 1 and runner.volatile.is_in_timed_scope():
+            self._scopes = set(runner.volatile.pending_timers())
+
     async def admit(self, runner: StepRunner, name: str) -> None:
         """Keep a new step back where a timer has expired at an earlier start."""
         self._expected.pop(name, None)
+        if self._scopes and not runner.waits.open:
+            fired = {scope for scope in self._scopes if scope.cancelled_caught}
+            self._scopes -= fired
+            self.has_expired |= bool(fired)
         if not ((self._expected or self.has_expired) and runner.record.spec.is_saga):
             return
         is_own, is_new = runner.divergence.is_in_method, not runner.record.step(name)
@@ -61,8 +72,10 @@ class ExpiredTimers:
         notes = self._expected.values()
         if not any(count == self.returned and waited <= age for count, age in notes):
             return False
-        timers = runner.volatile.timers.items()
-        spans = (timer.spans_step for timer, handle in timers if not handle.cancelled())
+        spans = (
+            one in self._scopes if isinstance(one, trio.CancelScope) else one.spans_step
+            for one in runner.volatile.pending_timers()
+        )
         if is_own:
             return any(spans)
         # A branch may be outside of that timeout, and must not trip one of its own.

@@ -328,7 +328,7 @@ class StepRunner:
             await self.order.wait(name)
             await self.delayed.wait(self, name)
             self.commits.require_alive()
-        self.expired.returned += 1
+        self.expired.note_return(self)
         self.delayed.last_event = self.runtime.now()
 
     def _for_try(self, args: Sequence[Any]) -> Sequence[Any]:

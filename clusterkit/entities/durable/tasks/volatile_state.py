@@ -7,6 +7,7 @@ task's cancel scopes.
 
 from __future__ import annotations
 
+from math import inf
 from typing import TYPE_CHECKING, Any
 
 import trio
@@ -15,6 +16,8 @@ from clusterkit.actors.runner import ON_TRIO
 from clusterkit.runtime.process.open_scopes import CAN_READ, position_of, timed_scopes
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
+
     from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
     from clusterkit.runtime.process.open_scopes import Position
     from clusterkit.runtime.process.task_run import Run
@@ -62,16 +65,24 @@ class VolatileState:
             self._prune_at = 2 * len(self.timers)
         self.timers[callback] = handle
 
+    def is_in_timed_scope(self) -> bool:
+        """Return whether the calling code runs on trio, under a deadline."""
+        return self._reads_scopes and trio.current_effective_deadline() < inf
+
     def has_timer(self) -> bool:
         """Return whether the task's code outside of its steps has a pending timer.
 
         It may look at each branch of the task, so do not call it for each step.
         """
+        return any(self.pending_timers())
+
+    def pending_timers(self) -> Iterator[Any]:
+        """Yield those timers: cancel scopes on trio, and keys of `timers` on asyncio."""
         if self._reads_scopes and (task := self._run.task) is not None:
             leases = {lock.scope for lock in self._run.locks}
             scopes = timed_scopes(task, self._verbs.values())
-            return any(scope not in leases for scope in scopes)
-        return not all(handle.cancelled() for handle in self.timers.values())
+            return (scope for scope in scopes if scope not in leases)
+        return (key for key, handle in self.timers.items() if not handle.cancelled())
 
     def loss(self) -> tuple[str, str] | None:
         """Return why the run must not start again now, and the remedy; None if it may."""
