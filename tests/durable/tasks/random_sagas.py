@@ -332,12 +332,9 @@ class Model:
 
     def problems_of(self, part, *, must_end):
         name, form, ended = part.name, part.form, "ab" * must_end
-        if form == "update":
-            if must_end and name not in self.updates:
-                yield f"{name} has not applied"
-        elif form not in ("sleep", "sequence", "group", "gather"):
-            if must_end and not self.at["returned", name]:
-                yield f"{name} has not run"
+        must_act = must_end and form not in ("sleep", "sequence", "group", "gather")
+        if must_act and not (name in self.updates or self.at["returned", name]):
+            yield f"{name} has not run"
         if form in (*CANCELLING, "choice", "left behind"):
             for first in self.at["began", name][:1]:
                 ended = self.lines[first].value
