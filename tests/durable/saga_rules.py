@@ -13,6 +13,8 @@ from dataclasses import replace
 from itertools import count
 from math import inf
 
+import pytest
+
 from clusterkit.entities.durable import deletion
 from clusterkit.entities.durable.answers.statements import ANSWERED
 from clusterkit.entities.durable.tasks import (
@@ -82,7 +84,9 @@ def unpark_with_the_next_commit(parking, unpark, turn, record):
 
 @around(DurableTasks, "close")
 def park_at_each_stop(tasks, close, reason):
-    tasks.parking.select()
+    with pytest.MonkeyPatch.context() as patch:  # a gap stands for work without a timer
+        returns(VolatileState, "has_timer", False)(patch)
+        tasks.parking.select()
     return close(tasks, reason)
 
 
