@@ -134,17 +134,20 @@ class Step(NamedTuple):
     def noted(self, **notes: object) -> Step:
         """Return the step with further notes; None removes one."""
         merged = {**self.notes, **notes}
-        return self._replace(notes={k: v for k, v in merged.items() if v is not None})
+        for name, value in notes.items():
+            if value is None:
+                del merged[name]
+        return self._make((*self[:-1], merged))
 
     def encode(self) -> bytes:
         """Return the column `data`. It leaves out the last fields if they are empty."""
         header = [*self.header, dict(self.notes)]
         while len(header) > 3 and not header[-1]:
             header.pop()
-        text = json.dumps(header, ensure_ascii=False, separators=(",", ":"))
-        return b"%s\n%s" % (text.encode(), self.result)
+        return b"%s\n%s" % (_to_json(header).encode(), self.result)
 
 
+_to_json: Final = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode
 _TYPES: Final = [str, str, int, int, int, int, int, str, str]
 
 

@@ -523,6 +523,32 @@ async def test_a_result_that_no_longer_decodes_waits_for_a_rollback(sim, loop, c
     assert saga.calls == ["old"]
 
 
+@on_both_loops
+@once
+async def test_branches_behind_an_unreadable_result_only_wait(sim, loop):
+    async def old() -> Receipt:
+        saga.calls.append("old")
+        return Receipt(1)
+
+    async def new() -> Invoice: ...
+
+    async def script(order, run):
+        await saga.together(*(partial(run.step, name, release) for name in "abc"))
+        await run.sleep("rest", 2)
+
+    release = old
+    saga = Saga(script, loop)
+    await saga.start(sim)
+    await trio.sleep(1)
+    release = new
+    await saga.kill()
+    await saga.parked()
+    release = old
+    await sim.skip(600)
+    assert (await saga.end()).outcome == "done"
+    assert saga.calls == ["old"] * 3
+
+
 def test_the_annotation_is_found_behind_wrappers():
     def deferred() -> Awaitable[Receipt]: ...
 

@@ -45,14 +45,16 @@ def digest(function: Any, args: Sequence[Any], key: bytes) -> str:
 
     It ignores their order, which sets and branches do not keep.
     """
-    if not args and type(function) is not partial:
-        return ""
-    level, room = [function, *args], MAX_VALUES
+    level, room = [function, *args] if type(function) is partial else args, MAX_VALUES
     texts: list[str] = []
     while level:
-        parts = [part for value in level for part in _fixed_parts(value)]
-        texts += [_COMPARED[type(v)](v) for v in parts if type(v) in _COMPARED]
-        nested = [v for v in level if type(v) in _CONTAINERS]
+        nested = []
+        for value in level:
+            if type(value) in _CONTAINERS:
+                nested.append(value)
+            for part in _fixed_parts(value):
+                if to_text := _COMPARED.get(type(part)):
+                    texts.append(to_text(part))  # noqa: PERF401 - there is mostly one
         if not nested or (room := room - sum(map(len, nested))) < 0:
             break
         nested += [v.values() for v in nested if type(v) in _DICTS]

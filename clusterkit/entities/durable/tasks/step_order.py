@@ -13,6 +13,8 @@ from math import inf
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
+    from collections.abc import Container
+
     from clusterkit.actors.runner import Event, Runner
     from clusterkit.entities.durable.tasks.replay import Replay
     from clusterkit.entities.durable.tasks.task_record import TaskRecord
@@ -54,6 +56,10 @@ class StepOrder:
 
     def __repr__(self) -> str:
         return f"<StepOrder of {self._record.label} queued={len(self.queued)}>"
+
+    def count_behind(self, names: Container[str]) -> int:
+        """Return how many verbs wait behind the first, if that is one of these."""
+        return len(self.queued) - 1 if self._heap and self._heap[0][2] in names else 0
 
     def noted(self, name: str, step: Step, rows: int) -> Step:
         """Return a finished step with its order; its commit has some `rows` before it."""

@@ -165,12 +165,16 @@ def save(
 
 
 def decode(
-    runner: StepRunner, name: str, verb: str, function: Callable[..., Any]
+    runner: StepRunner,
+    name: str,
+    verb: str,
+    function: Callable[..., Any],
+    codec: ResultCodec | ConditionCodec | None,
 ) -> tuple[Any, Exception | None]:
-    """Return the result and the error of a finished step."""
+    """Return the result and the error of a finished step; `codec` is that of its try."""
     step = runner.record.steps[name]
     if step.status == DONE:
-        return codec_for(runner, verb, function).decode(step.result), None
+        return (codec or codec_for(runner, verb, function)).decode(step.result), None
     if step.status == FAILED:
         return None, StepFailed(name, step.error_type, step.error_message)
     if step.status == TIMED_OUT and verb == "until":

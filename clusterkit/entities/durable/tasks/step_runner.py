@@ -71,6 +71,8 @@ if TYPE_CHECKING:
     from clusterkit.entities.durable.tasks.task_record import TaskRecord
     from clusterkit.entities.durable.turn import Turn
     from clusterkit.runtime.process.task_run import Run
+    from clusterkit.wire.state.condition import ConditionCodec
+    from clusterkit.wire.state.result import ResultCodec
 
 
 class StepRunner:
@@ -107,7 +109,9 @@ class StepRunner:
         self.quota = StepQuota(record, ask)
         self.commits: StepCommits = StepCommits(tasks, record, run)
         self.volatile = VolatileState(tasks, run)
-        self.waits = StepWaits(tasks, record, self.commits, self.volatile, ask)
+        self.waits = StepWaits(
+            tasks, record, self.commits, self.volatile, self.order, ask
+        )
         self.divergence: DivergenceCheck = DivergenceCheck(tasks, record)
         self.restarts = tasks.recovery.restarts_of(tasks.activation.name, record)
         if self.restarts:
@@ -132,6 +136,7 @@ class StepRunner:
         name = await self._admit(name, function)
         with self._verb(name, function, args):
             await self._begin(name, "step")
+            codec = None
             while name not in self.record.steps:
                 codec = step_outcomes.codec_for(self, "step", function)
                 await self._pause(name)
@@ -169,7 +174,7 @@ class StepRunner:
                         is_final=is_final,
                     )
                 )
-            return await self._result(name, "step", function)
+            return await self._result(name, "step", function, codec)
 
     async def update(
         self, name: str, function: Callable[..., Any], args: Sequence[Any]
@@ -339,16 +344,16 @@ class StepRunner:
         """Check a verb, which has a function or none; return its name as plain text."""
         self.runtime.thread.require()
         record, name = self.record, check_text(name, "the name of a step", MAX_NAME)
-        what = record.label_of(name)
         if current_try() is not None or self.tasks.blocks_actor():
             raise ConfigError(
-                f"{what} is inside another step or a turn; await it in the task itself"
+                f"{record.label_of(name)} is inside another step or a turn; await it in "
+                "the task itself"
             )
         self.commits.require_alive()
         for function in filterfalse(callable, functions):
             raise ConfigError(
-                f"{what} needs a function, not a {type(function).__name__}; pass the "
-                "function and its arguments, and do not call it"
+                f"{record.label_of(name)} needs a function, not a {type(function).__name__}; "
+                "pass the function and its arguments, and do not call it"
             )
         await self.expired.admit(self, name)
         await self.quota.admit(name)
@@ -445,7 +450,13 @@ class StepRunner:
             await self.waits.defer(name)
         self.waits.resume(name)
 
-    async def _result(self, name: str, verb: str, function: Callable[..., Any]) -> Any:
+    async def _result(
+        self,
+        name: str,
+        verb: str,
+        function: Callable[..., Any],
+        codec: ResultCodec | ConditionCodec | None = None,
+    ) -> Any:
         """Return or raise the outcome of a finished step.
 
         If that cannot be decoded, it waits for another release. An exception would make
@@ -454,7 +465,7 @@ class StepRunner:
         await self._keep_order(name)
         while True:
             try:
-                value, error = step_outcomes.decode(self, name, verb, function)
+                value, error = step_outcomes.decode(self, name, verb, function, codec)
                 break
             except (ConfigError, DecodeError, EncodeError) as unreadable:
                 step = step_outcomes.with_error(

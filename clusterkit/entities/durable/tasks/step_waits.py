@@ -18,10 +18,11 @@ from clusterkit.store.step_rows import (
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Collection
 
     from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
     from clusterkit.entities.durable.tasks.step_commits import StepCommits
+    from clusterkit.entities.durable.tasks.step_order import StepOrder
     from clusterkit.entities.durable.tasks.task_record import TaskRecord
     from clusterkit.entities.durable.tasks.volatile_state import VolatileState
 
@@ -61,12 +62,14 @@ class StepWaits:
         record: TaskRecord,
         commits: StepCommits,
         volatile: VolatileState,
+        order: StepOrder,
         ask: Callable[..., Any],
     ) -> None:
         self._tasks = tasks
         self._record = record
         self._commits = commits
         self._volatile = volatile
+        self._order = order
         self._ask = ask
         self._runtime = tasks.activation.runtime
         self._clock = tasks.activation.durables.tables.clock
@@ -237,7 +240,13 @@ class StepWaits:
     @property
     def is_waiting(self) -> bool:
         """Whether the task is in a verb, and each of its verbs only waits."""
-        return self._commits.is_alive and 0 < len(self.open) == len(self._waiting)
+        return (
+            self._commits.is_alive and bool(self.open) and self._are_all(self._waiting)
+        )
+
+    def _are_all(self, names: Collection[str]) -> bool:
+        """Return whether no other verb is open, except behind an unreadable result."""
+        return len(names) + self._order.count_behind(names) == len(self.open)
 
     @property
     def may_park(self) -> bool:
@@ -247,7 +256,7 @@ class StepWaits:
             and self._clock.is_steady
             and all(self._time_left(name) > 0 for name in self._waiting)
             and self._record.is_running
-            and len(self._blocked) == len(self.open)
+            and self._are_all(self._blocked)
             and not any(woken.is_set() for woken in self._blocked.values())
             and not self._would_lose()
         )
