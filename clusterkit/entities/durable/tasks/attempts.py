@@ -102,8 +102,9 @@ def note_progress(tasks: DurableTasks, turn: Turn, record: TaskRecord) -> None:
     """Forget the deaths of earlier hosts, if a turn of the task changes something."""
     if turn.has_changes and record.status.is_open:
         reset_deaths(tasks, turn, record)
-        if record.spec.durable:
-            note, name = tasks.recovery.takeover.note_progress, tasks.activation.name
+        name = tasks.activation.name
+        if record.spec.durable and tasks.recovery.takeover.has_conflict(name):
+            note = tasks.recovery.takeover.note_progress
             turn.after_commit(partial(note, name, _age(tasks, record)))
 
 

@@ -49,7 +49,7 @@ class DivergenceCheck:
         self._method_task: object = None  # of trio or asyncio; others are branches
         self._node = tasks.recovery.node_id
         self._current_task = tasks.server._clusterkit_runner.current_task  # noqa: SLF001
-        self._origins: dict[str, list[Any]] = {}  # of the steps that this run works on
+        self._origins: dict[str, tuple[object, int, str]] = {}  # of unfinished steps
         self._digests: dict[str, str] = {}
         self._expected: dict[str, Step] = {}  # the method's own steps, until reached
         self._of_branches: list[Step] = []  # the finished ones that they have reached
@@ -110,7 +110,7 @@ class DivergenceCheck:
         restarts = runner.restarts
         is_same = not restarts or restarts.repeats(runner, name, [function, *args])
         if (step := record.steps.get(name)) is None:
-            self._origins[name] = [self._node, int(is_own), arguments]
+            self._origins[name] = self._node, int(is_own), arguments
             step = record.open_steps.get(name)
         elif self._digests.get(name, arguments) != arguments or not is_same:
             _diverge(runner, [name], "gets other arguments than when it ran")
@@ -138,6 +138,8 @@ class DivergenceCheck:
 
         A simulated restart follows a step that the saga has awaited alone, so that is one.
         """
+        if not self._digests:
+            return
         last = runner.restarts.last if runner.restarts else None
         name = next(iter(self._required), None if last in self._expected else last)
         if (
@@ -164,7 +166,9 @@ class DivergenceCheck:
 
     def noted(self, name: str, step: Step) -> Step:
         """Return a step that is about to be stored, with its origin."""
-        origin = self._origins.get(name)
+        origin = (
+            self._origins.get(name) if step.is_open else self._origins.pop(name, None)
+        )
         return step.noted(origin=origin, diverged=None) if origin else step
 
 

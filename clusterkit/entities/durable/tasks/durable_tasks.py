@@ -8,7 +8,7 @@ stop when such a change is committed.
 
 from __future__ import annotations
 
-from functools import partial
+from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.entities.durable.tasks import attempts, hook_turn, launch, stuck
@@ -85,7 +85,7 @@ class DurableTasks(Tasks):
         self.is_closing = False
         self.standby_version: int | None = None
 
-    @property
+    @cached_property
     def recovery(self) -> TaskRecovery:
         """What the durable tasks of this kind share on the host."""
         return self.activation.durables.task_recoveries[self.activation.kind.name]

@@ -89,6 +89,10 @@ class Takeover:
         """Return whether this host must begin no attempt for an entity."""
         return name in self._conflicts and self._conflicts[name].is_waiting
 
+    def has_conflict(self, name: str) -> bool:
+        """Return whether an entity has lately lost to a rival."""
+        return name in self._conflicts
+
     def begin(self, name: str, own: set[Row]) -> None:
         """Note that an entity was stale, which has ended its `own` attempts."""
         if (conflict := self._conflicts.get(name)) is None:
