@@ -165,7 +165,7 @@ def main():
         return
     print("| | tasks | steps a second | CPU of a step | commits | reads | WAL |")
     print("|---|" + "--:|" * 6)
-    row = "| {} | {} | {:,.0f} | {:.2f} ms | {:.2f} | {:.2f} | {:,.0f} B |"
+    row = "| {} | {} | {:,.0f} | {:.3f} ms | {:.2f} | {:.2f} | {:,.0f} B |"
     with Postgres(find_programs(), fsync=True) as server:
         server.set("autovacuum", "off")  # its work would count for a later row
         for tasks in options.tasks:
