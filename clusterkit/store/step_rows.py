@@ -147,7 +147,9 @@ class Step(NamedTuple):
         return b"%s\n%s" % (_to_json(header).encode(), self.result)
 
 
-_to_json: Final = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode
+_to_json: Final = json.JSONEncoder(
+    ensure_ascii=False, check_circular=False, separators=(",", ":")
+).encode
 _TYPES: Final = [str, str, int, int, int, int, int, str, str]
 
 

@@ -27,7 +27,10 @@ SEPARATOR: Final = b"\x1e"
 """Ends the JSON of a result, if its type follows; see `ConditionCodec`. JSON has no such byte."""
 
 _AWAITABLES: Final = {"Awaitable": abc.Awaitable, "Coroutine": abc.Coroutine}
-_RETURNS: Final[WeakKeyDictionary[FunctionType, Any]] = WeakKeyDictionary()
+_CODECS: Final[
+    WeakKeyDictionary[FunctionType, dict[tuple[bool, bool], ResultCodec]]
+] = WeakKeyDictionary()
+"""The results of `result_codec`, since a signature is slow."""
 
 
 class ResultCodec(StateCodec):
@@ -94,8 +97,21 @@ def result_codec(
     """
     while isinstance(function, partial):
         function = function.func
-    if not isroutine(function) and not isinstance(function, type):
+    if isinstance(function, MethodType) and type(function.__func__) is FunctionType:
+        function = function.__func__
+    if not (isinstance(function, (FunctionType, type)) or isroutine(function)):
         function = type(function).__call__
+    known = _CODECS.setdefault(function, {}) if type(function) is FunctionType else {}
+    if (key := (is_secret, needs_annotation)) not in known:
+        known[key] = _codec_of(
+            function, is_secret=is_secret, needs_annotation=needs_annotation
+        )
+    return known[key]
+
+
+def _codec_of(
+    function: Callable[..., object], *, is_secret: bool, needs_annotation: bool
+) -> ResultCodec:
     name = getattr(function, "__qualname__", "the function")
     annotation = _annotation_of(function)
     if annotation is Signature.empty and needs_annotation:
@@ -113,7 +129,7 @@ def _annotation_of(function: Callable[..., object]) -> Any:
     if isinstance(function, type):
         return function
     try:
-        annotation = _declared_return(function)
+        annotation = signature_of(function).return_annotation
     except ValueError:  # it is built in
         return Signature.empty
     if isinstance(annotation, str) and any(name in annotation for name in _AWAITABLES):
@@ -127,16 +143,6 @@ def _annotation_of(function: Callable[..., object]) -> Any:
         if is_awaitable and get_args(annotation)
         else annotation
     )
-
-
-def _declared_return(function: Callable[..., object]) -> Any:
-    """Return the return annotation as written. It is kept, since a signature is slow."""
-    plain = function.__func__ if isinstance(function, MethodType) else function
-    if not isinstance(plain, FunctionType):
-        return signature_of(function).return_annotation
-    if plain not in _RETURNS:
-        _RETURNS[plain] = signature_of(plain).return_annotation
-    return _RETURNS[plain]
 
 
 def _is_hashable(annotation: object) -> bool:

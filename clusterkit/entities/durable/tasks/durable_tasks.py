@@ -218,6 +218,8 @@ class DurableTasks(Tasks):
         changes: dict[TaskRecord, TaskStatus] = {}
         for turn in turns:
             changes.update(self._changes.get(turn, ()))
+        if not changes:
+            return self.steps.take_rows(())
         self.steps.save_stuck(changes)
         removed = {record for record, status in changes.items() if status is ENDED}
         return rows_for(changes) | self.steps.take_rows(removed)

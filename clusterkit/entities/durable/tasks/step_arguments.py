@@ -25,6 +25,11 @@ _COMPARED: Final[dict[type, Any]] = {str: str, int: hex, Decimal: str, UUID: str
 """Times and floats often come from a clock without harm. Other objects have no stable text."""
 
 
+def copies_of(args: Sequence[Any]) -> Sequence[Any]:
+    """Return the arguments for one try."""
+    return args if _CONTAINERS.isdisjoint(map(type, args)) else copied(args, {})
+
+
 def copied(value: Any, copies: dict[int, Any]) -> Any:
     """Copy nested containers, and share all other objects. `copies` has those so far, by id."""
     cls = type(value)

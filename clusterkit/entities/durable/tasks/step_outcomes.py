@@ -90,7 +90,7 @@ def conclude(
             return
         step, outcome = step.noted(full=True), refusal
     if isinstance(outcome, bytes):
-        save(runner, name, step._replace(status=DONE, retry=0, result=outcome), turn)
+        save(runner, name, step, turn, status=DONE, retry=0, result=outcome)
         return
     errors = leaves(outcome)
     error = errors[0] if len(errors) == 1 else ungrouped(outcome)
@@ -149,10 +149,11 @@ def save(
     step: Step,
     turn: Turn,
     error: BaseException | None = None,
+    **fields: Any,
 ) -> None:
-    """Let a turn store a step; `error` is that of the try before it."""
+    """Let a turn store a step with new `fields`; `error` is that of the try before it."""
     if not runner.record.has_ended:  # or this turn has deleted the entity
-        step = step._replace(took=max(runner.clock.now() - step.began, 0))
+        step = step._replace(took=max(runner.clock.now() - step.began, 0), **fields)
         rows = runner.tasks.steps.count_unwritten(runner.record)
         step = runner.order.noted(name, step, rows)
         if name in runner.delayed.after:

@@ -32,7 +32,7 @@ from clusterkit.entities.durable.tasks.divergence import DivergenceCheck
 from clusterkit.entities.durable.tasks.expired_timers import ExpiredTimers
 from clusterkit.entities.durable.tasks.replay import Replay
 from clusterkit.entities.durable.tasks.running_tries import RunningTries
-from clusterkit.entities.durable.tasks.step_arguments import copied
+from clusterkit.entities.durable.tasks.step_arguments import copies_of
 from clusterkit.entities.durable.tasks.step_commits import StepCommits
 from clusterkit.entities.durable.tasks.step_function import with_function
 from clusterkit.entities.durable.tasks.step_order import PASSES, StepOrder
@@ -338,7 +338,7 @@ class StepRunner:
 
     def _for_try(self, args: Sequence[Any]) -> Sequence[Any]:
         """Copy the arguments for a saga, since a later start would miss a try's changes."""
-        return copied(args, {}) if args and self.run.spec.is_saga else args
+        return copies_of(args) if self.run.spec.is_saga else args
 
     async def _admit(self, name: str, *functions: object) -> str:
         """Check a verb, which has a function or none; return its name as plain text."""

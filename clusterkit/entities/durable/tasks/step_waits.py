@@ -100,7 +100,8 @@ class StepWaits:
         del self.open[name]
         self._volatile.leave(name)
         self._waiting.discard(name)
-        self._note_change()
+        if self.open:
+            self._note_change()
 
     def current(self, name: str, verb: str, expiry: Expiry = NO_EXPIRY) -> Step:
         """Return the open step with this name, or a new one with a deadline."""
