@@ -137,7 +137,7 @@ class Step(NamedTuple):
         for name, value in notes.items():
             if value is None:
                 del merged[name]
-        return self._make((*self[:-1], merged))
+        return Step(*self[:-1], merged)
 
     def encode(self) -> bytes:
         """Return the column `data`. It leaves out the last fields if they are empty."""

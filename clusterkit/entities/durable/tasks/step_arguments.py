@@ -53,7 +53,7 @@ def digest(function: Any, args: Sequence[Any], key: bytes) -> str:
     level, room = [function, *args] if type(function) is partial else args, MAX_VALUES
     texts: list[str] = []
     while level:
-        nested = []
+        nested: list[Any] = []
         for value in level:
             if type(value) in _CONTAINERS:
                 nested.append(value)
