@@ -129,6 +129,6 @@ class _Callback:
         return self._returned < self._expired.returned
 
     def __call__(self, *args: Any) -> None:
-        self._expired.has_expired |= self.spans_step
+        self._expired.note_timer(spans_step=self.spans_step)
         self._pending.pop(self, None)
         self._function(*args)

@@ -56,6 +56,32 @@ async def test_a_deploy_may_add_a_step_after_a_timeout(sim, limit, outer):
     assert saga.calls == ["added"]
 
 
+@pytest.mark.long_cases
+@pytest.mark.parametrize("limit", [by_wait_for, by_timeout, by_scope])
+@once
+async def test_no_fallback_of_nested_timeouts_overtakes_the_outermost(sim, limit):
+    async def ship(run):
+        await limit(partial(take, saga, run, "step", "express", 9), 2)
+        return await limit(partial(take, saga, run, "step", "post", 0), 1)
+
+    async def deliver(run):
+        await take(saga, run, "step", "pack", 6)
+        await limit(partial(ship, run), 4)
+        return await take(saga, run, "step", "courier", 0)
+
+    async def script(order, run):
+        if not await limit(partial(deliver, run), 7):
+            await take(saga, run, "step", "refund", 2)
+        await run.sleep("rest", 4)
+
+    saga = Saga(script, loop_of(limit), is_saga=True)
+    await saga.start(sim)
+    await trio.sleep(8)
+    await saga.kill()
+    await saga.end(60)
+    assert saga.calls == ["pack", "refund"]
+
+
 @once
 async def test_a_timer_that_cancels_nothing_wins_against_several_steps(sim):
     async def deliver(run):

@@ -32,6 +32,7 @@ class ExpiredTimers:
     def __init__(self, record: TaskRecord) -> None:
         self.returned = 0
         self.has_expired = False
+        self._fired_at = -1  # `returned` when any timer of asyncio last fired
         self.notes: dict[str, list[int]] = {}
         self._scopes: set[trio.CancelScope] = set()  # on trio, those that span a step
         steps = record.all_steps().items()
@@ -41,6 +42,11 @@ class ExpiredTimers:
 
     def __repr__(self) -> str:
         return f"<ExpiredTimers expected={len(self._expected)}>"
+
+    def note_timer(self, *, spans_step: bool) -> None:
+        """Note that a timer of asyncio fires."""
+        self.has_expired |= spans_step
+        self._fired_at = self.returned
 
     def note_return(self, runner: StepRunner) -> None:
         """Count a finished step. Of concurrent ones, only the last looks for scopes."""
@@ -76,7 +82,8 @@ class ExpiredTimers:
             one in self._scopes if isinstance(one, trio.CancelScope) else one.spans_step
             for one in runner.volatile.pending_timers()
         )
-        if is_own:
+        # A lone branch that a timer has just set off has overtaken the outer timer.
+        if is_own or (self._fired_at == self.returned and not runner.waits.open):
             return any(spans)
         # A branch may be outside of that timeout, and must not trip one of its own.
         return next(spans, False) and all(spans)
