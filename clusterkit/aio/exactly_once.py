@@ -63,8 +63,9 @@ class ExactlyOnce:
 
     The SQL stays if the turn is undone. So check before it, and never reject after it.
     A reminder that has used it is repeated before any other message, and cannot be
-    cancelled until it succeeds. A post, a step or a hook is repeated too, but other
-    messages may come first. A call is repeated only while its caller waits.
+    cancelled until it succeeds. A post comes first too, unless its handler has raised.
+    A step or a hook is repeated, but other messages may come first.
+    A call is repeated only while its caller waits.
 
     Args:
         db: An engine or a sessionmaker of SQLAlchemy, a pool of asyncpg or psycopg, or

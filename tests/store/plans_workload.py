@@ -11,6 +11,7 @@ from clusterkit.actors.turn import current_turn
 from clusterkit.entities.durable.answers.expiry import prune
 from clusterkit.entities.durable.once_ids import confirm_turn
 from clusterkit.entities.durable.posts import scan
+from clusterkit.entities.durable.posts.interrupted import INTERRUPTED
 from clusterkit.entities.durable.posts.post import SET_ASIDE
 from clusterkit.entities.reminders import clock_watch
 from clusterkit.entities.saving import revalidation
@@ -23,6 +24,7 @@ from clusterkit.metrics import Metrics
 from clusterkit.node.overview.overview import overview_of
 from clusterkit.store.compare_and_set import Save, find_saved
 from clusterkit.store.pages import read_kinds
+from clusterkit.store.snapshots import read_subquery
 from clusterkit.store.step_rows import FAILING_INDEX, make_alarms_due
 from clusterkit.store.sweep import sweep
 from clusterkit.web.dashboard.choices import Choices
@@ -412,6 +414,7 @@ async def _after_faults(node):
     """Run what follows a lost answer of the store."""
     database = node.store.database()
     await database.transact(partial(find_saved, [Save("order", "o3", 1, 1, None)]))
+    await database.transact(partial(read_subquery, [("order", "stuck")], INTERRUPTED))
     terms = LockOptions("lock", "report", 1, 1, 30, 30, reentrant=False)
     await database.transact(partial(queue_sql.release, terms, Owner("word", "foo"), 0))
 

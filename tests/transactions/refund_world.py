@@ -25,7 +25,7 @@ from clusterkit.testing import simulate
 from tests.durable.saga_world import insist
 from tests.durable.world import CLIENTS, FAULTS, World, play_seeds
 
-WAYS = ("reminder", "post", "step", "hook")
+WAYS = ("reminder", "post", "post-race", "step", "hook")
 ORDERS = 16
 KEEP = 86_400 * 365
 
@@ -108,6 +108,8 @@ class Order(aio.DurableEntity[str], kind="order"):
             raise
         world.last_refund = self.node.name
         await asyncio.sleep(0.3)
+        if self.key.startswith("post-race"):
+            return  # a post that raises lets other messages pass
         if not world.is_over and world.rng.random() < world.schedule.failures:
             raise OSError("Broken")
 
@@ -147,13 +149,15 @@ class RefundWorld(World):
         return "order", self.keys[-1] if self.keys else "none"
 
     async def operate(self, node, caller, rng):
-        """A confirmation races with a reminder. It is answered before a post is sent."""
+        """A confirmation races with a reminder. It precedes a post, except in a race."""
         if len(self.keys) >= ORDERS:
             return
         way = rng.choice(self.schedule.ways)
         self.keys.append(key := f"{way}{len(self.keys)}")
         order = node.entity(Order, key)
         await insist(order.idempotent("place").call, Order.place)
+        if way == "post-race":
+            await aio.run(self.post, key)
         await trio.sleep(rng.uniform(0, 20 if way == "post" else 3))
         if rng.random() < 0.7:
             other = self.clients[rng.choice(CLIENTS)].entity(Order, key)

@@ -3,7 +3,7 @@
 import pytest
 
 from clusterkit.aio import exactly_once
-from clusterkit.entities.durable import reminders
+from clusterkit.entities.durable import activation, reminders
 from clusterkit.entities.durable.intents import Intent
 from tests.durable.rules import returns, returns_later
 
@@ -24,6 +24,11 @@ RULES = {
         returns(reminders, "repeat_first"),
         "confirmed 1",
         {"faults": ("kill",), "ways": ("reminder",), "failures": 0, "cancels": False},
+    ),
+    "a post with an intent comes first": (
+        returns(activation, "repeat_first"),
+        "confirmed 1",
+        {"faults": ("kill",), "ways": ("post-race",)},
     ),
     "a reminder with an intent cannot be cancelled": (
         returns_later(reminders, "_open_intent"),

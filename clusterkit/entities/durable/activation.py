@@ -28,6 +28,7 @@ from clusterkit.entities.durable.mailbox import DurableMailbox
 from clusterkit.entities.durable.output_gate import OutputGate
 from clusterkit.entities.durable.outside_posts import store_beside_turn, store_post
 from clusterkit.entities.durable.posts.inbox import Inbox
+from clusterkit.entities.durable.posts.interrupted import repeat_first
 from clusterkit.entities.durable.shared_objects import constants_of
 from clusterkit.entities.durable.tasks import attempts, repairs, resumption
 from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
@@ -193,13 +194,16 @@ class DurableActivation(Activation):
             self._resume_intents(loaded)
 
     def _resume_intents(self, loaded: Loaded) -> None:
-        """Repeat the reminders that have an intent, and drop the intents of lost hooks."""
+        """Repeat the reminders and posts that have an intent, and drop those of lost hooks."""
         hooks = {
             f"{intents.OF_HOOK}{row[0]}" for row in loaded.rows.get(TASK_RECORDS, ())
         }
-        for row_id in sorted(set(self.intents or ()) - hooks):
+        # A post gets to the front last, since its try was the last turn to begin.
+        for row_id in sorted(set(self.intents or ()) - hooks, reverse=True):
             if row_id.startswith(intents.OF_REMINDER):
                 reminders.repeat_first(self, row_id.removeprefix(intents.OF_REMINDER))
+            elif row_id.startswith(intents.OF_POST):
+                repeat_first(self, row_id)
             elif TASK_RECORDS in loaded.rows:
                 intents.discard(self, row_id)
 

@@ -58,6 +58,7 @@ class DurableHost:
             host.store,
             has_tasks=bool(self.task_recoveries),
             has_reminders=any(map(has_reminders, host.kinds.values())),
+            host_changes=lambda: host.directory.changes,
             has_logs=any(logs_of(kind.cls) for kind in host.kinds.values()),
         )
         self.log_cleaner = host.store.log_cleaner()

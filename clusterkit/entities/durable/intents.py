@@ -1,9 +1,9 @@
-"""`Intent`: a stored note that a reminder or a hook is about to use `ExactlyOnce`.
+"""`Intent`: a stored note that a reminder, post or hook is about to use `ExactlyOnce`.
 
     commit of the intent ──► the application's SQL ──► the turn's commit, which removes it
 
 So an intent that is left over means that SQL may stand without its turn, and says since
-when. The next run of the entity repeats such a reminder before any other message.
+when. The next run of the entity repeats such a reminder or post before any other message.
 """
 
 from __future__ import annotations
@@ -23,8 +23,9 @@ if TYPE_CHECKING:
     from clusterkit.entities.reminders.schedule import Schedule
 
 OF_REMINDER: Final = "reminder/"
+OF_POST: Final = "post/"
 OF_HOOK: Final = "hook/"
-"""The id of an intent's row is one of these, and the reminder's name or the task's id."""
+"""The id of an intent's row is one of these, and a reminder's name, or a post's or task's id."""
 
 STORED_INTENTS: Final = LoadSubquery(
     {"id": str, "message_id": str, "since": int},
@@ -76,12 +77,22 @@ class Intent:
         """Whether it belongs to the hook of a task."""
         return self._id.startswith(OF_HOOK)
 
+    @property
+    def is_of_post(self) -> bool:
+        """Whether it belongs to a post."""
+        return self._id.startswith(OF_POST)
+
+    def attach(self, turn: Turn) -> None:
+        """Become the intent of a turn, and take over what an earlier try has stored."""
+        turn.intent = self
+        if turn.activation.intents:
+            self.since = stored_since(turn.activation, self._id, turn.message_id)
+            self.may_stand = self.since is not None
+
     async def run(self, turn: Turn, handler: Callable[[], Awaitable[object]]) -> None:
         """Run the handler of a turn, and remove the intent unless it is still needed."""
-        activation, turn.intent = turn.activation, self
-        if activation.intents:
-            self.since = stored_since(activation, self._id, turn.message_id)
-            self.may_stand = self.since is not None
+        activation = turn.activation
+        self.attach(turn)
         try:
             await handler()
         except Exception:
@@ -103,7 +114,9 @@ class Intent:
         """
         activation, ahead = turn.activation, Turn(turn.activation)
         if reason := activation.durables.tables.missing.get(INTENTS):
-            if not self._id.startswith(OF_HOOK):
+            if self.is_of_post:
+                return
+            if not self.is_of_hook:
                 self.refusal = ConfigError(
                     f"{reason}; then restart the hosts", may_pass=True
                 )

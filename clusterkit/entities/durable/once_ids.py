@@ -45,6 +45,8 @@ async def confirm_turn(turn: Turn) -> None:
     Raises:
         NotSaved: The state is stale, or an earlier turn has failed.
     """
+    if turn.intent is not None and turn.intent.is_of_post and not turn.has_ended:
+        await turn.ask_store("ExactlyOnce", turn.activation.durables.tables.add_intents)
     if turn.intent is not None and not turn.has_ended:
         turn.intent.store(turn)
     await turn.activation.confirm_state()
@@ -57,7 +59,7 @@ def overdue_work(
     work: StepTry | Intent
     if step is not None:
         work, activation = step, step.runner.tasks.activation
-    elif turn is not None and turn.intent is not None:
+    elif turn is not None and turn.intent is not None and not turn.intent.is_of_post:
         work, activation = turn.intent, turn.activation
     else:
         return None

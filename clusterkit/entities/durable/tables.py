@@ -41,11 +41,12 @@ from clusterkit.store.snapshots import read_snapshots, read_subquery, read_versi
 from clusterkit.store.statements import to_json
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Callable, Mapping, Sequence
     from random import Random
 
     from clusterkit.store.engine import Row, Transaction
     from clusterkit.store.log_rows import PageRequest
+    from clusterkit.store.snapshots import Snapshot
     from clusterkit.store.statements import CommitStatement, LoadSubquery
     from clusterkit.store.store import Store
 
@@ -141,7 +142,8 @@ class Tables:
 
     With `has_tasks`, it also creates and loads durable tasks and their steps. With `has_logs`,
     it creates the tables of logs, and loads their heads. With tasks or reminders, it loads
-    intents.
+    intents. Otherwise a post on any host may create their table later. So the first load after
+    each change of the hosts, which `host_changes` counts, also looks for that table.
 
     Attributes:
         missing: The optional additions that `prepare` has found unusable, each with the
@@ -155,7 +157,11 @@ class Tables:
         has_tasks: bool = False,
         has_logs: bool = False,
         has_reminders: bool = False,
+        host_changes: Callable[[], int | None] = lambda: None,
     ) -> None:
+        self._host_changes = host_changes
+        self._probed_at: int | None = None
+        self._has_warned = False
         self.has_logs = has_logs
         self.database = database = store.database()
         self._rows = store.rows()
@@ -199,6 +205,33 @@ class Tables:
                 self._additions = [a for a in self._additions if a not in missing]
                 database.spawn(prune_regularly, database, self.clock, PRUNE_INTERVAL)
             self._is_prepared = True
+
+    async def add_intents(self) -> None:
+        """Create or check the table of intents for a post; warn once if it is unusable.
+
+        Raises:
+            StoreDown: The store does not answer.
+        """
+        if self._may_add_intents():
+            work = partial(_prepare, INTENTS, str(self.database.location))
+            try:
+                await self.database.transact(work)
+            except StoreDown:
+                raise
+            except StoreError as error:
+                self.missing[INTENTS] = str(error)
+            self._additions += [INTENTS] * self._may_add_intents()
+        if INTENTS in self.missing and not self._has_warned:
+            self._has_warned = True
+            log(
+                logger,
+                logging.WARNING,
+                "intents_not_kept",
+                reason=self.missing[INTENTS],
+            )
+
+    def _may_add_intents(self) -> bool:
+        return INTENTS not in self._additions and INTENTS not in self.missing
 
     def now(self) -> int:
         """Estimate the store's time in microseconds, from the last load or check."""
@@ -291,8 +324,20 @@ class Tables:
     async def _load_batch(self, keys: list[tuple[str, str]]) -> list[Loaded]:
         asked_at = trio.current_time()
         subqueries = tuple(one for a in self._additions for one in _SUBQUERIES[a])
-        work = OneStatement(read_snapshots, keys, subqueries, self._loads.limit.room)
-        found, _ = await self.database.request(work, "read")
+        room, changes = self._loads.limit.room, self._host_changes()
+
+        def probe(transaction: Transaction) -> list[Snapshot]:
+            more = _SUBQUERIES[INTENTS] * may_write(INTENTS, transaction)
+            return read_snapshots(keys, subqueries + more, room, transaction)
+
+        if changes != self._probed_at and self._may_add_intents():
+            found, _ = await self.database.request(probe, "read")
+            self._probed_at = changes
+            if STORED_INTENTS in found[0].rows and self._may_add_intents():
+                self._additions.append(INTENTS)
+        else:
+            work = OneStatement(read_snapshots, keys, subqueries, room)
+            found, _ = await self.database.request(work, "read")
         self.clock.see(found[0].now, asked_at)
         return [
             Loaded(-now if version is None else version, data, rows, now, is_deleted)

@@ -66,7 +66,7 @@ class Turn:
         shares_state: Whether a task may have got parts of the state as arguments.
         has_stable_id: Whether `message_id` is the same if its work runs again.
         once_ids: The ids that `ExactlyOnce` has got in it; None before the first.
-        intent: In the turn of a reminder or of a durable task's hook, its `Intent`.
+        intent: In the turn of a reminder, a post or a durable task's hook, its `Intent`.
         has_ended: Whether its handler has returned or raised.
     """
 

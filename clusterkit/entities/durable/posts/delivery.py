@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Final
 
 from clusterkit.actors.secrecy import is_secret
 from clusterkit.entities.contention import UNCOUNTED_ERRORS
+from clusterkit.entities.durable.intents import OF_POST, Intent, forget
 from clusterkit.entities.durable.outcome import run_turn
 from clusterkit.entities.durable.posts.post import (
     AT_ONCE,
@@ -132,9 +133,13 @@ class PostDelivery:
         activation.current = record, origin, 0, inf
         turn = activation.begin(record, origin)
         turn.message_id = post.message_id
+        Intent(row_id := f"{OF_POST}{post.id}").attach(turn)
         turn.observe(self._on_commit_end)
         with self._poller.releasable(self) if count_in_advance else _NO_CONTEXT:
             await run_turn(turn)
+        if activation.intents and row_id in activation.intents:
+            await activation.gate.wait_for_ended()  # the intent may still be queued
+            forget(turn, row_id)
         if self._release_turn is not None:  # one commit cannot change a row twice
             self._release_turn.drop_effects()
         if turn.error is None:
