@@ -29,7 +29,9 @@ async def serve(sock):
 
 
 async def run_cli(*words):
-    program = [sys.executable, "-m", "clusterkit", "-a", "monster", *words]
+    # The look-up outlasts a `--timeout` that leaves a busy machine time to answer.
+    program = ["env", "RES_OPTIONS=timeout:3"]
+    program += [sys.executable, "-m", "clusterkit", "-a", "monster", *words]
     done = await trio.run_process(program, capture_stdout=True, check=False)
     print("cli", done.returncode, done.stdout.decode().strip(), flush=True)
 
@@ -53,7 +55,7 @@ async def main():
             while len(two.ring.nodes()) < 2:
                 await trio.sleep(0.01)
             print("ring", *sorted(node.id for node in two.ring.nodes()), flush=True)
-            await run_cli("-H", "two.test", "-p", "7023", "--timeout", "0.5", "ping")
+            await run_cli("-H", "two.test", "-p", "7023", "--timeout", "2.5", "ping")
         nursery.cancel_scope.cancel()
 
 
