@@ -28,11 +28,15 @@ OPTIONS = {"host": "127.0.0.1", "port": 0, "cookie": "x"}
 
 
 @asynccontextmanager
-async def one_try(url, step, on_cut=lambda: None):
+async def one_try(url, step, on_restart=lambda: None):
     """Run `step(id)` with one try. Yield a call that commits, and a future of its outcome."""
     outcome = asyncio.get_running_loop().create_future()
 
     class Single(aio.DurableEntity[int], kind="single"):
+        def init(self) -> None:
+            if self.work.running:
+                on_restart()
+
         @call
         async def begin(self) -> None:
             await self.work.start()
@@ -50,9 +54,6 @@ async def one_try(url, step, on_cut=lambda: None):
                 outcome.set_result(await run.step("take", self.take, tries=1))
             except StepFailed as error:
                 outcome.set_result(str(error))
-            except BaseException:
-                on_cut()
-                raise
 
     config = Config(store_timeout=3)  # it also limits the start on a busy machine
     options = {"store": url, "config": config, "entities": [Single], **OPTIONS}

@@ -52,6 +52,7 @@ class StepTry:
         self.since = min(step.began, runner.replay.reached_at[name])
         self.is_open = False
         self.once_ids: set[str] | None = None
+        self._gate = runner.tasks.activation.gate  # a restart replaces it
         self._ends: list[Callable[[BaseException | None], None]] = []
 
     def __repr__(self) -> str:
@@ -105,7 +106,7 @@ class StepTry:
     @property
     def is_cut_by_outage(self) -> bool:
         """Whether its entity has ended because the store did not answer in time."""
-        return isinstance(self.runner.tasks.activation.gate.failure, StoreDown)
+        return isinstance(self._gate.failure, StoreDown)
 
     def keep_late_error(self, key: str, error: Exception) -> None:
         """Leave an error to the next attempt, since the entity can no longer count it."""
