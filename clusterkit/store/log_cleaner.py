@@ -47,8 +47,10 @@ _COLUMNS: Final = ("id", "kind", "key", "name", "generation", "first", "last")
 _IN_RANGE: Final = "found.number between given.first and given.last"
 _IS_HIDDEN: Final = f"""found.kind = given.kind and found.key = given.key
   and found.name = given.name and found.generation = given.generation and {_IN_RANGE}"""
+# Only the rows of an import wait; their ids are negative. A wrong clock delays no other.
 _DUE: Final = f"""
-select * from ck_log_removal where due <= (select {{wall}}) order by id limit {MAX_RANGES}"""
+select * from ck_log_removal where id + 0 > 0 or due <= (select {{wall}})
+order by id limit {MAX_RANGES}"""
 
 # A range has a size only if it and those before it have few enough entries.
 _SIZED: Final = {

@@ -45,7 +45,7 @@ select kind, key, name, generation, n, at, data from (
 
 GROW = "update ck_log set last = :last where kind = :kind and key = :key"
 
-POSTPONE = f"update ck_log_removal set due = {2**62}"
+POSTPONE = f"update ck_log_removal set id = -abs(id), due = {2**62}"
 
 
 @dataclass

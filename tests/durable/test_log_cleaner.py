@@ -65,3 +65,14 @@ async def test_a_long_range_without_entries_is_removed(store_url):
         await database.transact(lambda t: t.execute(RANGES, count=1, width=10**9))
         await node.store.log_cleaner().clean(sweeps=False)
         assert await database.read("select id from ck_log_removal") == []
+
+
+async def test_only_the_range_of_an_import_waits_for_its_time(store_url):
+    """The others get a later time only from a clock that is ahead."""
+    ahead = "update ck_log_removal set due = {wall} + 3600000000, id = 5 - 4 * first"
+    async with node_with(store_url) as node:
+        database = node.store.database()
+        await database.transact(partial(fill, store_url, 2, 1, 1))
+        await database.transact(lambda t: t.execute(ahead))
+        await node.store.log_cleaner().clean(sweeps=False)
+        assert await database.read("select id from ck_log_removal") == [(-3,)]
