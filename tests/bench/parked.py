@@ -22,7 +22,7 @@ from tests.bench.steps import COUNTERS, echo
 from tests.store.postgres import Postgres, find_programs
 
 STEPS = 1000
-SETTLE = 10
+SETTLE = 30
 """Seconds in which a host starts and builds its indexes."""
 
 PARKED = "select count(*) from ck_task where state = 'parked'"
