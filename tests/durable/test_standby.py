@@ -80,6 +80,7 @@ async def test_a_commit_that_only_the_primary_has_is_not_shown(
             await until(lambda: primary.execute(WAITING))
         store = node.store.database()
         await until(lambda: store.is_down)
+        epoch = store._epoch
         if end == "restart":
             await run_sync(primary.stop)
             await run_sync(primary.start)
@@ -87,6 +88,8 @@ async def test_a_commit_that_only_the_primary_has_is_not_shown(
             primary.execute(f"select pg_terminate_backend(pid) from ({WAITING}) w")
         shown = "select 1 from ck_entity where state->>'cents' = '101'"
         await until(lambda: primary.execute(shown, database))
+        if end == "terminate":  # the session ends a moment after its commit shows
+            await until(lambda: store._epoch is not epoch)
 
         async with trio.open_nursery() as nursery:
             repeat = till.within(3).idempotent("x").call

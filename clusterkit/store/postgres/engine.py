@@ -132,7 +132,7 @@ class _Connection:
 
     def run(self, work: Callable[[Transaction], R], mode: Mode, attempt: Attempt) -> R:
         session = self._connected()
-        session.attempt = attempt
+        session.attempt, was_sent = attempt, attempt.in_doubt  # by an exchange
         if attempt.replicated_epoch not in {None, self._primary.epoch}:
             attempt.follows_doubt = True
         transaction = Transaction(
@@ -153,7 +153,8 @@ class _Connection:
             failure = error
         else:
             return result
-        if isinstance(failure, Unavailable) and not isinstance(failure, GivenUp):
+        is_harmless = isinstance(failure, GivenUp) and not (was_sent or session.closed)
+        if isinstance(failure, Unavailable) and not is_harmless:
             self._primary.next_epoch()
         if session.closed or isinstance(failure, ReadOnly):
             self.close()  # the address may lead to a new primary
