@@ -77,6 +77,9 @@ class Runner:
         """Return the task of trio or asyncio that runs the calling code."""
         return trio.lowlevel.current_task()
 
+    def cancel_branch(self, task: Any) -> None:
+        """Cancel a `current_task` that has outlived its method. On trio none does."""
+
     async def checkpoint(self) -> None:
         """Let the loop of the calling method make one pass."""
         await trio.lowlevel.checkpoint()

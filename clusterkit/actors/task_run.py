@@ -305,6 +305,9 @@ class StepBackend(Protocol):
     async def wait_for_tries(self) -> None:
         """Wait on trio for the tries that the method has left behind."""
 
+    def cancel_tries(self) -> None:
+        """Cancel the tries of a saga that its run no longer waits for."""
+
     def refuse(self) -> None:
         """End all waits, since the run is over."""
 

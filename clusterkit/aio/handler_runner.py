@@ -139,6 +139,11 @@ class HandlerRunner(Runner):
         """Return the task of asyncio that runs the calling code."""
         return _running_task()
 
+    def cancel_branch(self, task: Any) -> None:
+        """Cancel a task of asyncio, unless it is being cancelled."""
+        if not (task.cancelling() or task.get_loop().is_closed()):
+            task.cancel()
+
     async def checkpoint(self) -> None:
         """Let the asyncio loop make one pass."""
         await asyncio.sleep(0)

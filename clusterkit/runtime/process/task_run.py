@@ -228,9 +228,11 @@ class Run(TaskRun):
                 self._cancel_timer.cancel()
         self.outcome = self.outcome or "cancelled"
         self._refuse_turns()  # asyncio tasks that the method started may still wait
-        if self.steps is not None and not self.is_cut:
+        if (steps := self.steps) is not None and not self.is_cut:
             with trio.CancelScope() as self._tries_scope:
-                await self.steps.wait_for_tries()
+                await steps.wait_for_tries()
+        if steps is not None:
+            steps.cancel_tries()
         if not self.stopped.is_set():
             self.stopped.set()
             self.tasks.stopped(self)

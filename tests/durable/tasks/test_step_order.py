@@ -452,3 +452,22 @@ def test_a_real_node_repeats_races_and_timeouts(library, run_in, tmp_path):
     assert seen == [seen[0]] * 2
     assert saga.calls[-1] == "undo"
     assert len(saga.calls) == len(set(saga.calls))
+
+
+@once
+async def test_a_try_that_gather_has_left_behind_ends_with_a_cut_saga(sim):
+    async def refuse() -> None:
+        raise Rejected
+
+    async def script(order, run):
+        hotel = run.step("hotel", act, saga, "hotel", 5)
+        with suppress(Rejected):
+            await asyncio.gather(hotel, run.step("flight", refuse))
+        await run.step("refund", act, saga, "refund")
+
+    saga = Saga(script, "asyncio", is_saga=True)
+    await saga.start(sim)
+    await trio.sleep(1)
+    await saga.call("remove")
+    await trio.sleep(10)
+    assert saga.calls == []

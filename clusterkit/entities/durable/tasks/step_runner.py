@@ -98,7 +98,8 @@ class StepRunner:
         self.is_secret = is_secret(type(tasks.server), run.name)
         self.holds: dict[str, Exception] = {}
         self.stuck_by: BaseException | None = None
-        loop = tasks.server._clusterkit_runner  # noqa: SLF001
+        self._trying: dict[str, object] = {}  # the task of each try of a step
+        self._loop = loop = tasks.server._clusterkit_runner  # noqa: SLF001
         self._ask = ask = partial(loop.ask, tasks.server)
         self.replay: Replay = Replay(record, run.attempt)
         self.order: StepOrder = StepOrder(record, self.replay, loop)
@@ -150,6 +151,7 @@ class StepRunner:
                 step = self.waits.current(name, "step")
                 is_final = tries is not None and step.tries + 1 >= tries
                 outcome: bytes | BaseException
+                self._trying[name] = self._loop.current_task()
                 try:
                     with StepTry(self, name, step):
                         value = await self._within(
@@ -164,6 +166,8 @@ class StepRunner:
                     is_final |= not self.run.spec.is_saga and any(
                         map(_is_mistake, leaves(error))
                     )
+                finally:
+                    del self._trying[name]
                 await self.commits.commit(
                     partial(
                         step_outcomes.conclude,
@@ -258,6 +262,11 @@ class StepRunner:
         self._tries.add_barrier()
         if (barrier := self._tries.barrier) is not None:
             await self._tries.wait(barrier)
+
+    def cancel_tries(self) -> None:
+        """Cancel the tries that a saga leaves behind, or they would act beside its next run."""
+        for task in self._trying.values() if self.run.spec.is_saga else ():
+            self._loop.cancel_branch(task)
 
     def refuse(self) -> None:
         """End all waits, since the run is over. `asyncio.gather` leaves some behind."""
