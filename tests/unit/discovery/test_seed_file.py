@@ -146,7 +146,7 @@ async def test_a_path_that_becomes_a_regular_file_later_is_read_then(tmp_path, k
         path.symlink_to("/dev/zero")
 
     def mend():
-        if node.counted["unreadable"] > 1 and not node.found:
+        if node.counted["unreadable"] > 1 and not path.is_file():
             other = tmp_path / "new"
             other.write_text("foo@10.0.0.2:7022\n")
             if kind == "folder":
