@@ -250,7 +250,8 @@ class EntityWorld:
         if not self.is_split:
             self.is_split, store = True, self.sim.store(STORE)
             store.lose_answers(0.3)
-            for host in self.rng.sample(self.hosts, self.rng.choice([1, 1, 2, 3])):
+            count = min(self.rng.choice([1, 1, 2, 3]), len(self.hosts))
+            for host in self.rng.sample(self.hosts, count):
                 store.down(host, silent=self.rng.random() < 0.5)
             await trio.sleep(self.rng.uniform(10, 20))
             store.heal()
