@@ -41,6 +41,7 @@ from clusterkit.actors.durable import DurableEntity as DurableEntity, exists as 
 from clusterkit.actors.entity import Entity as Entity, Reminder as Reminder
 from clusterkit.actors.feeds import WatchersChanged as WatchersChanged, feed as feed
 from clusterkit.actors.handlers import call as call, cast as cast, later as later
+from clusterkit.actors.limits import Limit as Limit
 from clusterkit.actors.log import BoundLog as BoundLog, Log as Log, LogEntry as LogEntry
 from clusterkit.actors.middleware import Message as Message, Middleware as Middleware
 from clusterkit.actors.page import Found as Found, Page as Page
