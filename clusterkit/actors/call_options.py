@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from clusterkit.actors.handler_errors import WrongMark, not_a_handler
 from clusterkit.actors.handlers import CallHandler, CastHandler, DecoratedMethod
-from clusterkit.actors.tasks import current_run
+from clusterkit.actors.tasks import PublicTask, TaskMethod, current_run
 from clusterkit.actors.turn import current_turn
 from clusterkit.errors import ConfigError
 from clusterkit.errors.limits import past_limit
@@ -118,6 +118,8 @@ def posted_event(handler: object, name: str, node: str | None) -> str:
     Raises:
         TypeError: It is not a `@call` or `@cast` of a durable entity.
     """
+    if isinstance(handler, TaskMethod):
+        return public_task(handler, "post", name, node).event
     if not isinstance(handler, (CallHandler, CastHandler)):
         raise TypeError(
             "post needs a @call or @cast of a DurableEntity, as an attribute of its class, "
@@ -126,6 +128,30 @@ def posted_event(handler: object, name: str, node: str | None) -> str:
     event = _durable_event(handler, "post")
     _require_entity("post", name, node)
     return event
+
+
+def public_task(
+    task: object, method: str, name: str, node: str | None
+) -> PublicTask[Any, ..., Any]:
+    """Return a task that `method` may start or await in the actor `name` at `node`.
+
+    Raises:
+        TypeError: It is not a public task of a durable entity.
+    """
+    if isinstance(task, PublicTask):
+        _durable_event(task, method)
+        _require_entity(method, name, node)
+        return task
+    if isinstance(task, TaskMethod):
+        mark = "saga(" if task.spec.is_saga else "task(durable=True, "
+        raise TypeError(
+            f"{method} needs a public task, and {task.spec.name} is not public; mark it "
+            f"@{mark}public=True)"
+        )
+    raise TypeError(
+        f"{method} needs a task with public=True, as an attribute of its class, such as "
+        f"Mail.send, not {task!r:.100}"
+    )
 
 
 def check_cast(handler: object, is_kind_durable: Callable[[], bool]) -> None:
@@ -145,6 +171,8 @@ def check_cast(handler: object, is_kind_durable: Callable[[], bool]) -> None:
 
 
 def _use_post(handler: DecoratedMethod, why: str) -> TypeError:
+    if isinstance(handler, PublicTask):
+        return not_a_handler(handler, "cast")
     name = f"{handler.owner}.{handler.event}"
     return WrongMark(f"{name} {why}; write ref.post({name}, …)")
 

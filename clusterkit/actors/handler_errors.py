@@ -10,6 +10,7 @@ from inspect import getattr_static, iscoroutine, isfunction
 from typing import TYPE_CHECKING, Final
 
 from clusterkit.actors.handlers import DecoratedMethod
+from clusterkit.actors.tasks import PublicTask
 from clusterkit.errors import NoSuchHandler
 from clusterkit.text.spelling import did_you_mean
 
@@ -48,6 +49,11 @@ def not_a_handler(thing: object, decorator: str) -> TypeError:
         )
     if isinstance(thing, DecoratedMethod):
         other, name = thing.handler.decorator, f"{thing.owner or '…'}.{thing.event}"
+        if isinstance(thing, PublicTask):
+            return WrongMark(
+                f"{name} is a task; start it with ref.post({name}, …), and wait for it with "
+                f"ref.result({name})"
+            )
         return WrongMark(
             f"{name} is a {other}, not a {decorator}; write ref.{other}({name}, …)"
         )

@@ -7,6 +7,7 @@ cancels the task. This module only declares. `runtime/process/tasks.py` runs the
 from __future__ import annotations
 
 from contextvars import ContextVar
+from functools import wraps
 from math import inf
 from types import FunctionType
 from typing import (
@@ -15,6 +16,7 @@ from typing import (
     Concatenate,
     Final,
     Generic,
+    Literal,
     NamedTuple,
     ParamSpec,
     Protocol,
@@ -23,7 +25,7 @@ from typing import (
 )
 
 from clusterkit.actors.callables import is_async, is_plain, yields
-from clusterkit.actors.handlers import LIFECYCLE
+from clusterkit.actors.handlers import LIFECYCLE, CastHandler, R_co, S_contra
 from clusterkit.actors.task_run import TaskRun, label
 from clusterkit.errors import ConfigError
 from clusterkit.introspection import signature_of
@@ -41,6 +43,9 @@ if TYPE_CHECKING:
     from clusterkit.runtime.process.tasks import Tasks
 
 P = ParamSpec("P")
+R = TypeVar("R")
+S = TypeVar("S", bound="GenServer")
+S_co = TypeVar("S_co", bound="GenServer", covariant=True)
 H = TypeVar("H", bound="Callable[[Any, TaskRun], object]")
 
 ATTEMPTS: Final = 5
@@ -90,6 +95,7 @@ class TaskSpec(NamedTuple):
         attempts: See `task`.
         hook: The name of its `ended` hook; None without one.
         is_saga: Whether `saga` has marked it.
+        is_public: See `public` of `task`.
     """
 
     name: str
@@ -100,6 +106,7 @@ class TaskSpec(NamedTuple):
     attempts: int
     hook: str | None = None
     is_saga: bool = False
+    is_public: bool = False
 
     def check(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> None:
         """Raise a `TypeError` if the arguments of a `start` do not fit the method."""
@@ -221,7 +228,7 @@ class TaskMethod(Generic[P]):
         if vars(self).setdefault("_name", name) == name:
             self.spec = self.spec._replace(name=name)
         else:
-            second = TaskMethod[P](self.spec)
+            second = type(self)(self.spec)
             second.__set_name__(owner, name)
             setattr(owner, name, second)
 
@@ -271,6 +278,54 @@ class TaskMethod(Generic[P]):
             )
         vars(hook)["_clusterkit_ends"] = (*vars(hook).get("_clusterkit_ends", ()), self)
         return hook
+
+
+class PublicTask(TaskMethod[P], CastHandler[S_contra, P], Generic[S_contra, P, R_co]):  # type: ignore[misc]
+    """A task with `public=True`. It is also the handler of the posts that start it."""
+
+    def __init__(self, spec: TaskSpec) -> None:
+        if spec.signature.return_annotation is spec.signature.empty:
+            raise ConfigError(
+                f"the public task {spec.name} must name the type of its result; add a "
+                "return annotation, such as -> None"
+            )
+
+        @wraps(spec.function)
+        async def start(server: GenServer, /, *args: Any, **kwargs: Any) -> None:
+            await self._start(server, args, kwargs)
+
+        but_run = [
+            parameter
+            for place, parameter in enumerate(spec.signature.parameters.values())
+            if place != 1 or parameter.kind >= parameter.VAR_POSITIONAL
+        ]
+        vars(start)["__signature__"] = spec.signature.replace(parameters=but_run)
+        CastHandler.__init__(self, start)
+        TaskMethod.__init__(self, spec)
+
+    def __set_name__(self, owner: type, name: str) -> None:
+        """Give the task and its handler the name of the attribute."""
+        TaskMethod.__set_name__(self, owner, name)
+        if self.spec.name == name:
+            CastHandler.__set_name__(self, owner, name)
+
+    async def _start(self, server: GenServer, args: Any, kwargs: Any) -> None:
+        await getattr(server, self.spec.name).start(*args, **kwargs)
+
+
+if TYPE_CHECKING:
+
+    class PublicMethod(TaskMethod[P], Generic[S_co, P, R_co]):
+        """The static type of a `PublicTask`. It lets a subclass override the task."""
+
+        @overload  # type: ignore[override]
+        def __get__(
+            self: PublicMethod[S, P, R], instance: None, owner: type[Any]
+        ) -> PublicTask[S, P, R]: ...
+        @overload
+        def __get__(self, instance: GenServer, owner: type[Any]) -> BoundTask[P]: ...
+        def __get__(self, instance: object, owner: type[Any]) -> Any:
+            """Return the public task on the class, and the actor's task on an instance."""
 
 
 def specs_of(cls: type) -> dict[str, TaskSpec]:
@@ -332,19 +387,38 @@ class _TaskDecorator(Protocol):
     ) -> TaskMethod[P]: ...
 
 
+class _PublicDecorator(Protocol):
+    def __call__(
+        self, function: Callable[Concatenate[S, TaskRun, P], Coroutine[Any, Any, R]], /
+    ) -> PublicMethod[S, P, R]: ...
+
+
 @overload
 def task(
     function: Callable[Concatenate[Any, TaskRun, P], Coroutine[Any, Any, object]], /
 ) -> TaskMethod[P]: ...
 @overload
 def task(
-    *, durable: bool = False, grace: Duration = 0, attempts: int = ATTEMPTS
+    *,
+    durable: Literal[True],
+    public: Literal[True],
+    grace: Duration = 0,
+    attempts: int = ATTEMPTS,
+) -> _PublicDecorator: ...
+@overload
+def task(
+    *,
+    durable: bool = False,
+    public: Literal[False] = False,
+    grace: Duration = 0,
+    attempts: int = ATTEMPTS,
 ) -> _TaskDecorator: ...
 def task(
     function: Any = None,
     /,
     *,
     durable: bool = False,
+    public: bool = False,
     grace: Duration = 0,
     attempts: int = ATTEMPTS,
 ) -> Any:
@@ -413,6 +487,9 @@ def task(
         durable: Store it with its arguments, and start it again after a crash or a move.
             Only a `DurableEntity` can; another class is refused when it names its `kind`,
             or is started.
+        public: Let `ref.post` start this durable task, and `ref.result` await it. The method
+            needs a return annotation. Middleware sees the start as a post to a `@cast`. A post
+            that arrives while the task runs is set aside with `TaskRunning`.
         grace: Seconds, or a `timedelta`, for which a move or a shutdown waits for it.
         attempts: How often a durable task may lose its host without progress, or crash its
             entity, before its hook gets `TaskGaveUp`.
@@ -428,7 +505,9 @@ def task(
         crashes, before `terminate` runs. A `DurableEntity` that crashes waits for its other
         tasks first; for their `grace` or ten minutes, whichever is longer.
     """
-    return _marked(function, grace, attempts, durable=durable, is_saga=False)
+    return _marked(
+        function, grace, attempts, durable=durable, public=public, is_saga=False
+    )
 
 
 @overload
@@ -436,9 +515,20 @@ def saga(
     function: Callable[Concatenate[Any, TaskRun, P], Coroutine[Any, Any, object]], /
 ) -> TaskMethod[P]: ...
 @overload
-def saga(*, grace: Duration = 0, attempts: int = ATTEMPTS) -> _TaskDecorator: ...
 def saga(
-    function: Any = None, /, *, grace: Duration = 0, attempts: int = ATTEMPTS
+    *, public: Literal[True], grace: Duration = 0, attempts: int = ATTEMPTS
+) -> _PublicDecorator: ...
+@overload
+def saga(
+    *, public: Literal[False] = False, grace: Duration = 0, attempts: int = ATTEMPTS
+) -> _TaskDecorator: ...
+def saga(
+    function: Any = None,
+    /,
+    *,
+    public: bool = False,
+    grace: Duration = 0,
+    attempts: int = ATTEMPTS,
 ) -> Any:
     """Mark a method of a `DurableEntity` as a saga: a durable task that acts only in steps.
 
@@ -462,6 +552,7 @@ def saga(
 
     Args:
         function: The method. It is async, and takes a `TaskRun` after `self`.
+        public: See `task`.
         grace: See `task`.
         attempts: See `task`.
 
@@ -473,26 +564,41 @@ def saga(
         keeps its steps and ids, and its hook does not run. It starts again after pauses that
         double to ten minutes, or by `cluster-cli tasks retry`.
     """
-    return _marked(function, grace, attempts, durable=True, is_saga=True)
+    return _marked(function, grace, attempts, durable=True, public=public, is_saga=True)
 
 
 def _marked(
-    function: Any, grace: Duration, attempts: int, *, durable: bool, is_saga: bool
+    function: Any,
+    grace: Duration,
+    attempts: int,
+    *,
+    durable: bool,
+    public: bool,
+    is_saga: bool,
 ) -> Any:
     """Return the task for a method, or without a method a decorator."""
-    seconds = _checked_options(durable, grace, attempts)
+    seconds = _checked_options(durable, public, grace, attempts)
 
     def decorate(function: Any) -> TaskMethod[Any]:
         name, signature = _checked_name(function), signature_of(function)
         spec = TaskSpec(
-            name, function, signature, durable, seconds, attempts, is_saga=is_saga
+            name,
+            function,
+            signature,
+            durable,
+            seconds,
+            attempts,
+            is_saga=is_saga,
+            is_public=public,
         )
-        return TaskMethod(spec)
+        return PublicTask(spec) if public else TaskMethod(spec)
 
     return decorate if function is None else decorate(function)
 
 
-def _checked_options(durable: object, grace: object, attempts: object) -> float:
+def _checked_options(
+    durable: object, public: object, grace: object, attempts: object
+) -> float:
     """Return the grace in seconds, if all options are valid."""
     seconds = to_seconds(grace)
     if (
@@ -503,8 +609,13 @@ def _checked_options(durable: object, grace: object, attempts: object) -> float:
         raise ConfigError(
             f"grace must be a finite number of seconds, 0 or more, not {grace!r:.100}"
         )
-    if not isinstance(durable, bool):
-        raise ConfigError(f"durable must be True or False, not {durable!r:.100}")
+    for name, flag in ("durable", durable), ("public", public):
+        if not isinstance(flag, bool):
+            raise ConfigError(f"{name} must be True or False, not {flag!r:.100}")
+    if public and not durable:
+        raise ConfigError(
+            "only a durable task can be public; add durable=True, or write @saga(public=True)"
+        )
     if type(attempts) is not int or attempts < 1:
         raise ConfigError(f"attempts must be 1 or more, not {attempts!r:.100}")
     if attempts != ATTEMPTS and not durable:
