@@ -117,6 +117,20 @@ def pytest_collection_finish():
     gc.set_threshold(10_000)
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_protocol(item, nextitem):
+    """Collect a file's garbage at its end, and freeze what stays.
+
+    Otherwise one collection walks what hundreds of files have left, and holds a later
+    test's nodes for seconds.
+    """
+    result = yield
+    if nextitem is not None and nextitem.path != item.path:
+        gc.collect()
+        gc.freeze()
+    return result
+
+
 def pytest_generate_tests(metafunc):
     """Run a test once for each `sim_seed`, and in the full run the actors' both ways."""
     if FULL and _runs_both_ways(metafunc.definition):
