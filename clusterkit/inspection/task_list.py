@@ -275,6 +275,7 @@ def _step(stored: _StoredStep, show_error: ShowError) -> dict[str, Any]:
     step = stored.header or rows.Step("", "", 0, 0, 0, 0, 0, "", "", b"")
     message = step.error_message and show_error(step.error_message)
     name = stored.name.rstrip() if stored.name == rows.STUCK else stored.name
+    waits_for = step.notes.get("waits_for") if stored.is_open else None
     return {
         "name": without_passwords(name),
         "verb": step.verb or None,
@@ -287,6 +288,7 @@ def _step(stored: _StoredStep, show_error: ShowError) -> dict[str, Any]:
         "error": error_line(step.error_type, message) or None,
         "at": step.notes.get("at"),
         "diverged": "diverged" in step.notes,
+        "waits_for": waits_for and without_passwords(waits_for),
     }
 
 

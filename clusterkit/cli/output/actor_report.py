@@ -10,6 +10,7 @@ from clusterkit.cli.output.store_lists import (
     post_parts,
     step_error,
     step_title,
+    step_wait,
     task_state,
     task_title,
 )
@@ -207,6 +208,7 @@ def _steps(task: Mapping[str, Any], state: str, style: Style) -> str:
     for step in task["steps"]:
         notes = [
             step_error(step),
+            step_wait(step),
             step["next_try"] and f"next try at {time_cell(step['next_try'])}",
             step["deadline"] and f"waits until {time_cell(step['deadline'])}",
         ]

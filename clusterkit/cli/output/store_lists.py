@@ -47,7 +47,7 @@ def task_list(data: Mapping[str, Any], style: Style) -> str:
     if data["action"] != "list":
         count, done = data["changed"], _DONE[data["action"]]
         return f"{count} {'task is' if count == 1 else 'tasks are'} {done}"
-    rows, errors = [], []
+    rows, notes = [], []
     for task in data["tasks"]:
         entity, step, cells = (
             f"{task['kind']}/{task['key']}",
@@ -62,7 +62,9 @@ def task_list(data: Mapping[str, Any], style: Style) -> str:
                 due,
             ]
             if step["error"]:
-                errors.append(f"{entity}: {step['name']}: {step_error(step)}")
+                notes.append(f"{entity}: {step['name']}: {step_error(step)}")
+            if wait := step_wait(step):
+                notes.append(f"{entity}: {step['name']}: {wait}")
         rows.append(
             [entity, str(task["id"]), task_title(task), task_state(task), *cells]
         )
@@ -71,7 +73,7 @@ def task_list(data: Mapping[str, Any], style: Style) -> str:
     return _page(
         data,
         listed if rows else "" if refused or ended else "no tasks",
-        "\n".join(errors),
+        "\n".join(notes),
         *ended,
         refused,
     )
@@ -102,6 +104,11 @@ def task_state(task: Mapping[str, Any]) -> str:
 def step_error(step: Mapping[str, Any]) -> str:
     """Return the last error of a step, with its file and line if they are stored."""
     return ", at ".join(filter(None, (step["error"], step.get("at"))))
+
+
+def step_wait(step: Mapping[str, Any]) -> str:
+    """Return which limit or child a step waits for; "" for none."""
+    return f"waits for {step['waits_for']}" if step.get("waits_for") else ""
 
 
 def step_title(step: Mapping[str, Any]) -> str:
