@@ -24,6 +24,7 @@ from clusterkit.core.backoff import Backoff
 from clusterkit.errors import ClusterError, NodeDown, NoSuchActor, ProtocolError
 from clusterkit.inspection.sender import EarlierRelease
 from clusterkit.logs import log
+from clusterkit.stalls import AwakeTimeout
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
@@ -171,7 +172,8 @@ class Contact:
         give_up = max(
             self._lost_at + config.down_after, self._hurried_at + config.dial_timeout
         )
-        with trio.move_on_at(min(trio.current_time() + timeout, give_up)):
+        now = trio.current_time()
+        with trio.move_on_at(now + timeout), AwakeTimeout(give_up - now):
             while self.node is None:
                 await self._changed.park()
         if self.node is None:
@@ -209,7 +211,7 @@ class Contact:
             LinkError: Each node has refused this client; the error is that of the
                 first one.
         """
-        with trio.move_on_after(self._runtime.config.down_after):
+        with AwakeTimeout(self._runtime.config.down_after):
             while self.node is None:
                 refusals = [self.failures.get(node.id) for node in self._nodes]
                 if all(r is not None and not isinstance(r, NodeDown) for r in refusals):
@@ -398,7 +400,7 @@ class Contact:
 
     async def _ask(self, node: NodeInfo) -> MemberSnapshot | None:
         """Return the members as a node sees them; None if it does not answer in time."""
-        with trio.move_on_after(self._runtime.config.down_after):
+        with AwakeTimeout(self._runtime.config.down_after):
             try:
                 if await self._connect(node) is None:
                     async with self._tables(node.id) as tables:

@@ -13,6 +13,7 @@ from clusterkit.cluster.reserved_names import CLIENTS
 from clusterkit.errors import BadMessage
 from clusterkit.events import Event, EventsLost
 from clusterkit.node.client_server import FORWARDED
+from clusterkit.stalls import AwakeTimeout
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -57,7 +58,7 @@ class ClientEvents(Events[E_co]):
         if self._forwarded:
             self._runtime.spawn(self._receive)
             try:
-                with trio.move_on_after(0 if contact.is_older else wait):
+                with AwakeTimeout(0 if contact.is_older else wait):
                     await self._began.wait()
             except BaseException:
                 await self.__aexit__(None, None, None)

@@ -20,6 +20,7 @@ from clusterkit.discovery.address_list import (
 from clusterkit.discovery.allowlist import Allowlist
 from clusterkit.errors import ConfigError, not_installed
 from clusterkit.names import Address, check_host, check_port
+from clusterkit.stalls import fail_after_awake
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -75,7 +76,7 @@ class DnsSrv:
 
         while True:
             try:
-                with trio.fail_after(RESOLVE_WITHIN):
+                with fail_after_awake(RESOLVE_WITHIN):
                     answer = await self._ask()
             except (dns.exception.DNSException, OSError, trio.TooSlowError) as error:
                 node.count("unresolved")

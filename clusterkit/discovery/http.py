@@ -28,6 +28,7 @@ from clusterkit.errors import ConfigError, not_installed
 from clusterkit.frozen import frozen
 from clusterkit.net.host_lookup import LookupFailed, host_lookups
 from clusterkit.net.tls.credentials import describe
+from clusterkit.stalls import fail_after_awake
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Mapping
@@ -143,7 +144,7 @@ async def send(
 
     progress = _Progress()
     try:
-        with trio.fail_after(within):
+        with fail_after_awake(within):
             request = client.build_request(
                 method,
                 url,

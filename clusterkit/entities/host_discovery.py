@@ -17,6 +17,7 @@ import trio
 
 from clusterkit.cluster.reserved_names import ENTITIES
 from clusterkit.errors import ClusterError, NoSuchActor
+from clusterkit.stalls import AwakeTimeout
 
 if TYPE_CHECKING:
     from clusterkit.cluster.ring.gossip_ring import GossipRing
@@ -69,7 +70,7 @@ class HostDiscovery:
     async def wait_until_joined(self) -> None:
         """Wait as for `complete`, but longer while the node still looks for members."""
         await self.complete.wait()
-        with trio.move_on_after(JOIN_TIMEOUT):
+        with AwakeTimeout(JOIN_TIMEOUT):
             while self._is_searching(discovers=self._discovers):  # noqa: ASYNC110 - no event
                 await trio.sleep(RETRY)
         self.refresh()
@@ -93,7 +94,7 @@ class HostDiscovery:
 
     async def _run_round(self, discovers: bool) -> None:  # noqa: FBT001
         answers: dict[str, list[str] | None] = {self._runtime.name: []}
-        with trio.move_on_after(ROUND_TIMEOUT) as scope:
+        with AwakeTimeout(ROUND_TIMEOUT) as scope:
             async with trio.open_nursery() as nursery:
                 while True:
                     for node in self._gossip.view.actual_ring.nodes():

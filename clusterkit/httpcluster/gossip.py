@@ -19,6 +19,7 @@ from clusterkit.errors import ClusterError
 from clusterkit.httpcluster.client import OwnAnswer
 from clusterkit.httpcluster.peer_selection import Candidate, farewell_urls, select_peers
 from clusterkit.logs import LogThrottle, log
+from clusterkit.stalls import fail_after_awake, overslept
 
 if TYPE_CHECKING:
     from collections import Counter
@@ -51,10 +52,6 @@ so they must not take the places of the others."""
 
 ENOUGH: Final = 10.0
 """Seconds for one exchange. The next one continues, likewise."""
-
-LATE: Final = 1.0
-"""Delay of a round, in intervals, from which this node assumes that it was suspended
-itself, and not that the others were silent."""
 
 
 class GossipLoop:
@@ -108,8 +105,7 @@ class GossipLoop:
         async with trio.open_nursery() as nursery:
             due = trio.current_time()
             while True:
-                late = trio.current_time() - due
-                if late > LATE * self._interval:
+                if late := overslept(due):
                     self._members.oversleep(late)
                 self._members.beat()
                 overdue = self._urls(self._members.overdue())
@@ -197,7 +193,7 @@ class GossipLoop:
     async def _exchange(self, url: str) -> None:
         """Exchange with the node at a URL until both have the same state."""
         try:
-            with trio.fail_after(ENOUGH):
+            with fail_after_awake(ENOUGH):
                 await self._steps(url)
         except OwnAnswer:
             log(logger, logging.DEBUG, "http_own_answer", url=url)

@@ -33,6 +33,7 @@ from clusterkit.inspection.task_list import steps_of
 from clusterkit.locks.schedule import as_text
 from clusterkit.runtime.process.loop import BETWEEN
 from clusterkit.runtime.redaction import redact
+from clusterkit.stalls import AwakeTimeout
 from clusterkit.store.log_rows import Head, PageRequest, read_heads, read_pages
 from clusterkit.text.passwords import HIDDEN
 from clusterkit.wire.state.json_text import plain_of
@@ -196,7 +197,7 @@ class _Report:
             self.data["posts"] = None
         if self._lacks_row:
             self._note("the store does not answer")
-        with trio.move_on_after(STORE_WAIT), suppress(StoreError):  # as noted above
+        with AwakeTimeout(STORE_WAIT), suppress(StoreError):  # as noted above
             if self._lacks_row:
                 _, row = await request.store.load_encoded(
                     request.kind_name, request.key

@@ -34,6 +34,7 @@ from clusterkit.net.handshake_io import (
 from clusterkit.net.handshake_throttle import HandshakeThrottle, source_of
 from clusterkit.net.refusal import RELAY_OR_MIXED_TLS
 from clusterkit.net.transport import StreamBroken
+from clusterkit.stalls import AwakeTimeout
 from clusterkit.wire.handshake import Greeted, Listener, Proved, Resume
 
 if TYPE_CHECKING:
@@ -87,10 +88,11 @@ class Acceptor:
             host: Where it comes from.
         """
         self.total += 1
-        slot = self._take_slot()
+        timeout = AwakeTimeout(self._kernel.config.handshake_timeout)
+        self._take_slot(slot := timeout.scope)
         adopted = False
         try:
-            with slot:
+            with timeout:
                 adopted = await self._shake_hands(stream, slot, host)
             if slot.cancelled_caught:
                 self._kernel.refusals.reject("timeout", host, None)
@@ -109,8 +111,8 @@ class Acceptor:
         else:
             self._kernel.refusals.reject(error.reason, host, None)
 
-    def _take_slot(self) -> trio.CancelScope:
-        """Return a scope with the handshake's deadline.
+    def _take_slot(self, slot: trio.CancelScope) -> None:
+        """Register the scope of a handshake.
 
         If all slots are taken, cancel the oldest handshake without a Hello, or else the
         oldest of all.
@@ -121,9 +123,7 @@ class Acceptor:
         if len(open_) >= config.handshake_slots:
             silent = (scope for scope in open_ if not self._slots[scope])
             next(silent, open_[0]).cancel()
-        slot = trio.CancelScope(deadline=trio.current_time() + config.handshake_timeout)
         self._slots[slot] = False
-        return slot
 
     async def _shake_hands(
         self, stream: Stream, slot: trio.CancelScope, host: str

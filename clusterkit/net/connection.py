@@ -21,6 +21,7 @@ from clusterkit.errors import ProtocolError
 from clusterkit.logs import log
 from clusterkit.net.timer import new_timer
 from clusterkit.net.transport import StreamBroken
+from clusterkit.stalls import TICK, AwakeTimeout, overslept
 from clusterkit.trio_internals import park, unpark
 
 if TYPE_CHECKING:
@@ -193,7 +194,7 @@ class Connection:
         session, halfway = self.session, self._now() + timeout / 2
         ping = session.queue_ping()
         self.flush()
-        with trio.move_on_after(timeout):
+        with AwakeTimeout(timeout):
             while session.last_pong < ping:
                 if self._answered is None or self._answered.is_set():
                     self._answered = trio.Event()  # else another task waits on it
@@ -314,10 +315,12 @@ class Connection:
         """Send Acks and Pings when they are due; detach when the peer is dead."""
         while True:
             await self._timer.wait_until(self.session.next_deadline)
+            if late := overslept(self.session.next_deadline()):
+                self.session.oversleep(late, trio.current_time())
             if not self.session.on_time(trio.current_time()):
-                # If a handler has blocked the event loop, the peer's bytes may have
-                # arrived. Let the reader receive them before judging again.
-                await trio.lowlevel.checkpoint()
+                # Let the reader receive what has arrived. After a stall, the peer may
+                # need a moment, too: it may share this process or machine.
+                await trio.sleep(TICK if late else 0)
                 if not self.session.on_time(trio.current_time()):
                     self.detach("dead")
             if self.session.has_work:

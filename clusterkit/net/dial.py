@@ -109,7 +109,7 @@ class Dial:
     async def _try(self, cookie: bytes) -> Refused | None:
         """Dial with one cookie; return the refusal, or None if there is a session."""
         timed = self._timed = TimedDial(self._kernel.dial_times, self._kernel.transport)
-        with timed.scope:
+        with timed.timeout:
             stream = await timed.connect(self._address)
             try:
                 refused = await self._shake_hands(stream, cookie)

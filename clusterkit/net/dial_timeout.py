@@ -10,6 +10,8 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 import trio
 
+from clusterkit.stalls import AwakeTimeout
+
 if TYPE_CHECKING:
     from clusterkit.names import Address
     from clusterkit.net.transport import Connector, Stream
@@ -76,19 +78,21 @@ class DialTimes:
 class TimedDial:
     """Connects to an address within a time limit, which then applies to the handshake.
 
-    Call `connect` and complete the handshake inside of `scope`. If that ends it,
+    Call `connect` and complete the handshake inside of `timeout`. If that ends it,
     `timeout_text` says why.
 
     Args:
         connector: Opens the stream.
 
     Attributes:
-        scope: Is cancelled when the time is up.
+        timeout: Ends its block when the time is up.
+        scope: The scope of that block.
         took: The seconds that connecting took, None before that.
     """
 
     def __init__(self, times: DialTimes, connector: Connector) -> None:
-        self.scope = trio.CancelScope()
+        self.timeout = AwakeTimeout()
+        self.scope = self.timeout.scope
         self.took: float | None = None
         self._times = times
         self._connector = connector
@@ -113,7 +117,8 @@ class TimedDial:
             if trio.current_time() >= self.scope.deadline:
                 self._times.note_silence(address)
             raise
-        self.took = trio.current_time() - self._since
+        self.timeout.count()
+        self.took = trio.current_time() - self._since - self.timeout.stalled
         self._times.note_answer(address, self.took)
         self._set_limit(self._times.to_shake_hands(self.took))
         return stream
@@ -131,7 +136,7 @@ class TimedDial:
     def _set_limit(self, seconds: float) -> None:
         self._limit = seconds
         self._since = trio.current_time()
-        self.scope.deadline = self._since + seconds
+        self.timeout.restart(seconds)
 
 
 def _put(values: dict[Address, V], address: Address, value: V) -> None:

@@ -19,6 +19,7 @@ import trio
 
 from clusterkit.frozen import frozen
 from clusterkit.logs import LogThrottle, log
+from clusterkit.stalls import fail_after_awake
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -139,7 +140,7 @@ class HostLookups:
     async def _wait(self, host: str, lookup: _Lookup) -> None:
         lookup.waiting += 1
         try:
-            with trio.fail_after(WITHIN):
+            with fail_after_awake(WITHIN):
                 await lookup.over.wait()
         except trio.TooSlowError:
             raise LookupFailed(f"no name server answered in {WITHIN:g} s") from None

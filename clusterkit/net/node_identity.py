@@ -50,7 +50,7 @@ async def identify_node(kernel: Kernel, address: Address) -> NodeIdentity:
     """
     await look_up(kernel.transport, address)
     dial = TimedDial(kernel.dial_times, kernel.transport)
-    with dial.scope:
+    with dial.timeout:
         async with connect_as_client(
             address,
             tuple(kernel.cookies),

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 import trio
 
 from clusterkit.net.retry_policy import TIME, TRIES, Verdict
+from clusterkit.stalls import AwakeTimeout
 
 if TYPE_CHECKING:
     from random import Random
@@ -130,7 +131,8 @@ class Reconnect:
         """
         link = self._link
         while True:
-            await trio.sleep(self._config.down_after)
+            with AwakeTimeout(self._config.down_after):
+                await trio.sleep_forever()
             if link.dial is not None and link.dial.is_slow:
                 await link.dial.ended.wait()
             # A task that is already scheduled runs on after `cancel`, in the next outage.

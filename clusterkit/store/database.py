@@ -30,6 +30,7 @@ from clusterkit.core.backoff import Backoff
 from clusterkit.core.histogram import Histogram
 from clusterkit.errors import StoreDown, StoreError, StoreReadOnly
 from clusterkit.logs import LogThrottle, log
+from clusterkit.stalls import AwakeTimeout
 from clusterkit.store.engine import READS, Attempt, Mode, ReadOnly, Unavailable
 from clusterkit.store.schema import prepare
 
@@ -187,7 +188,7 @@ class Database:
         is_guarded = needs_standby and self.id and self._epoch is not None
         while True:
             began = trio.current_time()
-            with trio.CancelScope(deadline=began + seconds) as scope:
+            with AwakeTimeout(seconds) as scope:
                 self._requests[scope] = None
                 try:
                     while True:
@@ -370,7 +371,7 @@ class Database:
         """Return whether the build of an index explains why a write has timed out."""
         has_built = getattr(self._engine, "has_built", None)
         if has_built is not None and not self.is_closed:
-            with trio.move_on_after(BUILD_LOOK):
+            with AwakeTimeout(BUILD_LOOK):
                 return await has_built(self.timeout) and not self.is_closed
         return False
 

@@ -23,6 +23,7 @@ import trio
 from trio.abc import Clock
 
 from clusterkit.actors.tasks import current_run
+from clusterkit.stalls import current_ticker
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Generator, Iterator
@@ -165,6 +166,8 @@ class VirtualClock(Clock):
         courier: The network's courier, which this clock drives from now on.
     """
 
+    reports_stalls = True  # see `stalls.Ticker`
+
     def __init__(self, courier: Courier) -> None:
         courier.driven = True
         self._courier = courier
@@ -258,13 +261,15 @@ class Scheduler:
         """Stop running a task and all tasks in its nurseries, until `resume`.
 
         Their deadlines still expire, and what they wait for still happens. They notice
-        it when they run again.
+        it when they run again. Only an `AwakeTimeout` stops with them.
         """
         self._held.setdefault(task, [])
+        self._report_stalls()
 
     def resume(self, task: trio.lowlevel.Task) -> None:
         """Run a paused task and those in its nurseries again."""
         _run.GLOBAL_RUN_CONTEXT.runner.runq.extend(self._held.pop(task, ()))
+        self._report_stalls()
 
     def shuffle(self, batch: list[Any]) -> None:
         """Put runnable tasks into a random order, without the paused ones."""
@@ -287,14 +292,19 @@ class Scheduler:
 
     def _hold(self, task: trio.lowlevel.Task) -> bool:
         """Keep a runnable task for `resume` if it is paused; return whether it is."""
+        if (root := self._paused_root(task)) is not None:
+            self._held[root].append(task)
+        return root is not None
+
+    def _report_stalls(self) -> None:
+        current_ticker().note_paused(lambda task: self._paused_root(task) is not None)
+
+    def _paused_root(self, task: trio.lowlevel.Task) -> trio.lowlevel.Task | None:
         above: trio.lowlevel.Task | None = task
-        while above is not None:
-            if above in self._held:
-                self._held[above].append(task)
-                return True
+        while above is not None and above not in self._held:
             nursery = above.parent_nursery
             above = nursery.parent_task if nursery is not None else None
-        return False
+        return above
 
 
 _sleep, _sleep_until = trio.sleep, trio.sleep_until

@@ -6,7 +6,7 @@ import json
 from contextlib import aclosing, suppress
 from typing import TYPE_CHECKING, Any, Final
 
-import trio
+from clusterkit.stalls import AwakeTimeout
 
 if TYPE_CHECKING:
     from starlette.requests import Request
@@ -28,7 +28,7 @@ async def read_body(request: Request, most: int) -> bytes:
     from starlette.requests import ClientDisconnect  # noqa: PLC0415 - an extra
 
     parts, size = [], 0
-    with trio.move_on_after(BODY_WITHIN), suppress(ClientDisconnect):
+    with AwakeTimeout(BODY_WITHIN), suppress(ClientDisconnect):
         async with aclosing(request.stream()) as stream:
             async for part in stream:
                 size += len(part)

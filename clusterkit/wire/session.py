@@ -151,6 +151,7 @@ class Session:
         "_records_in",
         "_send_seal",
         "_sent_frames",
+        "_silent_since",
         "_timed_ping",
         "ack_due",
         "active",
@@ -194,7 +195,7 @@ class Session:
         self._bytes_in = self._records_in = 0  # since the last Ack
         self._pings = 0
         self._pinged = now
-        self.last_received = self.active = now
+        self.last_received = self._silent_since = self.active = now
         self.peer_left = self.has_backlog = False
         self.last_pong = 0
         self.round_trip: float | None = None
@@ -305,6 +306,12 @@ class Session:
             self.queue_ping()
         return True
 
+    def oversleep(self, seconds: float, now: float) -> None:
+        """Do not count a stall of this process, which has just ended, against the peer."""
+        since = max(self.last_received, self._silent_since)
+        self._silent_since = min(since + seconds, now)
+        self._began += seconds
+
     def next_deadline(self) -> float:
         """Return when to call `on_time` next."""
         due = min(self._ping_due(), self._dead_at())
@@ -345,7 +352,7 @@ class Session:
         causes one, and so does a peer that sends single bytes.
         """
         return min(
-            self.last_received + self._limits.dead_after,
+            max(self.last_received, self._silent_since) + self._limits.dead_after,
             self._began + self._limits.frame_timeout,
         )
 

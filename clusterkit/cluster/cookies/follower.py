@@ -15,6 +15,7 @@ import trio
 from clusterkit.cluster.cookies.file import parse_cookie_file
 from clusterkit.errors import ConfigError
 from clusterkit.logs import log
+from clusterkit.stalls import AwakeTimeout
 from clusterkit.wire.seal import stretch
 
 if TYPE_CHECKING:
@@ -88,7 +89,7 @@ class CookieFollower:
 
     async def _read_in_time(self) -> tuple[bytes, ...]:
         if not self._reading.locked():
-            with trio.move_on_after(READ_TIMEOUT):
+            with AwakeTimeout(READ_TIMEOUT):
                 return tuple(await self._run_blocking(self._read))
         raise ConfigError(f"reading the cookie file {self.file} takes too long")
 

@@ -21,6 +21,7 @@ import trio
 from clusterkit.cluster.reserved_names import MEMBERS
 from clusterkit.core.swim import ALIVE, MAX_ACCUSERS, SUSPECT
 from clusterkit.errors import ClusterError
+from clusterkit.stalls import AwakeTimeout, overslept
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -48,9 +49,6 @@ for its probe, and that link stays open for a while."""
 WATCHED: Final = 30.0
 """Seconds for which a member is monitored that did not answer a request to probe
 another."""
-
-LATE: Final = 0.5
-"""Seconds. If a check is late by more, this node itself was not running meanwhile."""
 
 
 class FailureDetector:
@@ -99,18 +97,22 @@ class FailureDetector:
         """Check the monitored members until cancelled."""
         expected = trio.current_time() + TICK
         while True:
-            await trio.sleep_until(expected)
-            now = trio.current_time()
-            if now - expected > LATE:
-                self._liveness.oversleep(now - expected)
-                self._silence_detector.oversleep(now - expected, now)
+            if await self._oversleeps(expected):
                 # First read what arrived while this node was not running.
-                await trio.sleep(TICK)
-                now = trio.current_time()
+                await self._oversleeps(trio.current_time() + TICK)
+            now = trio.current_time()
             self._check(now)
             expected = now + TICK
             if self._can_skip_check(expected):
                 expected += TICK
+
+    async def _oversleeps(self, due: float) -> bool:
+        """Sleep until a time; return whether this node has stalled, which is no silence."""
+        await trio.sleep_until(due)
+        if late := overslept(due):
+            self._liveness.oversleep(late)
+            self._silence_detector.oversleep(late, trio.current_time())
+        return bool(late)
 
     def _can_skip_check(self, when: float) -> bool:
         """Return whether a check at time `when` would find nothing new."""
@@ -208,7 +210,7 @@ class FailureDetector:
         answer to a Ping.
         """
         answers: list[bool] = []
-        with trio.move_on_after(2 * self._answer_timeout):  # longer than their calls
+        with AwakeTimeout(2 * self._answer_timeout):  # longer than their calls
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(
                     self._ping, name, answers, nursery.cancel_scope.cancel

@@ -18,6 +18,7 @@ from clusterkit.core.swim_validation import plain_claims, read_claims
 from clusterkit.errors import ClusterError, NotInRing
 from clusterkit.frozen import frozen
 from clusterkit.names import check_name, check_timeout
+from clusterkit.stalls import AwakeTimeout
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -249,7 +250,7 @@ class Members(MemberActor):
         timeout = self._checked(check_timeout, timeout)
         if not self._neighbourhood.is_member(self._checked(check_name, name)):
             return False
-        with trio.move_on_after(min(timeout, self._runtime.config.call_timeout)):
+        with AwakeTimeout(min(timeout, self._runtime.config.call_timeout)):
             try:
                 await self._runtime.call(name, NODE, "ping", (), {}, None)
             except ClusterError:

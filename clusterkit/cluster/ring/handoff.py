@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from clusterkit.core.ring.state import Message
+from clusterkit.stalls import AwakeTimeout
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -118,7 +119,7 @@ class Handoff:
                 await confirmed.wait()
                 return
         asked += self._offer(effect, left, UNCONNECTED)
-        with trio.move_on_after(CANDIDATE_TIME if asked else 0):
+        with AwakeTimeout(CANDIDATE_TIME if asked else 0):
             await confirmed.wait()
 
     def _close_links(self, names: Iterable[str]) -> None:

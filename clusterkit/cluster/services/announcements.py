@@ -23,6 +23,7 @@ from clusterkit.cluster.state.reconciliation import plain
 from clusterkit.core.state_validation import read_parts
 from clusterkit.core.swim import SUSPECT
 from clusterkit.errors import ClusterError, DecodeError
+from clusterkit.stalls import AwakeTimeout
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -156,7 +157,7 @@ class Announcements:
 
     async def _check(self, node: str, claimed: int, scope: trio.CancelScope) -> None:
         """Let a node's keys count once new ones arrive, it answers, or time is up."""
-        with scope, trio.move_on_after(HIDDEN_FOR):
+        with scope, AwakeTimeout(HIDDEN_FOR):
             while True:
                 with trio.move_on_after(ASKS_AFTER):
                     while self._is_in_doubt(node):  # noqa: ASYNC110 - there is no event

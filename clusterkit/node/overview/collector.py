@@ -17,6 +17,7 @@ from clusterkit.errors import CallTimeout, ClusterError, NoSuchHandler
 from clusterkit.node.overview.serialization import from_plain
 from clusterkit.node.overview.snapshot import NodeReport
 from clusterkit.runtime.faults import text_of
+from clusterkit.stalls import AwakeTimeout
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -71,9 +72,7 @@ class Collector:
         ]
         for group in filter(None, groups):
             self._runtime.spawn(self._ask_group, group, rows, interval)
-        with trio.move_on_after(
-            RELAY_PATIENCE + 2 * PATIENCE if is_large else PATIENCE
-        ):
+        with AwakeTimeout(RELAY_PATIENCE + 2 * PATIENCE if is_large else PATIENCE):
             for done in sound.values():
                 await done.wait()
         for name in self._open:

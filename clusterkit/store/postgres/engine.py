@@ -11,6 +11,7 @@ import psycopg
 import trio
 
 from clusterkit.errors import StoreError, StoreFull, StoreReadOnly
+from clusterkit.stalls import AwakeTimeout
 from clusterkit.store.dialect import Dialect
 from clusterkit.store.engine import (
     READS,
@@ -95,7 +96,7 @@ class PostgresEngine(Pool):
         connection = self._connection()
         own = Pool(lambda: connection, transactions=0)
         try:
-            with trio.move_on_after(self._timeout) as scope:
+            with AwakeTimeout(self._timeout) as scope:
                 is_listening = await own.run(connection.subscribe, "read", Attempt())
             if scope.cancelled_caught:
                 raise Unavailable("no answer")
