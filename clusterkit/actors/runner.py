@@ -27,6 +27,9 @@ class Event(Protocol):
     def set(self) -> None:
         """Wake those who wait."""
 
+    def is_set(self) -> bool:
+        """Return whether it was set."""
+
     async def wait(self) -> object:
         """Wait until it is set."""
 

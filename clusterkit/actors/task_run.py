@@ -9,6 +9,7 @@ from typing import (
     TYPE_CHECKING,
     Any,
     Literal,
+    ParamSpec,
     Protocol,
     TypeVar,
     TypeVarTuple,
@@ -16,12 +17,15 @@ from typing import (
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Sequence
+    from collections.abc import Awaitable, Callable, Mapping, Sequence
     from contextlib import AbstractAsyncContextManager
     from datetime import datetime
 
+    from clusterkit.actors.ref import ActorRef, D
+    from clusterkit.actors.tasks import PublicTask
     from clusterkit.names import Duration
 
+P = ParamSpec("P")
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
 
@@ -30,7 +34,7 @@ class TaskRun:
     """One run of a task, as the task and its `ended` hook get it.
 
     A durable task starts from its top after a crash, a move or a long wait. With `step`,
-    `update`, `until` and `sleep` it skips the work that it has finished:
+    `update`, `until`, `sleep` and `child` it skips the work that it has finished:
 
         receipt = await run.step("charge", charge, cents)
         if await run.until("approval", lambda: self.state.approved, timeout=3600):
@@ -46,7 +50,8 @@ class TaskRun:
     running then. The hook waits for all tries.
 
     After a deploy, an added step runs, a removed one is ignored, and a renamed one runs again.
-    A task has at most 10,000 steps and 16 MiB of results. The commit of its hook deletes them.
+    A task has at most 10,000 steps, 10,000 children and 16 MiB of results. The commit of its
+    hook deletes them.
     After the first refusal it may store 1,000 more steps of 1 KiB each, so it can compensate.
 
     A task whose steps all wait does not keep its entity in memory. When the entity goes idle,
@@ -270,6 +275,61 @@ class TaskRun:
         """
         await self._step_runner().sleep(name, duration)
 
+    async def child(
+        self,
+        name: str,
+        ref: ActorRef[D],
+        task: PublicTask[D, P, T],
+        /,
+        *args: P.args,
+        **kwargs: P.kwargs,
+    ) -> T:
+        """Start a public task, wait for its end, and store its outcome as a step.
+
+            receipts = await asyncio.gather(*(
+                run.child(to, self.node.entity(Mail, to), Mail.send, to) for to in readers
+            ))
+
+        The child has a task key of its own, which names this step. So many children can share
+        an entity, also that of their parent. `ref.result` does not see them.
+        Middleware sees the start as a post to the task.
+
+        The result is stored by the task's return annotation, as for `step`. The parent waits
+        while the child is stuck. If the child is erased, it waits until it is cancelled.
+
+        A waiting parent can be parked. With more than about 200 children, it stays in memory
+        while their outcomes arrive, since each would make it replay all.
+
+        Args:
+            name: As for `step`.
+            ref: The child's entity, from `self.node.entity`.
+            task: A task with `public=True`, as an attribute of its class.
+            args: Its arguments after `run`, as for a post. Like the entity's key, they must
+                be the same at each start; see `step`.
+            kwargs: Its keyword arguments.
+
+        Raises:
+            Rejected: The child has raised this, or middleware has refused its start with it.
+            StepFailed: The child has failed otherwise, or its start has failed 12 times.
+                The `type` is `Cancelled` if it was cancelled or its entity deleted. It is
+                `EncodeError` if the parent has no room for the result.
+            TypeError: The task is not public, or the arguments do not fit it.
+            EncodeError, MessageTooLarge: The arguments cannot be stored.
+            ConfigError: The name or the place is wrong, as for `step`; or the task has 10,000
+                children. For more, give each child a part of the work to fan out.
+
+        Guarantees:
+            The child starts once. When the parent ends or is deleted, its open children are
+            cancelled, and so are theirs. The parent does not wait for that. To let a task
+            outlive its starter, post it in `update`.
+
+        Cancellation:
+            Cancels the child with the parent's next new step, or once the parent only waits.
+            Parking, a move and a stuck parent cancel no child.
+        """
+        result: T = await self._step_runner().child(name, ref, task, args, kwargs)
+        return result
+
     def _step_runner(self) -> StepBackend:
         raise RuntimeError(
             f"no actor runs the task {label(self.name, self.key)}, so it has no steps"
@@ -297,6 +357,16 @@ class StepBackend(Protocol):
 
     async def sleep(self, name: str, duration: object) -> None:
         """See `TaskRun.sleep`."""
+
+    async def child(
+        self,
+        name: str,
+        ref: object,
+        task: object,
+        args: Sequence[Any],
+        kwargs: Mapping[str, Any],
+    ) -> Any:
+        """See `TaskRun.child`."""
 
     @property
     def try_number(self) -> int:

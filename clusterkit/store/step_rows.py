@@ -12,6 +12,7 @@ name is the id of its task.
 from __future__ import annotations
 
 import json
+from contextlib import suppress
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
@@ -26,6 +27,10 @@ if TYPE_CHECKING:
 WITH_STEPS: Final = "/steps"
 """Follows the name in the record of a task that has stored steps. Release 0.2.0 would run
 those steps again, but it leaves a task with an unknown name alone."""
+
+CHILD: Final = "/child"
+"""Follows the name in the record of a child, before `WITH_STEPS`. Release 0.3.0 would not tell
+its parent, but it leaves this name alone, too."""
 
 PARKED: Final = "parked"
 """The state in the record of a task that waits in the store, and on no host."""
@@ -77,7 +82,7 @@ class Step(NamedTuple):
 
     Attributes:
         status: See `DONE`.
-        verb: The method of `TaskRun`: `step`, `update`, `until` or `sleep`.
+        verb: The method of `TaskRun`: `step`, `update`, `until`, `sleep` or `child`.
         began: When its first try began.
         took: The time from then until this row was written.
         tries: The tries that have failed.
@@ -195,7 +200,40 @@ def open_range(task: int) -> tuple[str, str]:
 
 def task_name(stored: str) -> str:
     """Return the name of the method, from the column `name` of a task record."""
-    return stored.removesuffix(WITH_STEPS)
+    return stored.removesuffix(WITH_STEPS).removesuffix(CHILD)
+
+
+def is_child(stored: str) -> bool:
+    """Return whether that column belongs to a child."""
+    return stored.removesuffix(WITH_STEPS).endswith(CHILD)
+
+
+class Parent(NamedTuple):
+    """The step that has started a child.
+
+    Attributes:
+        entity: The parent's entity, as `kind/key`.
+        task: The id of its task record. So a later run gets no outcome of an earlier one.
+        step: The name of the step.
+    """
+
+    entity: str
+    task: int
+    step: str
+
+    @property
+    def key(self) -> str:
+        """The task key of the child."""
+        return _to_json(self)
+
+    @classmethod
+    def parse(cls, key: str) -> Parent | None:
+        """Return the parent that a task key names; None for any other key."""
+        with suppress(ValueError):
+            match json.loads(key):
+                case [str(entity), int(task), str(step)]:
+                    return cls(entity, task, step)
+        return None
 
 
 def make_alarms_due(kind: str, key: str, transaction: Transaction) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from concurrent.futures import Future
+from contextlib import contextmanager
 from contextvars import copy_context
 from types import coroutine
 from typing import TYPE_CHECKING, Any, Final, Protocol
@@ -15,7 +16,7 @@ from clusterkit.wire.messages import CAST
 from clusterkit.wire.values.stream_values import decode_value, encode_value
 
 if TYPE_CHECKING:
-    from collections.abc import Generator, Mapping, Sequence
+    from collections.abc import Generator, Iterator, Mapping, Sequence
 
     from clusterkit.actors.handlers import DecoratedMethod
     from clusterkit.runtime.runtime import Runtime
@@ -128,7 +129,7 @@ class TurnPost:
                     "a post in a turn takes effect once with that turn, and has no key; "
                     "leave out idempotent(…)"
                 )
-            _require_same_store(self._host, self._actor)
+            require_same_store(self._host, self._actor)
         elif turn.has_ended:
             return False
         elif self._key is not None:  # only a turn of the receiver can store the key
@@ -140,24 +141,37 @@ class TurnPost:
     def _add(self) -> None:
         """Show the post to the sender's middleware, as a cast to itself, and add it."""
         sender, actor, event = self._sender, self._actor, self._handler.event
-        args, kwargs, outbound = self._args, self._kwargs, sender.outbound
+        args, kwargs = self._args, self._kwargs
         check_arguments(self._handler, args, kwargs)
-        envelope = outbound.envelope(CAST, sender.name, actor, event, args, kwargs)
-        envelope.is_post = True
-        try:
-            for observe in outbound.observers:
-                observe(envelope)
+        with outgoing_post(sender, actor, event, args, kwargs) as metadata:
             if sender is not self._host:  # a client names the node of its references
                 codec = sender.kernel.codec.copy()
                 copy = decode_value(codec, encode_value(codec, [args, kwargs]))
                 if isinstance(copy, list):  # or else its delivery says what is wrong
                     args, kwargs = copy
-            post = actor, event, args, kwargs, envelope.metadata or {}
+            post = actor, event, args, kwargs, metadata
             self._host.durable.post_in_turn(self._turn, *post)
-        except BaseException as error:
-            envelope.end(error)
-            raise
-        envelope.end(None)
+
+
+@contextmanager
+def outgoing_post(
+    sender: Runtime,
+    actor: str,
+    event: str,
+    args: Sequence[Any],
+    kwargs: Mapping[str, Any],
+) -> Iterator[Mapping[str, str]]:
+    """Run a block inside the sender's middleware for a post; yield the metadata."""
+    envelope = sender.outbound.envelope(CAST, sender.name, actor, event, args, kwargs)
+    envelope.is_post = True
+    try:
+        for observe in sender.outbound.observers:
+            observe(envelope)
+        yield envelope.metadata or {}
+    except BaseException as error:
+        envelope.end(error)
+        raise
+    envelope.end(None)
 
 
 @coroutine
@@ -177,7 +191,8 @@ def check_arguments(
         raise TypeError(f"the post does not fit {name}: {error}") from None
 
 
-def _require_same_store(runtime: Runtime, actor: str) -> None:
+def require_same_store(runtime: Runtime, actor: str) -> None:
+    """Raise a `ConfigError` if the hosts of an entity would not see a post to it."""
     kind = actor.partition("/")[0]
     if others := runtime.durable.with_other_store(kind):
         raise ConfigError(

@@ -12,7 +12,7 @@ or cannot reach the store, cannot write. It restores the count with its next try
 from __future__ import annotations
 
 import logging
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Final
@@ -30,9 +30,24 @@ from clusterkit.entities.durable.posts.post import (
     event_of,
 )
 from clusterkit.entities.durable.posts.statements import POSTPONED, POSTPONED_NEW, TAKEN
+from clusterkit.entities.durable.tasks.children import receiving
+from clusterkit.entities.durable.tasks.children.sending import (
+    CANCEL,
+    OUTCOME,
+    START,
+    failure,
+    tell_parent,
+)
 from clusterkit.entities.durable.turn import Turn
 from clusterkit.entities.retry_pause import retry_pause
-from clusterkit.errors import DecodeError, NewerState, NotSaved, Stale
+from clusterkit.errors import (
+    ClusterError,
+    DecodeError,
+    NewerState,
+    NoSuchHandler,
+    NotSaved,
+    Stale,
+)
 from clusterkit.events import PostSetAside
 from clusterkit.runtime.faults import describe, is_final_rejection, text_of
 from clusterkit.runtime.local_peer import LocalPeer
@@ -115,17 +130,19 @@ class PostDelivery:
         activation, post = self._activation, self._post
         if post.tries >= MAX_TRIES:
             turn = activation.begin()
-            self._set_aside(turn, post.tries, UNFINISHED)
+            self._give_up(turn, post.tries, ClusterError(UNFINISHED), UNFINISHED)
             return turn
-        handlers = activation.server._clusterkit_handlers  # noqa: SLF001
         try:
-            content = Content.decode(
-                activation.host.store, post.data, handlers, activation.kind.retired
-            )
+            content, parent = self._decode(post.data), None
+            if content.event == START:
+                parent, data = receiving.parts_of(content)
+                content = self._decode(data)
         except DecodeError as error:
             turn = activation.begin()
             self._fail(turn, error)
             return turn
+        if content.event in (CANCEL, OUTCOME):
+            return self._run_for_task(content)
         if count_in_advance and not await self._count_try(with_count):
             self._on_failed_commit()
             return None
@@ -135,8 +152,12 @@ class PostDelivery:
         turn.message_id = post.message_id
         Intent(row_id := f"{OF_POST}{post.id}").attach(turn)
         turn.observe(self._on_commit_end)
+        instead = None
+        if parent is not None:
+            trace = content.metadata.get("traceparent", "")
+            instead = partial(receiving.start, turn, record, parent, trace)
         with self._poller.releasable(self) if count_in_advance else _NO_CONTEXT:
-            await run_turn(turn)
+            await run_turn(turn, instead)
         if activation.intents and row_id in activation.intents:
             await activation.gate.wait_for_ended()  # the intent may still be queued
             forget(turn, row_id)
@@ -146,6 +167,25 @@ class PostDelivery:
             turn.add(TAKEN, (self._due, post.id))  # deletes the post
         else:
             self._fail(turn, turn.error)
+        return turn
+
+    def _decode(self, data: bytes) -> Content:
+        activation = self._activation
+        handlers = activation.server._clusterkit_handlers  # noqa: SLF001
+        return Content.decode(
+            activation.host.store, data, handlers, activation.kind.retired
+        )
+
+    def _run_for_task(self, content: Content) -> Turn:
+        """Take the cancel or the outcome of a child. No code of the application runs."""
+        turn = self._activation.begin()
+        turn.observe(self._on_commit_end)
+        try:
+            receiving.handle(turn, content)
+        except (DecodeError, NoSuchHandler) as error:
+            self._fail(turn, error)
+        else:
+            turn.add(TAKEN, (self._due, self._post.id))
         return turn
 
     def release_try(self) -> None:
@@ -201,12 +241,25 @@ class PostDelivery:
         text, is_try = self._text_of(error), counts_as_try(error)
         tries = self._post.tries + is_try
         if tries >= MAX_TRIES or is_final_rejection(error):
-            self._set_aside(turn, tries, text)
+            self._give_up(turn, tries, error, text)
             return
         self.will_retry = True
         due = self._next_try(tries if is_try else DEPLOY_FAILURES)
         self._postpone(turn, due, tries, text)
         turn.after_commit(partial(self._report_failure, tries, text))
+
+    def _give_up(self, turn: Turn, tries: int, error: BaseException, text: str) -> None:
+        """Set a post aside; but remove a child's start, since its parent goes on without it."""
+        activation, post = self._activation, self._post
+        if event_of(post.data) == START:
+            with suppress(DecodeError):  # it names no parent, so it is set aside
+                parent, data = receiving.parts_of(self._decode(post.data))
+                hides = is_secret(activation.kind.cls, event_of(data))
+                tell_parent(turn, parent, failure(activation, error, hides=hides))
+                turn.add(TAKEN, (self._due, post.id))
+                turn.after_commit(partial(self._report_failure, tries, text))
+                return
+        self._set_aside(turn, tries, text)
 
     def _set_aside(self, turn: Turn, tries: int, error: str) -> None:
         self._postpone(turn, SET_ASIDE, tries, error)

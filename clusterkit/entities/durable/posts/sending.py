@@ -77,8 +77,14 @@ def _add(turn: Turn, receiver: str, sender: str, content: Content) -> None:
     poller = activation.durables.posts
     if obeys_backlog_limit(turn):
         poller.expect_room(receiver, content.event)
+    add_post(turn, receiver, sender, content.encode(activation.host.store))
+
+
+def add_post(turn: Turn, receiver: str, sender: str, data: bytes) -> None:
+    """Let a turn write an encoded post, however long the receiver's backlog is."""
+    poller = turn.activation.durables.posts
     kind, _, key = receiver.partition("/")
-    turn.add(POSTED, (kind, key, sender, content.encode(activation.host.store)))
+    turn.add(POSTED, (kind, key, sender, data))
     poller.count(receiver)
     turn.after_undo(partial(poller.uncount, receiver))
     # A turn with many posts wakes their receivers a few at a time.

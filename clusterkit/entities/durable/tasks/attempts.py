@@ -9,6 +9,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING
 
+from clusterkit.entities.durable.tasks.children.sending import failure, tell_parent
 from clusterkit.entities.durable.tasks.lifecycle import (
     STUCK_PAUSE,
     Event,
@@ -173,4 +174,6 @@ def _report_lost(
 ) -> None:
     text = f"its task {record.label} is dropped: it gave up, and then its hook {what}"
     keep_outcome(tasks, turn, record, "failed", TaskGaveUp(text))
+    lost = failure(tasks.activation, TaskGaveUp(text), hides=False)
+    tell_parent(turn, record.parent, lost)
     turn.after_commit(partial(tasks.activation.report_lost, text))

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
+from clusterkit.entities.durable.tasks.children.sending import cancel_child
 from clusterkit.entities.durable.tasks.divergence import report_divergence
 from clusterkit.entities.durable.tasks.step_waits import SECOND, SETTLED
 from clusterkit.store.step_rows import CANCELLED, Step
@@ -76,6 +77,7 @@ class CancelledSteps:
         def store(turn: Turn) -> None:
             self.unstored -= len(taken)
             for name, new in taken.items():
+                cancel_child(turn, runner.record, name)
                 step = (runner.record.step(name) or new).noted(**new.notes)
                 runner.tasks.steps.save(turn, runner.record, name, step)
 

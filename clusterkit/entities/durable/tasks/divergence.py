@@ -109,7 +109,7 @@ class DivergenceCheck:
             self._enter_handler(runner, name)
         restarts = runner.restarts
         is_same = not restarts or restarts.repeats(runner, name, [function, *args])
-        if (step := record.steps.get(name)) is None:
+        if (step := record.acted(name)) is None:
             self._origins[name] = self._node, int(is_own), arguments
             step = record.open_steps.get(name)
         elif self._digests.get(name, arguments) != arguments or not is_same:

@@ -12,6 +12,11 @@ from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.entities.durable.tasks import attempts, hook_turn, launch, stuck
+from clusterkit.entities.durable.tasks.children.sending import (
+    WAS_CANCELLED,
+    cancel_child,
+    tell_parent,
+)
 from clusterkit.entities.durable.tasks.lifecycle import (
     CANCELLED,
     ENDED,
@@ -161,6 +166,7 @@ class DurableTasks(Tasks):
         for record in self.records:
             if not record.has_ended:
                 self.apply(turn, record, Event.END)
+                tell_parent(turn, record.parent, WAS_CANCELLED)
 
     def move_volatile(self, old: Turn, new: Turn) -> None:
         """Move the starts of the tasks that are not durable from one turn to another."""
@@ -208,6 +214,8 @@ class DurableTasks(Tasks):
         self._changes[turn][record] = status
         turn.after_undo(partial(setattr, record, "status", record.status))
         record.status = status
+        for name in record.open_steps if status is ENDED else ():
+            cancel_child(turn, record, name)
         if record.spec.durable:
             turn.add_source(self)
 

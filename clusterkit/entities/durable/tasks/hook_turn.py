@@ -10,6 +10,11 @@ from clusterkit.entities.durable import outcome
 from clusterkit.entities.durable.answers.call_attempt import message_id
 from clusterkit.entities.durable.intents import OF_HOOK, Intent
 from clusterkit.entities.durable.tasks import attempts, stuck
+from clusterkit.entities.durable.tasks.children.sending import (
+    WAS_CANCELLED,
+    outcome_of,
+    tell_parent,
+)
 from clusterkit.entities.durable.tasks.lifecycle import (
     CANCELLED,
     Event,
@@ -35,12 +40,14 @@ async def run_hook(tasks: DurableTasks, run: Run) -> None:
         return
     spec = run.spec
     turn = tasks.begin_turn(spec.hook or run.name)
+    for_parent = outcome_of(tasks.activation, record, run)
     if (bug := stuck.bug_of(run)) is not None:
         if record.is_running:
             stuck.stick(tasks, turn, record, bug, "task")
             tasks.activation.end(turn)
             return
         run.outcome, run.result, run.error = "cancelled", None, None
+        for_parent = WAS_CANCELLED
     if spec.durable:
         name = tasks.activation.name
         turn.message_id = partial(message_id, "task", name, record.id)
@@ -49,12 +56,9 @@ async def run_hook(tasks: DurableTasks, run: Run) -> None:
     status = record.status
     tasks.apply(turn, record, Event.END)
     if spec.hook is not None:
-        hook: Callable[[], Any] = partial(
-            run_method, tasks.server, getattr(tasks.server, spec.hook), run
-        )
-        if spec.durable:
-            hook = partial(Intent(f"{OF_HOOK}{record.id}").run, turn, hook)
-        await outcome.run_info(turn, hook, may_crash=not spec.is_saga)
+        await _call_hook(turn, record, run, spec.hook)
+    if turn.error is None:  # it follows the posts of the hook
+        tell_parent(turn, record.parent, for_parent)
     refusal = turn.intent.refusal if turn.intent else None
     if turn.error is not None and (refusal or record.can_be_stuck):
         stuck.stick(tasks, turn, record, refusal or turn.error, "hook")
@@ -64,6 +68,14 @@ async def run_hook(tasks: DurableTasks, run: Run) -> None:
         _note_retry(tasks, turn, record, status)
     attempts.open_next(tasks, turn, record)
     tasks.activation.end(turn)
+
+
+async def _call_hook(turn: Turn, record: TaskRecord, run: Run, name: str) -> None:
+    server, spec = run.tasks.server, run.spec
+    hook: Callable[[], Any] = partial(run_method, server, getattr(server, name), run)
+    if spec.durable:
+        hook = partial(Intent(f"{OF_HOOK}{record.id}").run, turn, hook)
+    await outcome.run_info(turn, hook, may_crash=not spec.is_saga)
 
 
 def _note_retry(

@@ -10,7 +10,7 @@ A task stays in memory while it has `volatile_state`.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from clusterkit.entities.durable.tasks import attempts
 from clusterkit.entities.durable.tasks.lifecycle import (
@@ -19,7 +19,7 @@ from clusterkit.entities.durable.tasks.lifecycle import (
     allows,
 )
 from clusterkit.entities.durable.tasks.step_runner import runner_of
-from clusterkit.entities.durable.tasks.step_waits import SECOND
+from clusterkit.entities.durable.tasks.step_waits import DAY, SECOND
 from clusterkit.store.log_rows import MOVED
 from clusterkit.store.step_rows import OPEN
 
@@ -30,10 +30,6 @@ if TYPE_CHECKING:
     from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
     from clusterkit.entities.durable.tasks.task_record import TaskRecord
     from clusterkit.entities.durable.turn import Turn
-
-DAY: Final = 86_400 * SECOND
-"""A parked task wakes within this time. So it notices a change of its conditions by a deploy,
-and a change of its state by an older host."""
 
 
 class Parking:

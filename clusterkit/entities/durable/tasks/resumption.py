@@ -16,7 +16,7 @@ from clusterkit.entities.durable.tasks.task_record import (
     status_of,
 )
 from clusterkit.errors import Stale
-from clusterkit.store.step_rows import task_name
+from clusterkit.store.step_rows import Parent, is_child, task_name
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -44,6 +44,7 @@ def resume(
             recovery.report_unknown(name, task)
             continue
         record = TaskRecord(spec, key, id_, data)
+        record.parent = Parent.parse(key) if is_child(stored_name) else None
         event = Event.RELOAD if id_ in unrecorded else Event.LOAD
         record.committed = transition(status_of(row), event, spec.attempts)
         record.status = record.committed

@@ -82,7 +82,7 @@ class StepOrder:
         self._is_alone = (
             len(self._replay.reached_at) == 1 and not self._replay.unreached
         )
-        is_stored = name in self._record.steps
+        is_stored = self._record.acted(name) is not None
         if is_stored or is_delayed or self._replay.unreached:
             self._must_settle, self._passes = True, 0
         if is_stored:

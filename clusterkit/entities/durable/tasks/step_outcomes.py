@@ -9,6 +9,7 @@ from clusterkit.actors.durable import state_codec
 from clusterkit.actors.log import entry_codec, logs_of
 from clusterkit.entities.durable.encoded_answer import encode_error, error_in
 from clusterkit.entities.durable.tasks.step_log import report_changes, report_step
+from clusterkit.entities.durable.tasks.step_quota import refusal_of
 from clusterkit.entities.durable.tasks.step_times import checked_expiry
 from clusterkit.entities.durable.tasks.step_waits import LONGEST_PAUSE, SECOND
 from clusterkit.entities.durable.tasks.task_errors import stored_error
@@ -83,7 +84,7 @@ def conclude(
     if (
         step.verb == "step"
         and isinstance(outcome, bytes)
-        and (refusal := runner.quota.refusal_of(outcome))
+        and (refusal := refusal_of(runner.record, outcome))
     ):
         if runner.record.spec.is_saga:
             hold(runner, name, step, refusal, turn)
@@ -175,6 +176,8 @@ def decode(
     """Return the result and the error of a finished step; `codec` is that of its try."""
     step = runner.record.steps[name]
     if step.status == DONE:
+        if "secret" in step.notes:  # the class of its child has secrets
+            codec = result_codec(function, is_secret=True)
         return (codec or codec_for(runner, verb, function)).decode(step.result), None
     if step.status == FAILED:
         return None, StepFailed(name, step.error_type, step.error_message)

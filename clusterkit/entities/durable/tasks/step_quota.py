@@ -15,7 +15,8 @@ if TYPE_CHECKING:
     from clusterkit.entities.durable.tasks.task_record import TaskRecord
 
 MAX_STEPS: Final = 10_000
-"""The steps that make a task full. Each load of its entity reads them."""
+"""The steps that make a task full; it may have as many children beside them. Each load
+of its entity reads them."""
 
 RESERVE: Final = 1000
 """The steps that a full task may begin after its first refusal."""
@@ -38,42 +39,46 @@ class StepQuota:
     def __init__(self, record: TaskRecord, ask: Callable[..., Any]) -> None:
         self._record = record
         self._ask = ask
-        self._count = len(record.all_steps())
+        steps = record.all_steps().values()
+        children = sum(step.verb == "child" for step in steps)
+        self._counts = [len(steps) - children, children]
         self.was_refused = False
         self.reserved: set[str] = set()
 
     def __repr__(self) -> str:
-        return f"<StepQuota of {self._record.label} steps={self._count}>"
+        return f"<StepQuota of {self._record.label} steps={sum(self._counts)}>"
 
-    async def admit(self, name: str) -> None:
+    async def admit(self, name: str, *, is_child: bool) -> None:
         """Count a step that the run comes to; raise `ConfigError` if it has no room."""
         record = self._record
         if name not in record.steps and name not in record.open_steps:
-            if not self._has_room():
+            if not self._has_room(self._counts[is_child]):
                 try:  # branches that begin beside this one must not use up the reserve
                     await self._ask(trio.lowlevel.cancel_shielded_checkpoint)
                 finally:
                     self.was_refused = True
                 raise ConfigError(
                     f"{record.label_of(name)} cannot begin: a task has at most "
-                    f"{MAX_STEPS:,} steps and {MAX_RESULT >> 20} MiB of results, and then "
+                    f"{MAX_STEPS:,} {'children' if is_child else 'steps'} and "
+                    f"{MAX_RESULT >> 20} MiB of results, and then "
                     f"{RESERVE:,} small steps to compensate; let it return, and start it "
                     "again in its hook"
                 )
-            self._count += 1
+            self._counts[is_child] += 1
         if self.was_refused:
             self.reserved.add(name)
 
-    def _has_room(self) -> bool:
+    def _has_room(self, count: int) -> bool:
         if self.was_refused:
-            return max(len(self.reserved), self._count - MAX_STEPS) < RESERVE
-        return self._count < MAX_STEPS and self._record.result_bytes < MAX_RESULT
+            return max(len(self.reserved), count - MAX_STEPS) < RESERVE
+        return count < MAX_STEPS and self._record.result_bytes < MAX_RESULT
 
-    def refusal_of(self, result: bytes) -> EncodeError | None:
-        """Return the error for a result for which the task has no room."""
-        if len(result) <= SMALL_RESULT or self._record.result_bytes < MAX_RESULT:
-            return None
-        return EncodeError(
-            f"the task has {MAX_RESULT >> 20} MiB of results already, so a further one may "
-            f"have {SMALL_RESULT:,} bytes; keep their content elsewhere, and return references"
-        )
+
+def refusal_of(record: TaskRecord, result: bytes) -> EncodeError | None:
+    """Return the error for a result for which a task has no room."""
+    if len(result) <= SMALL_RESULT or record.result_bytes < MAX_RESULT:
+        return None
+    return EncodeError(
+        f"the task has {MAX_RESULT >> 20} MiB of results already, so a further one may "
+        f"have {SMALL_RESULT:,} bytes; keep their content elsewhere, and return references"
+    )

@@ -1,7 +1,7 @@
 """`StepRunner`: the steps and waits of one run of a durable task.
 
-A task always starts from its top. Each *verb* (`step`, `update`, `until`, `sleep`) works
-until its name has a finished step in the store, and then returns what that step holds. So
+A task always starts from its top. Each *verb* (`step`, `update`, `until`, `sleep`, `child`)
+works until its name has a finished step in the store, and then returns what that step holds. So
 the first run and all later ones get the same result or error.
 
 The verbs run in the task's own code, on trio or on asyncio. They change stored steps only
@@ -27,6 +27,7 @@ from clusterkit.actors.ref import with_answer_type
 from clusterkit.actors.secrecy import is_secret
 from clusterkit.entities.durable.tasks import step_outcomes
 from clusterkit.entities.durable.tasks.cancelled_steps import CancelledSteps
+from clusterkit.entities.durable.tasks.children.child_step import ChildStep
 from clusterkit.entities.durable.tasks.delayed_steps import DelayedSteps
 from clusterkit.entities.durable.tasks.divergence import DivergenceCheck
 from clusterkit.entities.durable.tasks.expired_timers import ExpiredTimers
@@ -36,7 +37,7 @@ from clusterkit.entities.durable.tasks.step_arguments import copies_of
 from clusterkit.entities.durable.tasks.step_commits import StepCommits
 from clusterkit.entities.durable.tasks.step_function import with_function
 from clusterkit.entities.durable.tasks.step_order import PASSES, StepOrder
-from clusterkit.entities.durable.tasks.step_quota import StepQuota
+from clusterkit.entities.durable.tasks.step_quota import StepQuota, refusal_of
 from clusterkit.entities.durable.tasks.step_times import NO_EXPIRY, checked_expiry
 from clusterkit.entities.durable.tasks.step_try import StepTry, current_try
 from clusterkit.entities.durable.tasks.step_turn import StepTurn
@@ -65,7 +66,7 @@ from clusterkit.store.step_rows import (
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Iterator, Sequence
+    from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 
     from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
     from clusterkit.entities.durable.tasks.task_record import TaskRecord
@@ -236,6 +237,26 @@ class StepRunner:
             if self.restarts:
                 await self.restarts.after(self, name)
 
+    async def child(
+        self,
+        name: str,
+        ref: object,
+        task: object,
+        args: Sequence[Any],
+        kwargs: Mapping[str, Any],
+    ) -> Any:
+        """Start a public task, unless an earlier run has; then wait for its outcome."""
+        child = ChildStep(self, ref, task)
+        name = await self._admit(name, is_child=True)
+        with self._verb(
+            name, None, (child.entity, child.spec.name, *args, *kwargs.values())
+        ):
+            await self._begin(name, "child")
+            if self.record.acted(name) is None:
+                await child.start(name, args, kwargs)
+            await child.wait(name)
+            return await self._result(name, "child", child.spec.function)
+
     @property
     def try_number(self) -> int:
         """The number of the try that the calling code runs in."""
@@ -307,7 +328,7 @@ class StepRunner:
         self.delayed.enter(self, name)
         if "cancelled" in self.record.notes_of(name):
             await self.cancelled.wait(self, name)
-        barrier, is_finished = self._tries.barrier, name in self.record.steps
+        barrier, is_finished = self._tries.barrier, self.record.acted(name) is not None
         if verb == "step" and not is_finished:
             self._tries.add(name)
         is_delayed = name in self.delayed.after
@@ -325,7 +346,7 @@ class StepRunner:
         if has_note and verb == "step":  # the others act only by their commits
             step = self.waits.current(name, verb)
             await self.commits.commit(partial(step_outcomes.save, self, name, step))
-        if barrier is not None and verb in ("step", "update"):
+        if barrier is not None and verb in ("step", "update", "child"):
             await self._ask(self._tries.wait, barrier)
         self.commits.require_alive()
 
@@ -349,7 +370,9 @@ class StepRunner:
         """Copy the arguments for a saga, since a later start would miss a try's changes."""
         return copies_of(args) if self.run.spec.is_saga else args
 
-    async def _admit(self, name: str, *functions: object) -> str:
+    async def _admit(
+        self, name: str, *functions: object, is_child: bool = False
+    ) -> str:
         """Check a verb, which has a function or none; return its name as plain text."""
         self.runtime.thread.require()
         record, name = self.record, check_text(name, "the name of a step", MAX_NAME)
@@ -365,7 +388,7 @@ class StepRunner:
                 "pass the function and its arguments, and do not call it"
             )
         await self.expired.admit(self, name)
-        await self.quota.admit(name)
+        await self.quota.admit(name, is_child=is_child)
         return name
 
     def _within(self, seconds: float, work: Awaitable[Any]) -> Awaitable[Any]:
@@ -438,7 +461,9 @@ class StepRunner:
             if is_condition and not value:
                 return None
             result = codec.encode(value)
-            if name in self.quota.reserved and (full := self.quota.refusal_of(result)):
+            if name in self.quota.reserved and (
+                full := refusal_of(self.record, result)
+            ):
                 raise full
             return result
 

@@ -20,6 +20,7 @@ from clusterkit.store.step_rows import (
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection
 
+    from clusterkit.actors.runner import Event
     from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
     from clusterkit.entities.durable.tasks.step_commits import StepCommits
     from clusterkit.entities.durable.tasks.step_order import StepOrder
@@ -43,6 +44,14 @@ MOVE_CHECK: Final = 1.0
 SETTLED: Final = 1.0
 """Seconds for which a task must only wait, until it can be parked. A branch that is between
 two steps needs a moment to begin the next one."""
+
+REPLAY_BUDGET: Final = 50_000
+"""The most steps that the outcomes of a task's open children may make it replay. Each outcome
+wakes a parked parent, so a large batch would have a quadratic cost."""
+
+DAY: Final = 86_400 * SECOND
+"""A parked task wakes within this time. So it notices a change of its conditions by a deploy,
+and a change of its state by an older host."""
 
 
 class StepWaits:
@@ -77,7 +86,7 @@ class StepWaits:
         self.open: dict[str, float] = {}
         self.has_deferred = False
         self._waiting: set[str] = set()  # those of them that pause, sleep or watch
-        self._blocked: dict[str, trio.Event] = {}  # those that are blocked in `wait`
+        self._blocked: dict[str, Event] = {}  # those that are blocked in `wait`
         self._staying: dict[str, trio.Event] = {}  # those in `stay`
         self._deferral: trio.Event | None = None  # wakes those in `defer`
         self._changed_at = 0
@@ -147,12 +156,26 @@ class StepWaits:
 
     async def wait(self, name: str, woken: trio.Event) -> None:
         """Wait until an open step is due, or until an event is set."""
+        await self._wait(name, woken, partial(self._ask, self._block, name, woken))
+
+    async def wait_for_wake(self, name: str) -> None:
+        """Wait for `wake_step`. That takes no timer, so thousands of such waits are cheap."""
+        self._commits.require_alive()
+        woken = self._commits.new_event()
+        await self._wait(name, woken, woken.wait)
+
+    def wake_step(self, name: str) -> None:
+        """Let one wait read its step again."""
+        if name in self._blocked:
+            self._blocked[name].set()
+
+    async def _wait(self, name: str, woken: Event, block: Callable[[], Any]) -> None:
         self._blocked[name] = woken
         if name not in self._waiting:
             self._waiting.add(name)
             self._note_change()
         try:
-            await self._ask(self._block, name, woken)
+            await block()
         finally:
             del self._blocked[name]
         self._commits.require_alive()
@@ -254,6 +277,7 @@ class StepWaits:
         """Whether it has only waited for a while, no wait is over, and nothing would be lost."""
         return (
             self._has_settled()
+            and not self._is_amid_batch()
             and self._clock.is_steady
             and all(self._time_left(name) > 0 for name in self._waiting)
             and self._record.is_running
@@ -261,6 +285,12 @@ class StepWaits:
             and not any(woken.is_set() for woken in self._blocked.values())
             and not self._would_lose()
         )
+
+    def _is_amid_batch(self) -> bool:
+        """Return whether outcomes arrive, and too many are left for `REPLAY_BUDGET`."""
+        left, record = len(self.open), self._record
+        is_large = left * (left + len(record.steps)) > REPLAY_BUDGET
+        return is_large and self._now() - record.last_outcome < DAY
 
     def _would_lose(self) -> bool:
         """Return whether the run has volatile state; warn once that has outlasted `idle`."""

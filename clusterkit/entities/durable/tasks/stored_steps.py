@@ -37,9 +37,14 @@ if TYPE_CHECKING:
 
 
 class StoredSteps:
-    """The steps of one activation that await their commit. Task records hold all steps."""
+    """The steps of one activation that await their commit. Task records hold all steps.
+
+    Attributes:
+        arriving: Those of them that hold the outcome of a child.
+    """
 
     def __init__(self) -> None:
+        self.arriving: set[tuple[TaskRecord, str]] = set()
         self._unwritten: dict[TaskRecord, dict[str, Step | None]] = {}  # by row id
 
     def __repr__(self) -> str:
@@ -60,6 +65,7 @@ class StoredSteps:
                 continue
             (record.open_steps if is_open else record.steps)[name] = step
             record.result_bytes += len(step.result)
+            record.trace = step.notes.get("trace", record.trace)
 
     def save(self, turn: Turn, record: TaskRecord, name: str, step: Step) -> None:
         """Let the commit of a turn write a step. The turn must end next, without an undo."""

@@ -27,7 +27,7 @@ from clusterkit.entities.durable.tasks.statements import (
     UPDATED,
 )
 from clusterkit.errors import DecodeError, TaskGaveUp
-from clusterkit.store.step_rows import PARKED, WITH_STEPS, id_range
+from clusterkit.store.step_rows import CHILD, PARKED, WITH_STEPS, id_range
 from clusterkit.wire.state.rename_detector import RenameDetector, refuse_renamed_keys
 
 if TYPE_CHECKING:
@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from clusterkit.runtime.process.task_run import Run
     from clusterkit.store.engine import Row
     from clusterkit.store.statements import CommitStatement
-    from clusterkit.store.step_rows import Step
+    from clusterkit.store.step_rows import Parent, Step
     from clusterkit.store.store import Store
     from clusterkit.wire.state.schema import Retired
 
@@ -106,6 +106,10 @@ class TaskRecord:
         open_steps: Likewise, those that wait or are being retried.
         stuck: Its step `STUCK`, if it has ever been stuck.
         result_bytes: The size of the results in `steps`.
+        parent: The step that awaits it, if it is a child. Its first stored argument is then
+            its `trace`.
+        trace: The W3C `traceparent` for the spans of a parent or a child; "" without one.
+        last_outcome: The store's time when this activation last got the outcome of a child.
         context: The context variables for its run, unless it is a saga.
         run: Its run on this host, once that has begun.
     """
@@ -123,6 +127,9 @@ class TaskRecord:
         self.steps: dict[str, Step] = {}
         self.open_steps: dict[str, Step] = {}
         self.stuck: Step | None = None
+        self.parent: Parent | None = None
+        self.trace = ""
+        self.last_outcome = 0
         self.context = copy_context()
         self.run: Run | None = None
 
@@ -141,6 +148,15 @@ class TaskRecord:
     def step(self, name: str) -> Step | None:
         """Return a stored step, finished or open."""
         return self.steps.get(name) or self.open_steps.get(name)
+
+    def open_child(self, name: str) -> Step | None:
+        """Return a step whose child was started, and has no outcome yet."""
+        step = self.open_steps.get(name)
+        return step if step and "child" in step.notes else None
+
+    def acted(self, name: str) -> Step | None:
+        """Return a step that no start repeats: it is finished, or has started its child."""
+        return self.steps.get(name) or self.open_child(name)
 
     def all_steps(self) -> dict[str, Step]:
         """Return a new dict with the `step` of each name."""
@@ -190,6 +206,8 @@ class TaskRecord:
         items = store.decode("task", self.spec.name, self.arguments, findings)
         if type(items) is not list or [*map(type, items[:2])] != [list, dict]:
             raise DecodeError(f"the record of the task {self.label} holds no arguments")
+        if self.parent is not None and items[0]:
+            self.trace = items[0].pop(0) or self.trace
         if retired is not None:
             refuse_renamed_keys(self.spec.function, 2, items[0], items[1], retired)
         return items[0], items[1]
@@ -220,7 +238,9 @@ def rows_for(
             if has_rows:
                 rows[STEPS_DELETED].append(id_range(record.id))
         else:
-            name = record.spec.name + WITH_STEPS * has_rows
+            name = (
+                record.spec.name + CHILD * bool(record.parent) + WITH_STEPS * has_rows
+            )
             columns = status[:_COLUMNS]
             data = record.arguments = _with_extras(before, status)
             if record.committed is not None:

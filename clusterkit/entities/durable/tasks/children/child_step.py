@@ -1,0 +1,107 @@
+"""`ChildStep`: starts a child in the code of its parent, and waits for its outcome."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from clusterkit.actors.call_options import public_task
+from clusterkit.actors.ref import ActorRef
+from clusterkit.entities.durable.posts.post import Content
+from clusterkit.entities.durable.posts.sending import add_post
+from clusterkit.entities.durable.tasks import step_outcomes
+from clusterkit.entities.durable.tasks.children.sending import START, encoded
+from clusterkit.entities.durable.tasks.step_function import with_function
+from clusterkit.entities.durable.tasks.step_try import StepTry
+from clusterkit.errors import ConfigError, Rejected
+from clusterkit.runtime.send.turn_posts import outgoing_post, require_same_store
+from clusterkit.store.rows import check_text
+from clusterkit.store.step_rows import CANCELLED, OPEN, Parent, Step
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+    from clusterkit.entities.durable.tasks.step_runner import StepRunner
+    from clusterkit.entities.durable.turn import Turn
+
+
+class ChildStep:
+    """One call of `TaskRun.child`, which documents its errors.
+
+    Attributes:
+        entity: The child's entity, as `kind/key`.
+        spec: Its task.
+    """
+
+    def __init__(self, runner: StepRunner, ref: object, task: object) -> None:
+        if not isinstance(ref, ActorRef):
+            raise TypeError(
+                "run.child needs a reference from self.node.entity(cls, key), not a "
+                f"{type(ref).__name__}"
+            )
+        self.spec = public_task(task, "run.child", ref.name, ref.node).spec
+        if ref._runtime is not runner.runtime:  # noqa: SLF001
+            raise ConfigError(
+                f"the reference to the child {ref.name} is from a client or another node; "
+                "get it from self.node.entity(cls, key)"
+            )
+        self.entity = ref.name
+        self._runner = runner
+
+    def __repr__(self) -> str:
+        return f"<ChildStep {self.spec.name} of {self.entity}>"
+
+    async def start(
+        self, name: str, args: Sequence[Any], kwargs: Mapping[str, Any]
+    ) -> None:
+        """Commit the open step with the post that starts the child."""
+        runner, spec, entity = self._runner, self.spec, self.entity
+        activation, runtime = runner.tasks.activation, runner.runtime
+        spec.check(args, kwargs)
+        step_outcomes.codec_for(runner, "child", spec.function)
+        require_same_store(runtime, entity)
+        parent = Parent(activation.name, runner.record.id, name)
+        check_text(parent.key, "the name of a child with that of its parent")
+        step = runner.waits.current(name, "child")
+        try:
+            with (
+                StepTry(runner, name, step),
+                outgoing_post(runtime, entity, spec.name, args, kwargs) as metadata,
+            ):
+                post = Content(
+                    spec.name, "member", runtime.name, {**metadata}, [*args], {**kwargs}
+                ).encode(activation.host.store)
+                data = encoded(activation, START, parent, post)
+        except Rejected as refusal:
+            change = partial(
+                step_outcomes.conclude, runner, name, step, refusal, is_final=True
+            )
+        else:
+            change = partial(self._store, name, step, data)
+        await runner.commits.commit(change)
+
+    def _store(self, name: str, step: Step, data: bytes, turn: Turn) -> None:
+        runner, spec = self._runner, self.spec
+        step = with_function(step, spec.function, runner.tasks.server).noted(
+            child=[self.entity, spec.name],
+            waits_for=f"child {spec.name} of {self.entity}",
+            trace=runner.record.trace or None,
+        )
+        step_outcomes.save(runner, name, step, turn)
+        add_post(turn, self.entity, turn.activation.name, data)
+
+    async def wait(self, name: str) -> None:
+        """Wait until the outcome is committed."""
+        runner, record = self._runner, self._runner.record
+        if (step := record.open_child(name)) and step.status == CANCELLED:
+            runner.commits.queue(
+                partial(self._reopen, name), runner.commits.new_event()
+            )
+        while name not in record.steps or (record, name) in runner.tasks.steps.arriving:
+            await runner.waits.wait_for_wake(name)
+        runner.waits.resume(name)
+
+    def _reopen(self, name: str, turn: Turn) -> None:
+        """Note that the task waits again. An earlier run has left the step, as for a bug."""
+        if step := self._runner.record.open_child(name):
+            step_outcomes.save(self._runner, name, step, turn, status=OPEN)

@@ -1,0 +1,132 @@
+"""Handles the posts between a parent and its child, in the turns of `PostDelivery`.
+
+Middleware sees a start as a post to the task. It sees no cancel and no outcome. A post for a
+task that has ended is dropped, and creates no state.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Any, cast
+
+from clusterkit.actors.secrecy import is_secret
+from clusterkit.entities.durable.encoded_answer import error_in
+from clusterkit.entities.durable.outcome import Refusal, keep_value
+from clusterkit.entities.durable.tasks.children.sending import (
+    CANCEL,
+    OUTCOME,
+    START,
+    failure,
+)
+from clusterkit.entities.durable.tasks.lifecycle import State
+from clusterkit.entities.durable.tasks.step_quota import refusal_of
+from clusterkit.entities.durable.tasks.step_runner import runner_of
+from clusterkit.errors import CallError, DecodeError, NoSuchHandler
+from clusterkit.runtime.process.dispatch import handler_for
+from clusterkit.store.step_rows import DONE, REJECTED, Parent, Step, parse_step
+from clusterkit.wire import messages as m
+
+if TYPE_CHECKING:
+    from clusterkit.actors.handlers import Handler
+    from clusterkit.entities.durable.posts.post import Content
+    from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
+    from clusterkit.entities.durable.tasks.task_record import TaskRecord
+    from clusterkit.entities.durable.turn import Turn
+    from clusterkit.wire.messages import Record
+
+
+def parts_of(content: Content) -> tuple[Parent, Any]:
+    """Return the arguments of such a post, or raise `DecodeError`."""
+    expected = {START: bytes, CANCEL: str, OUTCOME: bytes}[content.event]
+    match content.args:
+        case [str(key), argument, *_] if type(argument) is expected:
+            if parent := Parent.parse(key):
+                return parent, argument
+    raise DecodeError(f"the post {content.event} is damaged")
+
+
+async def start(
+    turn: Turn, message: Record, parent: Parent, trace: str, handler: Handler | None
+) -> bool:
+    """Start a child in place of its task's handler; see `instead` of `run_turn`."""
+    activation, name = turn.activation, message[m.EVENT]
+    spec = activation.server._clusterkit_tasks.get(name)  # noqa: SLF001
+    if spec is None or not spec.is_public:
+        cls = activation.kind.cls.__name__
+        raise Refusal(NoSuchHandler(f"{cls} has no public task {name!r}"))
+    try:
+        if handler is None:
+            handler_for(activation, message)  # says why the arguments do not fit
+    except CallError as error:
+        raise Refusal(error) from None
+    tasks = cast("DurableTasks", activation.tasks_of(activation.server))
+    await tasks.start(spec, parent.key, [trace, *message[m.ARGS]], message[m.KWARGS])
+    tasks.records.queue_of(spec, parent.key)[-1].parent = parent
+    keep_value(turn)
+    return True
+
+
+def handle(turn: Turn, content: Content) -> None:
+    """Carry out a cancel or an outcome.
+
+    Raises:
+        NoSuchHandler: This release lacks the task, so the post has to wait for another.
+        DecodeError: The post is damaged.
+    """
+    activation, (parent, argument) = turn.activation, parts_of(content)
+    tasks, cls = activation.tasks, activation.kind.cls
+    unknown = tasks.unknown_ids if tasks else ()
+    if content.event == CANCEL:
+        spec = cls._clusterkit_tasks.get(argument)
+        if tasks and spec and (record := tasks.records.running(spec, parent.key)):
+            tasks.cancel_record(turn, record)
+        is_unknown = bool(unknown) and not (spec and spec.durable)
+    else:
+        if tasks and (record := tasks.records.by_id.get(parent.task)):
+            _finish_step(tasks, turn, record, parent.step, parse_step(argument))
+        is_unknown = parent.task in unknown
+    if is_unknown or activation.kind.name not in activation.durables.task_recoveries:
+        raise NoSuchHandler(f"{cls.__name__} lacks the durable task of this post")
+
+
+def _finish_step(
+    tasks: DurableTasks, turn: Turn, record: TaskRecord, name: str, outcome: Step
+) -> None:
+    """Store the outcome of a child, whether its parent runs, is parked or is stuck."""
+    if record.has_ended or (waiting := record.open_child(name)) is None:
+        return
+    now = tasks.activation.durables.tables.now()
+    step = _admitted(tasks, record, outcome).noted(**waiting.notes)
+    step = step._replace(began=waiting.began, took=max(now - waiting.began, 0))
+    if runner := runner_of(record.run):
+        step = runner.order.noted(name, step, tasks.steps.count_unwritten(record))
+    else:
+        step = step.noted(order=len(record.steps))
+    tasks.steps.save(turn, record, name, step.noted(waits_for=None))
+    tasks.steps.arriving.add((record, name))
+    record.last_outcome = now
+    turn.after_commit(partial(_announce, tasks, record, name, step.status))
+    if record.status.state is State.PARKED and "cancelled" not in step.notes:
+        tasks.parking.unpark(turn, record)
+
+
+def _admitted(tasks: DurableTasks, record: TaskRecord, outcome: Step) -> Step:
+    """Return what a parent may store of an outcome, by its quota and its secrets."""
+    activation = tasks.activation
+    hides = is_secret(activation.kind.cls, record.spec.name)
+    if outcome.status == DONE and (full := refusal_of(record, outcome.result)):
+        return failure(activation, full, hides=hides).noted(full=True)
+    if not hides:
+        return outcome
+    if outcome.status == REJECTED and (
+        error := error_in(activation.runtime, outcome.result)
+    ):
+        return failure(activation, error, hides=True)
+    return outcome._replace(error_message="")
+
+
+def _announce(tasks: DurableTasks, record: TaskRecord, name: str, status: str) -> None:
+    tasks.steps.arriving.remove((record, name))
+    tasks.recovery.step_counts["step_ends_total", record.spec.name, status] += 1
+    if runner := runner_of(record.run):
+        runner.waits.wake_step(name)

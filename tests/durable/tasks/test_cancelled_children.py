@@ -1,0 +1,132 @@
+"""What the end of a parent does to its children, and that of a child to its parent."""
+
+import asyncio  # noqa: TID251
+from contextlib import suppress
+
+import pytest
+import trio
+
+from clusterkit import Rejected
+from clusterkit.entities.durable.tasks import repairs
+from tests.durable.tasks.families import Family, nap
+from tests.durable.tasks.sagas import DAY, on_both_loops, once
+
+
+@on_both_loops
+@pytest.mark.parametrize("how", ["cancel", "remove", "operator"])
+@once
+async def test_the_end_of_a_parked_parent_reaches_its_grandchildren(sim, loop, how):
+    def job(entity, run, number):
+        return family.child(entity, run, 2) if number == 1 else nap(entity, run, DAY)
+
+    family = Family(lambda *at: family.child(*at, 1), job, loop)
+    await family.start(sim)
+    await family.parked()
+    if how == "operator":
+        [(id_,)] = family.store.execute("select id from ck_task where kind = 'order'")
+        await repairs.request(family.node._runtime, "order/k", "cancel", id_, 5)
+    else:
+        await family.call(how)
+    await family.drained()
+    assert family.job_ends == [("1", "cancelled"), ("2", "cancelled")]
+    assert (family.row()[1] is None) == (how == "remove")
+
+
+@once
+async def test_a_failed_child_ends_the_siblings_that_gather_leaves(sim):
+    async def job(entity, run, number):
+        await nap(entity, run, number)
+        raise Rejected
+
+    family = Family(
+        lambda *at: asyncio.gather(family.child(*at, 1), family.child(*at, DAY)), job
+    )
+    await family.start(sim)
+    assert type((await family.end()).error) is Rejected
+    assert family.job_ends == [("1", "failed"), (str(DAY), "cancelled")]
+
+
+@pytest.mark.parametrize("seconds", [0, 1e-6, 0.002, 1])
+@once
+async def test_a_timeout_cancels_the_child_even_during_its_start(sim, seconds):
+    async def script(entity, run):
+        with suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                await family.child(entity, run, DAY)
+        await run.sleep("rest", 10)
+
+    family = Family(script, nap)
+    await family.start(sim)
+    await trio.sleep(3)
+    assert family.job_ends == [(str(DAY), "cancelled")]
+    assert (await family.end()).outcome == "done"
+    assert len(family.job_ends) == 1
+
+
+@once
+async def test_a_race_with_a_sleep_parks_and_keeps_its_winner(sim):
+    async def script(entity, run):
+        child = asyncio.create_task(family.child(entity, run, DAY))
+        timer = asyncio.create_task(run.sleep("timeout", 10))
+        await asyncio.wait([child, timer], return_when="FIRST_COMPLETED")
+        was_late = child.cancel()
+        await run.sleep("rest", 10)
+        return was_late
+
+    family = Family(script, nap)
+    await family.start(sim)
+    await family.parked()
+    await trio.sleep(6)
+    assert family.job_ends == [(str(DAY), "cancelled")]
+    assert (await family.end()).result is True
+
+
+@once
+async def test_a_second_run_gets_no_outcome_of_the_first(sim):
+    family = Family(lambda *at: family.child(*at, 10), nap)
+    await family.start(sim)
+    await trio.sleep(1)
+    family.hook_error = ValueError  # delays the first outcome
+    await family.call("cancel")
+    await family.call("begin")
+    await trio.sleep(1)
+    family.hook_error = None
+    assert (await family.end()).result == 10
+    assert family.job_ends == [("10", "cancelled"), ("10", "done")]
+
+
+@pytest.mark.parametrize("how", ["cancel", "remove"])
+@once
+async def test_a_cancelled_or_deleted_child_fails_its_step(sim, how):
+    family = Family(lambda *at: family.child(*at, DAY), nap)
+    await family.start(sim)
+    await trio.sleep(1)
+    await family.call_job(how, DAY)
+    assert (await family.end()).error.type == "Cancelled"
+
+
+@pytest.mark.long
+@once
+async def test_a_child_that_is_dropped_fails_its_step(sim):
+    family = Family(lambda *at: family.child(*at, 1), is_saga=False)
+    family.hook_error = ValueError
+    await family.start(sim)
+    assert (await family.end(120)).error.type == "TaskGaveUp"
+
+
+@pytest.mark.parametrize("erased", [("order", "k"), ("job", "10")])
+@once
+async def test_an_erased_entity_tells_nobody_and_stays_erased(sim, erased):
+    family = Family(lambda *at: family.child(*at, 10), nap)
+    await family.start(sim)
+    await family.parked()
+    await family.node.store.delete(*erased)
+    await trio.sleep(5)
+    if erased[0] == "job":
+        assert family.steps()["c10"].is_open
+        await family.call("cancel")
+    await family.drained()
+    assert family.job_ends == [("10", "done")] * (erased[0] == "order")
+    assert erased not in family.store.execute(
+        "select kind, key from ck_state where value is not null"
+    )
