@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from clusterkit.actors.handler_errors import WrongMark, not_a_handler
 from clusterkit.actors.handlers import CallHandler, CastHandler, DecoratedMethod
-from clusterkit.actors.tasks import PublicTask, TaskMethod, current_run
+from clusterkit.actors.tasks import PublicTask, TaskMethod, TaskSpec, current_run
 from clusterkit.actors.turn import current_turn
 from clusterkit.errors import ConfigError
 from clusterkit.errors.limits import past_limit
@@ -152,6 +152,17 @@ def public_task(
         f"{method} needs a task with public=True, as an attribute of its class, such as "
         f"Mail.send, not {task!r:.100}"
     )
+
+
+def awaited_task(task: object, name: str, node: str | None) -> TaskSpec:
+    """Return a task whose result the current code may await; see `ActorRef.result`."""
+    spec = public_task(task, "result", name, node).spec
+    if (turn := current_turn.get()) is not None and not turn.has_ended:
+        raise RuntimeError(
+            f"a turn cannot wait for the result of {spec.name}, since its posts leave only "
+            "with its commit; write run.child(…) in a saga"
+        )
+    return spec
 
 
 def check_cast(handler: object, is_kind_durable: Callable[[], bool]) -> None:

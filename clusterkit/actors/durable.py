@@ -384,6 +384,7 @@ def state_codec(cls: type[DurableEntity[Any]]) -> StateCodec:
         _declare_indexes(cls, codec)
         for name in logs_of(cls):
             entry_codec(cls, name)
+        _check_results(cls)
         if cls.initial is DurableEntity.initial:
             codec.check_initial()
         cls._clusterkit_codec = codec
@@ -441,6 +442,15 @@ def _new_codec(cls: type[DurableEntity[Any]], annotation: Any) -> StateCodec:
     if cls._clusterkit_must_exist:
         annotation = Optional[annotation]  # noqa: UP045 - not each annotation has `|`
     return StateCodec(annotation, cls, version, migrate, is_secret=hides)
+
+
+def _check_results(cls: type[DurableEntity[Any]]) -> None:
+    """Refuse a public task whose return annotation cannot be stored."""
+    from clusterkit.wire.state.result import result_codec  # noqa: PLC0415 - slow to import
+
+    for name, spec in cls._clusterkit_tasks.items():
+        if spec.is_public:
+            result_codec(spec.function, is_secret=is_secret(cls, name))
 
 
 def _check_state_early(cls: type[DurableEntity[Any]]) -> None:

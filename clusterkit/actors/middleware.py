@@ -100,7 +100,8 @@ class Middleware:
       the request, with `Entity` as its `type`.
 
     `ActorRef.read` is such a request for an entity, with the event `inspect:read_log`. Any
-    host of the kind may take it.
+    host of the kind may take it. So is `ActorRef.result`, whose event names the task, as in
+    `inspect:result:send`.
 
     Refusing any of them refuses the request. Only `entity export`, `import`, `check` and
     `rewrite` report a refused key and go on. The `yield` for the name in the request

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from contextlib import suppress
 from functools import partial, wraps
+from math import inf
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar
 
 from clusterkit.actors.call_options import (
     CallOptions,
     HostFound,
     Keyed,
+    awaited_task,
     check_cast,
     checked_key,
     keyed_event,
@@ -21,6 +23,7 @@ from clusterkit.actors.handlers import CallHandler, CastHandler
 from clusterkit.actors.proxy import Proxy
 from clusterkit.actors.stream_handlers import StreamHandler
 from clusterkit.actors.subscription import subscribe_options
+from clusterkit.actors.tasks import PublicTask
 from clusterkit.actors.turn import current_turn
 from clusterkit.names import OWNER, Duration, to_seconds
 
@@ -99,7 +102,7 @@ class ActorRef(Generic[S_co]):
                 scope raises `trio.Cancelled`, this timeout raises `CallTimeout`. For a
                 stream it is the idle timeout: how long either end waits while nothing
                 moves. For a durable entity it covers all tries, up to an hour. For a
-                subscription it covers only the opening. It also limits `read`.
+                subscription it covers only the opening. It also limits `read` and `result`.
         """
         seconds = to_seconds(timeout)
         return ActorRef(self._runtime, self.name, self.node, seconds)
@@ -230,6 +233,7 @@ class ActorRef(Generic[S_co]):
 
         Args:
             handler: A `@call` or `@cast` of a `DurableEntity`. Its answer is dropped.
+                Or a task with `public=True`, which the post starts; see `result`.
             args: Its arguments, as for `call`.
             kwargs: Its keyword arguments.
 
@@ -282,6 +286,64 @@ class ActorRef(Generic[S_co]):
         runtime = self._runtime
         sender = runtime if runtime.thread.ours else runtime.foreign
         return sender.call(self.node, self.name, event, *message)
+
+    def result(
+        self: ActorRef[D], task: PublicTask[D, ..., R], /, *, key: str | int | UUID = ""
+    ) -> Coroutine[Any, Any, R]:
+        """Wait until a public task has ended, and return what it has returned.
+
+            await mail.post(Mail.send, "ann@example.com")
+            receipt = await mail.within(30).result(Mail.send)
+
+        It waits for the latest run, or else for the first. It has no time limit but that of
+        `within`, and goes on through crashes, deploys and outages. It starts no entity, and
+        keeps none in memory. The caller needs the class, but no store and no `register`.
+
+        A result is stored as that of a step, by the task's return annotation. One that does
+        not fit, or has over 16 MiB, makes a saga stuck and fails any other task. A stuck task
+        has no result yet. A result lasts a day, and a failure 30 days. After that, or after
+        `erase`, this waits as if the task had never run.
+
+        Middleware at the host sees the event `inspect:result:` and the task's name, for the
+        kind and for the entity. It sees that again about every 20 seconds.
+
+        Args:
+            task: A task with `public=True`, as an attribute of its class.
+            key: The key under which the entity has started it; a post uses "".
+
+        Raises:
+            Rejected: The task has raised it, or middleware has refused its post or this
+                request. That of a secret task has only its class and code.
+            StepFailed: It has failed in another way. `step` is its name, and `type` the class
+                of its error, or `Cancelled` after `cancel` or `delete`.
+            CallTimeout: It has not ended within the timeout of `within`.
+            DecodeError: The result does not fit the return annotation in this process.
+            MessageTooLarge: It does not fit into `Config.max_message`.
+            NoSuchHandler: No host has a release with this public task.
+            TypeError: `task` is not a public task.
+            RuntimeError: This is a turn of a durable entity.
+
+        Guarantees:
+            A stored post of the task counts as a run, also one from `using`. So after `post`
+            this never returns the result of a run that had ended before. A post that is set
+            aside counts as a failed run, unless the task is running then.
+
+        Cancellation:
+            Ends the wait. The task goes on.
+        """
+        node: Any = self._runtime.node
+        spec = awaited_task(task, self.name, self.node)
+        wait = partial(node._await_result, self.name, spec, key)  # noqa: SLF001
+        return self._request(wait, inf if self._timeout is None else self._timeout)
+
+    def _request(self, send: Any, timeout: float | None) -> Coroutine[Any, Any, Any]:
+        runtime = self._runtime
+        answer: Coroutine[Any, Any, Any] = (
+            send(timeout)
+            if runtime.thread.ours
+            else runtime.foreign.run(self.name, send, timeout)
+        )
+        return answer
 
     def stream(
         self, handler: StreamHandler[S_co, P, R], /, *args: P.args, **kwargs: P.kwargs
@@ -420,16 +482,10 @@ class ActorRef(Generic[S_co]):
         Cancellation:
             Ends the wait.
         """
-        runtime = self._runtime
-        node: Any = runtime.node
+        node: Any = self._runtime.node
         page = {"after": after, "before": before, "limit": limit}
         read = partial(node._read_log, self.name, log, page)  # noqa: SLF001
-        entries: Coroutine[Any, Any, list[LogEntry[R]]] = (
-            read(self._timeout)
-            if runtime.thread.ours
-            else runtime.foreign.run(self.name, read, self._timeout)
-        )
-        return entries
+        return self._request(read, self._timeout)
 
     def cast(
         self, handler: CastHandler[S_co, P], /, *args: P.args, **kwargs: P.kwargs
@@ -587,9 +643,11 @@ def take_ref(value: object) -> list[Any] | None:
 
 
 def with_answer_type(function: Callable[..., Any], args: object) -> Callable[..., Any]:
-    """Give the `call` of a reference the annotations of the handler that `args` begin with."""
+    """Give `call` or `result` of a reference the annotations of what `args` begin with."""
     match getattr(function, "__self__", None), args:
         case ActorRef() | IdempotentRef() as ref, [CallHandler() as called, *_]:
             if function == ref.call:
                 return wraps(called.handler.function)(lambda *given: function(*given))  # noqa: PLW0108
+        case ActorRef() as ref, [PublicTask() as task] if function == ref.result:
+            return wraps(task.spec.function)(lambda given: function(given))  # noqa: PLW0108
     return function

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from contextlib import suppress
 from functools import partial
+from math import inf
 from typing import TYPE_CHECKING, Any, Final, Generic, ParamSpec, TypeVar
 
 from clusterkit.actors.call_options import (
     CallOptions,
     HostFound,
     Keyed,
+    awaited_task,
     check_cast,
     checked_key,
     keyed_event,
@@ -43,6 +45,7 @@ if TYPE_CHECKING:
     from clusterkit.actors.log import Log, LogEntry
     from clusterkit.actors.ref import ActorRef
     from clusterkit.actors.server import GenServer
+    from clusterkit.actors.tasks import PublicTask
     from clusterkit.blocking.bridge import Bridge
 
 P = ParamSpec("P")
@@ -146,6 +149,21 @@ class BlockingRef(Generic[S_co]):
             if post.join():
                 return
         self._call_durably(event, args, kwargs, options)
+
+    def result(
+        self: BlockingRef[D],
+        task: PublicTask[D, ..., R],
+        /,
+        *,
+        key: str | int | UUID = "",
+    ) -> R:
+        """Wait until a public task has ended, and return its result; see `ActorRef.result`."""
+        spec = awaited_task(task, self.name, self._at)
+        bridge, left = self._bridge.within(self._timeout, "durable_timeout")
+        wait = partial(bridge.node._await_result, self.name, spec, key)  # noqa: SLF001
+        timeout = inf if self._timeout is None else left
+        result: R = bridge.run_within(self.name, wait, timeout=timeout)
+        return result
 
     def cast(
         self, handler: CastHandler[S_co, P], /, *args: P.args, **kwargs: P.kwargs

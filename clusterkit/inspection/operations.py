@@ -77,6 +77,16 @@ OPERATIONS: Final = {
         needs_owner=False,
         feature="logs",
     ),
+    **{
+        name: Operation(
+            "inspection.result_read:result",
+            "entity",
+            is_for_clients=True,
+            needs_owner=name == "result",
+            feature="public tasks",
+        )
+        for name in ("result", "result_elsewhere")
+    },
     "read": Operation("inspection.rows:read", "entity"),
     "write": Operation("inspection.rows:write", "entity", changes=True),
     "rewrite": Operation("inspection.rows:rewrite", "entity", changes=True),

@@ -130,7 +130,7 @@ class Hosts:
         failure: ClusterError | None = None
         while (left := self._deadline - runtime.now()) > 0:
             try:
-                return await self._try(arguments, left)
+                return await self.read_once(arguments)
             except CallTimeout:
                 pass  # an earlier error tells more
             except (NodeDown, StoreDown) as error:
@@ -145,7 +145,8 @@ class Hosts:
             f"no page within {self._seconds:g} s", to=self._to, event=self._action
         )
 
-    async def _try(self, arguments: dict[str, Any], seconds: float) -> dict[str, Any]:
+    async def read_once(self, arguments: dict[str, Any]) -> dict[str, Any]:
+        """Make one try of `read`, with all the time that is left."""
         runtime, kind, name = self._runtime, self._kind, self._name
         arguments = arguments | {"room": runtime.config.max_message}
         before = runtime.router.placement
@@ -156,7 +157,7 @@ class Hosts:
                 name,
                 arguments,
                 action=self._action,
-                timeout=seconds,
+                timeout=self._deadline - runtime.now(),
             )
         except EarlierRelease as error:  # as a `Rejected` it would reach browsers
             # Without a host, a client asks its contact. A host that knows more may follow.

@@ -291,6 +291,14 @@ class Search(FindAll):
 
         return await deletion.erase(self._runtime, kind, key, timeout)
 
+    async def _await_result(
+        self, name: str, spec: Any, key: object, timeout: Duration
+    ) -> Any:
+        """Carry out `ActorRef.result`, whose own module cannot import the code for it."""
+        from clusterkit.inspection import result_read  # noqa: PLC0415
+
+        return await result_read.wait(self._runtime, name, spec, key, timeout)
+
     async def _read_log(
         self, name: str, log: object, page: dict[str, Any], timeout: Duration | None
     ) -> list[Any]:

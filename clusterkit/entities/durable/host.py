@@ -18,6 +18,7 @@ from clusterkit.entities.durable.posts.sending import post_in_turn
 from clusterkit.entities.durable.reminders import has_reminders
 from clusterkit.entities.durable.tables import Tables
 from clusterkit.entities.durable.tasks.attempt_release import release_attempts
+from clusterkit.entities.durable.tasks.result_waits import ResultWaits
 from clusterkit.entities.durable.tasks.task_recovery import TaskRecovery
 from clusterkit.entities.durable.tasks.unknown_tasks import report_unknown_tasks
 from clusterkit.entities.durable.versions import Versions
@@ -43,6 +44,7 @@ class DurableHost:
         committer: Confirms the turns of its entities.
         indexes: Builds their indexes, and reads by them.
         posts: Polls the store for their posts.
+        results: Waits for the results of their public tasks.
         task_recoveries: Resume interrupted durable tasks; one for each kind that has such tasks.
     """
 
@@ -57,6 +59,11 @@ class DurableHost:
         self.tables = Tables(
             host.store,
             has_tasks=bool(self.task_recoveries),
+            has_public_tasks=any(
+                spec.is_public
+                for kind in host.kinds.values()
+                for spec in kind.cls._clusterkit_tasks.values()  # noqa: SLF001
+            ),
             has_reminders=any(map(has_reminders, host.kinds.values())),
             host_changes=lambda: host.directory.changes,
             has_logs=any(logs_of(kind.cls) for kind in host.kinds.values()),
@@ -68,6 +75,7 @@ class DurableHost:
         self.committer = Committer(self.tables)
         self.indexes = Indexes(host.store.database(), host.kinds)
         self.posts = PostPoller(host, self.tables)
+        self.results = ResultWaits(self)
         host.runtime.durable.post_in_turn = post_in_turn
 
     def __repr__(self) -> str:

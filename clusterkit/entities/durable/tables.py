@@ -144,6 +144,7 @@ class Tables:
     it creates the tables of logs, and loads their heads. With tasks or reminders, it loads
     intents. Otherwise a post on any host may create their table later. So the first load after
     each change of the hosts, which `host_changes` counts, also looks for that table.
+    With `has_public_tasks`, the table of outcomes is not optional.
 
     Attributes:
         missing: The optional additions that `prepare` has found unusable, each with the
@@ -155,6 +156,7 @@ class Tables:
         store: Store,
         *,
         has_tasks: bool = False,
+        has_public_tasks: bool = False,
         has_logs: bool = False,
         has_reminders: bool = False,
         host_changes: Callable[[], int | None] = lambda: None,
@@ -168,6 +170,7 @@ class Tables:
         self._additions = [DURABLE, *[TASKS] * has_tasks, *[LOGS] * has_logs]
         self._additions += [INTENTS] * (has_tasks or has_reminders)
         self._additions += [OUTCOMES] * has_tasks
+        self._required = [OUTCOMES] * has_public_tasks
         self.missing: dict[Addition, str] = {}
         self._pages = BatchQueue(database, self._page_batch)
         self._addition_checks = BatchQueue(database, self._addition_batch)
@@ -194,7 +197,10 @@ class Tables:
                         partial(_prepare, addition, str(database.location))
                     )
                 except StoreError as error:
-                    if isinstance(error, StoreDown) or not addition.is_optional:
+                    is_optional = (
+                        addition.is_optional and addition not in self._required
+                    )
+                    if isinstance(error, StoreDown) or not is_optional:
                         raise
                     missing[addition] = str(error)
             if not self._is_prepared:

@@ -215,7 +215,7 @@ class Run(TaskRun):
                 except BaseException as error:  # noqa: BLE001 - the crash barrier
                     crash, rest = split_crash(error)
                     if crash is not None:
-                        self._fail(crash)
+                        self.fail(crash)
                     if rest is not None:
                         log_node_ended(process, self.name, rest)
                         raise rest from None
@@ -237,7 +237,8 @@ class Run(TaskRun):
             self.stopped.set()
             self.tasks.stopped(self)
 
-    def _fail(self, error: BaseException) -> None:
+    def fail(self, error: BaseException) -> None:
+        """Make an error the outcome, and log it."""
         errors = failures_in(error)
         if not errors:
             return

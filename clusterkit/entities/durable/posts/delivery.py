@@ -38,6 +38,7 @@ from clusterkit.entities.durable.tasks.children.sending import (
     failure,
     tell_parent,
 )
+from clusterkit.entities.durable.tasks.task_outcome import keep_refusal
 from clusterkit.entities.durable.turn import Turn
 from clusterkit.entities.retry_pause import retry_pause
 from clusterkit.errors import (
@@ -260,6 +261,7 @@ class PostDelivery:
                 turn.after_commit(partial(self._report_failure, tries, text))
                 return
         self._set_aside(turn, tries, text)
+        keep_refusal(turn, event_of(post.data), error)
 
     def _set_aside(self, turn: Turn, tries: int, error: str) -> None:
         self._postpone(turn, SET_ASIDE, tries, error)

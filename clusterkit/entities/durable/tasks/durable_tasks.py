@@ -29,6 +29,7 @@ from clusterkit.entities.durable.tasks.lifecycle import (
 from clusterkit.entities.durable.tasks.parking import Parking
 from clusterkit.entities.durable.tasks.step_runner import runner_of
 from clusterkit.entities.durable.tasks.stored_steps import StoredSteps
+from clusterkit.entities.durable.tasks.task_outcome import has_result, keep_outcome
 from clusterkit.entities.durable.tasks.task_queues import TaskQueues
 from clusterkit.entities.durable.tasks.task_record import (
     TaskRecord,
@@ -165,6 +166,8 @@ class DurableTasks(Tasks):
         """Let a turn remove the tasks without their hooks. `deletion` removes unknown ones."""
         for record in self.records:
             if not record.has_ended:
+                if has_result(record):
+                    keep_outcome(self, turn, record, "cancelled", None)
                 self.apply(turn, record, Event.END)
                 tell_parent(turn, record.parent, WAS_CANCELLED)
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from clusterkit.actors.durable import DurableEntity
+from clusterkit.actors.log import logs_of
 from clusterkit.actors.runner import run_method
 from clusterkit.entities.durable import outcome
 from clusterkit.entities.durable.answers.call_attempt import message_id
@@ -21,6 +23,7 @@ from clusterkit.entities.durable.tasks.lifecycle import (
     TaskStatus,
 )
 from clusterkit.entities.durable.tasks.task_outcome import keep_outcome
+from clusterkit.entities.durable.tasks.task_result import encode_returned
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -38,7 +41,7 @@ async def run_hook(tasks: DurableTasks, run: Run) -> None:
     record = tasks.records_of_runs[run]
     if record.has_ended:  # the entity was deleted
         return
-    spec = run.spec
+    spec, data = run.spec, encode_returned(run)
     turn = tasks.begin_turn(spec.hook or run.name)
     for_parent = outcome_of(tasks.activation, record, run)
     if (bug := stuck.bug_of(run)) is not None:
@@ -51,7 +54,7 @@ async def run_hook(tasks: DurableTasks, run: Run) -> None:
     if spec.durable:
         name = tasks.activation.name
         turn.message_id = partial(message_id, "task", name, record.id)
-        keep_outcome(tasks, turn, record, run.outcome, run.error)
+        keep_outcome(tasks, turn, record, run.outcome, run.error, data)
     attempts.reset_failures(tasks, turn, record)
     status = record.status
     tasks.apply(turn, record, Event.END)
@@ -67,7 +70,23 @@ async def run_hook(tasks: DurableTasks, run: Run) -> None:
     elif spec.durable and run.outcome == "failed" and status.stored_state != CANCELLED:
         _note_retry(tasks, turn, record, status)
     attempts.open_next(tasks, turn, record)
+    _remove_empty_state(tasks, turn, record)
     tasks.activation.end(turn)
+
+
+def _remove_empty_state(tasks: DurableTasks, turn: Turn, record: TaskRecord) -> None:
+    """Let the last task remove a state of None, if it is public; or each job leaves a row."""
+    activation, cls = tasks.activation, type(tasks.activation.entity)
+    logs = activation.logs
+    if (
+        record.spec.is_public
+        and activation.kept.value is None
+        and cls.initial is DurableEntity.initial  # so the next load gives None again
+        and not tasks.unknown_ids
+        and all(other.has_ended for other in tasks.records.by_id.values())
+        and not (logs and any(map(logs.last_number, logs_of(cls))))
+    ):
+        turn.changes_value, turn.value = True, None
 
 
 async def _call_hook(turn: Turn, record: TaskRecord, run: Run, name: str) -> None:

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
+from functools import partial
 from heapq import nlargest
 from typing import TYPE_CHECKING, Final
 
-from clusterkit.actors.secrecy import is_secret
-from clusterkit.entities.durable.tasks.task_errors import stored_error
-from clusterkit.runtime.faults import ungrouped
+from clusterkit.entities.durable.tasks.task_result import Result, result_of
 from clusterkit.store.schema import OUTCOMES
 from clusterkit.store.statements import CommitStatement, matching_ctids, to_json
 from clusterkit.store.step_rows import CANCELLED
@@ -38,10 +37,12 @@ _NAMES: Final = ", ".join(["kind", "key", *_KEY, *_VALUES])
 
 _KEPT: Final = CommitStatement(
     "outcome_kept",
-    _KEY | _VALUES,
-    f"""insert into ck_task_outcome ({_NAMES}) select {_NAMES} from given where true
-    on conflict (kind, key, name, task_key) do update set result = null,
+    _KEY | _VALUES | {"result": bytes},
+    f"""insert into ck_task_outcome ({_NAMES}, result)
+    select {_NAMES}, case when length(result) > 0 then result end from given where true
+    on conflict (kind, key, name, task_key) do update set result = excluded.result,
     {", ".join(f"{name} = excluded.{name}" for name in _VALUES)}""",  # noqa: S608
+    unique=len(_KEY),
 )
 
 _IS_GIVEN: Final = " and ".join(
@@ -63,26 +64,52 @@ def keep_outcome(
     record: TaskRecord,
     outcome: str | None,
     error: BaseException | None,
+    data: bytes = b"",
 ) -> None:
     """Let the turn that ends a task replace the outcome of its run before.
 
-    The next run of that task begins after this commit, so no commit has a row twice.
+    The next run of that task begins after this commit, so no commit writes and removes a row.
     """
-    tables, key = turn.activation.durables.tables, (record.spec.name, record.key)
-    if OUTCOMES in tables.missing or not record.spec.durable:
+    activation, key = tasks.activation, (record.spec.name, record.key)
+    if OUTCOMES in activation.durables.tables.missing or not record.spec.durable:
         return
-    steps, error_type, message = _last_steps(record), "", ""
-    if not steps and outcome != "failed":
+    steps, is_awaited = _last_steps(record), has_result(record)
+    if not (steps or is_awaited) and outcome != "failed":
         turn.add(_REMOVED, key)
         return
-    if error is not None:
-        has_secrets = is_secret(type(tasks.server), record.spec.name)
-        error_type, message = stored_error(ungrouped(error), is_secret=has_secrets)
-        message = message.replace("\0", "\\x00")  # PostgreSQL refuses it in a text
-    life = DONE_LIFE if outcome == "done" else OTHER_LIFE
-    times = tables.clock.now(), tables.clock.at_most() + life
-    details = error_type, message, to_json(steps).encode()
-    turn.add(_KEPT, (*key, record.id, outcome, *times, *details))
+    result = result_of(activation, record.spec, outcome, error, data)
+    _keep(
+        turn, key, record.id, result if is_awaited else result._replace(data=b""), steps
+    )
+
+
+def has_result(record: TaskRecord) -> bool:
+    """Return whether `ActorRef.result` can await a task."""
+    return record.spec.is_public and record.parent is None
+
+
+def keep_refusal(turn: Turn, event: str, error: BaseException) -> None:
+    """Let a post that is set aside count as a failed run, if it would have started a task.
+
+    Otherwise its sender would wait for ever, or get the result of an earlier run.
+    """
+    activation, tasks = turn.activation, turn.activation.tasks
+    spec = activation.kind.cls._clusterkit_tasks.get(event)  # noqa: SLF001
+    if spec and spec.is_public and not (tasks and tasks.is_running(spec, "")):
+        result = result_of(activation, spec, "failed", error)
+        _keep(turn, (event, ""), activation.durables.tables.now(), result, [])
+
+
+def _keep(
+    turn: Turn, key: tuple[str, str], id: int, result: Result, steps: list[list[object]]
+) -> None:
+    activation, durables = turn.activation, turn.activation.durables
+    life = DONE_LIFE if result.outcome == "done" else OTHER_LIFE
+    times = durables.tables.clock.now(), durables.tables.clock.at_most() + life
+    details = result.error_type, result.error_message, to_json(steps).encode()
+    turn.add(_KEPT, (*key, id, result.outcome, *times, *details, result.data))
+    task = activation.kind.name, activation.key, *key
+    turn.after_commit(partial(durables.results.wake, task))
 
 
 def _last_steps(record: TaskRecord) -> list[list[object]]:

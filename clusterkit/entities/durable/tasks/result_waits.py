@@ -1,0 +1,126 @@
+"""`ResultWaits`: the requests that wait on one host for the results of public tasks.
+
+Only the store says what the result is, so a wait starts no entity and keeps none in memory.
+One statement sees the outcome, the task records and the posts as of the same moment. A commit
+turns a post into a record, and a record into an outcome. So no read falls between two of them.
+"""
+
+from __future__ import annotations
+
+from functools import cached_property
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from clusterkit.entities.durable.posts.post import SET_ASIDE
+from clusterkit.entities.durable.tasks.task_result import Result
+from clusterkit.store.batch import BatchQueue
+from clusterkit.store.engine import OneStatement
+from clusterkit.store.statements import to_json
+from clusterkit.store.step_rows import WITH_STEPS
+
+if TYPE_CHECKING:
+    from clusterkit.entities.durable.host import DurableHost
+    from clusterkit.store.engine import Row, Transaction
+
+TaskName = tuple[str, str, str, str]
+"""The kind and the key of an entity, and the name and the key of its task."""
+
+LARGE: Final = 64 * 1024
+"""Bytes from which a result is read only as the first of a batch."""
+
+_HAS_NO_RECORD: Final = f"""(select 1 from ck_task
+  where kind = wanted.kind and key = wanted.key and task_key = wanted.task_key
+  and name in (wanted.name, wanted.name || '{WITH_STEPS}') limit 1) is null"""  # noqa: S608
+
+# A post begins with one byte for its array, and the name of its handler.
+_EVENT: Final = "substr(data, 2, length(wanted.event) / 2)"
+
+_HAS_NO_POST: Final = f"""(select 1 from ck_post
+  where wanted.task_key = '' and kind = wanted.kind and key = wanted.key
+  and due < {SET_ASIDE} and <event> = wanted.event limit 1) is null"""  # noqa: S608
+
+_IS_LATEST: Final = f"""found.kind = wanted.kind and found.key = wanted.key
+  and found.name = wanted.name and found.task_key = wanted.task_key
+  and case when expires + 0 > {{wall}} then {_HAS_NO_RECORD} and {_HAS_NO_POST} end"""
+
+_COLUMNS: Final = f"""outcome, error_type, error_message,
+  case when n = 1 or length(result) < {LARGE} then result end, length(result)"""
+
+_LATEST: Final = {
+    "postgresql": f"""select n, latest.*
+from unnest(:kinds::text[], :keys::text[], :names::text[], :task_keys::text[], :events::text[])
+  with ordinality wanted (kind, key, name, task_key, event, n),
+lateral (select {_COLUMNS} from ck_task_outcome found where {_IS_LATEST} offset 0) latest
+""".replace("<event>", f"encode({_EVENT}, 'hex')"),  # noqa: S608
+    "sqlite": f"""with wanted (kind, key, name, task_key, event, n) as (
+  select {", ".join(f"json_extract(value, '$[{n}]')" for n in range(5))}, key + 1
+  from json_each(:wanted))
+select n, {_COLUMNS} from wanted cross join ck_task_outcome found where {_IS_LATEST}
+""".replace("<event>", f"lower(hex({_EVENT}))"),  # noqa: S608
+}
+
+
+class ResultWaits:
+    """Reads results in batches, and reads again when this host has committed an outcome."""
+
+    def __init__(self, durables: DurableHost) -> None:
+        self._host, self._tables = durables.host, durables.tables
+        self._waiting: dict[TaskName, dict[trio.CancelScope, None]] = {}
+
+    def __repr__(self) -> str:
+        return f"<ResultWaits for {len(self._waiting)} tasks>"
+
+    @cached_property
+    def _reads(self) -> BatchQueue[TaskName, Result | None]:
+        return BatchQueue(self._tables.database, self._read_batch)
+
+    def wake(self, task: TaskName) -> None:
+        """Note that an outcome of a task is committed."""
+        for scope in self._waiting.get(task, ()):
+            scope.cancel()
+
+    async def wait(self, task: TaskName, seconds: float) -> Result | None:
+        """Return the result of the latest run; None after some time, or if the hosts change.
+
+        Raises:
+            StoreError: The store does not answer, or refuses.
+        """
+        router, deadline = self._host.runtime.router, trio.current_time() + seconds
+        placement = router.placement
+        await self._tables.prepare()
+        while trio.current_time() < deadline and router.placement is placement:
+            scope = trio.CancelScope(deadline=deadline)
+            scopes = self._waiting.setdefault(task, {})
+            scopes[scope] = None  # before the read, which may miss a commit
+            try:
+                if (result := await self._reads.submit(task)) is not None:
+                    return result
+                if router.placement is placement:
+                    with scope:
+                        await router.changed()
+            finally:
+                del scopes[scope]
+                if not scopes:
+                    del self._waiting[task]
+        return None
+
+    async def _read_batch(self, tasks: list[TaskName]) -> list[Result | None]:
+        wanted = [(*task, self._host.store.encode(task[2]).hex()) for task in tasks]
+        work = OneStatement(_select_latest, wanted)
+        rows, _ = await self._tables.database.request(work, "read")
+        results: list[Result | None] = [None] * len(tasks)
+        for n, outcome, error_type, message, data, size in sorted(rows):
+            if size and data is None:
+                return results[: n - 1]
+            results[n - 1] = Result(outcome, error_type, message, data or b"")
+        return results
+
+
+def _select_latest(wanted: list[Row], transaction: Transaction) -> list[Row]:
+    template = _LATEST[transaction.dialect.engine]
+    if transaction.dialect.engine == "sqlite":
+        return transaction.execute(template, wanted=to_json(wanted))
+    names = "kinds", "keys", "names", "task_keys", "events"
+    columns = zip(*wanted, strict=True)
+    return transaction.execute(template, **dict(zip(names, columns, strict=True)))

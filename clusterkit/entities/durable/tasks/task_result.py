@@ -1,0 +1,90 @@
+"""`Result`: how a public task has ended, in the form that is stored and sent."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from clusterkit.actors.secrecy import is_secret
+from clusterkit.entities.durable.encoded_answer import encode_error, error_in
+from clusterkit.entities.durable.tasks.task_errors import stored_error
+from clusterkit.errors import DecodeError, Rejected, StepFailed, rebuilt
+from clusterkit.runtime.faults import ungrouped
+from clusterkit.wire.state.result import result_codec
+
+if TYPE_CHECKING:
+    from clusterkit.actors.tasks import TaskSpec
+    from clusterkit.entities.durable.activation import DurableActivation
+    from clusterkit.runtime.process.task_run import Run
+    from clusterkit.runtime.runtime import Runtime
+
+
+class Result(NamedTuple):
+    """The end of a task.
+
+    Attributes:
+        outcome: `done`, `failed` or `cancelled`.
+        error_type: The class of its error; "" without one.
+        error_message: The text of that error; "" if the task is secret.
+        data: Of a public task, the returned value as JSON, or its encoded `Rejected`.
+            Otherwise it is empty.
+    """
+
+    outcome: str
+    error_type: str
+    error_message: str
+    data: bytes
+
+    def unwrap(self, runtime: Runtime, spec: TaskSpec, *, is_secret: bool) -> Any:
+        """Return what the task has returned.
+
+        Raises:
+            Rejected, StepFailed: It has failed, or was cancelled.
+            DecodeError: The value does not fit the return annotation.
+        """
+        if self.outcome == "cancelled":
+            raise StepFailed(spec.name, "Cancelled")
+        if self.outcome != "done":
+            if self.data and isinstance(
+                error := error_in(runtime, self.data), Rejected
+            ):
+                raise error
+            raise StepFailed(spec.name, self.error_type, self.error_message)
+        if not self.data:
+            raise DecodeError(
+                f"the task {spec.name} is done, but has left no result: it was not "
+                "public on the host where it ended"
+            )
+        return result_codec(spec.function, is_secret=is_secret).decode(self.data)
+
+
+def encode_returned(run: Run) -> bytes:
+    """Return the value of a public task that is done. If it cannot be stored, the run fails."""
+    if run.spec.is_public and run.outcome == "done":
+        cls = type(run.tasks.server)
+        method = cls._clusterkit_tasks[run.name].function
+        try:
+            codec = result_codec(method, is_secret=is_secret(cls, run.name))
+            return codec.encode(run.result)
+        except Exception as error:  # noqa: BLE001 - as if the method had raised it
+            run.result = None
+            run.fail(error)
+    return b""
+
+
+def result_of(
+    activation: DurableActivation,
+    spec: TaskSpec,
+    outcome: str | None,
+    error: BaseException | None = None,
+    data: bytes = b"",
+) -> Result:
+    """Return the end of a task; `data` is from `encode_returned`."""
+    if error is None:
+        return Result(str(outcome), "", "", data if outcome == "done" else b"")
+    error, hides = ungrouped(error), is_secret(activation.kind.cls, spec.name)
+    error_type, message = stored_error(error, is_secret=hides)
+    message = message.replace("\0", "\\x00")  # PostgreSQL refuses it in a text
+    if spec.is_public and isinstance(error, Rejected):
+        sent = rebuilt(type(error), (), {"code": error.code}) if hides else error
+        data = encode_error(activation.runtime, activation.runtime.here, sent)
+    return Result(str(outcome), error_type, message, data)
