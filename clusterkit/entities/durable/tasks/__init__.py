@@ -3,7 +3,7 @@
 *The life of a task.* A turn only changes a `task_record`, and `durable_tasks` starts or stops
 the task after the commit. `lifecycle` has the states, and `attempts` counts the runs. `launch`
 begins one. `hook_turn` ends the task, which leaves a `task_outcome`. `stuck` keeps a task
-that has met a bug.
+that has met a bug. The outcome of a public task has its `task_result`, which `result_waits` reads.
 
 *Hosts.* The record of a durable task is a row in the store. `task_recovery` starts the
 entities that have such rows, and `resumption` opens their tasks in the turn of `init`.

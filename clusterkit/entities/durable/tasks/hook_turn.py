@@ -41,9 +41,10 @@ async def run_hook(tasks: DurableTasks, run: Run) -> None:
     record = tasks.records_of_runs[run]
     if record.has_ended:  # the entity was deleted
         return
-    spec, data = run.spec, encode_returned(run)
+    spec = run.spec  # a deploy may have taken `public` from a child
+    data = encode_returned(run) if spec.is_public or record.parent else b""
     turn = tasks.begin_turn(spec.hook or run.name)
-    for_parent = outcome_of(tasks.activation, record, run)
+    for_parent = outcome_of(tasks.activation, record, run, data)
     if (bug := stuck.bug_of(run)) is not None:
         if record.is_running:
             stuck.stick(tasks, turn, record, bug, "task")

@@ -6,7 +6,8 @@ from functools import partial
 from heapq import nlargest
 from typing import TYPE_CHECKING, Final
 
-from clusterkit.entities.durable.tasks.task_result import Result, result_of
+from clusterkit.actors.secrecy import is_secret
+from clusterkit.entities.durable.tasks.task_result import Result, failure_of
 from clusterkit.store.schema import OUTCOMES
 from clusterkit.store.statements import CommitStatement, matching_ctids, to_json
 from clusterkit.store.step_rows import CANCELLED
@@ -77,7 +78,10 @@ def keep_outcome(
     if not (steps or is_awaited) and outcome != "failed":
         turn.add(_REMOVED, key)
         return
-    result = result_of(activation, record.spec, outcome, error, data)
+    result = Result(str(outcome), "", "", data if outcome == "done" else b"")
+    if error is not None:
+        hides = is_secret(activation.kind.cls, record.spec.name)
+        result = failure_of(activation, error, hides=hides)
     _keep(
         turn, key, record.id, result if is_awaited else result._replace(data=b""), steps
     )
@@ -96,7 +100,9 @@ def keep_refusal(turn: Turn, event: str, error: BaseException) -> None:
     activation, tasks = turn.activation, turn.activation.tasks
     spec = activation.kind.cls._clusterkit_tasks.get(event)  # noqa: SLF001
     if spec and spec.is_public and not (tasks and tasks.is_running(spec, "")):
-        result = result_of(activation, spec, "failed", error)
+        result = failure_of(
+            activation, error, hides=is_secret(activation.kind.cls, event)
+        )
         _keep(turn, (event, ""), activation.durables.tables.now(), result, [])
 
 
@@ -106,7 +112,8 @@ def _keep(
     activation, durables = turn.activation, turn.activation.durables
     life = DONE_LIFE if result.outcome == "done" else OTHER_LIFE
     times = durables.tables.clock.now(), durables.tables.clock.at_most() + life
-    details = result.error_type, result.error_message, to_json(steps).encode()
+    message = result.error_message.replace("\0", "\\x00")  # PostgreSQL refuses a NUL
+    details = result.error_type, message, to_json(steps).encode()
     turn.add(_KEPT, (*key, id, result.outcome, *times, *details, result.data))
     task = activation.kind.name, activation.key, *key
     turn.after_commit(partial(durables.results.wake, task))

@@ -8,6 +8,7 @@ from clusterkit.actors.secrecy import is_secret
 from clusterkit.entities.durable.encoded_answer import encode_error, error_in
 from clusterkit.entities.durable.tasks.task_errors import stored_error
 from clusterkit.errors import DecodeError, Rejected, StepFailed, rebuilt
+from clusterkit.runtime.crash_barrier import leaves
 from clusterkit.runtime.faults import ungrouped
 from clusterkit.wire.state.result import result_codec
 
@@ -25,8 +26,7 @@ class Result(NamedTuple):
         outcome: `done`, `failed` or `cancelled`.
         error_type: The class of its error; "" without one.
         error_message: The text of that error; "" if the task is secret.
-        data: Of a public task, the returned value as JSON, or its encoded `Rejected`.
-            Otherwise it is empty.
+        data: The returned value as JSON, or an encoded `Rejected`; otherwise empty.
     """
 
     outcome: str
@@ -58,8 +58,8 @@ class Result(NamedTuple):
 
 
 def encode_returned(run: Run) -> bytes:
-    """Return the value of a public task that is done. If it cannot be stored, the run fails."""
-    if run.spec.is_public and run.outcome == "done":
+    """Return the value of a task that is done. If it cannot be stored, the run fails."""
+    if run.outcome == "done":
         cls = type(run.tasks.server)
         method = cls._clusterkit_tasks[run.name].function
         try:
@@ -71,20 +71,13 @@ def encode_returned(run: Run) -> bytes:
     return b""
 
 
-def result_of(
-    activation: DurableActivation,
-    spec: TaskSpec,
-    outcome: str | None,
-    error: BaseException | None = None,
-    data: bytes = b"",
+def failure_of(
+    activation: DurableActivation, error: BaseException, *, hides: bool
 ) -> Result:
-    """Return the end of a task; `data` is from `encode_returned`."""
-    if error is None:
-        return Result(str(outcome), "", "", data if outcome == "done" else b"")
-    error, hides = ungrouped(error), is_secret(activation.kind.cls, spec.name)
-    error_type, message = stored_error(error, is_secret=hides)
-    message = message.replace("\0", "\\x00")  # PostgreSQL refuses it in a text
-    if spec.is_public and isinstance(error, Rejected):
+    """Return the result for an error. A secret one keeps only its class and `code`."""
+    errors, runtime, data = leaves(error), activation.runtime, b""
+    error = errors[0] if len(errors) == 1 else ungrouped(error)
+    if isinstance(error, Rejected):
         sent = rebuilt(type(error), (), {"code": error.code}) if hides else error
-        data = encode_error(activation.runtime, activation.runtime.here, sent)
-    return Result(str(outcome), error_type, message, data)
+        data = encode_error(runtime, runtime.here, sent)
+    return Result("failed", *stored_error(error, is_secret=hides), data)

@@ -8,15 +8,10 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from clusterkit.actors.secrecy import is_secret
-from clusterkit.entities.durable.encoded_answer import encode_error
 from clusterkit.entities.durable.posts.post import Content
 from clusterkit.entities.durable.posts.sending import add_post
-from clusterkit.entities.durable.tasks.task_errors import stored_error
-from clusterkit.errors import Rejected, rebuilt
-from clusterkit.runtime.crash_barrier import leaves
-from clusterkit.runtime.faults import is_final_rejection, ungrouped
+from clusterkit.entities.durable.tasks.task_result import failure_of
 from clusterkit.store.step_rows import DONE, FAILED, REJECTED, Parent, Step
-from clusterkit.wire.state.result import result_codec
 
 if TYPE_CHECKING:
     from clusterkit.entities.durable.activation import DurableActivation
@@ -62,20 +57,20 @@ def tell_parent(turn: Turn, parent: Parent | None, outcome: Step) -> None:
         add_post(turn, parent.entity, turn.activation.name, data)
 
 
-def outcome_of(activation: DurableActivation, record: TaskRecord, run: Run) -> Step:
+def outcome_of(
+    activation: DurableActivation, record: TaskRecord, run: Run, result: bytes
+) -> Step:
     """Return the outcome of a child's run. A result that cannot be posted fails the run."""
     if (parent := record.parent) is None:
         return WAS_CANCELLED  # nobody gets it
     hides = is_secret(activation.kind.cls, run.name)
     if run.outcome == "done":
         try:
-            result = result_codec(record.spec.function, is_secret=hides).encode(
-                run.result
-            )
             step = Step(DONE, "child", 0, result=result).noted(secret=hides or None)
             encoded(activation, OUTCOME, parent, step.encode())  # it may be too large
         except Exception as error:  # noqa: BLE001 - it becomes the error of the run
-            run.outcome, run.result, run.error = "failed", None, error
+            run.result = None
+            run.fail(error)
         else:
             return step
     if run.error is None:
@@ -86,14 +81,7 @@ def outcome_of(activation: DurableActivation, record: TaskRecord, run: Run) -> S
 def failure(
     activation: DurableActivation, error: BaseException, *, hides: bool
 ) -> Step:
-    """Return the outcome for an error. A secret one keeps only its class and `code`."""
-    errors, runtime = leaves(error), activation.runtime
-    error = errors[0] if len(errors) == 1 else ungrouped(error)
-    error_type, message = stored_error(error, is_secret=hides)
+    """Return `failure_of` as the outcome of a step."""
+    _, error_type, message, fault = failure_of(activation, error, hides=hides)
     step = Step(FAILED, "child", 0, error_type=error_type, error_message=message)
-    if not (isinstance(error, Rejected) and is_final_rejection(error)):
-        return step
-    if hides:
-        error = rebuilt(type(error), (), {"code": error.code})
-    fault = encode_error(runtime, runtime.here, error)
-    return step._replace(status=REJECTED, result=fault)
+    return step._replace(status=REJECTED, result=fault) if fault else step
