@@ -9,6 +9,7 @@ or ends a deadline. A row from after the `horizon` was written while the clock w
 from __future__ import annotations
 
 from contextlib import suppress
+from math import inf
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -50,7 +51,7 @@ class ClockGuard(StoreClock):
         self._jumped_at = self._local_time()
         self._offset = (database.wall_clock() - self._jumped_at) * 1e6
         self._jump = 0.0  # the estimate minus the last steady time
-        self._is_watching = self._was_steady = False
+        self._is_watching = self._was_steady = self._has_jumped = False
         database.add_clock_user(self)
 
     @property
@@ -80,12 +81,18 @@ class ClockGuard(StoreClock):
         self._offset += change
         self._jump += change
         if abs(change) > JUMP:
-            self._jumped_at = self._local_time()
+            self._jumped_at, self._has_jumped = self._local_time(), True
         if abs(self._jump) <= JUMP or asked_at >= self._jumped_at + PROBATION:
             self._jump, self._was_steady = 0.0, True
         elif not self._is_watching:
             self._is_watching = True
             self._database.spawn(self._watch)
+
+    def steady_for(self, reading: int, asked_at: float) -> float:
+        """Return the seconds since the last jump; 0 if a reading is one. Any thread may ask."""
+        if abs(self._correction(reading, asked_at)) > JUMP:
+            return 0.0
+        return max(0.0, asked_at - self._jumped_at) if self._has_jumped else inf
 
     def _correction(self, reading: int, asked_at: float) -> float:
         """Return the least change that fits a reading. A slow answer fits many times."""

@@ -83,8 +83,14 @@ TASK_TABLES: Final = ("task",)
 LOG_TABLES: Final = ("log", "log_entry", "log_removal")
 INTENT_TABLES: Final = ("intent",)
 OUTCOME_TABLES: Final = ("task_outcome",)
+LIMIT_TABLES: Final = ("limit", "limit_line", "wait")
 _ADDED: Final = (
-    DURABLE_TABLES + TASK_TABLES + LOG_TABLES + INTENT_TABLES + OUTCOME_TABLES
+    DURABLE_TABLES
+    + TASK_TABLES
+    + LOG_TABLES
+    + INTENT_TABLES
+    + OUTCOME_TABLES
+    + LIMIT_TABLES
 )
 """Those that only some stores have; see `schema.Addition`."""
 

@@ -5,10 +5,12 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from clusterkit.store.answer_rows import erase_answers
+from clusterkit.store.limits.transaction import erase_waits
 from clusterkit.store.log_rows import discard
 from clusterkit.store.schema import (
     CRON,
     INTENTS,
+    LIMITS,
     NEXT,
     OUTCOMES,
     exists,
@@ -73,4 +75,6 @@ class Erasure:
         low, high = extra_range(key)
         extras = {"cron": kind + CRON, "next": kind + NEXT}
         transaction.execute(_EXTRA_REMINDERS, **extras, low=low, high=high)
+        if may_write(LIMITS, transaction):
+            erase_waits(kind, key, transaction)
         transaction.erases, self._transaction = True, transaction

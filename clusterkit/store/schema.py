@@ -2,7 +2,8 @@
 
 Every node needs the tables for values, locks and reminders. Durable entities add
 `ck_answer` and `ck_post`, their tasks add `ck_task`, and their logs add three tables.
-Reminders and tasks add `ck_intent`, and tasks `ck_task_outcome`; see `Addition`.
+Reminders and tasks add `ck_intent`, and tasks `ck_task_outcome`. The first use of a limit
+adds three more; see `Addition`.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from clusterkit.store import sequences, view
 from clusterkit.store.dialect import (
     DURABLE_TABLES,
     INTENT_TABLES,
+    LIMIT_TABLES,
     LOG_TABLES,
     OUTCOME_TABLES,
     TABLES,
@@ -185,6 +187,56 @@ create table ck_task_outcome (
   primary key (kind, key, name, task_key)
 ){large}"""
 
+_CREATE_LIMITS: Final = """\
+create table ck_limit (
+  name {t} not null,
+  concurrency {i} not null,
+  rate {i} not null,
+  span {i} not null,
+  per_key {i} not null,
+  per_host {i} not null,
+  waiting {i} not null,
+  running {i} not null,
+  due {i} not null,
+  expires {i} not null,
+  moved {i} not null,
+  data {t} not null,
+  primary key (name)
+){large};
+create table ck_limit_line (
+  name {t} not null,
+  limit_key {t} not null,
+  host {t} not null,
+  waiting {i} not null,
+  running {i} not null,
+  turn {i} not null,
+  head {i} not null,
+  primary key (name, limit_key, host)
+){strict};
+create index ck_limit_turn on ck_limit_line (name, host, turn) where turn > 0;
+create table ck_wait (
+  kind {t} not null,
+  key {t} not null,
+  task {i} not null,
+  step {t} not null,
+  name {t} not null,
+  holder {i} not null,
+  limit_key {t} not null,
+  host {t} not null,
+  ticket {i} not null,
+  since {i} not null,
+  state {t} not null,
+  expires {i} not null,
+  misses {i} not null,
+  node {t} not null,
+  owner {i} not null,
+  revision {i} not null,
+  primary key (kind, key, task, step, name, holder)
+){strict};
+create index ck_wait_ticket on ck_wait (name, limit_key, host, ticket) where expires = 0;
+create index ck_wait_since on ck_wait (name, since) where state = 'waiting';
+create index ck_wait_lease on ck_wait (name) where expires > 0"""
+
 HAS_FAILED: Final = "outcome = 'failed'"
 """The condition for the outcomes that `tasks --failed` lists."""
 
@@ -276,7 +328,17 @@ OUTCOMES: Final = Addition(
         partial_index("task_outcome", "outcome_failed", "kind, key, id", HAS_FAILED),
     ),
 )
-ADDITIONS: Final = (DURABLE, TASKS, LOGS, INTENTS, OUTCOMES)
+LIMITS: Final = Addition(
+    key="limits",
+    version=1,
+    tables=LIMIT_TABLES,
+    create=_CREATE_LIMITS,
+    users="limits of steps",
+    contents="waiting steps",
+    part="seventh",
+    is_optional=True,
+)
+ADDITIONS: Final = (DURABLE, TASKS, LOGS, INTENTS, OUTCOMES, LIMITS)
 
 _VERSION: Final = "select version from ck_state where kind = '_format' and key = :key"
 
@@ -338,6 +400,7 @@ def script(dialect: Dialect) -> str:
         f"-- For their logs; a store that has the rest needs only this part.\n{added(LOGS)}",
         f"-- For ExactlyOnce in reminders and hooks; likewise.\n{added(INTENTS)}",
         f"-- For the outcomes of tasks; likewise.\n{added(OUTCOMES)}\n{indexed(*OUTCOMES.indexes)}",
+        f"-- For the limits of steps; likewise.\n{added(LIMITS)}",
         (
             "-- For expired answers; in a PostgreSQL store that is in use, write `create "
             f"index concurrently`.\n{indexed(EXPIRES_INDEX)}"
@@ -532,7 +595,7 @@ def _check_encoding(transaction: Transaction, store: str) -> None:
 def _check_rights(transaction: Transaction, tables: tuple[str, ...]) -> None:
     """Write nothing to each table, so that a refusal comes now and not at a save."""
     for name in tables:
-        column = "name" if name in {"lock", "claim"} else "key"
+        column = "name" if name in {"lock", "claim", *LIMIT_TABLES} else "key"
         for statement in (
             "insert into ck_{0} select * from ck_{0} where false",
             "update ck_{0} set {1} = {1} where false",

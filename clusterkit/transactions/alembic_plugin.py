@@ -38,6 +38,9 @@ ADDED_TABLES: Final = (
     "log_removal",
     "intent",
     "task_outcome",
+    "limit",
+    "limit_line",
+    "wait",
 )
 """The tables that only some stores have. Each has the columns `kind` and `key`."""
 

@@ -13,6 +13,7 @@ from clusterkit.entities.durable.activation import DurableActivation
 from clusterkit.entities.durable.committer import Committer
 from clusterkit.entities.durable.field_history import FieldHistory
 from clusterkit.entities.durable.indexes import Indexes
+from clusterkit.entities.durable.limits.broker import Broker
 from clusterkit.entities.durable.posts.post_poller import PostPoller
 from clusterkit.entities.durable.posts.sending import post_in_turn
 from clusterkit.entities.durable.reminders import has_reminders
@@ -45,6 +46,7 @@ class DurableHost:
         indexes: Builds their indexes, and reads by them.
         posts: Polls the store for their posts.
         results: Waits for the results of their public tasks.
+        limits: Gets the slots for their steps.
         task_recoveries: Resume interrupted durable tasks; one for each kind that has such tasks.
     """
 
@@ -76,6 +78,7 @@ class DurableHost:
         self.indexes = Indexes(host.store.database(), host.kinds)
         self.posts = PostPoller(host, self.tables)
         self.results = ResultWaits(self)
+        self.limits = Broker(host, self.tables.clock)
         host.runtime.durable.post_in_turn = post_in_turn
 
     def __repr__(self) -> str:

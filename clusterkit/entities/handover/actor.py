@@ -105,6 +105,13 @@ class HandoverActor(GenServer):
             if type(name) is str and self._host.durables is not None:
                 self._host.durables.posts.wake_here(name)
 
+    @call
+    async def grant(self, slots: Any) -> None:
+        """Let steps run, since the caller has stored that they hold their slots."""
+        self._check_sender(slots)
+        if self._host.durables is not None:
+            self._host.durables.limits.take_grants(slots)
+
     def _check_sender(self, batch: Any) -> str:
         """Return the node that has sent a batch. It need not be known as a member yet.
 

@@ -349,21 +349,25 @@ class TaskRecovery:
         return has_records
 
     async def _read(self, after: Row) -> list[Row]:
-        def query(transaction: Transaction) -> tuple[list[Row], float, int, StuckCount]:
+        def query(
+            transaction: Transaction,
+        ) -> tuple[list[Row], float, int, StuckCount, bool]:
             page = _page(self._kind.name, after, transaction)
             wait, now = self.alarms.seconds_to_first(transaction)
             stuck = self.stuck_count
             if is_count_due and (stuck != StuckCount() or page or wait < inf):
                 stuck = stuck.advanced(self._kind.name, transaction)
-            return page, wait, now, stuck
+            # A step in memory has asked its own host, so only parked ones need this.
+            return page, wait, now, stuck, wait < inf and limits.look_up(transaction)
 
+        limits, poll = self._durables.limits, self._durables.host.poll
         if is_count_due := trio.current_time() >= self._counted_at + COUNT_PAUSE:
             self._counted_at = trio.current_time()
         while True:
             try:
                 await self._durables.tables.prepare()
                 asked_at = trio.current_time()
-                page, wait, now, self.stuck_count = await self._durables.host.poll.read(
+                page, wait, now, self.stuck_count, has_limits = await poll.read(
                     query, self._rows
                 )
             except StoreError as error:
@@ -373,6 +377,8 @@ class TaskRecovery:
                 self._durables.tables.clock.see(now, asked_at)
                 self.alarms.table.set_clock(asked_at, now)
                 self.alarms.expect(wait)
+                if has_limits:
+                    limits.watch()
                 return page
             await trio.sleep(RETRY)
 

@@ -1,0 +1,69 @@
+"""Tells steps of the slots that this host has handed out to them.
+
+A grant goes to the broker of the step's node, and an offer to its entity. If either is lost,
+the lease ends, and the step gets an offer.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, Final
+
+import trio
+
+from clusterkit.actors.turn import WAKE
+from clusterkit.cluster.reserved_names import ENTITIES
+from clusterkit.entities.handover.protocol import MAX_KEYS
+from clusterkit.errors import ClusterError
+from clusterkit.names import OWNER
+from clusterkit.store.limits.rows import LEASE, Request
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from clusterkit.entities.durable.limits.broker import Broker
+    from clusterkit.runtime.runtime import Runtime
+    from clusterkit.store.limits.rows import Wait
+
+TIMEOUT: Final = LEASE / 1e6
+
+RETRY: Final = 1.0
+"""Seconds between two calls for one offer, as while its entity moves."""
+
+
+def deliver(broker: Broker, served: Iterable[Wait], *, is_certain: bool) -> None:
+    """Send grants and offers. If their commit is not certain, each step asks the store."""
+    runtime = broker.runtime
+    grants: dict[str, list[Any]] = {}
+    for wait in served:
+        if wait.holder:
+            grant = [*wait.waiter, wait.holder, wait.expires * is_certain]
+            grants.setdefault(wait.node, []).append(grant)
+        else:
+            runtime.spawn(_offer, broker, wait)
+    broker.take_grants(grants.pop(runtime.name, []))
+    for node, items in grants.items():
+        for start in range(0, len(items), MAX_KEYS):
+            runtime.spawn(_grant, runtime, node, items[start : start + MAX_KEYS])
+
+
+async def _grant(runtime: Runtime, node: str, grants: list[Any]) -> None:
+    with suppress(ClusterError):
+        await runtime.call(node, ENTITIES, "grant", (grants,), {}, TIMEOUT)
+
+
+async def _offer(broker: Broker, wait: Wait) -> None:
+    kind, key, *step = waiter = wait.waiter
+    entity, args, answer = f"{kind}/{key}", ("slot", *step), None
+    with trio.move_on_after(TIMEOUT):
+        while type(answer) is not bool:
+            try:
+                answer = await broker.runtime.call(
+                    OWNER, entity, WAKE, args, {}, TIMEOUT
+                )
+            except Exception as error:  # noqa: BLE001 - middleware may raise anything
+                broker.report(error, limit=waiter.name, entity=entity)
+            if type(answer) is not bool:
+                await trio.sleep(RETRY)
+        request = Request("delivered", waiter, 0, wait.limit_key, offer=wait.expires)
+        broker.send(request if answer else request._replace(action="withdraw"))

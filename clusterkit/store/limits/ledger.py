@@ -1,0 +1,110 @@
+"""`Ledger`: the rows of one limit that a transaction has read, with its changes."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from clusterkit.store.limits.rows import HostCounts, Line, Wait, Waiter
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from clusterkit.store.engine import Row
+    from clusterkit.store.limits.rows import LimitRow
+
+
+class Ledger:
+    """Keeps the counts and turns in step with the rows of `ck_wait`.
+
+    Attributes:
+        limit: The row of the limit.
+        waits: The rows of steps, by `holder`.
+        keys: All lines of some keys, by host. Read a key before you change its steps.
+        stored_waits: What the store has of `waits`.
+        stored_lines: What it has of `keys`.
+        served: The new grants and offers.
+        is_miscounted: Whether the counts contradict the rows, as after a manual `delete`.
+    """
+
+    def __init__(self, limit: LimitRow) -> None:
+        self.limit = limit
+        self.waits: dict[Waiter, dict[int, Wait]] = {}
+        self.keys: dict[str, dict[str, Line]] = {}
+        self.stored_waits: dict[tuple[Waiter, int], Wait] = {}
+        self.stored_lines: dict[tuple[str, str], Row] = {}
+        self.served: list[Wait] = []
+        self.is_miscounted = False
+
+    def __repr__(self) -> str:
+        return f"<Ledger of {self.limit.name!r}>"
+
+    def load_waits(self, rows: list[Any]) -> list[Wait]:
+        """Add the rows that are new to it; return all of them as they are stored."""
+        waits = [Wait(Waiter(*row[:5]), *row[5:]) for row in rows]
+        for wait in waits:
+            if self.stored_waits.setdefault(wait[:2], wait) is wait:
+                self.waits.setdefault(wait.waiter, {})[wait.holder] = wait
+        return waits
+
+    def load_lines(self, rows: list[Any]) -> list[Line]:
+        """Add the lines that are new to it; return all of them as they are stored."""
+        for key, host, *counts in rows:
+            if (key, host) not in self.stored_lines:
+                self.stored_lines[key, host] = tuple(counts)
+                self.keys.setdefault(key, {})[host] = Line(key, host, *counts)
+                self.is_miscounted |= host not in self.limit.hosts
+                self.limit.hosts.setdefault(host, HostCounts())
+        return [Line(*row) for row in rows]
+
+    def find(self, waiter: Waiter, holder: int = 0) -> Wait | None:
+        """Return a row of a step."""
+        return self.waits.get(waiter, {}).get(holder)
+
+    def all_waits(self) -> Iterator[Wait]:
+        """Return the rows of all steps that it knows."""
+        return (wait for rows in self.waits.values() for wait in rows.values())
+
+    def lines(self) -> Iterator[Line]:
+        """Return all lines that it knows."""
+        return (line for lines in self.keys.values() for line in lines.values())
+
+    def next_number(self) -> int:
+        """Return a ticket or a turn that comes after all others."""
+        self.limit.last += 1
+        return self.limit.last
+
+    def replace(self, old: Wait | None, new: Wait | None) -> None:
+        """Add, change or remove a row."""
+        if old:
+            del self.waits[old.waiter][old.holder]
+            self.count(old.limit_key, old.host, old.state, old.ticket, -1)
+        if new:
+            self.waits.setdefault(new.waiter, {})[new.holder] = new
+            self.count(new.limit_key, new.host, new.state, new.ticket, 1)
+
+    def count(self, key: str, host: str, state: str, ticket: int, change: int) -> None:
+        """Count rows that enter a line, or leave it."""
+        limit, lines = self.limit, self.keys.setdefault(key, {})
+        line = lines.get(host) or lines.setdefault(host, Line(key, host))
+        if (total := limit.hosts.get(host)) is None:
+            total = limit.hosts[host] = HostCounts(head=limit.last)
+        if state == "waiting":
+            line.head = min(line.head, ticket) if line.waiting else ticket
+            line.waiting += change
+            total.waiting += change
+        else:
+            line.running += change
+            total.running += change
+            limit.unstarted += change * (state != "started")
+        if min(line.waiting, line.running, total.waiting, total.running) < 0:
+            self.is_miscounted = True
+
+    def update_turns(self, key: str) -> None:
+        """Give a turn to each line of a key that may be served, and take the others'."""
+        lines, cap = self.keys[key].values(), self.limit.numbers.per_key
+        is_full = 0 < cap <= sum(line.running for line in lines)
+        for line in lines:
+            if is_full or not line.waiting:
+                line.turn = 0
+            elif not line.turn:
+                line.turn = self.next_number()

@@ -1,0 +1,166 @@
+"""The rows of limits, and the requests that change them. Times are microseconds."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import Final, Literal, NamedTuple, TypeAlias
+
+LEASE: Final = 15_000_000
+"""For how long a slot stays offered, or held without a renewal."""
+
+Action: TypeAlias = Literal["ask", "renew", "leave", "park", "delivered", "withdraw"]
+Search: TypeAlias = Literal["step", "leases", "key", "turns", "line", "lines", "counts"]
+
+
+class Numbers(NamedTuple):
+    """The caps of a limit; 0 for none. It allows `rate` starts in any `span`."""
+
+    concurrency: int = 0
+    rate: int = 0
+    span: int = 0
+    per_key: int = 0
+    per_host: int = 0
+
+
+class Waiter(NamedTuple):
+    """A step of an entity's task, and the name of its limit."""
+
+    kind: str
+    key: str
+    task: int
+    step: str
+    name: str
+
+
+class Wait(NamedTuple):
+    """A row of `ck_wait`.
+
+    Attributes:
+        waiter: The step.
+        holder: The `owner` while that holds the slot; otherwise 0. So a step that has moved
+            gets a second row, and cannot take a slot that its former host may still use.
+        limit_key: The key of its line.
+        host: The host of its line; "" without `per_host`.
+        ticket: Its place in that line.
+        since: When the step has first asked.
+        state: A slot is `held` until the store learns that its function has `started`.
+        expires: When its lease ends; 0 while it is `waiting`.
+        misses: The offers that were not delivered.
+        node: The node that has asked last.
+        owner: The random id of the try that waits in that node's memory; 0 for none.
+        revision: The entity's revision at that request.
+    """
+
+    waiter: Waiter
+    holder: int
+    limit_key: str
+    host: str
+    ticket: int
+    since: int
+    state: Literal["waiting", "offered", "delivered", "held", "started"] = "waiting"
+    expires: int = 0
+    misses: int = 0
+    node: str = ""
+    owner: int = 0
+    revision: int = 0
+
+
+@dataclass(slots=True)
+class Line:
+    """A row of `ck_limit_line`. `turn` is 0 for none; no waiting ticket is below `head`."""
+
+    limit_key: str
+    host: str
+    waiting: int = 0
+    running: int = 0
+    turn: int = 0
+    head: int = 0
+
+
+@dataclass(slots=True)
+class HostCounts:
+    """The sums over the lines of a host. No turn of theirs is below `head`."""
+
+    waiting: int = 0
+    running: int = 0
+    head: int = 0
+
+
+@dataclass(slots=True)
+class LimitRow:
+    """A row of `ck_limit`.
+
+    Attributes:
+        name: The name of the limit.
+        numbers: Those of the latest request.
+        due: When it needs a transaction without a request, on the wall clock; 0 for never.
+        expires: When its leases need a check, on their clock; 0 for never.
+        moved: When a step has last got a slot, or else when the row was added.
+        last: The last number that a ticket or a turn has got.
+        unstarted: The slots that count against the rate, and are not in `starts` yet.
+        starts: The time and the number of recent starts, the oldest first.
+        hosts: The counts for each host that has a line.
+    """
+
+    name: str
+    numbers: Numbers
+    due: int = 0
+    expires: int = 0
+    moved: int = 0
+    last: int = 0
+    unstarted: int = 0
+    starts: list[list[int]] = field(default_factory=list)
+    hosts: dict[str, HostCounts] = field(default_factory=dict)
+
+    @property
+    def waiting(self) -> int:
+        """The steps without a slot."""
+        return sum(host.waiting for host in self.hosts.values())
+
+    @property
+    def running(self) -> int:
+        """The slots that are offered or held."""
+        return sum(host.running for host in self.hosts.values())
+
+
+class Request(NamedTuple):
+    """What a host wants for a step. A repeat does no harm.
+
+    Attributes:
+        action: `leave` and `park` give a slot back, and `park` keeps the step's place.
+            `delivered` and `withdraw` are for a step without a try in memory.
+        waiter: The step.
+        owner: See `Wait`.
+        limit_key: Likewise.
+        revision: Likewise.
+        numbers: The caps in the host's code.
+        is_first: Whether the try asks for the first time. Only that changes the caps.
+        has_started: Whether its function may have begun.
+        offer: The `expires` of the offer that this answers; 0 for none.
+    """
+
+    action: Action
+    waiter: Waiter
+    owner: int = 0
+    limit_key: str = ""
+    revision: int = 0
+    numbers: Numbers = Numbers()
+    is_first: bool = False
+    has_started: bool = False
+    offer: int = 0
+
+
+class Times(NamedTuple):
+    """The store's clocks, read while the limit is locked.
+
+    Attributes:
+        now: The clock for leases.
+        wall: The clock for rates.
+        steady_for: The time since the host has seen the store's clock jump.
+        behind: How far it may have jumped back.
+    """
+
+    now: int
+    wall: int
+    steady_for: float
+    behind: int = 0

@@ -1,0 +1,335 @@
+"""The rule of a limit: applies requests, ends leases, and hands out the free slots.
+
+It does no I/O. It yields the searches that it needs, and is sent the rows of each. So one
+statement serves all limits of a transaction.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from heapq import heappop, heappush
+from math import inf
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
+
+from clusterkit.store.clock_guard import PROBATION
+from clusterkit.store.limits.rows import LEASE, HostCounts, Wait
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Generator, Sequence
+
+    from clusterkit.store.engine import Row
+    from clusterkit.store.limits.ledger import Ledger
+    from clusterkit.store.limits.rows import LimitRow, Line, Request, Search, Times
+
+Wanted: TypeAlias = "list[tuple[Search, Row]]"
+Searches: TypeAlias = "Generator[Wanted, list[list[Any]], None]"
+
+MAX_SERVED: Final = 200
+"""The most slots of a limit that one transaction hands out."""
+
+BUCKETS: Final = 100
+"""The parts of a span. The starts in one part count from the last of them."""
+
+RECHECK: Final = 500_000
+"""The least microseconds between two checks of all leases, or of a clock that has jumped."""
+
+
+def apply(
+    ledger: Ledger, requests: Sequence[Request], node: str, times: Times
+) -> Searches:
+    """Apply the requests of a node in their order, and end the leases that have expired."""
+    limit, leases = ledger.limit, []
+    if limit.expires and not 0 < limit.expires - times.now <= LEASE:
+        [rows] = yield [("leases", (limit.name,))]
+        leases = ledger.load_waits(rows)
+        ledger.is_miscounted |= len(leases) != limit.running
+        first = min((wait.expires for wait in leases), default=0)
+        limit.expires = min(max(first, times.now + RECHECK), times.now + LEASE)
+    expired = [wait for wait in leases if _has_expired(wait, times)]
+    waiters = dict.fromkeys([r.waiter for r in requests] + [w.waiter for w in expired])
+    yield from _read(ledger, waiters, [request.limit_key for request in requests])
+    rows = [wait for one in waiters for wait in ledger.waits.get(one, {}).values()]
+    yield from _read(ledger, (), [wait.limit_key for wait in rows])
+    for request in requests:
+        _apply(ledger, request, node, times)
+    for wait in expired:
+        if ledger.find(wait.waiter, wait.holder) is wait:
+            _expire(ledger, wait, times)
+    for key in ledger.keys:
+        ledger.update_turns(key)
+    _forget_starts(limit, times)
+    _schedule(limit, times, has_more=bool(limit.waiting))
+
+
+def hand_out(ledger: Ledger, nodes: Collection[str], times: Times) -> Searches:
+    """Give the free slots to the keys in turn. Only the live `nodes` get grants."""
+    limit, has_more = ledger.limit, False
+    room = min(_room(limit), MAX_SERVED)
+    hosts = [h for h, n in limit.hosts.items() if n.waiting and _has_room(limit, h)]
+    if per_host := limit.numbers.per_host:
+        room = min(room, sum(per_host - limit.hosts[host].running for host in hosts))
+    if room > 0 and hosts:
+        horizons = yield from _read_turns(ledger, hosts, room)
+        fronts = yield from _read_fronts(ledger, hosts, room)
+        if not ledger.is_miscounted:
+            has_more = _serve_in_turn(ledger, horizons, fronts, nodes, times)
+        for host, horizon in horizons.items():
+            turns = (n.turn for n in ledger.lines() if n.turn and n.host == host)
+            limit.hosts[host].head = int(min(horizon, limit.last, *turns))
+    _schedule(limit, times, has_more=has_more)
+
+
+def recount(ledger: Ledger, times: Times) -> Searches:
+    """Derive all counts from `ck_wait`. Only this reads the backlog."""
+    limit = ledger.limit
+    lines, counts = yield [("lines", (limit.name,)), ("counts", (limit.name,))]
+    ledger.load_lines(lines)
+    limit.hosts, limit.unstarted = {host: HostCounts() for host in limit.hosts}, 0
+    for line in ledger.lines():
+        line.waiting = line.running = line.turn = 0
+    for key, host, state, first, last, count in counts:
+        limit.last = max(limit.last, last)
+        ledger.count(key, host, state, first, count)
+    for key in ledger.keys:
+        ledger.update_turns(key)
+    _schedule(limit, times, has_more=True)
+
+
+# Requests and leases.
+
+
+def _read(ledger: Ledger, waiters: Collection[Row], keys: list[str]) -> Searches:
+    wanted: Wanted = [("step", waiter) for waiter in waiters]
+    for key in keys:
+        if key not in ledger.keys:
+            ledger.keys[key] = {}
+            wanted.append(("key", (ledger.limit.name, key)))
+    for (search, _), rows in zip(wanted, (yield wanted), strict=True):
+        (ledger.load_waits if search == "step" else ledger.load_lines)(rows)
+
+
+def _apply(ledger: Ledger, request: Request, node: str, times: Times) -> None:
+    action, limit, queued = request.action, ledger.limit, ledger.find(request.waiter)
+    if request.is_first or not any(limit.numbers):
+        limit.numbers = request.numbers
+    if request.owner and (held := ledger.find(request.waiter, request.owner)):
+        if request.has_started and held.state == "held":
+            _count_start(limit, times)
+        if action in ("ask", "renew"):
+            state = "started" if request.has_started else held.state
+            ledger.replace(held, held._replace(state=state, expires=times.now + LEASE))
+        else:
+            stays = action == "park" and not queued
+            ledger.replace(held, _parked(held) if stays else None)
+    elif action == "ask":
+        _enqueue(ledger, request, node, times)
+    elif queued and (not request.offer or request.offer == queued.expires):
+        is_own = queued.owner == request.owner
+        if action == "withdraw" or (action == "leave" and is_own):
+            ledger.replace(queued, None)
+        elif action == "delivered":
+            ledger.replace(queued, queued._replace(state="delivered"))
+        elif action == "park" and (is_own or not queued.owner):
+            ledger.replace(queued, _parked(queued))  # also if it has accepted an offer
+
+
+def _enqueue(ledger: Ledger, request: Request, node: str, times: Times) -> None:
+    """Put a step into its line, or let it take its offer. A known step keeps its ticket."""
+    waiter, key, limit = request.waiter, request.limit_key, ledger.limit
+    queued, host = ledger.find(waiter), _host_of(limit, node)
+    if queued and queued.revision > request.revision:
+        return
+    known = queued or next(iter(ledger.waits.get(waiter, {}).values()), None)
+    place = (known.ticket, known.since) if known else (ledger.next_number(), times.wall)
+    owner, revision = request.owner, request.revision
+    wait = Wait(waiter, 0, key, host, *place, node=node, owner=owner, revision=revision)
+    ledger.replace(queued, None)
+    if queued and queued.expires and queued.limit_key == key and _has_room(limit, host):
+        wait = _grant(limit, wait, times)
+    ledger.replace(None, wait)
+
+
+def _has_expired(wait: Wait, times: Times) -> bool:
+    """After a jump of the clock, each holder first gets the time to renew or to stop."""
+    return times.steady_for >= LEASE and not 0 < wait.expires - times.now <= 2 * LEASE
+
+
+def _expire(ledger: Ledger, wait: Wait, times: Times) -> None:
+    """Free a slot. Its step may never have heard of it, so it returns to its line."""
+    if wait.state == "held":
+        _count_start(ledger.limit, times)
+    again = _parked(wait)
+    if wait.state == "offered":
+        ticket = ledger.next_number() if wait.misses else wait.ticket
+        again = again._replace(ticket=ticket, misses=wait.misses + 1)
+    is_over = wait.state == "delivered" or (wait.holder and ledger.find(wait.waiter))
+    ledger.replace(wait, None if is_over else again)
+
+
+def _parked(wait: Wait) -> Wait:
+    return wait._replace(holder=0, state="waiting", expires=0, owner=0)
+
+
+def _grant(limit: LimitRow, wait: Wait, times: Times) -> Wait:
+    limit.moved = times.wall
+    return wait._replace(holder=wait.owner, state="held", expires=times.now + LEASE)
+
+
+# The caps.
+
+
+def _host_of(limit: LimitRow, node: str) -> str:
+    return node if limit.numbers.per_host else ""
+
+
+def _has_room(limit: LimitRow, host: str) -> bool:
+    counts = limit.hosts.get(host)
+    return not (counts and 0 < limit.numbers.per_host <= counts.running)
+
+
+def _room(limit: LimitRow) -> int:
+    """Return how many waiting steps `concurrency` and `rate` let in."""
+    room, numbers = limit.waiting, limit.numbers
+    if numbers.concurrency:
+        room = min(room, numbers.concurrency - limit.running)
+    return min(room, _starts_left(limit)) if numbers.rate else room
+
+
+def _starts_left(limit: LimitRow) -> int:
+    return limit.numbers.rate - limit.unstarted - sum(n for _, n in limit.starts)
+
+
+def _count_start(limit: LimitRow, times: Times) -> None:
+    if limit.numbers.rate:
+        starts, at = limit.starts, times.wall + times.behind
+        width = limit.numbers.span // BUCKETS + 1
+        if starts and at // width <= starts[-1][0] // width:
+            starts[-1] = [max(at, starts[-1][0]), starts[-1][1] + 1]
+        else:
+            starts.append([at, 1])
+
+
+def _may_forget(limit: LimitRow, times: Times) -> bool:
+    return times.steady_for >= min(limit.numbers.span, PROBATION * 1e6)
+
+
+def _forget_starts(limit: LimitRow, times: Times) -> None:
+    if _may_forget(limit, times):
+        wall, span = times.wall, limit.numbers.span
+        limit.starts = [
+            [min(at, wall), n] for at, n in limit.starts if at + span >= wall
+        ]
+    while len(limit.starts) > BUCKETS + 1:
+        _, count = limit.starts.pop(0)
+        limit.starts[0][1] += count
+
+
+def _schedule(limit: LimitRow, times: Times, *, has_more: bool) -> None:
+    """Note when some host has to look at the limit, even if no step asks."""
+    limit.expires = (limit.expires or times.now + LEASE) if limit.running else 0
+    if has_more or not limit.starts:
+        limit.due = times.wall * has_more
+    elif _may_forget(limit, times):
+        is_held_back = limit.waiting and _starts_left(limit) <= 0
+        limit.due = limit.starts[0 if is_held_back else -1][0] + limit.numbers.span + 1
+    else:
+        limit.due = times.wall + min(RECHECK, limit.numbers.span)
+
+
+# Turns.
+
+
+def _read_turns(
+    ledger: Ledger, hosts: list[str], room: int
+) -> Generator[Wanted, list[list[Any]], dict[str, float]]:
+    """Read the keys that come next; return for each host up to which turn all are known."""
+    limit, known, horizons = ledger.limit, Counter[str](), dict.fromkeys(hosts, inf)
+    for line in ledger.lines():
+        known[line.host] += line.waiting
+    hosts = [host for host in hosts if known[host] < limit.hosts[host].waiting]
+    size = room + 1
+    pages = yield [("turns", (limit.name, h, limit.hosts[h].head, size)) for h in hosts]
+    for host, rows in zip(hosts, pages, strict=True):
+        turns = [line.turn for line in ledger.load_lines(rows) if line.host == host]
+        if len(turns) >= size:
+            horizons[host] = max(turns)
+    for key in ledger.keys:  # `per_key` may have changed
+        ledger.update_turns(key)
+    return horizons
+
+
+def _read_fronts(
+    ledger: Ledger, hosts: list[str], room: int
+) -> Generator[Wanted, list[list[Any]], dict[tuple[str, str], list[Wait]]]:
+    """Return the first steps of the lines that may be served, each list in reverse."""
+    lines = [line for line in ledger.lines() if line.turn and line.host in hosts]
+    size = room // (len({line.limit_key for line in lines}) or 1) + 1
+    fronts, name = _waiting(ledger), ledger.limit.name
+    lines = [n for n in lines if len(fronts[n.limit_key, n.host]) != n.waiting]
+    pages = yield [("line", (name, n.limit_key, n.host, n.head, size)) for n in lines]
+    stored = [ledger.load_waits(rows) for rows in pages]
+    fronts = _waiting(ledger)
+    for line, page in zip(lines, stored, strict=True):
+        front = fronts[line.limit_key, line.host]
+        if len(page) < size:
+            ledger.is_miscounted |= len(front) != line.waiting
+        else:
+            horizon = max(wait.ticket for wait in page)
+            front[:] = [wait for wait in front if wait.ticket <= horizon]
+    return fronts
+
+
+def _waiting(ledger: Ledger) -> dict[tuple[str, str], list[Wait]]:
+    lines = defaultdict(list)
+    for wait in sorted(ledger.all_waits(), key=lambda wait: -wait.ticket):
+        if wait.state == "waiting":
+            lines[wait.limit_key, wait.host].append(wait)
+    return lines
+
+
+def _serve_in_turn(
+    ledger: Ledger,
+    horizons: dict[str, float],
+    fronts: dict[tuple[str, str], list[Wait]],
+    nodes: Collection[str],
+    times: Times,
+) -> bool:
+    """Serve while the next step is known; return whether more rows could let it go on."""
+    limit = ledger.limit
+
+    def is_open(line: Line) -> bool:
+        return bool(line.turn) and _has_room(limit, line.host)
+
+    turns = sorted((n.turn, n.limit_key, n.host) for n in ledger.lines() if is_open(n))
+    room = _room(limit)
+    while len(ledger.served) < room:
+        known = min(
+            (n for h, n in horizons.items() if _has_room(limit, h)), default=inf
+        )
+        if not turns or turns[0][0] > known:
+            return known < inf
+        turn, key, host = heappop(turns)
+        if (line := ledger.keys[key][host]).turn != turn or not is_open(line):
+            continue
+        lines = list(filter(is_open, ledger.keys[key].values()))
+        rivals = [fronts[key, line.host] for line in lines]
+        if not all(rivals) or len(ledger.served) == MAX_SERVED:
+            return True
+        _serve(ledger, min(rivals, key=lambda f: f[-1].ticket).pop(), nodes, times)
+        for line in lines:  # on a full host, the key keeps its turn
+            line.turn = 0
+        ledger.update_turns(key)
+        for line in filter(is_open, lines):
+            heappush(turns, (line.turn, key, line.host))
+    return False
+
+
+def _serve(ledger: Ledger, wait: Wait, nodes: Collection[str], times: Times) -> None:
+    is_in_place = wait.host == _host_of(ledger.limit, wait.node)
+    if wait.owner and wait.node in nodes and is_in_place:
+        served = _grant(ledger.limit, wait, times)
+    else:
+        served = wait._replace(state="offered", expires=times.now + LEASE)
+    ledger.replace(wait, served)
+    ledger.keys[wait.limit_key][wait.host].head = wait.ticket + 1
+    ledger.served.append(served)

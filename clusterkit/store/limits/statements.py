@@ -1,0 +1,233 @@
+"""The SQL of limits. On PostgreSQL each function takes one round trip.
+
+There all parameters are tuples, so that the server keeps its plans; see `postgres.plans`.
+"""
+
+from __future__ import annotations
+
+import json
+from functools import cache
+from typing import TYPE_CHECKING, Any, Final
+
+from clusterkit.store.limits.rows import HostCounts, LimitRow, Numbers, Wait, Waiter
+from clusterkit.store.statements import to_json
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Sequence
+
+    from clusterkit.store.engine import Row, Transaction
+    from clusterkit.store.limits.ledger import Ledger
+    from clusterkit.store.limits.rows import Search
+
+_TEXTS: Final = {"kind", "key", "step", "name", "limit_key", "host", "state", "node", "data"}  # fmt: skip
+_WAIT: Final = (*Waiter._fields, *Wait._fields[1:])
+_LINE: Final = ("limit_key", "host", "waiting", "running", "turn", "head")
+_LIMIT: Final = ("name", *Numbers._fields, "waiting", "running", "due", "expires", "moved", "data")  # fmt: skip
+
+_TABLES: Final = {
+    "wait": (_WAIT, 6),
+    "limit_line": (("name", *_LINE), 3),
+    "limit": (_LIMIT, 1),
+}
+"""The columns of each table, and how many of them are its key."""
+
+
+def _matching(table: str, *columns: str) -> str:
+    return f"from ck_{table} where " + " and ".join(f"{c} = given.{c}" for c in columns)
+
+
+_SEARCHES: Final[dict[Search, tuple[Sequence[str], Sequence[str], str]]] = {
+    "step": (Waiter._fields, _WAIT, f"select * {_matching('wait', *Waiter._fields)}"),
+    "leases": (
+        ["name"],
+        _WAIT,
+        f"select * {_matching('wait', 'name')} and expires > 0",
+    ),
+    "key": (
+        ["name", "limit_key"],
+        _LINE,
+        f"select * {_matching('limit_line', 'name', 'limit_key')}",
+    ),
+    "turns": (
+        ["name", "host", "head", "size"],
+        _LINE,
+        f"""select line.* from (select limit_key {_matching("limit_line", "name", "host")}
+        and turn > 0 and turn >= given.head order by turn limit given.size) next cross join <lines>""",  # noqa: S608
+    ),
+    "line": (
+        ["name", "limit_key", "host", "head", "size"],
+        _WAIT,
+        f"""select * {_matching("wait", "name", "limit_key", "host")} and expires = 0
+        and ticket >= given.head order by ticket limit given.size""",
+    ),
+    "lines": (["name"], _LINE, f"select * {_matching('limit_line', 'name')}"),
+    "counts": (
+        ["name"],
+        ["limit_key", "host", "state", "low", "high", "n"],
+        " union all ".join(
+            f"""select limit_key, host, state, min(ticket) low, max(ticket) high, count(*) n
+            {_matching("wait", "name")} and {part} group by limit_key, host, state"""
+            for part in ("expires = 0", "expires > 0")
+        ),
+    ),
+}
+"""The arguments, the result and the query of each search."""
+
+_LINES_OF_NEXT: Final = "ck_limit_line line where line.name = given.name and line.limit_key = next.limit_key"
+
+
+def lock(
+    transaction: Transaction, names: Iterable[str]
+) -> tuple[list[LimitRow], int, int]:
+    """Lock or add the rows of limits; return them, the time for leases, and the wall time."""
+    # All hosts lock in one order. The choice of scans lasts for the whole transaction.
+    given = _parameters(transaction, {"names": [[name] for name in sorted(names)]})
+    rows = transaction.execute_by_index(_lock(transaction.dialect.engine), **given)
+    limits = [parse_limit(row[2:]) for row in rows]
+    return limits, max(row[0] for row in rows), max(row[1] for row in rows)
+
+
+def parse_limit(row: Row) -> LimitRow:
+    """Decode all columns of a row of `ck_limit`."""
+    name, *numbers, _, _, due, expires, moved, data = row
+    last, unstarted, starts, hosts = json.loads(data or "[0, 0, [], {}]")[:4]
+    hosts = {host: HostCounts(*counts) for host, counts in hosts.items()}
+    return LimitRow(
+        name, Numbers(*numbers), due, expires, moved, last, unstarted, starts, hosts
+    )
+
+
+def search(transaction: Transaction, wanted: list[tuple[Search, Row]]) -> list[Any]:
+    """Return the rows for each search, in any order. A page may be longer than its size."""
+    if not wanted:
+        return []
+    arguments: dict[str, list[Any]] = {}
+    for place, (name, row) in enumerate(wanted):
+        arguments.setdefault(name, []).append((place, *row))
+    engine, given = transaction.dialect.engine, _parameters(transaction, arguments)
+    if engine == "sqlite":
+        sizes = (row[-1] for name, row in wanted if "size" in _SEARCHES[name][0])
+        given["size"] = max(sizes, default=0)
+    [(found,)] = transaction.execute(_search(engine, *sorted(arguments)), **given)
+    return [rows or [] for _, rows in sorted(json.loads(found))]
+
+
+def write(transaction: Transaction, ledgers: Iterable[Ledger]) -> None:
+    """Store the changes of ledgers."""
+    engine = transaction.dialect.engine
+    statements = _writes(engine)
+    rows: dict[str, list[Any]] = {name: [] for name in statements}
+    for ledger in ledgers:
+        for name, row in _changes(ledger):
+            rows[name].append(row)
+    given = _parameters(transaction, rows)
+    if engine == "sqlite":
+        for name in filter(rows.get, statements):
+            transaction.execute(statements[name], **given)
+    else:
+        parts = ", ".join(f"{name} as ({sql})" for name, sql in statements.items())
+        transaction.execute(f"with {parts} select", **given)
+
+
+def _changes(ledger: Ledger) -> Iterator[tuple[str, Row]]:
+    limit, name = ledger.limit, ledger.limit.name
+    for waiter, holder in ledger.stored_waits:
+        if holder not in ledger.waits[waiter]:
+            yield "drop_wait", (*waiter, holder)
+    for wait in ledger.all_waits():
+        if wait != ledger.stored_waits.get(wait[:2]):
+            yield "put_wait", (*wait.waiter, *wait[1:])
+    for line in ledger.lines():
+        key = line.limit_key, line.host
+        counts = line.waiting, line.running, line.turn, line.head
+        if not (line.waiting or line.running):
+            yield "drop_limit_line", (name, *key)
+        elif counts != ledger.stored_lines.get(key):
+            yield "put_limit_line", (name, *key, *counts)
+    hosts = {
+        host: (n.waiting, n.running, n.head)
+        for host, n in limit.hosts.items()
+        if n.waiting or n.running
+    }
+    if hosts or limit.starts:
+        data = to_json([limit.last, limit.unstarted, limit.starts, hosts])
+        values = (
+            limit.waiting,
+            limit.running,
+            limit.due,
+            limit.expires,
+            limit.moved,
+            data,
+        )
+        yield "put_limit", (name, *limit.numbers, *values)
+    else:
+        yield "drop_limit", (name,)
+
+
+def _parameters(transaction: Transaction, rows: dict[str, list[Any]]) -> dict[str, Any]:
+    if transaction.dialect.engine == "sqlite":
+        return {name: to_json(value) for name, value in rows.items()}
+    return {name: (to_json(value),) for name, value in rows.items()}
+
+
+def _given(engine: str, parameter: str, columns: Sequence[str]) -> str:
+    """Return the table `given`, with the rows of a parameter."""
+    item, source = "json_extract(value, '$[{}]')", f"json_each(:{parameter})"
+    if engine == "postgresql":
+        item = "value ->> {}"
+        source = f"jsonb_array_elements((:{parameter}::text[])[1]::jsonb)"
+    fields = ", ".join(
+        f"cast({item.format(n)} as {'text' if name in _TEXTS else '{i}'}) as {name}"
+        for n, name in enumerate(columns)
+    )
+    return f"(select {fields} from {source}) given"  # noqa: S608
+
+
+@cache
+def _lock(engine: str) -> str:
+    columns = ", ".join(_LIMIT)
+    return f"""insert into ck_limit ({columns})
+    select name, {"0, " * (len(_LIMIT) - 3)} {{wall}}, '' from {_given(engine, "names", ["name"])} where true
+    on conflict (name) do update set waiting = 0 returning {{now}}, {{wall}}, {columns}"""  # noqa: S608
+
+
+@cache
+def _search(engine: str, *names: Search) -> str:
+    queries = []
+    for name in names:
+        arguments, columns, sql = _SEARCHES[name]
+        given = _given(engine, name, ["place", *arguments])
+        rows = f"select json_agg(json_build_array({', '.join(columns)})) from ({sql}) found"  # noqa: S608
+        queries.append(f"select place, ({rows}) page from {given}")  # noqa: S608
+    pages = " union all ".join(queries)
+    sql = f"select cast(json_agg(json_build_array(place, <page>)) as text) from ({pages}) pages"  # noqa: S608
+    if engine == "sqlite":
+        words = {
+            "<lines>": _LINES_OF_NEXT,
+            "<page>": "json(page)",
+            "given.size": ":size",
+            "json_agg(json_build_array": "json_group_array(json_array",
+        }
+    else:
+        lines = f"lateral (select * from {_LINES_OF_NEXT} offset 0) line"  # noqa: S608
+        words = {"<lines>": lines, "<page>": "page"}
+    for word, text in words.items():
+        sql = sql.replace(word, text)
+    return sql
+
+
+@cache
+def _writes(engine: str) -> dict[str, str]:
+    statements = {}
+    for table, (columns, width) in _TABLES.items():
+        key, put, drop = ", ".join(columns[:width]), f"put_{table}", f"drop_{table}"
+        given = _given(engine, drop, columns[:width])
+        found = f"({key}) in (select * from {given})"  # noqa: S608
+        if engine == "postgresql":  # with a join, it may read the whole table
+            ctid = f"select ctid {_matching(table, *columns[:width])}"
+            found = f"ctid = any (array(select ({ctid}) from {given}))"  # noqa: S608
+        statements[drop] = f"delete from ck_{table} where {found}"  # noqa: S608
+        statements[put] = f"""insert into ck_{table} ({", ".join(columns)})
+        select * from {_given(engine, put, columns)} where true on conflict ({key})
+        do update set {", ".join(f"{c} = excluded.{c}" for c in columns[width:])}"""  # noqa: S608
+    return statements

@@ -1,0 +1,108 @@
+"""The transactions on limits, and the search for limits that need one."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from math import inf
+from typing import TYPE_CHECKING, Any, Final
+
+from clusterkit.store.limits import rule, statements
+from clusterkit.store.limits.ledger import Ledger
+from clusterkit.store.limits.rows import LEASE, Request, Times, Waiter
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+
+    from clusterkit.store.engine import Transaction
+
+# A time that lies too far ahead was written before the clock went back.
+_DUE: Final = f"""
+select name, pause from (select name, {{least}}(
+  case when due = 0 then :within when due - wall > span + 1 then 0 else due - wall end,
+  case when expires = 0 then :within when expires - now > {LEASE} then 0 else expires - now end
+) pause from ck_limit, (select {{wall}} wall, {{now}} now) clocks) pauses where pause < :within"""  # noqa: S608
+
+_NEXT_START: Final = """
+select min(pause) from (select due - {wall} pause from ck_limit where due > 0 and waiting > 0
+union all select 0 from ck_wait join ck_limit using (name) where ck_wait.expires > 0
+  and rate > 0 and state <> 'started' and misses = 0) pauses"""
+
+_OF_ENTITY: Final = """
+select kind, key, task, step, name, owner from ck_wait where kind = :kind and key = :key"""
+
+
+def serve(
+    transaction: Transaction,
+    requests: Mapping[str, Sequence[Request]],
+    node: str,
+    nodes: Collection[str],
+    times_of: Callable[[int, int], Times],
+) -> tuple[dict[str, Ledger], Times]:
+    """Apply requests, and hand out the free slots; return the ledger of each limit.
+
+    Args:
+        transaction: Runs the statements.
+        requests: Those for each limit, perhaps none.
+        node: The node that sends them.
+        nodes: The hosts that it can reach. Without any, it leaves the free slots to others.
+        times_of: Judges the store's time for leases and its wall time.
+    """
+    limits, now, wall = statements.lock(transaction, requests)
+    times = times_of(now, wall)
+    ledgers = [Ledger(limit) for limit in limits]
+    _run(
+        transaction,
+        (rule.apply(n, requests[n.limit.name], node, times) for n in ledgers),
+    )
+    if nodes:
+        _run(transaction, (rule.hand_out(ledger, nodes, times) for ledger in ledgers))
+    statements.write(transaction, ledgers)
+    if wrong := [Ledger(ledger.limit) for ledger in ledgers if ledger.is_miscounted]:
+        _run(transaction, (rule.recount(ledger, times) for ledger in wrong))
+        statements.write(transaction, wrong)
+    return {ledger.limit.name: ledger for ledger in ledgers}, times
+
+
+def erase_waits(kind: str, key: str, transaction: Transaction) -> None:
+    """Remove the steps of an entity from all limits."""
+    requests: dict[str, list[Request]] = {}
+    for *step, owner in transaction.execute(_OF_ENTITY, kind=kind, key=key):
+        waiter = Waiter(*step)
+        leave = Request("leave", waiter, owner, has_started=True)
+        requests.setdefault(waiter.name, []).extend(
+            (leave, Request("withdraw", waiter))
+        )
+    if requests:
+        serve(transaction, requests, "", (), lambda now, wall: Times(now, wall, 0))
+
+
+def is_any_busy(transaction: Transaction) -> bool:
+    """Return whether any limit has a row."""
+    return bool(transaction.execute("select 1 from ck_limit limit 1"))
+
+
+def due_within(seconds: float, transaction: Transaction) -> dict[str, float] | None:
+    """Return the seconds until each limit that is soon due; None if all limits are idle."""
+    rows = transaction.execute(_DUE, within=round(seconds * 1e6))
+    if rows or is_any_busy(transaction):
+        return {name: pause / 1e6 for name, pause in rows}
+    return None
+
+
+def until_next_start(transaction: Transaction) -> float:
+    """Return the seconds until a rate lets a step start. Only a simulation asks."""
+    [(pause,)] = transaction.execute(_NEXT_START)
+    return inf if pause is None else float(pause / 1e6)
+
+
+def _run(transaction: Transaction, rules: Iterable[rule.Searches]) -> None:
+    """Run the rule for several limits side by side, with one statement for each round."""
+    answers: dict[rule.Searches, Any] = dict.fromkeys(rules)
+    while answers:
+        wanted = {}
+        for one, answer in answers.items():
+            with suppress(StopIteration):
+                wanted[one] = one.send(answer)
+        searches = [search for some in wanted.values() for search in some]
+        pages = iter(statements.search(transaction, searches))
+        answers = {one: [next(pages) for _ in some] for one, some in wanted.items()}
