@@ -17,7 +17,7 @@ from clusterkit.entities.durable.tasks.statements import TASK_RECORDS
 from clusterkit.errors import BadArguments, ConfigError, DecodeError, NewerState, Stale
 from clusterkit.inspection.exclusion import renew_feeds, start_blocked, wait_for_entity
 from clusterkit.inspection.field_changes import FieldChanges, field_changes
-from clusterkit.store.step_rows import make_alarms_due, task_name
+from clusterkit.store.step_rows import WITH_STEPS, make_alarms_due, task_name
 from clusterkit.text.lines import listed
 from clusterkit.wire.state.row import MAX_ROW
 from clusterkit.wire.state.schema import Mismatch, errors_without_values
@@ -180,7 +180,7 @@ async def overwrite_refusal(request: InspectionRequest) -> ConfigError | None:
     if request.has_durable_tasks and request.host and request.host.durables:
         read = request.host.durables.tables.read
         for _, name, *_ in await read(TASK_RECORDS, request.kind_name, request.key):
-            if name != task_name(name):
+            if name.endswith(WITH_STEPS):
                 return ConfigError(
                     f"its task {task_name(name)} has stored steps, which another state "
                     "may not fit; let the task end or cancel it, or use `entity edit`"

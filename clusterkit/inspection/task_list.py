@@ -259,6 +259,7 @@ def _task(record: Row, steps: Sequence[_StoredStep]) -> dict[str, Any]:
         state = max(failing, key=_URGENCY.__getitem__)
     else:
         state = "waiting" if is_parked or "waiting" in states else "running"
+    parent = rows.Parent.parse(task_key) if rows.is_child(name) else None
     return {
         "kind": kind,
         "key": key,
@@ -268,7 +269,7 @@ def _task(record: Row, steps: Sequence[_StoredStep]) -> dict[str, Any]:
         "state": state,
         "parked": is_parked,
         "attempt": attempt,
-    }
+    } | ({"parent": parent._asdict()} if parent else {})
 
 
 def _step(stored: _StoredStep, show_error: ShowError) -> dict[str, Any]:

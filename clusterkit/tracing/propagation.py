@@ -13,7 +13,7 @@ from functools import cache
 from typing import TYPE_CHECKING, Final
 
 from opentelemetry.baggage.propagation import W3CBaggagePropagator
-from opentelemetry.context import Context
+from opentelemetry.context import Context, get_current
 from opentelemetry.propagators.composite import CompositePropagator
 from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 
@@ -82,6 +82,18 @@ def extract(metadata: dict[str, str]) -> Context:
     for propagator in _propagators():
         context = propagator.extract(metadata, context)
     return context
+
+
+def traceparent() -> str:
+    """Return the current span as text to store; "" for none."""
+    headers: dict[str, str] = {}
+    _TRACE.inject(headers)
+    return headers.get("traceparent", "")
+
+
+def stored_context(text: str) -> Context:
+    """Return the current context with the span that `traceparent` has named."""
+    return _TRACE.extract({"traceparent": text}, get_current())
 
 
 def _propagators() -> tuple[TextMapPropagator, ...]:

@@ -91,6 +91,9 @@ class Tracing(Middleware):
     `clusterkit.step` (the name), `clusterkit.try` (from 1), `clusterkit.outcome` and
     `error.type`. It ends before the commit of the result.
 
+    So has the start of a child, such as `child Batch.send_all`. The child's steps and children
+    lie below that span, also after a restart.
+
     The span of a secret handler or task has the type and the frames of an error, but not its
     text. A sender cannot know which handlers are secret. So no span has the text of an error
     that may quote a handler, such as `RemoteFault`, `Rejected` or `ActorDown`, or of an
@@ -196,9 +199,14 @@ class Tracing(Middleware):
     ) -> Callable[[BaseException | None], None]:
         """Begin the span of a step's try; return the function that ends it."""
         run, activation = step.runner.run, step.runner.tasks.activation
-        cls = type(run.tasks.server)
+        cls, record, parent = type(run.tasks.server), step.runner.record, None
+        if step.verb == "child" and not record.trace:  # it joins that of its starter
+            record.trace = record.context.copy().run(propagation.traceparent)
+        if record.trace and not trace.get_current_span().get_span_context().is_valid:
+            parent = propagation.stored_context(record.trace)
         span = self._tracer.start_span(
             _bounded(f"{step.verb} {cls.__name__}.{run.name}", self._handlers),
+            parent,
             attributes={
                 "clusterkit.node": activation.runtime.name,
                 "clusterkit.actor": text_of(activation.name, MAX_TEXT),
@@ -208,6 +216,8 @@ class Tracing(Middleware):
             },
         )
         token = context.attach(trace.set_span_in_context(span))
+        if step.verb == "child":
+            record.trace = record.trace or propagation.traceparent()
 
         def end(error: BaseException | None) -> None:
             context.detach(token)

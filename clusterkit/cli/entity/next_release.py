@@ -19,6 +19,8 @@ from clusterkit.cli.entity.dry_init import NotChecked, run_init
 from clusterkit.config import MAX_MESSAGE
 from clusterkit.entities.durable.field_history import retired_of
 from clusterkit.entities.durable.posts.post import Content
+from clusterkit.entities.durable.tasks.children.receiving import parts_of, public_spec
+from clusterkit.entities.durable.tasks.children.sending import CANCEL, OUTCOME, START
 from clusterkit.entities.durable.tasks.lifecycle import RUNNING
 from clusterkit.entities.durable.tasks.step_function import find_function
 from clusterkit.entities.durable.tasks.step_outcomes import codec_in
@@ -29,6 +31,8 @@ from clusterkit.store.step_rows import (
     PARKED,
     REJECTED,
     WITH_STEPS,
+    Parent,
+    is_child,
     parse_step,
     task_name,
 )
@@ -103,6 +107,13 @@ class NextRelease:
             raise NoSuchHandler(f"{cls.__name__} is not durable, so it takes no posts")
         handlers = cls._clusterkit_handlers
         post = Content.decode(self._store, data, handlers, self._retired)
+        if post.event in (CANCEL, OUTCOME):  # `bind_task` checks their tasks
+            return
+        if post.event == START:
+            post = Content.decode(
+                self._store, parts_of(post)[1], handlers, self._retired
+            )
+            public_spec(cls, post.event)
         if (handler := handlers.get(post.event)) is not None:
             (checked(handler) if checks_types else handler).check(
                 post.args, post.kwargs
@@ -125,9 +136,9 @@ class NextRelease:
                 "its runs have ended"
             )
         if state in (RUNNING, PARKED):  # else only its hook runs, without arguments
-            spec.check(
-                *TaskRecord(spec, "", 0, data).decode(self._store, self._retired)
-            )
+            record = TaskRecord(spec, "", 0, data)
+            record.parent = Parent("", 0, "") if is_child(stored) else None
+            spec.check(*record.decode(self._store, self._retired))
             if stored.endswith(WITH_STEPS):
                 self.tasks[key, id_] = name
 
@@ -142,7 +153,7 @@ class NextRelease:
             raise NotChecked("it is from a local function or clusterkit 0.3.0")
         if (function := find_function(name, self.cls)) is None:
             raise NotChecked(f"this release has no function {name!r:.200}")
-        hides = is_secret(self.cls, task)
+        hides = is_secret(self.cls, task) or "secret" in step.notes
         codec_in(self.cls, step.verb, function, is_secret=hides).decode(step.result)
 
 

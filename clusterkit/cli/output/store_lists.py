@@ -90,7 +90,9 @@ def _outcome_parts(outcomes: Sequence[Mapping[str, Any]], style: Style) -> list[
 
 
 def task_title(task: Mapping[str, Any]) -> str:
-    """Return the name and the key of a stored task."""
+    """Return the name and the key of a stored task; for a child, its parent."""
+    if parent := task.get("parent"):
+        return f"{task['name']} (child {parent['step']} of {parent['entity']})"
     return (
         f"{task['name']}[{task['task_key']}]" if task["task_key"] else str(task["name"])
     )

@@ -100,6 +100,7 @@ TASKS: Final = Command(
     "`waiting`, `retrying`, `held`, `stuck` or `no_host`, or `cancelled` or `gave_up` until the hook has run; "
     '`step` is `null`, or the failing or waiting step as `{"name", "verb", "state", "began", '
     '"seconds", "failures", "deadline", "next_try", "error", "at", "diverged", "waits_for"}`; '
+    'a child also has `parent`, as `{"entity", "task", "step"}`; '
     "`waits_for` names a limit or a child, or is `null`; a stuck task has "
     "the step `(stuck)`, with a file and line in `at`; `refused` is as for "
     f'`reminders`; {_AFTER}. For `retry` and `cancel` `{{"action", "changed"}}`, with the '

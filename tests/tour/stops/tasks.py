@@ -83,3 +83,27 @@ async def steps(node):
     await order.call(Order.note, "approved")
     await until(lambda: order.call(Order.note), ["charged 5", "approved", "shipped"])
     assert await node.store.table("till").get("sum") == 5
+
+
+class Tree(DurableEntity[int], kind="tree"):
+    @task(durable=True, public=True)
+    async def measure(self, run, depth: int) -> int:
+        if not depth:
+            return 1
+        branch = self.node.entity(Tree, depth)
+        return 1 + await run.child("branch", branch, Tree.measure, depth - 1)
+
+    @measure.ended
+    def measured(self, run):
+        self.state = run.result
+
+    @call
+    def height(self) -> int:
+        return self.state
+
+
+@Needs(entities=[Tree], store=True)
+async def children(node):
+    root = node.entity(Tree, "root")
+    await root.post(Tree.measure, 2)
+    await until(lambda: root.call(Tree.height), 3)

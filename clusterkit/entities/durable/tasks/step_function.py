@@ -11,6 +11,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.actors.handlers import DecoratedMethod
+from clusterkit.actors.tasks import TaskMethod
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -47,6 +48,8 @@ def find_function(name: str, cls: type) -> Callable[..., Any] | None:
     found: Any = cls if is_method else sys.modules.get(module or cls.__module__)
     for part in path.removeprefix("self.").split("."):
         found = getattr(found, part, None)
-    if isinstance(found, DecoratedMethod):
+    if isinstance(found, TaskMethod):
+        found = found.spec.function
+    elif isinstance(found, DecoratedMethod):
         found = found.handler.function
     return found if callable(found) else None

@@ -7,7 +7,7 @@ task that has ended is dropped, and creates no state.
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, Any, Final, cast
 
 from clusterkit.actors.secrecy import is_secret
 from clusterkit.entities.durable.encoded_answer import error_in
@@ -28,11 +28,16 @@ from clusterkit.wire import messages as m
 
 if TYPE_CHECKING:
     from clusterkit.actors.handlers import Handler
+    from clusterkit.actors.server import GenServer
+    from clusterkit.actors.tasks import TaskSpec
     from clusterkit.entities.durable.posts.post import Content
     from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
     from clusterkit.entities.durable.tasks.task_record import TaskRecord
     from clusterkit.entities.durable.turn import Turn
     from clusterkit.wire.messages import Record
+
+MAX_TRACE: Final = 55
+"""The characters of a `traceparent`."""
 
 
 def parts_of(content: Content) -> tuple[Parent, Any]:
@@ -45,22 +50,32 @@ def parts_of(content: Content) -> tuple[Parent, Any]:
     raise DecodeError(f"the post {content.event} is damaged")
 
 
+def public_spec(cls: type[GenServer], name: str) -> TaskSpec:
+    """Return the task that a start names, or raise `NoSuchHandler`."""
+    spec = cls._clusterkit_tasks.get(name)
+    if spec is None or not spec.is_public:
+        raise NoSuchHandler(
+            f"{cls.__name__} has no public task {name!r:.100}; keep public=True while "
+            "parents start it"
+        )
+    return spec
+
+
 async def start(
     turn: Turn, message: Record, parent: Parent, trace: str, handler: Handler | None
 ) -> bool:
     """Start a child in place of its task's handler; see `instead` of `run_turn`."""
-    activation, name = turn.activation, message[m.EVENT]
-    spec = activation.server._clusterkit_tasks.get(name)  # noqa: SLF001
-    if spec is None or not spec.is_public:
-        cls = activation.kind.cls.__name__
-        raise Refusal(NoSuchHandler(f"{cls} has no public task {name!r}"))
+    activation = turn.activation
     try:
+        spec = public_spec(activation.kind.cls, message[m.EVENT])
         if handler is None:
             handler_for(activation, message)  # says why the arguments do not fit
     except CallError as error:
         raise Refusal(error) from None
     tasks = cast("DurableTasks", activation.tasks_of(activation.server))
-    await tasks.start(spec, parent.key, [trace, *message[m.ARGS]], message[m.KWARGS])
+    await tasks.start(
+        spec, parent.key, [trace[:MAX_TRACE], *message[m.ARGS]], message[m.KWARGS]
+    )
     tasks.records.queue_of(spec, parent.key)[-1].parent = parent
     keep_value(turn)
     return True

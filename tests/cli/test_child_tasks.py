@@ -1,0 +1,70 @@
+"""Children in `tasks` and `entity check`."""
+
+import pytest
+
+from clusterkit import Config, DurableEntity, Middleware, saga
+from clusterkit.cli.entity import check as command
+from clusterkit.cli.output.store_lists import task_title
+from tests.cli.test_tasks import eventually
+
+
+class Crate(DurableEntity[None], kind="crate"):
+    @saga(public=True)
+    async def ship(self, run, to: str) -> None:
+        await run.child("quick", self.ref, Crate.pack, 0)
+        await run.child("slow", self.node.entity(Crate, to), Crate.pack, 3600)
+
+    @saga(public=True)
+    async def pack(self, run, seconds: int) -> int:
+        await run.sleep("rest", seconds)
+        return seconds
+
+
+class Changed(Crate):
+    @saga(public=True)
+    async def pack(self, run) -> list[str]: ...
+
+
+class Outage(Middleware):
+    def incoming(self, message):
+        if (message.actor, message.event) == ("crate/down", "pack"):
+            raise OSError
+        yield
+
+
+@pytest.fixture
+async def foo(start_node, sqlite_url):
+    options = {"config": Config(drain_timeout=0.2), "middleware": [Outage()]}
+    async with start_node("foo", entities=[Crate], store=sqlite_url, **options) as node:
+        yield node
+
+
+@pytest.mark.long
+async def test_operators_find_and_check_children(foo, at_foo, monkeypatch):
+    async def tasks():
+        return (await at_foo("tasks")).data["tasks"]
+
+    async def all_wait():
+        steps = [task["step"] and task["step"]["name"] for task in await tasks()]
+        return steps == ["slow", "slow", "rest"]
+
+    await foo.entity(Crate, "a").post(Crate.ship, "up")
+    await foo.entity(Crate, "b").post(Crate.ship, "down")
+    await eventually(all_wait)
+    parent, _, child = await tasks()
+    assert parent["step"]["waits_for"] == "child pack of crate/up"
+    assert child["parent"] == {
+        "entity": "crate/a",
+        "task": parent["id"],
+        "step": "slow",
+    }
+    assert task_title(child) == "pack (child slow of crate/a)"
+
+    monkeypatch.setattr(command, "_checked", set())
+    same = (await at_foo("entity", "check", "crate", f"{__name__}:Crate")).data
+    assert (same["tasks"], same["posts"], same["steps"]) == (3, 1, 2)
+    monkeypatch.setattr(command, "_checked", set())
+    monkeypatch.setitem(globals(), "Crate", Changed)
+    changed = await at_foo("entity", "check", "crate", f"{__name__}:Changed")
+    keys = {failure["key"] for failure in changed.json["data"]["failures"]}
+    assert keys == {"a", "b", "down", "up"}
