@@ -37,6 +37,7 @@ class Limit:
 
     `limit[key]` is the same limit for one key, such as a tenant. Keys take turns, and each
     key is first in, first out. All steps without a key share one, also for `per_key`.
+    Operators see the keys. A class with secrets stores digests, which count as other keys.
 
     The numbers come from the code, and those of the latest step count. So a deploy changes
     them. A host whose steps use one name with different numbers logs `limit_conflict`.
@@ -60,6 +61,11 @@ class Limit:
         A slot is a lease of 15 s, so that of a dead host comes free. A host that cannot renew
         it starts the task again, and logs `slot_lost`. A frozen process, or a function that
         outlasts that cancellation, can exceed the limit by its own slots.
+
+    Cancellation:
+        A try keeps its slot until its function has ended. That includes the work that it has
+        awaited with `asyncio.to_thread` or `run_in_executor`, which nothing can cancel. For
+        this, the first step with a limit wraps that method of its loop.
     """
 
     __iter__ = None  # or `__getitem__` would make it an endless sequence
@@ -77,6 +83,7 @@ class Limit:
             raise ConfigError(f"the name of a limit must be text, not {name!r:.100}")
         self.name: Final = _checked_text(name, "the name of a limit")
         self.key = ""
+        self._unkeyed: Limit | None = None
         self.concurrency: Final = self._count(concurrency, "concurrency")
         self.rate: Final = None if rate is None else self._rate(rate)
         self.per_key: Final = self._count(per_key, "per_key")
@@ -108,6 +115,7 @@ class Limit:
             )
         keyed = copy(self)
         keyed.key = _checked_text(text, what) if text else ""
+        keyed._unkeyed = self  # noqa: SLF001
         return keyed
 
     def _count(self, value: object, what: str) -> int | None:

@@ -95,6 +95,9 @@ class Runner:
         """Let an asyncio loop note the timers of durable tasks; return whether one does."""
         return False
 
+    def watch_executors(self, server: GenServer) -> None:
+        """Let an asyncio loop note the jobs that outlive a try; trio waits for its threads."""
+
     def expect(self, kind: type[BaseException]) -> None:
         """Let the current task end with such an error, even if nobody awaits it."""
 

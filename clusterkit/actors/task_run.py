@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from contextlib import AbstractAsyncContextManager
     from datetime import datetime
 
+    from clusterkit.actors.limits import Limit
     from clusterkit.actors.ref import ActorRef, D
     from clusterkit.actors.tasks import PublicTask
     from clusterkit.names import Duration
@@ -133,6 +134,7 @@ class TaskRun:
         *args: *Ts,
         tries: int | None = None,
         timeout: Duration | None = None,
+        limit: Limit | None = None,
     ) -> T:
         """Call an async function until it succeeds, and store its result.
 
@@ -157,6 +159,7 @@ class TaskRun:
                 The death of a host uses up none.
             timeout: Seconds, or a `timedelta`, for each try. A slower try is cancelled, and
                 fails with `TimeoutError`. It may have acted all the same.
+            limit: Each try first waits for a slot of this `Limit`. `timeout` begins then.
 
         Raises:
             Rejected: The function has raised this. It is not tried again. The task gets a
@@ -177,7 +180,9 @@ class TaskRun:
             Cancels the function. The next new step stores that. A later start waits here to
             be cancelled again, so a timer around the step runs anew; prefer `timeout`.
         """
-        result: T = await self._step_runner().step(name, function, args, tries, timeout)
+        result: T = await self._step_runner().step(
+            name, function, args, tries, timeout, limit
+        )
         return result
 
     @overload
@@ -346,6 +351,7 @@ class StepBackend(Protocol):
         args: Sequence[Any],
         tries: object,
         timeout: object,
+        limit: object,
     ) -> Any:
         """See `TaskRun.step`."""
 
@@ -376,7 +382,7 @@ class StepBackend(Protocol):
         """Wait on trio for the tries that the method has left behind."""
 
     def cancel_tries(self) -> None:
-        """Cancel the tries of a saga that its run no longer waits for."""
+        """Cancel the tries of a saga, and those with slots, that the run no longer waits for."""
 
     def refuse(self) -> None:
         """End all waits, since the run is over."""

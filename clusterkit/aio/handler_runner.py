@@ -41,7 +41,7 @@ from clusterkit.aio.awaited_tasks import waiter_of
 from clusterkit.aio.handler_stream import HandlerStream
 from clusterkit.aio.inner_loop import start_loop
 from clusterkit.aio.loop_binding import binding_of
-from clusterkit.aio.task_timers import watch_timers
+from clusterkit.aio.task_timers import watch_executors, watch_timers
 from clusterkit.errors import ConfigError
 from clusterkit.runtime.crash_barrier import leaves
 from clusterkit.runtime.process.handler_code import waiting_task
@@ -157,6 +157,10 @@ class HandlerRunner(Runner):
         """Let the loop note the timers of durable tasks; return whether it does."""
         binding = binding_for(server)
         return watch_timers(binding.loop, binding.bridge.thread.runtime)
+
+    def watch_executors(self, server: GenServer) -> None:
+        """Let the loop note the jobs that outlive a try with a slot."""
+        watch_executors(binding_for(server).loop)
 
     def expect(self, kind: type[BaseException]) -> None:
         """Keep asyncio from logging that nobody has retrieved such an error of this task."""

@@ -7,12 +7,14 @@ A loop does not list its timers. So the first durable task wraps the loop's `cal
 from __future__ import annotations
 
 from contextvars import Context
+from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
 from clusterkit.actors.tasks import current_run
+from clusterkit.aio.executor_jobs import run_watched
 from clusterkit.entities.durable.tasks.step_runner import runner_of
 from clusterkit.entities.durable.tasks.step_try import stems_from_try
 
@@ -39,6 +41,12 @@ def watch_timers(loop: asyncio.AbstractEventLoop, runtime: Runtime) -> bool:
     return True
 
 
+def watch_executors(loop: asyncio.AbstractEventLoop) -> None:
+    """Add the wrapper of `executor_jobs` to a loop that is wrapped."""
+    if (wrappers := _wrapped.get(loop)) is not None:
+        wrappers.add_executors()
+
+
 class _Wrappers:
     """The wrappers of one loop, and the nodes that need them."""
 
@@ -51,6 +59,12 @@ class _Wrappers:
         }
         for name in self._earlier:
             setattr(loop, name, getattr(self, name))
+
+    def add_executors(self) -> None:
+        if (name := "run_in_executor") not in self._earlier:
+            self._earlier[name] = vars(self._loop).get(name)
+            self.run_in_executor = partial(run_watched, self._loop.run_in_executor)
+            setattr(self._loop, name, self.run_in_executor)
 
     def call_at(
         self, when: float, callback: Any, *args: Any, context: Any = None

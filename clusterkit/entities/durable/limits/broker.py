@@ -11,6 +11,7 @@ from collections import OrderedDict
 from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Any, Final
+from weakref import WeakValueDictionary
 
 import trio
 
@@ -27,6 +28,7 @@ from clusterkit.store.schema import LIMITS, may_write, prepare_addition
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from clusterkit.actors.limits import Limit
     from clusterkit.entities.host import EntityHost
     from clusterkit.store.clock_guard import ClockGuard
     from clusterkit.store.engine import Transaction
@@ -56,6 +58,7 @@ class Broker:
 
     Attributes:
         now: Returns the node's time, in any thread.
+        declared: The limit that a step has last used under each name.
         is_used: Whether this host has seen the tables of limits.
         is_sending: Whether requests are on their way.
     """
@@ -64,6 +67,7 @@ class Broker:
         self.runtime = host.runtime
         self.now = trio.lowlevel.current_clock().current_time
         self.is_used = self.is_sending = False
+        self.declared: WeakValueDictionary[str, Limit] = WeakValueDictionary()
         self._host = host
         self._clock = clock
         self._database = host.store.database()

@@ -27,6 +27,7 @@ from clusterkit.entities.durable.tasks.lifecycle import (
     transition,
 )
 from clusterkit.entities.durable.tasks.parking import Parking
+from clusterkit.entities.durable.tasks.slot_offers import withdraw_all
 from clusterkit.entities.durable.tasks.step_runner import runner_of
 from clusterkit.entities.durable.tasks.stored_steps import StoredSteps
 from clusterkit.entities.durable.tasks.task_outcome import has_result, keep_outcome
@@ -244,6 +245,8 @@ class DurableTasks(Tasks):
                 is_held = status is not ENDED and status.stored_state != PARKED
                 self.recovery.note(self.activation.name, record.id, held=is_held)
                 self.recovery.unrecorded.pop(self.activation.name, None)
+            if status is ENDED:
+                withdraw_all(self.activation, record)
             if record.run is not None and status is ENDED:
                 record.run.cut()
             elif record.run is not None and status.stored_state == CANCELLED:

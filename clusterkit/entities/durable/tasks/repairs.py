@@ -1,4 +1,4 @@
-"""What reaches a durable task from outside: its alarm, and an operator's retry or cancel.
+"""What reaches a durable task from outside: its alarm, a slot, an operator's retry or cancel.
 
 Each is a `WAKE` with an action and the id of the task record. It starts the entity, and runs
 as a turn that middleware does not see. Release 0.2.0 ignores the arguments, and answers
@@ -14,6 +14,7 @@ from clusterkit.entities.durable import outcome
 from clusterkit.entities.durable.tasks import attempts, divergence
 from clusterkit.entities.durable.tasks.cancelled_steps import reopen_overdue
 from clusterkit.entities.durable.tasks.lifecycle import State
+from clusterkit.entities.durable.tasks.slot_offers import answer_offer
 from clusterkit.entities.durable.tasks.statements import ALARM_DELETED
 from clusterkit.entities.durable.tasks.step_runner import runner_of
 from clusterkit.errors import NoSuchHandler
@@ -55,17 +56,17 @@ async def request(
 
 def handle(activation: DurableActivation, message: Record, origin: Any) -> None:
     """Carry out a `WAKE` with arguments as a turn, and answer after its commit."""
-    turn, is_done = (
-        activation.begin(),
-        False,
-    )  # without the message, it creates no state
+    turn = activation.begin()  # without the message, it creates no state
+    answer: object = _NOTHING
     match message[m.ARGS]:
+        case ["slot", int(task), str(step), str(limit)]:
+            answer = answer_offer(turn, task, step, limit)
         case [str(action), int(task)] if activation.kind.name in (
             activation.durables.task_recoveries
         ):
-            is_done = _act(turn, action, task)
+            answer = _DONE if _act(turn, action, task) else _NOTHING
     turn.record, turn.origin, turn.is_call = message, origin, True
-    outcome.keep_answer(turn, _DONE if is_done else _NOTHING)
+    outcome.keep_answer(turn, answer)
     activation.end(turn)
 
 

@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING, Any
 import trio
 
 from clusterkit.actors.callables import result_of
+from clusterkit.actors.limits import Limit
 from clusterkit.actors.ref import with_answer_type
 from clusterkit.actors.secrecy import is_secret
 from clusterkit.entities.durable.tasks import step_outcomes
@@ -38,6 +39,7 @@ from clusterkit.entities.durable.tasks.step_commits import StepCommits
 from clusterkit.entities.durable.tasks.step_function import with_function
 from clusterkit.entities.durable.tasks.step_order import PASSES, StepOrder
 from clusterkit.entities.durable.tasks.step_quota import StepQuota, refusal_of
+from clusterkit.entities.durable.tasks.step_slot import StepSlot, leave_former_limit
 from clusterkit.entities.durable.tasks.step_times import NO_EXPIRY, checked_expiry
 from clusterkit.entities.durable.tasks.step_try import StepTry, current_try
 from clusterkit.entities.durable.tasks.step_turn import StepTurn
@@ -87,6 +89,7 @@ class StepRunner:
         restarts: Those of a saga in a simulation; otherwise None.
         is_secret: Whether the task's values and errors stay out of logs.
         holds: The errors of `StepTry.hold` that are not stored yet, by step.
+        slots: The request of each step that waits for a slot or holds one.
         stuck_by: The first error of `make_stuck`.
     """
 
@@ -98,6 +101,7 @@ class StepRunner:
         self.clock = tasks.activation.durables.tables.clock
         self.is_secret = is_secret(type(tasks.server), run.name)
         self.holds: dict[str, Exception] = {}
+        self.slots: dict[str, StepSlot] = {}
         self.stuck_by: BaseException | None = None
         self._trying: dict[str, object] = {}  # the task of each try of a step
         self._loop = loop = tasks.server._clusterkit_runner  # noqa: SLF001
@@ -129,46 +133,50 @@ class StepRunner:
         args: Sequence[Any],
         tries: object,
         timeout: object,
+        limit: object,
     ) -> Any:
         """Try a function beside the turns, until its outcome is stored."""
         if tries is not None and (type(tries) is not int or tries < 1):
             raise ConfigError(f"tries must be 1 or more, or None, not {tries!r:.100}")
-        limit = inf if timeout is None else check_seconds(timeout, "timeout")
+        if limit is not None and not isinstance(limit, Limit):
+            raise ConfigError(
+                f"limit must be a Limit or None, not {limit!r:.100}; write "
+                'Limit("name", concurrency=5)'
+            )
+        seconds = inf if timeout is None else check_seconds(timeout, "timeout")
         function = with_answer_type(function, args)
         name = await self._admit(name, function)
         with self._verb(name, function, args):
             await self._begin(name, "step")
+            if name in self.record.open_steps:
+                await leave_former_limit(self, name, limit)
             codec = None
             while name not in self.record.steps:
                 codec = step_outcomes.codec_for(self, "step", function)
                 await self._pause(name)
-                self._tries.add(name)
-                if not self.commits.is_current:
-                    await self.commits.check()
-                elif trio.lowlevel.in_trio_task():
-                    await trio.lowlevel.checkpoint_if_cancelled()
-                if self.waits.is_entity_leaving:
-                    continue  # `_pause` waits
-                step = self.waits.current(name, "step")
-                is_final = tries is not None and step.tries + 1 >= tries
-                outcome: bytes | BaseException
-                self._trying[name] = self._loop.current_task()
                 try:
-                    with StepTry(self, name, step):
-                        value = await self._within(
-                            limit, result_of(function(*self._for_try(args)))
+                    if (step := await self._begin_try(name, limit)) is None:
+                        continue
+                    is_final = tries is not None and step.tries + 1 >= tries
+                    outcome: bytes | BaseException
+                    try:
+                        with StepTry(self, name, step):
+                            value = await self._within(
+                                seconds, result_of(function(*self._for_try(args)))
+                            )
+                            is_final = True  # a second try would repeat its effect
+                            outcome = self._encoded(name, codec.encode, value)
+                    except BaseException as error:  # a failed try, or a cancellation
+                        if not self.run.is_failure(error):
+                            raise
+                        outcome = error
+                        is_final |= not self.run.spec.is_saga and any(
+                            map(_is_mistake, leaves(error))
                         )
-                        is_final = True  # a second try would repeat its effect
-                        outcome = self._encoded(name, codec.encode, value)
-                except BaseException as error:  # a failed try, or a cancellation
-                    if not self.run.is_failure(error):
-                        raise
-                    outcome = error
-                    is_final |= not self.run.spec.is_saga and any(
-                        map(_is_mistake, leaves(error))
-                    )
                 finally:
-                    del self._trying[name]
+                    self._trying.pop(name, None)
+                    if name in self.slots:
+                        self.slots.pop(name).close()
                 await self.commits.commit(
                     partial(
                         step_outcomes.conclude,
@@ -285,9 +293,10 @@ class StepRunner:
             await self._tries.wait(barrier)
 
     def cancel_tries(self) -> None:
-        """Cancel the tries that a saga leaves behind, or they would act beside its next run."""
-        for task in self._trying.values() if self.run.spec.is_saga else ():
-            self._loop.cancel_branch(task)
+        """Cancel the tries that would act beside a saga's next run, or outlast their slots."""
+        for name, task in self._trying.items():
+            if self.run.spec.is_saga or name in self.slots:
+                self._loop.cancel_branch(task)
 
     def refuse(self) -> None:
         """End all waits, since the run is over. `asyncio.gather` leaves some behind."""
@@ -349,6 +358,26 @@ class StepRunner:
         if barrier is not None and verb in ("step", "update", "child"):
             await self._ask(self._tries.wait, barrier)
         self.commits.require_alive()
+
+    async def _begin_try(self, name: str, limit: Limit | None) -> Step | None:
+        """Wait until a function may run, and return its step; None if it must wait anew."""
+        slot = None
+        if limit is not None:
+            self.commits.require_alive()
+            self._tries.discard(name)
+            self._loop.watch_executors(self.tasks.server)
+            slot = self.slots[name] = StepSlot(self, name, limit)
+            await slot.wait()
+        self._tries.add(name)
+        if not self.commits.is_current:
+            await self.commits.check()
+        elif trio.lowlevel.in_trio_task():
+            await trio.lowlevel.checkpoint_if_cancelled()
+        if self.waits.is_entity_leaving or (slot and not slot.is_valid):
+            return None
+        self._trying[name] = self._loop.current_task()
+        step = self.waits.current(name, "step")
+        return slot.start(step) if slot else step
 
     async def _has_deferred_rival(self) -> bool:
         """Return whether a new wait could beat a deferred try, also one about to begin."""

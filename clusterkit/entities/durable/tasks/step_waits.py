@@ -46,8 +46,8 @@ SETTLED: Final = 1.0
 two steps needs a moment to begin the next one."""
 
 REPLAY_BUDGET: Final = 50_000
-"""The most steps that the outcomes of a task's open children may make it replay. Each outcome
-wakes a parked parent, so a large batch would have a quadratic cost."""
+"""The most steps that a task's open children and waits for slots may make it replay. Each
+of them wakes a parked task, so a large batch would have a quadratic cost."""
 
 DAY: Final = 86_400 * SECOND
 """A parked task wakes within this time. So it notices a change of its conditions by a deploy,
@@ -87,7 +87,7 @@ class StepWaits:
         self.has_deferred = False
         self._waiting: set[str] = set()  # those of them that pause, sleep or watch
         self._blocked: dict[str, Event] = {}  # those that are blocked in `wait`
-        self._staying: dict[str, trio.Event] = {}  # those in `stay`
+        self._staying: dict[str, Event] = {}  # those that keep the task in memory
         self._deferral: trio.Event | None = None  # wakes those in `defer`
         self._changed_at = 0
         self._had_loss = False  # at the last check since that time
@@ -158,11 +158,16 @@ class StepWaits:
         """Wait until an open step is due, or until an event is set."""
         await self._wait(name, woken, partial(self._ask, self._block, name, woken))
 
-    async def wait_for_wake(self, name: str) -> None:
+    async def wait_for_wake(self, name: str, *, may_park: bool = True) -> None:
         """Wait for `wake_step`. That takes no timer, so thousands of such waits are cheap."""
         self._commits.require_alive()
         woken = self._commits.new_event()
-        await self._wait(name, woken, woken.wait)
+        if not may_park:
+            self._staying[name] = woken
+        try:
+            await self._wait(name, woken, woken.wait)
+        finally:
+            self._staying.pop(name, None)
 
     def wake_step(self, name: str) -> None:
         """Let one wait read its step again."""
@@ -277,6 +282,7 @@ class StepWaits:
         """Whether it has only waited for a while, no wait is over, and nothing would be lost."""
         return (
             self._has_settled()
+            and not self._staying
             and not self._is_amid_batch()
             and self._clock.is_steady
             and all(self._time_left(name) > 0 for name in self._waiting)

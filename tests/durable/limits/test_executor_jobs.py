@@ -1,0 +1,86 @@
+"""On a real node, a cancelled try keeps its slot while its thread or process works."""
+
+import asyncio  # noqa: TID251
+import time
+from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
+from functools import partial
+from multiprocessing import get_context
+
+import pytest
+import uvloop
+
+from clusterkit import Config, Limit, aio
+from tests.durable.tasks.sagas import Saga
+
+pytestmark = pytest.mark.long
+
+ONE = Limit("one", concurrency=1)
+
+
+def work(flag):
+    flag.touch()
+    while flag.exists():
+        time.sleep(0.01)  # noqa: TID251
+
+
+async def until(condition):
+    while not condition():
+        await asyncio.sleep(0.01)
+
+
+@pytest.mark.parametrize(
+    ("run_loop", "pool"),
+    [
+        (asyncio.run, None),
+        (uvloop.run, None),
+        (asyncio.run, ThreadPoolExecutor),
+        (uvloop.run, partial(ProcessPoolExecutor, mp_context=get_context("spawn"))),
+    ],
+    ids=["to_thread", "uvloop", "threads", "processes"],
+)
+def test_the_next_step_waits_for_the_job(run_loop, pool, tmp_path):
+    async def act(key: str) -> bool:
+        if key == "first" and executor is None:
+            await asyncio.to_thread(work, flag)
+        elif key == "first":
+            await asyncio.get_running_loop().run_in_executor(executor, work, flag)
+        return flag.exists()
+
+    async def script(entity, run):
+        slots[entity.key] = run.steps.slots
+        return await run.step("s", act, entity.key, limit=ONE)
+
+    def next_one_waits():
+        return "waiting" in repr(slots.get("next"))
+
+    async def main():
+        options = {
+            "store": tmp_path / "app.db",
+            "config": Config(store_timeout=60, call_timeout=60),
+        }
+        async with aio.create_cluster(
+            "a", port=0, cookie="test", entities=[saga.cls], **options
+        ) as saga.node:
+            try:
+                await saga.call("begin", key="first")
+                await until(flag.exists)
+                await saga.call("cancel", key="first")
+                await until(lambda: saga.ends)
+                await saga.call("begin", key="next")
+                await until(lambda: next_one_waits() or saga.ends[1:])
+            finally:
+                flag.unlink(missing_ok=True)
+            await until(lambda: saga.ends[1:])
+        assert "run_in_executor" not in vars(asyncio.get_running_loop())
+
+    saga, flag, slots = Saga(script, "asyncio", is_saga=True), tmp_path / "flag", {}
+    executor = pool and pool(1)
+    try:
+        run_loop(asyncio.wait_for(main(), 100))
+    finally:
+        if executor is not None:
+            executor.shutdown()
+    assert [(run.outcome, run.result) for run in saga.ends] == [
+        ("cancelled", None),
+        ("done", False),
+    ]

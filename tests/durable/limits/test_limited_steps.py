@@ -1,0 +1,311 @@
+"""A step with a limit: when it takes a slot, how it waits, and when it returns the slot."""
+
+import asyncio  # noqa: TID251
+from functools import partial
+
+import pytest
+import trio
+
+from clusterkit import GenServer, Limit, RetryAfter, task
+from clusterkit.errors import ConfigError
+from tests.durable.tasks.sagas import IDLE, STORE, Saga, events, on_both_loops, once
+
+ONE = Limit("one", concurrency=1)
+
+
+class Jobs(Saga):
+    """Each entity has one step under `limit`. It runs while its key is `held`."""
+
+    def __init__(self, loop="asyncio", *, is_saga=True, **options):
+        super().__init__(self.step, loop, is_saga=is_saga, **options)
+        self.limit, self.held, self.running, self.most = ONE, {"k"}, 0, 0
+
+    async def step(self, entity, run, **options):
+        return await run.step("s", self.act, entity.key, limit=self.limit, **options)
+
+    async def act(self, key: str) -> str:
+        self.calls.append(key)
+        self.running += 1
+        self.most = max(self.most, self.running)
+        try:
+            await self.sleep(0.1)
+            while key in self.held:
+                await self.sleep(0.5)
+        finally:
+            self.running -= 1
+        return key
+
+    async def line_up(self, sim, keys, *, parked=False):
+        """Let `k` hold the slot, and the others wait in this order."""
+        await self.start(sim)
+        for key in keys:
+            await trio.sleep(0.1)
+            await self.call("begin", key=key)
+        await trio.sleep(IDLE * 3 if parked else 0.1)
+        assert self.parked_keys() == (sorted(keys) if parked else [])
+        assert self.calls == ["k"]
+
+    def parked_keys(self):
+        query = "select key from ck_task where state = 'parked' order by key"
+        return [key for (key,) in self.store.execute(query)]
+
+    def line(self):
+        return sorted(key for (key,) in self.store.execute("select key from ck_wait"))
+
+    async def drain(self, within=4):
+        """Let all end, by default well within a lease; return the keys of the tries."""
+        self.held.clear()
+        with trio.fail_after(within):
+            while self.records() or self.line():
+                await trio.sleep(0.1)
+        return "".join(self.calls)
+
+
+parked_or_not = pytest.mark.parametrize("parked", [False, True])
+
+
+@on_both_loops
+@parked_or_not
+@once
+async def test_steps_run_once_each_in_their_order(sim, loop, parked):
+    jobs = Jobs(loop)
+    await jobs.line_up(sim, "cab", parked=parked)
+    notes = [step.notes["waits_for"] for step in jobs.steps().values()]
+    assert notes == (["limit one"] if parked else [])
+    assert await jobs.drain() == "kcab"
+    assert jobs.most == 1
+    assert {run.attempt for run in jobs.ends} == {1}
+
+
+@on_both_loops
+@once
+async def test_the_branches_of_a_parked_task_share_the_slots(sim, loop):
+    async def script(_, run):
+        step = partial(run.step, limit=Limit("slow", rate=(2, 30)))
+        await jobs.together(*(partial(step, key, jobs.act, key) for key in "abcde"))
+
+    jobs = Jobs(loop)
+    jobs.script = script
+    await jobs.start(sim)
+    await trio.sleep(25)
+    assert (len(jobs.calls), jobs.parked_keys()) == (2, ["k"])
+    assert sorted(await jobs.drain(40)) == [*"abcde"]
+
+
+@once
+async def test_a_running_try_does_not_seem_to_wait(sim):
+    jobs = Jobs()
+    await jobs.line_up(sim, "a", parked=True)
+    jobs.held = {"a"}
+    await trio.sleep(3)
+    assert jobs.calls == ["k", "a"]
+    assert "waits_for" not in jobs.steps()["s"].notes
+
+
+@once
+async def test_a_pause_holds_no_slot_and_a_retry_counts_against_the_rate(sim):
+    async def fail_once(key: str) -> None:
+        times.append(trio.current_time())
+        if len(times) == 1:
+            raise RetryAfter(5)
+
+    jobs, times = Jobs("trio"), []
+    jobs.act, jobs.limit = fail_once, Limit("x", concurrency=1, rate=(2, 30))
+    await jobs.start(sim)
+    await trio.sleep(1)
+    assert not jobs.line()
+    await jobs.call("begin", key="a")
+    await trio.sleep(25)
+    assert (len(times), jobs.parked_keys()) == (2, ["k"])
+    await jobs.drain(10)
+    assert times[2] - times[0] >= 30
+
+
+@on_both_loops
+@once
+async def test_a_timeout_begins_with_the_slot(sim, loop):
+    jobs = Jobs(loop)
+    jobs.script = partial(jobs.step, timeout=2, tries=1)
+    jobs.held = {"k", "a"}
+    await jobs.line_up(sim, "ab")
+    await trio.sleep(5)
+    assert [run.outcome for run in jobs.ends] == ["failed", "failed", "done"]
+    assert not jobs.line()
+
+
+@pytest.mark.parametrize("event", ["cancel", "remove"])
+@parked_or_not
+@once
+async def test_an_ended_task_leaves_its_line_and_its_slot(sim, event, parked):
+    jobs = Jobs()
+    await jobs.line_up(sim, "ab", parked=parked)
+    await jobs.call(event, key="a")
+    await trio.sleep(0.5)
+    assert jobs.line() == ["b", "k"]
+    await jobs.call(event)
+    await trio.sleep(2)
+    assert (jobs.calls, jobs.line(), jobs.most) == (["k", "b"], [], 1)
+
+
+@once
+async def test_a_cancelled_step_keeps_its_slot_while_it_cleans_up(sim):
+    async def act(key: str) -> None:
+        jobs.calls.append(key)
+        try:
+            await asyncio.sleep(9)
+        finally:
+            await asyncio.sleep(2)
+            jobs.calls.append(".")
+
+    async def script(entity, run):
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(jobs.step(entity, run), 1 + 3 * (entity.key == "b"))
+
+    jobs = Jobs()
+    jobs.act, jobs.script = act, script
+    await jobs.line_up(sim, "ab")
+    assert await jobs.drain(8) == "k.b."
+
+
+@once
+async def test_an_offer_does_not_wake_a_stuck_saga(sim):
+    async def script(entity, run):
+        if entity.key == "a":
+            starts.append(sim.wall())
+            raise KeyError
+        await jobs.step(entity, run)
+
+    jobs, starts = Jobs(), []
+    await jobs.line_up(sim, "ab", parked=True)
+    jobs.script = script
+    await jobs.node._runtime.call(
+        "*", "order/a", "_wake", ("alarm", task_id(jobs, "a")), {}, 5
+    )
+    while len(starts) < 5:
+        await trio.sleep(0.5)
+    assert jobs.line() == ["a", "b", "k"]
+    jobs.held.clear()
+    await trio.sleep(2)
+    assert (len(starts), jobs.calls, jobs.line()) == (5, ["k", "b"], [])
+    jobs.script = jobs.step
+    assert await jobs.drain(60) == "kba"
+
+
+def task_id(jobs, key):
+    return jobs.store.execute("select id from ck_task where key = :key", key=key)[0][0]
+
+
+@once
+async def test_the_daily_wake_mends_a_lost_row(sim):
+    jobs = Jobs()
+    jobs.limit = Limit("weekly", rate=(1, 7 * 86_400))
+    jobs.held.clear()
+    await jobs.line_up(sim, "a", parked=True)
+    for table in "wait", "limit_line", "limit":
+        jobs.store.execute(f"delete from ck_{table}")
+    await sim.skip(86_400)
+    assert await jobs.drain() == "ka"
+
+
+@pytest.mark.parametrize("limit", [None, Limit("other", concurrency=1)])
+@once
+async def test_a_line_moves_on_after_a_deploy_has_dropped_its_limit(sim, limit):
+    jobs = Jobs()
+    await jobs.line_up(sim, "abc", parked=True)
+    jobs.limit = limit
+    assert sorted(await jobs.drain()) == [*"abck"]
+
+
+@pytest.mark.parametrize("form", ["trio", "asyncio", "detached"])
+@once
+async def test_a_try_ends_before_its_lease(sim, caplog, form):
+    async def detached(entity, run):
+        await asyncio.wait([asyncio.create_task(jobs.step(entity, run))])
+
+    jobs = Jobs("trio" if form == "trio" else "asyncio", is_saga=False, attempts=1)
+    jobs.script = detached if form == "detached" else partial(jobs.step, tries=1)
+    await jobs.line_up(sim, "")
+    jobs.store.down()
+    await trio.sleep(14)
+    assert not jobs.running
+    assert len(events(caplog, "slot_lost")) == 1
+    jobs.store.up()
+    assert await jobs.drain(30) == "kk"
+    assert [run.outcome for run in jobs.ends] == ["done"]
+
+
+@pytest.mark.parametrize(("grace", "tries"), [(0, "kkcab"), (5, "kcab")])
+@once
+async def test_a_shutdown_keeps_the_order_and_frees_the_slot(sim, grace, tries):
+    jobs = Jobs(grace=grace)
+    await jobs.line_up(sim, "cab")
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(sim.stop, "a")
+        await trio.sleep(3)
+        jobs.held.clear()
+    await sim.start("b", entities=[jobs.cls], store=STORE)
+    assert await jobs.drain(8) == tries
+    assert jobs.most == 1
+
+
+@once
+async def test_two_sets_of_numbers_are_logged_and_the_latest_counts(sim, caplog):
+    jobs = Jobs()
+    jobs.limit = ONE["x"]
+    await jobs.line_up(sim, "")
+    for key, slots in ("a", 1), ("b", 2):
+        assert not events(caplog, "limit_conflict")
+        jobs.limit = Limit("one", concurrency=slots)["x"]
+        await jobs.call("begin", key=key)
+        await trio.sleep(1)
+    [line] = events(caplog, "limit_conflict")
+    assert "concurrency=2) replaces" in line.getMessage()
+    assert jobs.calls == [*"kab"]
+
+
+@once
+async def test_steps_without_a_key_share_one(sim):
+    jobs = Jobs()
+    jobs.limit = Limit("x", per_key=1)
+    await jobs.line_up(sim, "a")
+    assert await jobs.drain() == "ka"
+
+
+@once
+async def test_a_saga_with_a_wrong_limit_waits_for_the_correction(sim, caplog):
+    jobs = Jobs()
+    jobs.limit = 5
+    await jobs.start(sim)
+    await trio.sleep(0.5)
+    assert "limit must be a Limit" in events(caplog, "task_stuck")[0].getMessage()
+    jobs.limit = ONE
+    assert await jobs.drain(10) == "k"
+
+
+@once
+async def test_a_task_that_is_not_durable_has_no_limit(sim):
+    class Worker(GenServer):
+        async def init(self):
+            await self.work.start()
+
+        @task
+        async def work(self, run):
+            with pytest.raises(ConfigError, match="is not durable"):
+                await run.step("s", trio.sleep, 0, limit=ONE)
+            refused.set()
+
+    refused = trio.Event()
+    await (await sim.start("a")).start("worker", Worker)
+    await refused.wait()
+
+
+@once
+async def test_a_secret_class_stores_no_key(sim):
+    jobs = Jobs(secret=True)
+    jobs.limit = Limit("x", per_key=1)["ann@example.com"]
+    await jobs.line_up(sim, "a", parked=True)
+    for table in "wait", "limit", "limit_line", "answer":
+        rows = jobs.store.execute(f"select * from ck_{table}")
+        assert rows
+        assert "ann@" not in repr(rows)
+    assert await jobs.drain() == "ka"
