@@ -300,7 +300,8 @@ class PublicTask(TaskMethod[P], CastHandler[S_contra, P], Generic[S_contra, P, R
             if place != 1 or parameter.kind >= parameter.VAR_POSITIONAL
         ]
         vars(start)["__signature__"] = spec.signature.replace(parameters=but_run)
-        CastHandler.__init__(self, start)
+        handler: Any = start
+        CastHandler.__init__(self, handler)
         TaskMethod.__init__(self, spec)
 
     def __set_name__(self, owner: type, name: str) -> None:

@@ -139,6 +139,10 @@ class Parcel(DurableEntity[State], kind="parcel"):
         await run.update("count", lambda: 1)
         await run.sleep("wait", seconds)
 
+    @task(durable=True, public=True)
+    async def weigh(self, run) -> int:
+        return 5
+
 
 class Cart(Entity, kind="cart"):
     n = 0
@@ -314,6 +318,8 @@ async def _reminders(node, command):
 
 
 async def _tasks(node, command):
+    await node.entity(Parcel, "job").post(Parcel.weigh)
+    assert await node.entity(Parcel, "job").result(Parcel.weigh) == 5
     for key, seconds in {"short": 0, "long": 600}.items():
         worker = node.entity(Order, key)
         await worker.call(Order.begin, seconds)
