@@ -213,7 +213,6 @@ create table ck_limit_line (
   head {i} not null,
   primary key (name, limit_key, host)
 ){strict};
-create index ck_limit_turn on ck_limit_line (name, host, turn) where turn > 0;
 create table ck_wait (
   kind {t} not null,
   key {t} not null,
@@ -232,10 +231,7 @@ create table ck_wait (
   owner {i} not null,
   revision {i} not null,
   primary key (kind, key, task, step, name, holder)
-){strict};
-create index ck_wait_ticket on ck_wait (name, limit_key, host, ticket) where expires = 0;
-create index ck_wait_since on ck_wait (name, since) where state = 'waiting';
-create index ck_wait_lease on ck_wait (name) where expires > 0"""
+){strict}"""
 
 HAS_FAILED: Final = "outcome = 'failed'"
 """The condition for the outcomes that `tasks --failed` lists."""
@@ -337,6 +333,15 @@ LIMITS: Final = Addition(
     contents="waiting steps",
     part="seventh",
     is_optional=True,
+    # No condition implies another, so each search has one index, also without statistics.
+    indexes=(
+        partial_index("limit_line", "limit_turn", "name, host, turn", "turn > 0"),
+        partial_index(
+            "wait", "wait_ticket", "name, limit_key, host, ticket", "expires = 0"
+        ),
+        partial_index("wait", "wait_since", "name, since", "state = 'waiting'"),
+        partial_index("wait", "wait_lease", "name", "expires > 0"),
+    ),
 )
 ADDITIONS: Final = (DURABLE, TASKS, LOGS, INTENTS, OUTCOMES, LIMITS)
 
@@ -400,7 +405,7 @@ def script(dialect: Dialect) -> str:
         f"-- For their logs; a store that has the rest needs only this part.\n{added(LOGS)}",
         f"-- For ExactlyOnce in reminders and hooks; likewise.\n{added(INTENTS)}",
         f"-- For the outcomes of tasks; likewise.\n{added(OUTCOMES)}\n{indexed(*OUTCOMES.indexes)}",
-        f"-- For the limits of steps; likewise.\n{added(LIMITS)}",
+        f"-- For the limits of steps; likewise.\n{added(LIMITS)}\n{indexed(*LIMITS.indexes)}",
         (
             "-- For expired answers; in a PostgreSQL store that is in use, write `create "
             f"index concurrently`.\n{indexed(EXPIRES_INDEX)}"

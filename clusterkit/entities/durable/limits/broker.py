@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import logging
 from collections import OrderedDict
+from contextvars import copy_context
 from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Any, Final
@@ -70,6 +71,7 @@ class Broker:
         self.declared: WeakValueDictionary[str, Limit] = WeakValueDictionary()
         self._host = host
         self._clock = clock
+        self._context = copy_context()  # its tasks must not inherit that of a step
         self._database = host.store.database()
         self._poller = LimitPoller(host, self)
         self._slots: dict[int, Slot] = {}  # by owner
@@ -142,7 +144,7 @@ class Broker:
             self._flush()
         if not self._is_ticking:
             self._is_ticking = True
-            self.runtime.spawn(self._tick)
+            self._context.run(self.runtime.spawn, self._tick)
 
     def visit(self, name: str) -> None:
         """Include a limit in a batch, even without a request."""
@@ -217,7 +219,7 @@ class Broker:
     def _flush(self) -> None:
         if not self.is_sending:
             self.is_sending = True
-            self._database.spawn_awaited(self._send_batches)
+            self._context.run(self._database.spawn_awaited, self._send_batches)
 
     async def _send_batches(self) -> None:
         batch: dict[str, list[Request]] = {}
