@@ -11,6 +11,8 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
+from clusterkit.stalls import AwakeTimeout
+
 if TYPE_CHECKING:
     from clusterkit.cluster.gossip.anti_entropy import AntiEntropy
     from clusterkit.cluster.gossip.neighbourhood import Neighbourhood
@@ -62,7 +64,7 @@ class Arrival:
     async def wait(self) -> None:
         """Wait until the node has what its neighbours know, or has reached none.
 
-        It returns `down_after` seconds after the node's start at the latest.
+        It returns `down_after` seconds after the node's start at the latest, plus stalls.
         """
         await trio.lowlevel.checkpoint()
         if trio.current_time() >= self._deadline:
@@ -72,11 +74,11 @@ class Arrival:
                 return
             self._over = trio.Event()
             self._kernel.spawn(self._run, self._over)
-        with trio.move_on_at(self._deadline):
+        with AwakeTimeout(self._deadline - trio.current_time()):
             await self._over.wait()
 
     async def _run(self, over: trio.Event) -> None:
-        with trio.move_on_at(self._deadline):
+        with AwakeTimeout(self._deadline - trio.current_time()):
             while self._is_searching():  # noqa: ASYNC110 - no event tells all of it
                 await trio.sleep(POLL_INTERVAL)
             await self.catch_up()

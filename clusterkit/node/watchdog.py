@@ -4,20 +4,29 @@ A handler that computes for a second stops all actors and links of its node. A t
 sleeps for `BEAT` seconds at a time measures how late it wakes up. While it is late, a
 thread finds the actor that runs, and the line at which the event loop's thread is. So
 handling a message costs no extra time.
+
+The cause may also be a garbage collection, or threads that compute. While such threads
+delay the loop, the watchdog shortens the interpreter's switch interval.
 """
 
 from __future__ import annotations
 
+import gc
 import logging
 import threading
 import time
-from collections import deque
+from collections import Counter, deque
 from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
-from clusterkit.introspection import stack_of
+from clusterkit.introspection import has_gil, stack_of
 from clusterkit.logs import log
+from clusterkit.node.interpreter_load import (
+    CollectionTimes,
+    SwitchInterval,
+    busiest_thread,
+)
 from clusterkit.wire import messages as m
 
 if TYPE_CHECKING:
@@ -31,6 +40,18 @@ BEAT: Final = 0.1
 
 LATELY: Final = 600
 """Number of measurements that `lag` covers: those of one minute."""
+
+BUSY_SHARE: Final = 0.1
+"""Share of a core from which other threads count as busy. A loaded machine gives little."""
+
+THREADS: Final = {
+    "cause": "other threads hold the GIL",
+    "remedy": "run Python code that computes in a ProcessPoolExecutor",
+}
+COLLECTION: Final = {
+    "cause": "garbage collection",
+    "remedy": "keep fewer objects, or call gc.freeze() after the start",
+}
 
 
 class Watchdog:
@@ -48,6 +69,10 @@ class Watchdog:
         self._beat = time.monotonic()
         self._thread = threading.get_ident()
         self._culprit: dict[str, Any] = {}
+        self._rival: dict[str, str] = {}  # log fields of the busiest other thread
+        self._places: Counter[object] = Counter()  # where the late loop was seen
+        self._collections = CollectionTimes()
+        self._interval = SwitchInterval()
         self._over = threading.Event()
 
     def __repr__(self) -> str:
@@ -62,30 +87,67 @@ class Watchdog:
         """Measure until cancelled."""
         thread = threading.Thread(target=self._inspect, name="watchdog", daemon=True)
         thread.start()
+        gc.callbacks.append(self._collections.callback)
         try:
             while True:
-                self._beat = time.monotonic()
-                await trio.sleep(BEAT)
-                self._note(time.monotonic() - self._beat - BEAT)
+                await self._measure()
         finally:
             self._over.set()
+            self._interval.restore()
+            gc.callbacks.remove(self._collections.callback)
 
-    def _note(self, lag: float) -> None:
-        self._lags.append(max(lag, 0.0))
+    async def _measure(self) -> None:
+        self._beat = time.monotonic()
+        self._culprit, self._rival, self._places = {}, {}, Counter()
+        own, total = time.thread_time(), time.process_time()
+        await trio.sleep(BEAT)
+        lag = max(time.monotonic() - self._beat - BEAT, 0.0)
+        own, total = time.thread_time() - own, time.process_time() - total
+        self._lags.append(lag)
+        has_rivals = has_gil() and total - own > max(own, BUSY_SHARE * (BEAT + lag))
+        if not has_rivals:
+            self._interval.restore()
+        elif lag > BEAT:
+            self._interval.shorten()
         if lag >= self._held_after:
-            seconds = f"{lag:.1f}"
-            log(logger, logging.WARNING, "loop_held", seconds=seconds, **self._culprit)
-        self._culprit = {}
+            cause = self._cause(lag, has_rivals=has_rivals)
+            log(logger, logging.WARNING, "loop_held", seconds=f"{lag:.1f}", **cause)
+
+    def _cause(self, lag: float, *, has_rivals: bool) -> dict[str, Any]:
+        if self._collections.seconds_since(self._beat) > lag / 2:
+            return {**self._culprit, **COLLECTION}
+        # A loop that only lacks the GIL moves on between two looks.
+        looks = list(self._places.values())
+        is_blocked = 2 * max(looks, default=0) > max(sum(looks), 2)
+        if has_rivals and not is_blocked:
+            return {**self._rival, **THREADS}
+        return self._culprit
 
     def _inspect(self) -> None:
-        """Note what the event loop's thread is doing whenever the loop is late."""
+        """Note what the threads are doing whenever the loop is late."""
         while not self._over.wait(min(self._held_after / 2, threading.TIMEOUT_MAX)):
-            late = time.monotonic() - self._beat - BEAT
-            if late > self._held_after / 2:
-                found = culprit(self._registry, self._thread)
-                # The handler may have ended while this thread waited for its turn.
-                if "actor" in found or not self._culprit:
-                    self._culprit = found
+            if time.monotonic() - self._beat - BEAT > self._held_after / 2:
+                self._interval.shorten()  # the loop may not get to that for seconds
+                self._look()
+        self._interval.restore()
+
+    def _look(self) -> None:
+        found = culprit(self._registry, self._thread)
+        # The handler may have ended while this thread waited for its turn.
+        if "actor" in found or not self._culprit:
+            self._culprit = found
+        began, place = time.monotonic(), tuple(stack_of(self._thread)[-1:])
+        if rival := busiest_thread(besides=self._thread):
+            self._rival = {"thread": rival.name, **_line_of(rival.ident or 0)}
+        if time.monotonic() - began < BEAT:  # otherwise this thread lacks the GIL, too
+            self._places[place] += 1
+
+
+def _line_of(thread: int) -> dict[str, str]:
+    if not (stack := stack_of(thread)):
+        return {}
+    frame, line = stack[-1]
+    return {"at": f"{frame.f_code.co_filename}:{line}"}
 
 
 def culprit(registry: Registry, thread: int) -> dict[str, Any]:
@@ -97,10 +159,7 @@ def culprit(registry: Registry, thread: int) -> dict[str, Any]:
     Returns:
         Log fields: `at`, and if there is an actor `actor` and `handling`.
     """
-    found = {}
-    if stack := stack_of(thread):
-        frame, line = stack[-1]
-        found["at"] = f"{frame.f_code.co_filename}:{line}"
+    found = _line_of(thread)
     running = [
         (process, item[0])
         for process in registry.table.copy().values()  # the node goes on changing it

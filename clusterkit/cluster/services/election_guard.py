@@ -16,6 +16,7 @@ import trio
 
 from clusterkit.cluster.ring.meetings import REDIAL_INTERVAL
 from clusterkit.core.swim import UNHEARD
+from clusterkit.stalls import AwakeTimeout, overslept
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -52,10 +53,13 @@ class ElectionGuard:
 
     async def wait_until_settled(self) -> None:
         """Wait until this node knows its ring well enough to become a master."""
-        while not self._knows_ring():  # noqa: ASYNC110 - there is no event for it
-            await trio.sleep(POLL_INTERVAL)
+        stalled = 0.0
+        while not self._knows_ring(stalled):
+            await trio.sleep_until(due := trio.current_time() + POLL_INTERVAL)
+            stalled += overslept(due)
         # The announcements of members may arrive later than their names.
-        with trio.move_on_at(self._arrival.began + SEARCH_TIME):
+        until = self._arrival.began + stalled + SEARCH_TIME
+        with AwakeTimeout(until - trio.current_time()):
             await self._arrival.catch_up()
 
     async def redial_absent(self, is_master: Callable[[], bool]) -> None:
@@ -67,12 +71,12 @@ class ElectionGuard:
             last = [name for _, name in nlargest(MAX_REDIALLED, absent)]
             await _redial([kernel.peers[name] for name in last if name in kernel.peers])
 
-    def _knows_ring(self) -> bool:
+    def _knows_ring(self, stalled: float) -> bool:
         """Return whether each member is heard from or dead, and no node is expected."""
         names = tuple(self._liveness.names())
         if any(self._liveness.claim(name) == UNHEARD for name in names):
             return False
-        now, began = trio.current_time(), self._arrival.began
+        now, began = trio.current_time(), self._arrival.began + stalled
         if self._gossip.seeking:
             return now >= began + SEARCH_TIME
         if len(names) > 1:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from random import Random
+
 import trio
 
 from clusterkit import GenServer, call
@@ -32,6 +34,17 @@ async def test_a_peer_with_unread_bytes_is_not_declared_dead():
             await trio.sleep(0.1)
         assert a.kernel.links()[0].reconnects == 0
         assert b.kernel.links()[0].reconnects == 0
+
+
+@virtual
+async def test_nodes_that_stall_together_keep_their_link():
+    rng = Random(0)
+    async with pair() as (a, b):
+        for _ in range(60):
+            await trio.sleep(rng.uniform(0, 2))
+            block_event_loop(rng.uniform(0, 12))
+        await trio.sleep(5)
+        assert [node.kernel.links()[0].reconnects for node in (a, b)] == [0, 0]
 
 
 @virtual

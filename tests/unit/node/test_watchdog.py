@@ -1,15 +1,20 @@
 """The watchdog: which actor blocks the event loop, and for how long."""
 
+import gc
 import logging
+import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 
 import pytest
 import trio
 
 from clusterkit import Entity, GenServer, call, create_cluster
 from clusterkit.config import Config
+from clusterkit.introspection import has_gil
+from clusterkit.node import interpreter_load
 from clusterkit.node.watchdog import culprit
 
 
@@ -102,6 +107,95 @@ async def test_a_blocked_loop_is_measured_and_logged_with_the_actor(caplog):
     [line] = [r.getMessage() for r in caplog.records if "loop_held" in r.getMessage()]
     assert "actor=hog" in line
     assert "handling=spin" in line
+
+
+@contextmanager
+def computing(threads):
+    go, stop = threading.Event(), []
+
+    def compute():
+        go.wait()
+        while not stop:
+            pass
+
+    with ThreadPoolExecutor(threads, "parser") as pool:
+        for _ in range(threads):
+            pool.submit(compute)
+        go.set()
+        try:
+            yield
+        finally:
+            stop.append(True)
+
+
+async def repeat_until_logged(caplog, work, *parts):
+    with trio.fail_after(30):
+        while not any(all(part in line for part in parts) for line in caplog.messages):
+            await trio.sleep(0.01)
+            work()
+
+
+def watched_node():
+    return create_cluster("a", port=0, cookie="c", config=Config(held_after=0.1))
+
+
+@pytest.mark.long
+@pytest.mark.skipif(not has_gil() or sys.platform != "linux", reason="GIL, Linux")
+async def test_busy_threads_are_named_and_yield_sooner_while_they_last(caplog):
+    def system_call():
+        time.sleep(0.0001)  # noqa: TID251
+
+    def serve():
+        for _ in range(200):
+            system_call()
+
+    async with watched_node():
+        with computing(4):
+            named = "thread=parser", f"at={__file__}", "GIL", "ProcessPoolExecutor"
+            await repeat_until_logged(caplog, serve, *named)
+            assert sys.getswitchinterval() < 0.001
+        with trio.fail_after(30):
+            while sys.getswitchinterval() < 0.001:
+                await trio.sleep(0.01)
+
+
+@pytest.mark.long
+async def test_code_that_blocks_is_named_beside_a_busy_thread(caplog):
+    def block():
+        time.sleep(0.8)  # noqa: TID251
+
+    line = f"at={__file__}:{block.__code__.co_firstlineno + 1}"
+    async with watched_node():
+        with computing(1):
+            await repeat_until_logged(caplog, block, line)
+
+
+async def test_a_garbage_collection_is_named(caplog):
+    class Slow:
+        def __del__(self):
+            time.sleep(0.3)  # noqa: TID251
+
+    def collect():
+        cycle = Slow()
+        cycle.itself = cycle
+        del cycle
+        gc.collect(0)
+
+    before = gc.callbacks.copy()
+    async with watched_node():
+        await repeat_until_logged(caplog, collect, "garbage collection", "gc.freeze")
+    assert gc.callbacks == before
+
+
+def test_the_switch_interval_of_the_program_stays():
+    before, interval = sys.getswitchinterval(), interpreter_load.SwitchInterval()
+    sys.setswitchinterval(0.02)
+    try:
+        for change in (interval.shorten, interval.restore):
+            change()
+            assert sys.getswitchinterval() == pytest.approx(0.02)
+    finally:
+        sys.setswitchinterval(before)
 
 
 async def test_an_actor_that_is_being_created_is_no_error():

@@ -1,0 +1,83 @@
+"""What holds an event loop from outside: garbage collections, and threads with the GIL."""
+
+from __future__ import annotations
+
+import sys
+import threading
+import time
+from collections import deque
+from contextlib import suppress
+from functools import partial
+from itertools import pairwise, repeat
+from math import isclose
+from typing import Final
+
+DEFAULT_INTERVAL: Final = 0.005
+SHORT_INTERVAL: Final = 0.0005
+"""Switch intervals. After each system call, the loop waits about one for each busy thread.
+An interval of 0.1 ms helps no more, and slows the threads by a quarter."""
+
+
+class CollectionTimes:
+    """Times the latest garbage collections, while `callback` is in `gc.callbacks`."""
+
+    def __init__(self) -> None:
+        self._marks: deque[tuple[str, float]] = deque(maxlen=2048)
+        # The callback reads the property of its phase, which appends a mark. It has no Python
+        # code: a signal handler would run there, and a `KeyboardInterrupt` would be lost.
+        phases = {}
+        for phase in ("start", "stop"):
+            marks = zip(repeat(phase), iter(time.monotonic, None))
+            phases[phase] = property(partial(next, map(self._marks.append, marks)))
+        self.callback = partial(getattr, type("Phases", (), phases)())
+
+    def seconds_since(self, since: float) -> float:
+        """Return how long the collections after a monotonic time have taken."""
+        return sum(
+            end - start
+            for (phase, start), (_, end) in pairwise(self._marks.copy())
+            if phase == "start" and start >= since
+        )
+
+
+class SwitchInterval:
+    """Makes threads pass on the GIL sooner, unless the program has set its own interval."""
+
+    def __init__(self) -> None:
+        self._is_short = False
+
+    def shorten(self) -> None:
+        """Use the short interval until `restore`."""
+        if isclose(sys.getswitchinterval(), DEFAULT_INTERVAL):
+            sys.setswitchinterval(SHORT_INTERVAL)
+            self._is_short = True
+
+    def restore(self) -> None:
+        """Undo `shorten`."""
+        if self._is_short:
+            self._is_short = False
+            if isclose(sys.getswitchinterval(), SHORT_INTERVAL):
+                sys.setswitchinterval(DEFAULT_INTERVAL)
+
+
+def busiest_thread(besides: int) -> threading.Thread | None:
+    """Return the other thread that computes most in the next moment; None except on Linux."""
+    before = _cpu_times()
+    time.sleep(0.02)  # noqa: TID251 - in the thread of the watchdog
+    used = {
+        thread: seconds - before[thread]
+        for thread, seconds in _cpu_times().items()
+        if seconds > before.get(thread, seconds)
+        and thread.ident not in (besides, threading.get_ident())
+    }
+    return max(used, key=used.__getitem__, default=None)
+
+
+def _cpu_times() -> dict[threading.Thread, float]:
+    times = {}
+    for thread in threading.enumerate():
+        if sys.platform == "linux" and (number := thread.native_id):
+            # The id that `pthread_getcpuclockid` returns, which crashes for an ended thread.
+            with suppress(OSError):  # it has ended
+                times[thread] = time.clock_gettime(~number << 3 | 6)
+    return times
