@@ -1,43 +1,181 @@
 """The brokers of several hosts, with tries that belong to no task."""
 
+import pytest
 import trio
 
+from clusterkit.store.dialect import LIMIT_TABLES, Dialect
 from clusterkit.store.limits.rows import Numbers, Waiter
-from tests.durable.tasks.sagas import Saga
+from clusterkit.store.schema import script
+from tests.durable.tasks.sagas import STORE, Saga, once
+from tests.marks import few_seeds
 from tests.store.nodes import node_with, together
 
 ONE = Numbers(concurrency=1)
+ENTITIES = [Saga(None).cls]
 
 
 def broker_of(node):
     return node._runtime.entities.durables.limits
 
 
-def ask(node, step, numbers=ONE, key="", name="api"):
+def ask(node, step, numbers=ONE, key="", name="api", on_change=lambda: None):
     waiter = Waiter("order", "k", 1, str(step), name)
-    return broker_of(node).ask(waiter, key, numbers, 1, lambda: None)
+    return broker_of(node).ask(waiter, key, numbers, 1, on_change)
 
 
 async def until(condition, within=60):
     with trio.fail_after(within):
         while not condition():
-            await trio.sleep(0.01)
+            await trio.sleep(0.05)
 
 
-async def use(node, step, numbers, key="", name="api"):
+async def reach(state, node, *args):
+    changed = trio.lowlevel.ParkingLot()
+    slot = ask(node, *args, on_change=changed.unpark_all)
+    while slot.state != state:
+        await changed.park()
+    return slot
+
+
+async def use(node, *args):
     """Take a slot and give it back; return when it was held."""
-    slot = ask(node, step, numbers, key, name)
-    await until(lambda: slot.is_valid)
+    slot = await reach("held", node, *args)
     slot.start()
     slot.close()
     return trio.current_time()
 
 
-async def test_hosts_create_the_tables_at_once_and_leave_them_empty(store_url):
-    numbers, entities = Numbers(2, per_key=1, per_host=2), [Saga(None).cls]
-    async with node_with(store_url, entities=entities) as a:
-        times = await together(*(use(a, n, numbers, str(n % 7)) for n in range(30)))
-        assert {type(time) for time in times} == {float}
-        await until(lambda: not broker_of(a).is_sending)
-        for table in ("limit", "limit_line", "wait"):
+async def two_hosts(sim):
+    a = await sim.start("a", entities=ENTITIES, store=STORE)
+    b = await sim.start("b", entities=ENTITIES, store=STORE, seeds=[a.address])
+    for node in (a, b):
+        await until(lambda n=node: len(n._runtime.entities.directory.holders) == 2)
+    return a, b
+
+
+@once
+async def test_a_slot_is_renewed_and_is_lost_before_another_host_gets_it(sim):
+    a, b = await two_hosts(sim)
+    first, second = await reach("held", a, 1), await reach("waiting", b, 2)
+    await trio.sleep(40)
+    assert (first.is_valid, second.state) == (True, "waiting")
+    sim.store(STORE).down("a", silent=True)
+    await until(lambda: first.state == "lost", 13.6)
+    await trio.sleep(1)
+    assert second.state == "waiting"
+    await until(lambda: second.is_valid, 20)
+
+
+@once
+async def test_a_slot_whose_row_is_gone_is_lost(sim):
+    a, _ = await two_hosts(sim)
+    slot = await reach("held", a, 1)
+    sim.store(STORE).execute("delete from ck_wait")
+    await until(lambda: slot.state == "lost", 6)
+
+
+@once
+async def test_a_grant_that_comes_after_its_lease_starts_nothing(sim):
+    a, b = await two_hosts(sim)
+    await reach("held", a, 1)
+    slot = await reach("waiting", b, 2)
+    [(expires,)] = sim.store(STORE).execute("select max(expires) from ck_wait")
+    await trio.sleep(14)
+    broker_of(b).take_grants([[*slot.request.waiter, slot.request.owner, expires], 7])
+    await trio.sleep(1)
+    assert slot.state == "waiting"
+
+
+@few_seeds
+async def test_lost_answers_leave_no_slot_idle(sim):
+    hosts, store = await two_hosts(sim), sim.store(STORE)
+    store.lose_answers(0.3)
+    with trio.fail_after(14):
+        times = await together(
+            *(use(hosts[n % 2], n, ONE, str(n % 3)) for n in range(40))
+        )
+        await until(lambda: not store.execute("select 1 from ck_limit"))
+    assert len(set(times)) == 40
+
+
+@pytest.mark.long_cases
+@pytest.mark.parametrize("jump", [0, 3600, -3600])
+@once
+async def test_a_rate_is_used_and_kept_while_the_clock_jumps(sim, jump):
+    async def disturb():
+        for ahead in (jump, 0):
+            await trio.sleep(1.3)
+            sim.store(STORE).set_clock(ahead)
+
+    hosts, numbers = await two_hosts(sim), Numbers(rate=50, span=1_000_000)
+    _, *times = await together(
+        disturb(), *(use(hosts[n % 2], n, numbers) for n in range(300))
+    )
+    times.sort()
+    assert min(b - a for a, b in zip(times, times[50:], strict=False)) > 1
+    assert times[-1] - times[0] < (10 if jump else 5.2)
+
+
+@once
+async def test_a_rate_follows_a_skip(sim):
+    a, _ = await two_hosts(sim)
+    numbers, began = Numbers(rate=1, span=3600 * 10**6), sim.wall()
+
+    async def hour_of(step):
+        await use(a, step, numbers)
+        return round((sim.wall() - began) / 3600, 2)
+
+    *hours, _ = await together(*map(hour_of, range(4)), sim.skip(86_400))
+    assert sorted(hours) == [0, 1, 2, 3]
+
+
+@once
+async def test_a_host_that_stops_gives_its_slots_back(sim):
+    a, b = await two_hosts(sim)
+    first, second = await reach("held", a, 1), await reach("waiting", b, 2)
+    sim.store(STORE).latency(0.2)
+    first.close()
+    await sim.stop("a")
+    await until(lambda: second.is_valid, 7)
+
+
+@once
+async def test_many_limits_share_transactions_and_idle_ones_cost_none(sim):
+    a, _ = await two_hosts(sim)
+    store, durations = sim.store(STORE), a.store.database().durations["transaction"]
+    assert not store.execute("select 1 from sqlite_schema where name = 'ck_limit'")
+    before = sum(durations.counts)
+    await together(*(use(a, n, ONE, "", f"api {n}") for n in range(1000)))
+    await trio.sleep(20)
+    assert sum(durations.counts) - before < 15
+    assert not broker_of(a)._poller._is_running
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("url", ["sqlite_url", "postgres_url", "pgbouncer_url"])
+async def test_hosts_create_the_tables_at_once_and_lock_in_one_order(request, url):
+    url, numbers = request.getfixturevalue(url), Numbers(50, per_key=50, per_host=50)
+    async with (
+        node_with(url, entities=ENTITIES) as a,
+        node_with(url, "b", entities=ENTITIES) as b,
+    ):
+        uses = [use(a, f"a{n}", numbers, 'é"%\\', str(n)) for n in range(40)]
+        uses += [use(b, f"b{n}", numbers, "[]", str(39 - n)) for n in range(40)]
+        assert {type(time) for time in await together(*uses)} == {float}
+        await until(lambda: not (broker_of(a).is_sending or broker_of(b).is_sending))
+        for table in LIMIT_TABLES:
             assert await a.store.database().read(f"select * from ck_{table}") == []
+
+
+@pytest.mark.long
+async def test_a_user_without_ddl_is_refused_until_the_tables_exist(postgres):
+    name = postgres.fresh_name()
+    grant = f"grant all on all tables in schema {name} to {name};"
+    parts = script(Dialect("postgresql", "ck_", name)).split("\n\n")
+    role = f"create role {name} login; grant usage on schema {name} to {name}; {grant}"
+    postgres.execute("\n".join([*parts[:6], role]))
+    url = f"{postgres.url(user=name)}&schema={name}"
+    async with node_with(url, entities=ENTITIES) as node:
+        assert "seventh part" in str((await reach("refused", node, 1)).error)
+        postgres.execute(parts[6] + grant)
+        await use(node, 1)

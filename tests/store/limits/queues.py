@@ -1,0 +1,81 @@
+"""Runs the transaction of limits without a node, at times that a test chooses."""
+
+import sqlite3
+from itertools import count
+from math import inf
+
+from clusterkit.store.dialect import Dialect
+from clusterkit.store.engine import Transaction
+from clusterkit.store.limits.rows import Request, Times, Wait, Waiter
+from clusterkit.store.limits.transaction import serve
+from clusterkit.store.schema import LIMITS, prepare, prepare_addition
+
+SECOND = 1_000_000
+NODES = ("a", "b", "c")
+
+
+def in_memory():
+    connection = sqlite3.connect(":memory:", isolation_level=None)
+    for name in ("wall_clock", "lease_clock"):
+        connection.create_function(name, 0, lambda: 1)
+    return connection
+
+
+def transaction_of(connection):
+    def execute(text, parameters):
+        return connection.execute(text, parameters).fetchall()
+
+    return Transaction(Dialect("sqlite", "ck_"), execute)
+
+
+class Queue:
+    """One limit. The owner of a try is the number of its step."""
+
+    def __init__(self, transaction, numbers, name="api"):
+        prepare(transaction, "test")
+        prepare_addition(LIMITS, transaction, "test")
+        self.transaction, self.numbers, self.name = transaction, numbers, name
+        self.now, self.steady_for, self.recounts = 10**12, inf, 0
+        self._steps = count(1)
+
+    def new(self, key=""):
+        n = next(self._steps)
+        waiter = Waiter("job", str(n), 1, "send", self.name)
+        return Request("ask", waiter, n, key, 1, self.numbers, is_first=True)
+
+    def send(self, *requests, node="a", after=0):
+        """Run transactions until none is due; return what they have handed out."""
+        self.now += round(after * SECOND)
+        times, served = Times(self.now, self.now, self.steady_for), []
+        for _ in range(100):
+            batch = {self.name: requests}
+            ledgers, _ = serve(self.transaction, batch, node, NODES, lambda *_: times)
+            ledger, requests = ledgers[self.name], ()
+            served += ledger.served
+            self.limit = ledger.limit
+            self.recounts += ledger.is_miscounted
+            if ledger.limit.due != self.now:
+                return served
+        raise AssertionError("the limit stays due")
+
+    def rows(self):
+        query = "select * from ck_wait where name = :name order by ticket"
+        rows = self.transaction.execute(query, name=self.name)
+        return [Wait(Waiter(*row[:5]), *row[5:]) for row in rows]
+
+    def is_empty(self):
+        tables = ("limit", "limit_line", "wait")
+        return not any(
+            self.transaction.execute(f"select 1 from ck_{t}") for t in tables
+        )
+
+
+def request(action, wait, **fields):
+    """Return a request for the try of a row, or of another request."""
+    return Request(action, wait.waiter, wait.owner, wait.limit_key, 1)._replace(
+        **fields
+    )
+
+
+def done(wait):
+    return request("leave", wait, has_started=True)
