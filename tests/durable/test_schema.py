@@ -12,6 +12,7 @@ from clusterkit.store.check import check
 from clusterkit.store.dialect import (
     DURABLE_TABLES,
     INTENT_TABLES,
+    LIMIT_TABLES,
     LOG_TABLES,
     OUTCOME_TABLES,
     TABLES,
@@ -101,6 +102,7 @@ async def test_the_documented_backup_has_all_tables(postgres):
         *LOG_TABLES,
         *INTENT_TABLES,
         *OUTCOME_TABLES,
+        *LIMIT_TABLES,
     ]
 
     def run(program, *arguments, **options):
