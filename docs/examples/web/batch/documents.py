@@ -1,0 +1,36 @@
+import asyncio
+import re
+from concurrent.futures import Executor
+
+import httpx
+
+from clusterkit import Limit, Rejected, RetryAfter, TaskRun, aio, saga
+
+PARSER = Limit("parser", per_host=2)  # the size of the pool
+MODEL = Limit("model", concurrency=4, rate=(5, 1))
+
+
+def extract_text(source: str) -> str:  # your slow parser
+    return " ".join(re.sub(r"<[^<>]*>", " ", source).split())
+
+
+class Document(aio.DurableEntity[None], kind="document"):
+    def __init__(self, pool: Executor, model: httpx.AsyncClient) -> None:
+        self.pool, self.model = pool, model
+
+    @saga(public=True, grace=30)
+    async def summarize(self, run: TaskRun, tenant: str, source: str) -> str:
+        text = await run.step("parse", self.parse, source, limit=PARSER[tenant])
+        return await run.step("ask", self.ask, text, limit=MODEL[tenant], timeout=60)
+
+    async def parse(self, source: str) -> str:
+        loop = asyncio.get_running_loop()
+        return await loop.run_in_executor(self.pool, extract_text, source)
+
+    async def ask(self, text: str) -> str:
+        response = await self.model.post("/summaries", content=text)
+        if response.status_code == 429:
+            raise RetryAfter(float(response.headers["Retry-After"]))
+        if response.status_code == 400:
+            raise Rejected(response.text)
+        return response.raise_for_status().text
