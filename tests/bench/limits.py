@@ -89,7 +89,7 @@ async def serve_clusterkit(name, url, idle=Job.idle, **numbers):
             starts = []
             match json.loads(line):
                 case ["start", group, count, *more]:
-                    while len(node._runtime.router.placement.hosts) < 2:
+                    while len(node._bridge.thread.runtime.router.placement.hosts) < 2:
                         await asyncio.sleep(0.05)
                     jobs = iter(range(int(name), count, 2))
                     starters = (start(group, jobs, *more) for _ in range(STARTERS))
