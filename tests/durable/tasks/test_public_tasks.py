@@ -1,0 +1,406 @@
+"""Tasks with `public=True`: a post starts them, and `ref.result` awaits them."""
+
+from dataclasses import dataclass
+from decimal import Decimal
+from uuid import UUID
+
+import pydantic
+import pytest
+import trio
+
+from clusterkit import (
+    Config,
+    DurableEntity,
+    Log,
+    Middleware,
+    Rejected,
+    StepFailed,
+    TaskRun,
+    aio,
+    call,
+    saga,
+    task,
+)
+from clusterkit.entities.durable.answers.expiry import prune
+from clusterkit.errors import (
+    BadArguments,
+    CallTimeout,
+    ConfigError,
+    DecodeError,
+    MessageTooLarge,
+    NoSuchHandler,
+    StoreError,
+)
+from clusterkit.store.dialect import Dialect
+from clusterkit.store.schema import script as store_sql
+from clusterkit.store.sweep import sweep
+from tests.durable.tasks.sagas import DAY, STORE, events, once
+from tests.inspection.orders import client_of
+from tests.store.nodes import node_with
+
+SEEDS = ["a@a:7022", "b@b:7022"]
+
+
+class Bounced(Rejected):
+    pass
+
+
+class Postage(pydantic.BaseModel):
+    price: Decimal
+
+
+@dataclass
+class Stamped:
+    to: str
+    postage: Postage
+
+
+async def deliver(to: str) -> str:
+    return f"sent to {to}"
+
+
+class Mail(aio.DurableEntity[None], kind="mail"):
+    @saga(public=True)
+    async def send(self, run: TaskRun, to: str) -> str:
+        return await run.step("send", deliver, to)
+
+
+class Job(DurableEntity[None], kind="job"):
+    idle = 4
+
+    @saga(public=True)
+    async def work(self, run, text, seconds: float = 0) -> str:
+        await run.sleep("nap", seconds)
+        if text == "bounce":
+            raise Bounced("ann")
+        return text
+
+    @task(durable=True, public=True)
+    async def repeat(self, run, text, times) -> str:
+        return text * times
+
+    @saga(public=True)
+    async def stamp(self, run) -> Stamped:
+        mail = self.node.entity(Mail, 1)
+        to = await run.step("mail", mail.result, Mail.send)
+        return Stamped(to, Postage(price=Decimal("0.85")))
+
+    @saga
+    async def private(self, run) -> None:
+        pass
+
+    @call
+    async def act(self, action):
+        match action:
+            case "cancel":
+                await self.work.cancel()
+            case "delete":
+                self.delete()
+            case "replace":
+                await self.work.cancel()
+                await self.work.start("new", 1)
+            case "key":
+                await self.work[7].start("seven")
+            case "wait":
+                with pytest.raises(RuntimeError, match=r"run\.child"):
+                    await self.ref.result(Job.work)
+
+
+async def job_on(sim, cls=Job, **options):
+    node = await sim.start("a", entities=[cls], store=STORE, **options)
+    return node.entity(cls, "k").within(600)
+
+
+async def run(ref, method, *args):
+    await ref.post(method, *args)
+    return await ref.result(method)
+
+
+def rows(sim, table, columns="*"):
+    return sim.store(STORE).execute(
+        f"select {columns} from ck_{table} where kind in ('job', 'mail')"
+    )
+
+
+@once
+async def test_a_job_takes_few_commits_and_leaves_no_row(sim):
+    node = await sim.start("a", entities=[Mail], store=STORE)
+    mail = node.entity(Mail, UUID(int=1))
+    with trio.fail_after(5):
+        assert await run(mail.within(5), Mail.send, "ann") == "sent to ann"
+    assert node._runtime.entities.durables.committer.counts["mail"] <= 5
+    assert rows(sim, "state", "value") == [(None,)]
+    await sim.skip(DAY - 100)
+    assert await mail.result(Mail.send) == "sent to ann"
+    await sim.skip(200)
+    with pytest.raises(CallTimeout, match="expired"):
+        await mail.within(1).result(Mail.send)
+    await sweep(node.store.database())
+    await prune(node.store.database())
+    for table in "state", "task", "post", "answer", "task_outcome":
+        assert rows(sim, table) == []
+    assert await run(mail, Mail.send, "bob") == "sent to bob"
+
+
+@pytest.mark.parametrize("engine", ["sqlite", "postgres"])
+async def test_each_post_gets_its_own_result(request, engine):
+    async def series(job):
+        for n in 1, 100_000, 0:
+            assert await run(job, Job.repeat, job.name, n) == job.name * n
+        for text in "a", "b":
+            assert await run(job, Job.work, text, 0.02) == text
+        with pytest.raises(Bounced, match="ann"):
+            await run(job, Job.work, "bounce")
+
+    url = request.getfixturevalue(f"{engine}_url")
+    async with node_with(url, entities=[Job]) as node, trio.open_nursery() as nursery:
+        for key in range(4):
+            nursery.start_soon(series, node.entity(Job, key).within(120))
+
+
+@once
+async def test_a_result_has_its_types_and_can_be_a_step(sim):
+    config = Config(check_arguments=True)
+    node = await sim.start("a", entities=[Job, Mail], store=STORE, config=config)
+    job, mail = node.entity(Job, 1), node.entity(Mail, 1)
+    await job.post(Job.stamp)
+    await trio.sleep(1)
+    with pytest.raises(BadArguments, match="to"):
+        await mail.post(Mail.send, 5)
+    await mail.post(Mail.send, to="ann")
+    stamped = Stamped("sent to ann", Postage(price=Decimal("0.85")))
+    assert await job.within(1).result(Job.stamp) == stamped
+
+
+@once
+async def test_repeated_posts_and_keys(sim):
+    job = await job_on(sim)
+    for _ in range(2):
+        await job.idempotent("once").post(Job.work, "first", 1)
+    await job.call(Job.act, "key")
+    assert await run(job, Job.work, "second") == "first"
+    [(error,)] = rows(sim, "post", "error")
+    assert error.startswith("TaskRunning")
+    assert await job.result(Job.work, key=7) == "seven"
+    await job.idempotent("once").post(Job.work, "first", 1)
+    assert await job.within(0.5).result(Job.work) == "first"
+    await job.post(Job.work, "old", 100)
+    await trio.sleep(1)
+    await job.call(Job.act, "replace")
+    assert await job.result(Job.work) == "new"
+
+
+@pytest.mark.parametrize("action", ["cancel", "delete"])
+@once
+async def test_a_cancelled_task_fails(sim, action):
+    job = await job_on(sim)
+    await job.post(Job.work, "a", 100)
+    await trio.sleep(1)
+    await job.call(Job.act, action)
+    with pytest.raises(StepFailed) as failure:
+        await job.result(Job.work)
+    assert (failure.value.step, failure.value.type) == ("work", "Cancelled")
+
+
+@once
+async def test_a_result_that_cannot_be_stored_or_sent(sim, caplog):
+    job = await job_on(sim, config=Config(max_message=2**20))
+    with pytest.raises(MessageTooLarge, match="max_message"):
+        await run(job, Job.repeat, "x", 2**20)
+    with pytest.raises(StepFailed, match=r"EncodeError.*limit"):
+        await run(job, Job.repeat, "x", 2**24)
+    with pytest.raises(StepFailed, match=r"EncodeError.*annotation"):
+        await run(job, Job.repeat, 2, 2)
+    with pytest.raises(CallTimeout):
+        await run(job.within(3), Job.work, 5)
+    assert "EncodeError" in events(caplog, "task_stuck")[0].getMessage()
+
+
+class Guard(Middleware):
+    refused, error = "", Bounced
+
+    def incoming(self, message):
+        if message.event == self.refused:
+            raise self.error
+
+
+@once
+async def test_middleware_guards_the_start_and_the_result(sim):
+    job = await job_on(sim, middleware=[guard := Guard()])
+    assert await run(job, Job.work, "old") == "old"
+    guard.refused = "inspect:result:work"
+    with pytest.raises(Bounced):
+        await job.result(Job.work)
+    guard.refused = "work"
+    with pytest.raises(Bounced):
+        await run(job, Job.work, "refused")
+    guard.error = OSError  # so the post waits for another try
+    with pytest.raises(CallTimeout):
+        await run(job.within(3), Job.work, "late")
+    guard.refused = ""
+    assert await job.result(Job.work) == "late"
+
+
+@once
+async def test_a_secret_failure_keeps_only_its_class_until_it_is_erased(sim):
+    class Secret(Job, kind="job"):
+        __clusterkit_secret__ = frozenset({"work"})
+
+    job = await job_on(sim, Secret)
+    with pytest.raises(Bounced):
+        await run(job, Job.work, "bounce")
+    assert "ann" not in repr(rows(sim, "task_outcome"))
+    await sim.skip(29 * DAY)
+    with pytest.raises(Bounced):
+        await job.result(Job.work)
+    await sim.nodes["a"].erase(Secret, "k")
+    with pytest.raises(CallTimeout):
+        await job.within(1).result(Job.work)
+
+
+@pytest.mark.parametrize("end", ["crash", pytest.param("stop", marks=pytest.mark.long)])
+@once
+async def test_a_wait_lets_its_task_park_and_outlasts_all_hosts(sim, end):
+    for name in "ab":
+        node = await sim.start(name, entities=[Job], store=STORE, seeds=SEEDS)
+    await sim.converged()
+
+    async def wait(key):
+        assert await run(client.entity(Job, key), Job.work, key, 70) == key
+
+    with trio.fail_after(75):
+        async with client_of(sim, node) as client, trio.open_nursery() as nursery:
+            for key in map(str, range(16)):
+                nursery.start_soon(wait, key)
+            await trio.sleep(10)
+            assert rows(sim, "task", "state") == [("parked",)] * 16
+            assert all(n.statistics().entities[0].started for n in sim.nodes.values())
+            for name in "ab":
+                with trio.fail_after(4):
+                    await getattr(sim, end)(name)
+                await sim.restart(name)
+                await trio.sleep(10)
+
+
+@pytest.mark.full
+@once
+async def test_thousands_wait_and_hold_up_nothing(sim):
+    node = await sim.start("a", entities=[Job], store=STORE)
+    async with client_of(sim, node) as client, trio.open_nursery() as nursery:
+        for key in range(3000):
+            nursery.start_soon(client.entity(Job, key).result, Job.work)
+        await trio.sleep(3)
+        assert await run(client.entity(Job, "k").within(1), Job.work, "a") == "a"
+        assert node.statistics().entities[0].started == 1
+        with trio.fail_after(4):
+            await sim.stop("a")
+        nursery.cancel_scope.cancel()
+
+
+class Earlier(DurableEntity[None], kind="job"):
+    @saga
+    async def work(self, run, text, seconds=0) -> str:
+        await run.sleep("nap", seconds)
+        return text
+
+
+@once
+async def test_a_host_without_the_public_task(sim):
+    await job_on(sim)
+    client = await sim.start("web", seeds=SEEDS)
+    job = client.entity(Job, "k").within(60)
+    jobs = [client.entity(Job, key).within(60) for key in range(30)]
+    for one in jobs:
+        await run(one, Job.repeat, "x", 1)
+    await job.post(Job.work, "a", 30)
+    await sim.start("b", entities=[Earlier], store=STORE, seeds=SEEDS)
+    await trio.sleep(10)
+    assert "b" in {client._runtime.router.owner(one.name) for one in jobs}
+    assert [await one.result(Job.repeat) for one in jobs] == ["x"] * 30
+    await sim.stop("a")
+    await trio.sleep(40)
+    with pytest.raises(NoSuchHandler, match="no public task 'work'"):
+        await job.result(Job.work)
+    await sim.restart("a")
+    await trio.sleep(10)
+    with pytest.raises(DecodeError, match="not public"):
+        await job.result(Job.work)
+
+
+@pytest.mark.parametrize("what", ["state", "log", "task", "initial", "nothing"])
+@once
+async def test_the_row_stays_while_the_entity_has_anything(sim, what):
+    class Keeper(DurableEntity[int | None], kind="job"):
+        lines = Log(int)
+        work = Job.work
+
+        if what == "initial":
+
+            def initial(self):
+                return 1
+
+        @work.ended
+        async def ended(self, run):
+            self.state = 1 if what == "state" else None
+            if what == "log":
+                self.lines.append(1)
+            elif what == "task":
+                await self.work[1].start("", 100)
+            elif what == "nothing":
+                self.delete()
+
+    assert await run(await job_on(sim, Keeper), Keeper.work, "a") == "a"
+    assert (rows(sim, "state", "value") == [(None,)]) == (what == "nothing")
+
+
+@once
+async def test_wrong_uses_name_the_remedy(sim):
+    job = await job_on(sim)
+    for method in job.call, job.cast, job.cast_nowait, job.idempotent(1).call:
+        with pytest.raises(TypeError, match=r"ref.post\(Job.work.*ref.result"):
+            method(Job.work, "a")
+    for method in job.post, job.result:
+        with pytest.raises(TypeError, match=r"@saga\(public=True\)"):
+            method(Job.private)
+    with pytest.raises(TypeError, match="public=True"):
+        job.result(Job.act)
+    with pytest.raises(BadArguments, match="text"):
+        await job.post(Job.work)
+    for key in "\0", "\ud800", None, "x" * 10_000:
+        with pytest.raises(ConfigError, match="key of a task"):
+            await job.result(Job.work, key=key)
+    await job.call(Job.act, "wait")
+
+
+@once
+async def test_wrong_declarations_are_refused(sim):
+    async def bare(self, run):
+        pass
+
+    class Unstorable(DurableEntity[None], kind="job"):
+        @saga(public=True)
+        async def work(self, run) -> trio.CancelScope | type:
+            pass
+
+    with pytest.raises(ConfigError, match="return annotation"):
+        saga(public=True)(bare)
+    with pytest.raises(ConfigError, match="durable=True"):
+        task(public=True)
+    with pytest.raises(ConfigError, match=r"result of .*work"):
+        await job_on(sim, Unstorable)
+
+
+@pytest.mark.long
+async def test_a_host_needs_the_table_of_outcomes(postgres):
+    name = postgres.fresh_name()
+    grant = f"grant all on all tables in schema {name} to {name}"
+    parts = store_sql(Dialect("postgresql", "ck_", name)).split("\n\n")
+    role = f"create role {name} login; grant usage on schema {name} to {name}; {grant};"
+    postgres.execute("\n".join([*parts[:5], role]))
+    url = f"{postgres.url(user=name)}&schema={name}"
+    with pytest.raises(StoreError, match="ck_task_outcome"):
+        async with node_with(url, entities=[Job]) as node:
+            await node._runtime.entities.durables.tables.prepare()
+    postgres.execute(parts[5] + grant)
+    async with node_with(url, entities=[Job]) as node:
+        assert await run(node.entity(Job, 1), Job.work, "a") == "a"
