@@ -51,12 +51,11 @@ class AwakeTimeout:
     __slots__ = ("_counted", "_due", "_seconds", "_ticker", "scope", "stalled")
 
     def __init__(self, seconds: float = inf) -> None:
-        self.scope = trio.CancelScope()
-        self._seconds = seconds
         self._ticker = current_ticker()
+        self._begin(seconds)
+        self.scope = trio.CancelScope(deadline=self._deadline())
 
     def __enter__(self) -> trio.CancelScope:
-        self.restart(self._seconds)
         self._ticker.add(self)
         return self.scope.__enter__()
 
@@ -80,9 +79,12 @@ class AwakeTimeout:
 
     def restart(self, seconds: float) -> None:
         """Allow `seconds` from now on."""
+        self._begin(seconds)
+        self.scope.deadline = self._deadline()
+
+    def _begin(self, seconds: float) -> None:
         self._seconds, self._counted = seconds, self._ticker.now()
         self._due, self.stalled = self._counted + seconds, 0.0
-        self._set_deadline()
 
     def count(self) -> None:
         """Add any stall since the last count to the limit."""
@@ -91,15 +93,14 @@ class AwakeTimeout:
             most = max(TICK, self._seconds / MAX_STALLS)
             self.stalled += max(0.0, now - self._counted - most)
         self._counted = now
-        self._set_deadline()
+        self.scope.deadline = self._deadline()
 
-    def _set_deadline(self) -> None:
+    def _deadline(self) -> float:
         # After a stall, trio would expire a deadline before any task could move it.
         due = self._due + self.stalled
         if self._ticker.is_simulated or due <= self._counted + TICK:
-            self.scope.deadline = due
-        else:
-            self.suspend()
+            return due
+        return self._due + MAX_STALLED
 
 
 @contextmanager
@@ -147,11 +148,11 @@ class Ticker:
         self._needs_task = True
 
 
-_ticker: Final[RunVar[Ticker]] = RunVar("ticker")
+_ticker: Final[RunVar[Ticker | None]] = RunVar("ticker", None)
 
 
 def current_ticker() -> Ticker:
     """Return the ticker of this trio run."""
-    if (ticker := _ticker.get(None)) is None:
+    if (ticker := _ticker.get()) is None:
         _ticker.set(ticker := Ticker())
     return ticker
