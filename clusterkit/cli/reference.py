@@ -77,7 +77,7 @@ _AS_JSON: Final = """\
 The examples show a terminal. Into a pipe or a file, a command prints
 [`{"ok": true, "data": …}`](#output) instead. "As JSON" describes that `data`.
 
-`posts`, `tasks`, `reminders`, `jobs` and `locks` have one form: the action is `list` by
+`posts`, `tasks`, `limits`, `reminders`, `jobs` and `locks` have one form: the action is `list` by
 default, `--of` selects a kind or an entity, and `--prefix` selects names. A kind with
 neither a host nor stored rows is an error.
 

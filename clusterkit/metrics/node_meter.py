@@ -76,6 +76,7 @@ class NodeMeter:
         yield from self._messages()
         yield from self._stuck()
         yield from self._entities()
+        yield from self._limits()
         yield from self._tasks.samples(kind.cls for kind in self._kinds())
         yield from _feed_samples(self._runtime)
         yield from self._store()
@@ -133,6 +134,15 @@ class NodeMeter:
                 if recovery := host.durables.task_recoveries.get(row.kind):
                     yield "tasks_stuck", (row.kind,), recovery.stuck_count.total
                     yield from _step_samples(host.kinds[row.kind], recovery.step_counts)
+
+    def _limits(self) -> Iterator[Sample]:
+        host = self._node._features.entities
+        for row in host.durables.limits.busiest if host and host.durables else ():
+            labels = (row["name"],)
+            yield "limit_waiting", labels, row["waiting"]
+            yield "limit_running", labels, row["running"]
+            yield "limit_oldest_seconds", labels, row["oldest"]
+            yield "limit_stalled_seconds", labels, row["stalled"]
 
     def _store(self) -> Iterator[Sample]:
         try:

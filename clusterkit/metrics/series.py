@@ -61,6 +61,13 @@ GAUGES: Final = {
     "tasks": ("class task", "Tasks that run."),
     "task_oldest_seconds": ("class task", "Age of the oldest task that runs."),
     "tasks_stuck": ("kind", "Stuck tasks and held steps in the store, of all hosts."),
+    "limit_waiting": ("limit", "Steps of all hosts that wait for a slot."),
+    "limit_running": ("limit", "Slots that steps of all hosts hold or are offered."),
+    "limit_oldest_seconds": ("limit", "Longest wait of a step that waits for a slot."),
+    "limit_stalled_seconds": (
+        "limit",
+        "Time without a start, while steps wait and the rate allows one.",
+    ),
     "pending_calls": ("", "Calls that wait for a reply."),
     "streams": ("", "Open ends of streams."),
     "clients": ("", "Connected clients and tools."),

@@ -25,6 +25,7 @@ async def test_lists_leave_the_reads_of_calls_alone(
             ["posts"],
             ["reminders"],
             ["locks"],
+            ["limits"],
             ["jobs"],
             ["entity", "list", "shelf"],
             ["entity", "export", "shelf", tmp_path / "rows"],

@@ -78,7 +78,7 @@ def test_the_old_spelling_works():
 
 
 async def test_each_list_has_the_action_list(at_foo):
-    for name in ("posts", "tasks", "reminders", "jobs", "locks"):
+    for name in ("posts", "tasks", "limits", "reminders", "jobs", "locks"):
         assert (await at_foo(name, "list")).data == (await at_foo(name)).data
 
 

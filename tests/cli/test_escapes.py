@@ -80,6 +80,7 @@ def test_each_command_is_walked():
     walked.add("posts")  # it needs a store; see test_posts_command.py
     walked.add("entity")  # likewise; see test_entity_command.py
     walked |= {"reminders", "jobs", "locks"}  # likewise; see test_lists.py
+    walked |= {"limits"}  # see test_limits.py
     walked.add("tasks")  # likewise; see test_tasks.py
     assert walked | NO_TEXT_OF_THE_CLUSTER == set(COMMANDS)
 

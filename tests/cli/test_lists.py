@@ -152,7 +152,7 @@ async def test_they_need_a_tool_and_a_store(foo, cli, start_node):
         start_node("bar") as bar,
         create_client("web", nodes=[foo.address], cookie=COOKIE) as web,
     ):
-        for name in ("reminders", "jobs", "locks"):
+        for name in ("reminders", "jobs", "locks", "limits"):
             assert "has no store" in (await cli("-p", bar.port, name)).err
         for name in ("jobs", "locks"):
             with pytest.raises(Rejected, match="only a tool"):

@@ -24,7 +24,17 @@ WITH_VALUES = [
 ]
 WITHOUT_VALUES = [
     *("entity list order", "entity rewrite order", "entities", "entities order"),
-    *("reminders", "locks", "members", "nodes", "why foo", "links", "ping", "cookies"),
+    *(
+        "reminders",
+        "limits",
+        "locks",
+        "members",
+        "nodes",
+        "why foo",
+        "links",
+        "ping",
+        "cookies",
+    ),
 ]
 LIVE = ["top", "trace", "watch"]
 NOT_RUN = (

@@ -198,6 +198,32 @@ tests:
             exp_annotations: {summary: "No host can read some rows of cart; deploy the newer release."}
   - interval: 1m
     input_series:
+      - series: clusterkit_limit_stalled_seconds{job="clusterkit", node="a", limit="hung"}
+        values: 0+60x17 stale
+      - series: clusterkit_limit_stalled_seconds{job="clusterkit", node="b", limit="hung"}
+        values: 0+60x29 0x10
+      - series: clusterkit_limit_waiting{job="clusterkit", node="a", limit="long"}
+        values: 100000-10x40
+      - series: clusterkit_limit_oldest_seconds{job="clusterkit", node="a", limit="long"}
+        values: 0+60x40
+      - series: clusterkit_limit_stalled_seconds{job="clusterkit", node="a", limit="long"}
+        values: 0+60x9 0+60x9 0+60x9 0+60x10
+      - series: clusterkit_limit_waiting{job="clusterkit", node="a", limit="slow"}
+        values: 5x40
+      - series: clusterkit_limit_oldest_seconds{job="clusterkit", node="a", limit="slow"}
+        values: 0+60x40
+      - series: clusterkit_limit_stalled_seconds{job="clusterkit", node="a", limit="slow"}
+        values: 0x40
+    alert_rule_test:
+      - {alertname: ClusterkitLimitStalled, eval_time: 15m}
+      - alertname: ClusterkitLimitStalled
+        eval_time: 18m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: clusterkit, limit: hung}
+            exp_annotations: {summary: "The queue of the limit hung does not move; see cluster-cli limits show."}
+      - {alertname: ClusterkitLimitStalled, eval_time: 31m}
+  - interval: 1m
+    input_series:
       - series: clusterkit_tasks_stuck{job="clusterkit", node="a", kind="order"}
         values: 0x9 1x9 0 1x9 0x20
     alert_rule_test:

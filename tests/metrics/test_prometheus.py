@@ -14,10 +14,10 @@ import httpx
 import pytest
 import trio
 
-from clusterkit import web
+from clusterkit import Limit, web
 from clusterkit.metrics import series
+from tests.durable.limits.queues import enqueue, queue
 from tests.durable.posts.test_posts import Log
-from tests.durable.tasks.sagas import Saga
 from tests.integration.nodes import running
 from tests.sim.carts import Cart, cart
 from tests.tasks.writers import Plain
@@ -176,7 +176,8 @@ async def test_every_query_has_a_result(tmp_path):
     lint = [program("promtool"), "check", "metrics"]
     # Only a class with tasks has their series.
     kinds = {"cart": Cart, "log": Log, "writer": partial(Plain, [])}
-    kinds["order"] = Saga(None).cls
+    saga = queue(lambda _: Limit("smtp", concurrency=1))
+    kinds["order"] = saga.cls
     async with (
         running("a", entities=kinds, store=tmp_path / "s.db") as a,
         running("b", seeds=[a.address]) as b,
@@ -185,6 +186,7 @@ async def test_every_query_has_a_result(tmp_path):
     ):
         url = await nursery.start(web.serve, web.app(a), "127.0.0.1:0")
         await cart(b).within(60).call(Cart.buy, "tea")
+        await enqueue(saga, a, "xy")
         prometheus = await start_prometheus(nursery, tmp_path, url.split("//")[1])
         empty = [*queries()]
         empty += [f"clusterkit_{name}" for name in series.COUNTERS | series.GAUGES]

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 _FILES: Final = (Kind.PATH, Kind.STORE)
-_NAMES: Final = (Kind.ENTITY_KIND, Kind.RECEIVER, Kind.TARGET)
+_NAMES: Final = (Kind.ENTITY_KIND, Kind.RECEIVER, Kind.TARGET, Kind.LIMIT)
 _HELP: Final = Option(flags=("-h", "--help"), name="help", help="Show the help.")
 _VERSION: Final = Option(flags=("--version",), name="version", help="Show the version.")
 

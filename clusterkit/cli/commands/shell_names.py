@@ -1,4 +1,4 @@
-"""`cluster-cli --complete SHELL`: kinds and keys for Tab in a shell.
+"""`cluster-cli --complete SHELL`: kinds, keys and limits for Tab in a shell.
 
 The completion files send the line up to the cursor to standard input, where other users
 cannot read a cookie. The node is the one that the line names. Any failure means no offers,
@@ -12,6 +12,7 @@ import re
 import shlex
 import sys
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import trio
@@ -46,18 +47,21 @@ def complete(shell: str) -> None:
     connection, words = _divided(before)
     with suppress(ClusterError):
         options = parse([f"--timeout={PATIENCE}", *connection]).options
-        known = Snapshot(nodes={}, stored=lambda text: trio.run(_ask, options, text))
+        known = Snapshot(nodes={}, stored=partial(_stored, options))
         for name, _ in candidates(words, typed, known):
             if name.startswith(typed):
                 print(_quoted(name[len(typed) :], quote) if shell == "bash" else name)
 
 
-async def _ask(options: Mapping[str, Any], typed: str) -> list[str]:
-    to = destination(options, lambda _: None)
-    with trio.move_on_after(to.timeout):
-        async with open_client(to) as client:
-            return await stored_names(client, typed, to.timeout)
-    return []
+def _stored(options: Mapping[str, Any], typed: str, **which: bool) -> list[str]:
+    async def ask() -> list[str]:
+        to = destination(options, lambda _: None)
+        with trio.move_on_after(to.timeout):
+            async with open_client(to) as client:
+                return await stored_names(client, typed, to.timeout, **which)
+        return []
+
+    return trio.run(ask)
 
 
 def _divided(line: Sequence[str]) -> tuple[list[str], list[str]]:

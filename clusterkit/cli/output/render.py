@@ -16,6 +16,7 @@ from clusterkit.cli.output.bench_picture import bench_picture
 from clusterkit.cli.output.ring_picture import BAR, WIDTH, bar, draw, marks
 from clusterkit.cli.output.store_lists import (
     job_list,
+    limit_list,
     lock_list,
     post_list,
     reminder_list,
@@ -387,6 +388,7 @@ _VIEWS: Final[dict[View, Callable[[Result], str]]] = {
     View.REMINDERS: lambda result: reminder_list(result.data, result.style),
     View.TASKS: lambda result: task_list(result.data, result.style),
     View.JOBS: lambda result: job_list(result.data, result.style),
+    View.LIMITS: lambda result: limit_list(result.data, result.style),
     View.LOCKS: lambda result: lock_list(result.data, result.style),
     View.COOKIES: _cookies,
     View.MEMBERS: _members,

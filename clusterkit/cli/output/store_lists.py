@@ -1,10 +1,11 @@
-"""The results of `posts`, `reminders`, `tasks`, `jobs` and `locks` as text."""
+"""The results of `posts`, `reminders`, `tasks`, `limits`, `jobs` and `locks` as text."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.cli.output.tables import NOTHING, Style, span_cell, table, time_cell
+from clusterkit.text.units import age
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -12,6 +13,9 @@ if TYPE_CHECKING:
 _REMINDERS: Final = ("ENTITY", "NAME", "STATE", "DUE", "EVERY", "FAILURES")
 _TASKS: Final = ("ENTITY", "ID", "TASK", "STATE", "STEP", "FAILURES", "NEXT")
 _OUTCOMES: Final = ("ENTITY", "ID", "TASK", "OUTCOME", "ENDED")
+_LIMITS: Final = ("NAME", "RUNNING", "WAITING", "OLDEST", "STALLED", "CAPS")
+_LIMIT_KEYS: Final = ("KEY", "RUNNING", "WAITING", "OLDEST", "FIRST")
+_HOLDERS: Final = ("HOLDER", "ID", "STEP", "KEY", "STATE", "NODE", "AGE")
 _JOBS: Final = ("NAME", "STATE", "EVERY", "LAST", "NEXT", "MISSED", "NODES")
 _LOCKS: Final = ("NAME", "TYPE", "LEASE", "HOLDERS", "WAITERS")
 
@@ -124,6 +128,62 @@ def step_title(step: Mapping[str, Any]) -> str:
 
 def _refused(data: Mapping[str, Any]) -> str:
     return "\n".join(f"{r['kind']}: left out: {r['error']}" for r in data["refused"])
+
+
+def limit_list(data: Mapping[str, Any], style: Style) -> str:
+    """Return a table of limits; for one limit also those of its keys and holders."""
+    rows, numbers = [*map(_limit_cells, data["limits"])], ("RUNNING", "WAITING")
+    listed = table(_LIMITS, rows, style, numbers=numbers)
+    if data["action"] == "list":
+        return _page(data, listed if rows else "no limit is in use")
+    keys = [*map(_limit_key_cells, data["keys"])]
+    holders = [*map(_holder_cells, data["holders"])]
+    parts = (
+        listed,
+        table(_LIMIT_KEYS, keys, style, numbers=numbers) if keys else "",
+        table(_HOLDERS, holders, style) if holders else "",
+        _refused(data),
+        "there are more; raise --limit, or choose keys with --prefix" * data["more"],
+    )
+    return "\n\n".join(filter(None, parts))
+
+
+def _limit_cells(row: Mapping[str, Any]) -> list[str]:
+    caps = (
+        row["rate"] and f"{row['rate']} in {span_cell(row['span'])}",
+        row["per_key"] and f"{row['per_key']} per key",
+        row["per_host"] and f"{row['per_host']} per host",
+    )
+    return [
+        row["name"],
+        str(row["running"])
+        + (f" of {row['concurrency']}" if row["concurrency"] else ""),
+        str(row["waiting"]),
+        *(age(row[n]) if row["oldest"] else NOTHING for n in ("oldest", "stalled")),
+        ", ".join(filter(None, caps)) or NOTHING,
+    ]
+
+
+def _limit_key_cells(row: Mapping[str, Any]) -> list[str]:
+    key, first = row["limit_key"] or NOTHING, row["first"]
+    return [
+        f"{key} on {row['host']}" if row["host"] else key,
+        str(row["running"]),
+        str(row["waiting"]),
+        age(first["age"]) if first else NOTHING,
+        f"{first['kind']}/{first['key']}" if first else NOTHING,
+    ]
+
+
+def _holder_cells(step: Mapping[str, Any]) -> list[str]:
+    return [
+        f"{step['kind']}/{step['key']}",
+        *(
+            str(step[n]) or NOTHING
+            for n in ("id", "step", "limit_key", "state", "node")
+        ),
+        age(step["age"]),
+    ]
 
 
 def job_list(data: Mapping[str, Any], style: Style) -> str:

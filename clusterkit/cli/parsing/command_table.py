@@ -436,7 +436,7 @@ LOCAL: Final = (
 
 GROUPS: Final = {
     "Everyday": "run show call cast top trace help exit",
-    "Stored data": "entity posts tasks reminders jobs locks",
+    "Stored data": "entity posts tasks limits reminders jobs locks",
     "Nodes and actors": "members nodes entities actors tree watch why state links ping bench",
     "Setup": "demo config store cookie cookies reload completion",
     "Changing the ring": "meet leave remove join insert update minsert mremove",

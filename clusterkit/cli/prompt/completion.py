@@ -36,7 +36,7 @@ class Snapshot:
         elsewhere: The same as `actors` for other nodes, by node; those whose actors are
             not known are left out.
         kinds: The same as `actors` for the kinds of entities.
-        stored: Returns the stored kinds, or entities, that begin with a text.
+        stored: Returns the names that begin with a text; see `stored_names`.
     """
 
     nodes: Mapping[str, tuple[str, int]]
@@ -46,7 +46,9 @@ class Snapshot:
         default_factory=dict
     )
     kinds: Mapping[str, Mapping[str, tuple[str, ...]]] = field(default_factory=dict)
-    stored: Callable[[str], Sequence[str]] = field(default=lambda _: (), compare=False)
+    stored: Callable[..., Sequence[str]] = field(
+        default=lambda _, **__: (), compare=False
+    )
 
     @classmethod
     def of(
@@ -222,6 +224,8 @@ def _values(
             yield from _commands()
         case Kind.TARGET:
             yield from _targets(typed, known)
+        case Kind.LIMIT:
+            yield from ((name, "") for name in known.stored(typed, of_limits=True))
         case Kind.TRIPLE:
             yield from _node_part(before[len(before) // 3 * 3 :], known)
         case Kind.NODE | Kind.HOST | Kind.PORT:

@@ -44,13 +44,15 @@ class KnownNames:
         """Query again soon, because a command may have changed the names."""
         self._stale.set()
 
-    def stored(self, typed: str) -> list[str]:
-        """Ask the node for stored kinds or keys; only the prompt's thread may."""
+    def stored(self, typed: str, *, of_limits: bool = False) -> list[str]:
+        """Ask the node for stored kinds, keys or limits; only the prompt's thread may."""
 
         async def ask() -> list[str]:
             if not self._kept.connected:
                 return []
-            return await stored_names(self._kept.client, typed, PATIENCE)
+            return await stored_names(
+                self._kept.client, typed, PATIENCE, of_limits=of_limits
+            )
 
         try:
             return trio.from_thread.run(ask)

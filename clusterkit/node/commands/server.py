@@ -331,6 +331,14 @@ class CommandServer(CommandDispatcher):
         return await TasksCommand(self._node, runtime, tool, values).run()
 
     @command
+    async def limits(self, /, **values: Any) -> dict[str, Any]:
+        """List the limits that are in use, or show one."""
+        from clusterkit.node.commands.limits import run_limits  # noqa: PLC0415
+
+        runtime, tool = self._runtime, self._operator("limits")
+        return await run_limits(runtime, self._node.store.database(), tool, values)
+
+    @command
     async def jobs(self, /, **values: Any) -> dict[str, Any]:
         """List jobs, or run or reset one."""
         from clusterkit.node.commands.jobs import run_jobs  # noqa: PLC0415

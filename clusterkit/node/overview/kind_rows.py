@@ -16,7 +16,7 @@ from clusterkit.entities.durable.tasks.step_runner import runner_of
 from clusterkit.entities.reminders import sql
 from clusterkit.errors import StoreError
 from clusterkit.inspection.task_list import count_failing
-from clusterkit.node.overview.snapshot import MAX_COUNTED, KindRow
+from clusterkit.node.overview.snapshot import MAX_COUNTED, KindRow, LimitRow
 from clusterkit.store.step_rows import ALARMS
 
 if TYPE_CHECKING:
@@ -65,6 +65,11 @@ class KindMeter:
                 records = of_actor.records
                 tasks[kind, True] += sum(not (r.run or r.is_parked) for r in records)
         return tuple(self._row(kind, period, tasks) for kind in self._kinds)
+
+    def limits(self) -> tuple[LimitRow, ...]:
+        """Return the busiest limits, as the host has last read them."""
+        rows = (LimitRow(**row) for row in self._durables.limits.busiest)
+        return tuple(sorted(rows, key=LimitRow.rank))
 
     def _row(
         self, kind: str, period: float, tasks: Counter[tuple[str, bool]]

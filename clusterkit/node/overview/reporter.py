@@ -108,6 +108,7 @@ class Reporter:
             events=latest_events(whole.events, rows),
             tasks=whole.tasks[:rows],
             kinds=whole.kinds[: MAX_ITEMS if rows else 0],
+            limits=whole.limits[:rows],
         )
 
     def _read(self, period: float) -> NodeReport:
@@ -148,6 +149,7 @@ class Reporter:
             stream_rate=(self._streamed - streamed) / period if period else 0.0,
             store=kinds.health() if kinds else "",
             kinds=kinds.rows(period) if kinds else (),
+            limits=kinds.limits() if kinds else (),
         )
 
     def _kind_meter(self) -> KindMeter | None:

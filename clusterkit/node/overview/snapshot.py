@@ -14,6 +14,9 @@ from clusterkit.frozen import frozen
 MAX_COUNTED: Final = 1000
 """Rows at which a count in the store stops."""
 
+STALLED_AFTER: Final = 900.0
+"""Seconds without a start after which a queue counts as stalled, as in the alert rules."""
+
 
 @frozen(kw_only=True)
 class Crash:
@@ -126,6 +129,31 @@ class KindRow:
 
 
 @frozen(kw_only=True)
+class LimitRow:
+    """One limit, with the steps of all hosts. `store.limits.usage` explains the fields."""
+
+    name: str
+    concurrency: int | None
+    rate: int | None
+    span: float | None
+    per_key: int | None
+    per_host: int | None
+    waiting: int
+    running: int
+    oldest: float
+    stalled: float
+
+    @property
+    def is_stalled(self) -> bool:
+        """Whether its queue has not moved for long."""
+        return self.stalled > STALLED_AFTER
+
+    def rank(self) -> tuple[bool, int, int, str]:
+        """Return a key that sorts stalled limits first, and then long queues."""
+        return not self.is_stalled, -self.waiting, -self.running, self.name
+
+
+@frozen(kw_only=True)
 class Traffic:
     """Messages and bytes in a second, on one link or on all links of a node."""
 
@@ -199,6 +227,7 @@ class NodeReport:
         stream_rate: Messages in a second that its streams send and read, feeds included.
         store: `up`, `slow` or `down`; "" unless it hosts a durable kind.
         kinds: Its durable kinds.
+        limits: The first limits in its store, by `LimitRow.rank`.
     """
 
     period: float
@@ -220,6 +249,7 @@ class NodeReport:
     stream_rate: float = 0.0
     store: str = ""
     kinds: tuple[KindRow, ...] = ()
+    limits: tuple[LimitRow, ...] = ()
 
     @property
     def message_rate(self) -> float:

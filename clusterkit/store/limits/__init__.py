@@ -2,7 +2,7 @@
 
 No host owns a limit. A `transaction` locks its row, applies a host's requests, and hands
 out the free slots. The `rule` decides all that without I/O, on a `ledger` of the few `rows`
-that it has searched for. `statements` has the SQL.
+that it has searched for. `statements` has the SQL, and `usage` the reads for operators.
 
 A *line* has the steps of one key, in the order of their *tickets*. With `per_host`, a key
 has a line for each host. A line has a *turn* while it has waiting steps and its key is below

@@ -192,10 +192,11 @@ def _room(limit: LimitRow) -> int:
     room, numbers = limit.waiting, limit.numbers
     if numbers.concurrency:
         room = min(room, numbers.concurrency - limit.running)
-    return min(room, _starts_left(limit)) if numbers.rate else room
+    return min(room, starts_left(limit)) if numbers.rate else room
 
 
-def _starts_left(limit: LimitRow) -> int:
+def starts_left(limit: LimitRow) -> int:
+    """Return how many more slots the rate of a limit allows now."""
     return limit.numbers.rate - limit.unstarted - sum(n for _, n in limit.starts)
 
 
@@ -230,7 +231,7 @@ def _schedule(limit: LimitRow, times: Times, *, has_more: bool) -> None:
     if has_more or not limit.starts:
         limit.due = times.wall * has_more
     elif _may_forget(limit, times):
-        is_held_back = limit.waiting and _starts_left(limit) <= 0
+        is_held_back = limit.waiting and starts_left(limit) <= 0
         limit.due = limit.starts[0 if is_held_back else -1][0] + limit.numbers.span + 1
     else:
         limit.due = times.wall + min(RECHECK, limit.numbers.span)

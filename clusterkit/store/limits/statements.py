@@ -22,12 +22,12 @@ if TYPE_CHECKING:
 _TEXTS: Final = {"kind", "key", "step", "name", "limit_key", "host", "state", "node", "data"}  # fmt: skip
 _WAIT: Final = (*Waiter._fields, *Wait._fields[1:])
 _LINE: Final = ("limit_key", "host", "waiting", "running", "turn", "head")
-_LIMIT: Final = ("name", *Numbers._fields, "waiting", "running", "due", "expires", "moved", "data")  # fmt: skip
+LIMIT_COLUMNS: Final = ("name", *Numbers._fields, "waiting", "running", "due", "expires", "moved", "data")  # fmt: skip
 
 _TABLES: Final = {
     "wait": (_WAIT, 6),
     "limit_line": (("name", *_LINE), 3),
-    "limit": (_LIMIT, 1),
+    "limit": (LIMIT_COLUMNS, 1),
 }
 """The columns of each table, and how many of them are its key."""
 
@@ -185,9 +185,9 @@ def _given(engine: str, parameter: str, columns: Sequence[str]) -> str:
 
 @cache
 def _lock(engine: str) -> str:
-    columns = ", ".join(_LIMIT)
+    columns = ", ".join(LIMIT_COLUMNS)
     return f"""insert into ck_limit ({columns})
-    select name, {"0, " * (len(_LIMIT) - 3)} {{wall}}, '' from {_given(engine, "names", ["name"])} where true
+    select name, {"0, " * (len(LIMIT_COLUMNS) - 3)} {{wall}}, '' from {_given(engine, "names", ["name"])} where true
     on conflict (name) do update set waiting = 0 returning {{now}}, {{wall}}, {columns}"""  # noqa: S608
 
 

@@ -167,6 +167,7 @@ class Renderer:
         if self._band is None or self._band.ring is not self._node.ring:
             self._band = Band(self._node.ring)
         panels = {
+            "limits": tables.limits(),
             "links": len(members) > 1,
             "actors": True,
             "supervision": tables.trees(),

@@ -10,6 +10,7 @@ if TYPE_CHECKING:
         ActorRow,
         Crash,
         EventRow,
+        LimitRow,
         MemberRow,
         NodeReport,
         Snapshot,
@@ -93,6 +94,13 @@ class Tables:
     def tasks_left_out(self) -> int:
         """Return the number of tasks that were too new to be reported."""
         return sum(r.task_count - len(r.tasks) for _, r in self._reports)
+
+    def limits(self) -> list[LimitRow]:
+        """Return each limit once, from the latest report that has it."""
+        reports = sorted(self._reports, key=lambda each: -each[0].report_age)
+        rows = {row.name: row for _, report in reports for row in report.limits}
+        chosen = (row for row in rows.values() if self._choices.matches(row.name))
+        return sorted(chosen, key=lambda row: row.rank())
 
     def crashes(self) -> list[tuple[float, str, ActorRow, Crash]]:
         """Return age, node, actor and last crash of each actor, the latest first."""

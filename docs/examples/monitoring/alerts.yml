@@ -130,6 +130,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A step of {{ $labels.kind }}.{{ $labels.task }} keeps failing; see cluster-cli tasks."
+      # Set the threshold above the time of your longest limited step.
+      - alert: ClusterkitLimitStalled
+        expr: max by (job, limit) (clusterkit_limit_stalled_seconds) > 900
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The queue of the limit {{ $labels.limit }} does not move; see cluster-cli limits show."
       - alert: ClusterkitStoreDown
         expr: clusterkit_store_up == 0
         for: 1m

@@ -1,6 +1,7 @@
 """The dashboard in a real Chromium."""
 
 import os
+import re
 from contextlib import asynccontextmanager, closing
 from dataclasses import replace
 from urllib.parse import urlencode
@@ -10,9 +11,10 @@ from playwright.sync_api import expect
 from starlette.applications import Starlette
 from starlette.routing import Mount
 
-from clusterkit import web
+from clusterkit import Limit, web
 from clusterkit.node.overview.snapshot import Crash
 from clusterkit.web.dashboard import stream
+from tests.durable.limits.queues import enqueue, queue
 from tests.integration.nodes import running
 from tests.waiting import until
 from tests.web.dashboard.chromium import PROGRAM, chromium
@@ -379,3 +381,38 @@ def test_in_the_demo_a_node_dies_and_comes_back(page):
         expect(state).to_have_text("dead", timeout=120_000)
         expect(state).to_have_text("alive", timeout=120_000)
         expect(page.locator("#crashes")).to_contain_text("KeyError: 'unicorn'")
+
+
+@pytest.mark.long
+def test_a_node_without_a_store_shows_the_limits_of_a_host(page, tmp_path, monkeypatch):
+    monkeypatch.setattr("clusterkit.entities.durable.limits.poller.POLL", 0.2)
+    limits = {
+        "m": Limit(MARKUP, per_host=1),
+        "s": Limit("smtp", concurrency=2, rate=(100, 60), per_key=5),
+    }
+    saga = queue(lambda key: limits[key[0]]["private"])
+
+    @asynccontextmanager
+    async def cluster():
+        async with (
+            running("a", entities=[saga.cls], store=tmp_path / "app.db") as host,
+            running("b", seeds=[host.address]) as front,
+            serving(web.app(front)) as url,
+        ):
+            await enqueue(saga, host, ["m1", *(f"s{n}" for n in range(5))])
+            yield url
+
+    with in_thread(cluster()) as (url, _):
+        page.goto(f"{url}/ui")
+        smtp = re.compile(r"smtp\s+2 of 2\s+3\s+\d+ s\s+100 in 1 min\s+5")
+        rows = page.locator("#limits tbody tr")
+        expect(rows).to_contain_text(
+            [smtp, MARKUP], use_inner_text=True, timeout=60_000
+        )
+        monkeypatch.setattr("clusterkit.node.overview.snapshot.STALLED_AFTER", 0)
+        expect(rows.locator(".bad")).to_contain_text("stalled for", timeout=60_000)
+        assert page.locator(".injected").count() == 0
+        assert "private" not in page.content()
+        assert fits(page, 400)
+        page.fill("#filter", "smtp")
+        expect(rows).to_have_count(1, timeout=60_000)

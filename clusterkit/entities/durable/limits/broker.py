@@ -61,6 +61,7 @@ class Broker:
         now: Returns the node's time, in any thread.
         declared: The limit that a step has last used under each name.
         is_used: Whether this host has seen the tables of limits.
+        busiest: The limits for metrics, as of the last poll; see `store.limits.usage`.
         is_sending: Whether requests are on their way.
     """
 
@@ -69,6 +70,7 @@ class Broker:
         self.now = trio.lowlevel.current_clock().current_time
         self.is_used = self.is_sending = False
         self.declared: WeakValueDictionary[str, Limit] = WeakValueDictionary()
+        self.busiest: list[dict[str, Any]] = []
         self._host = host
         self._clock = clock
         self._context = copy_context()  # its tasks must not inherit that of a step

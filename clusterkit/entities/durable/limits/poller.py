@@ -6,14 +6,14 @@ are dead. A host that has used no limit learns of them from the sweep of `TaskRe
 
 from __future__ import annotations
 
-from functools import partial
 from math import inf
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
 from clusterkit.errors import StoreError
 from clusterkit.store.limits.transaction import due_within, until_next_start
+from clusterkit.store.limits.usage import LONGEST, busiest
 from clusterkit.store.schema import exists
 
 if TYPE_CHECKING:
@@ -78,10 +78,10 @@ class LimitPoller:
         while self._is_needed:
             self._is_needed, self._sleep = False, trio.CancelScope()
             try:
-                due = await self._host.poll.read(partial(due_within, AHEAD), 1)
+                due, self._broker.busiest = await self._host.poll.read(_poll, LONGEST)
             except StoreError as error:
                 self._broker.report(error)
-                due = {}
+                due, self._broker.busiest = {}, []
             self._is_needed |= due is not None
             for name, seconds in (due or {}).items():
                 timer = self._timers.get(name)  # it may be newer than this answer
@@ -90,3 +90,10 @@ class LimitPoller:
             with self._sleep:
                 await trio.sleep_until(self._host.poll.next_time(POLL))
         self._is_running = False
+
+
+def _poll(
+    transaction: Transaction,
+) -> tuple[dict[str, float] | None, list[dict[str, Any]]]:
+    due = due_within(AHEAD, transaction)
+    return due, [] if due is None else busiest(transaction)
