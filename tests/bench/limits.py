@@ -74,7 +74,7 @@ def answer(starts):
     print(json.dumps([process_time(), memory, starts]), flush=True)
 
 
-async def serve_clusterkit(name, url, idle=Job.idle, **numbers):
+async def serve_clusterkit(name, url, seeds, idle=Job.idle, **numbers):
     async def start(group, jobs, steps, tenants):
         for n in jobs:
             job = node.entity(Job, f"{group} {n}")
@@ -83,13 +83,14 @@ async def serve_clusterkit(name, url, idle=Job.idle, **numbers):
     Job.limit = Limit("bench", **numbers) if numbers else None
     Job.idle, Job.gate, Job.starts = idle, asyncio.Event(), []
     config = Config(store_timeout=60, call_timeout=120)
-    options = {"entities": [Job], "store": url, "config": config}
+    options = {"entities": [Job], "store": url, "config": config, "seeds": seeds}
     async with aio.create_cluster(name, port=0, cookie="bench", **options) as node:
+        print(f"{name}@127.0.0.1:{node.port}", flush=True)
         while line := await asyncio.to_thread(sys.stdin.readline):
             starts = []
             match json.loads(line):
                 case ["start", group, count, *more]:
-                    while len(node._bridge.thread.runtime.router.placement.hosts) < 2:
+                    while len({await node.owner(n, kind="job") for n in range(20)}) < 2:
                         await asyncio.sleep(0.05)
                     jobs = iter(range(int(name), count, 2))
                     starters = (start(group, jobs, *more) for _ in range(STARTERS))
@@ -120,6 +121,7 @@ def serve_dbos(name, url, concurrency, polling):
     queue = DBOS.register_queue(
         "bench", global_concurrency=concurrency, polling_interval_sec=polling
     )
+    print(name, flush=True)
     for line in sys.stdin:
         match json.loads(line):
             case ["start", _, count, *_]:
@@ -178,14 +180,14 @@ def two_hosts(server, system="clusterkit", **options):
     url = server.url(database)
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
     with ExitStack() as stack, psycopg.connect(url, autocommit=True) as connection:
-        hosts = Hosts(system, connection)
+        hosts, seeds = Hosts(system, connection), []
         for name in "01":
-            child = json.dumps([system, name, url, options])
+            child = json.dumps([system, name, url, seeds, options])
             words = [sys.executable, "-m", __spec__.name, "--child", child]
             process = stack.enter_context(subprocess.Popen(words, **pipes))
             stack.callback(process.kill)
             hosts.processes.append(process)
-            hosts.report()
+            seeds.append(process.stdout.readline().strip())
         hosts.run(WARM_UP, group="job for the warm-up")
         yield hosts
 
@@ -294,9 +296,9 @@ def main():
     parser.add_argument("--child", type=json.loads, help=argparse.SUPPRESS)
     options = parser.parse_args()
     match options.child:
-        case ["clusterkit", name, url, numbers]:
-            asyncio.run(serve_clusterkit(name, url, **numbers))
-        case ["dbos", name, url, numbers]:
+        case ["clusterkit", name, url, seeds, numbers]:
+            asyncio.run(serve_clusterkit(name, url, seeds, **numbers))
+        case ["dbos", name, url, _, numbers]:
             serve_dbos(name, url, **numbers)
         case _:
             print("| | |\n|---|--:|")
