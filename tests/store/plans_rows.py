@@ -19,6 +19,9 @@ _COLUMNS = {
     "log_entry": "kind, key, name, generation, number, at, data",
     "intent": "kind, key, id, message_id, since",
     "task_outcome": "kind, key, name, task_key, id, outcome, at, expires, error_type, error_message, steps",
+    "limit": "name, concurrency, rate, span, per_key, per_host, waiting, running, due, expires, moved, data",
+    "limit_line": "name, limit_key, host, waiting, running, turn, head",
+    "wait": "kind, key, task, step, name, holder, limit_key, host, ticket, since, state, expires, misses, node, owner, revision",
     "lock": "name, size, last",
     "claim": "name, ticket, owner, weight, ttl, expires",
 }
@@ -30,6 +33,7 @@ def _groups(now):
     data, later = f"cast('{'x' * 48}' as {{b}})", now + HOUR
     entry = """cast('{{"version":1,"state":1}}' as {b})"""
     anchor = "|| {newline} || {newline}, '1', 0, -1, 0, 0"
+    counts = f"[40000, 0, [[{now}, 1]], " + '{{"": [40000, 0, 0]}}]'
     next_try = now + LONGEST_PAUSE * 1_000_000
     return {
         "states": ("state", 20_000, f"'order', 'o' || i, {now}, i, {state}"),
@@ -86,6 +90,18 @@ def _groups(now):
         "outcomes": (
             "task_outcome", 50_000,
             f"'gone', 'o' || i, 'work', '', i, case i % 100 when 0 then 'failed' else 'done' end, 1, {later} + i, '', '', {data}",
+        ),
+        "a limit": (
+            "limit", 1,
+            f"'backlog', 0, 1, {HOUR}, 0, 0, 40000, 0, {later}, 0, {now}, '{counts}'",
+        ),
+        "its lines": (
+            "limit_line", 20_000,
+            "'backlog', 't' || i, '', case i when 1 then 20001 else 1 end, 0, i, i",
+        ),
+        "its steps": (
+            "wait", 40_000,
+            f"'order', 'w' || i, 1, 's', 'backlog', 0, 't' || case when i > 20000 then 1 else i end, '', i, {now}, 'waiting', 0, 0, 'b', 0, 0",
         ),
         "locks": ("lock", 200_000, f"'lock/o' || i, 1, {now}"),
         "claims": (

@@ -3,6 +3,7 @@
 import time
 from dataclasses import dataclass
 from functools import partial
+from operator import methodcaller
 
 import trio
 
@@ -23,6 +24,7 @@ from clusterkit.locks.terms import LockOptions
 from clusterkit.metrics import Metrics
 from clusterkit.node.overview.overview import overview_of
 from clusterkit.store.compare_and_set import Save, find_saved
+from clusterkit.store.limits.rows import Numbers
 from clusterkit.store.pages import read_kinds
 from clusterkit.store.snapshots import read_subquery
 from clusterkit.store.step_rows import FAILING_INDEX, make_alarms_due
@@ -30,6 +32,7 @@ from clusterkit.store.sweep import sweep
 from clusterkit.web.dashboard.choices import Choices
 from clusterkit.web.dashboard.kind_page import details_of
 from clusterkit.web.health import why_not_ready
+from tests.durable.limits.tries import reach, use
 from tests.store.nodes import together
 
 
@@ -196,6 +199,7 @@ async def play(start_node, cli, url, folder):
         await _posts(node, command)
         await _reminders(node, command)
         await _tasks(node, command)
+        await _limits(node)
         await _logs(node)
         await _values(node)
         await _locks(node, command)
@@ -339,6 +343,24 @@ async def _tasks(node, command):
     await crowded.call(Order.begin_many, 21)
     await command("show", "order/crowded")
     await node.erase(Order, "crowded")
+
+
+async def _limits(node):
+    database, hour = node.store.database(), 3_600_000_000
+    await reach("held", node, "lost")
+    for sql in (
+        "delete from ck_wait where kind = 'order' and key = 'k'",
+        "update ck_limit set expires = 1 where name = 'api'",
+    ):
+        await database.transact(methodcaller("execute", sql))
+    await use(node, "after a recount")
+    # A higher rate frees slots. The lower one keeps the backlog from being dropped.
+    for rate in (3, 1):
+        slot = await reach(
+            "waiting", node, rate, Numbers(0, rate, hour), "t1", "backlog"
+        )
+        slot.close(keeps_place=True)
+    await node.erase(Order, "k")
 
 
 async def _values(node):

@@ -43,6 +43,7 @@ NOT_RUN = {
     ),
     r"insert into ck_format": "It runs before the tables have rows.",
     r"max\(due\) - … from ck_post": "Only the simulator runs it.",
+    r"select min\(pause\)": "Only the simulator runs it.",
     r"limit :page\) failing": "It needs a store without the index.",
     r"select 1 from ck_answer limit 1 offset": "It needs a store without the index.",
 }

@@ -52,13 +52,13 @@ _SEARCHES: Final[dict[Search, tuple[Sequence[str], Sequence[str], str]]] = {
         ["name", "host", "head", "size"],
         _LINE,
         f"""select line.* from (select limit_key {_matching("limit_line", "name", "host")}
-        and turn > 0 and turn >= given.head order by turn limit given.size) next cross join <lines>""",  # noqa: S608
+        and turn > 0 and turn >= given.head order by turn limit <size>) next cross join <lines>""",  # noqa: S608
     ),
     "line": (
         ["name", "limit_key", "host", "head", "size"],
         _WAIT,
         f"""select * {_matching("wait", "name", "limit_key", "host")} and expires = 0
-        and ticket >= given.head order by ticket limit given.size""",
+        and ticket >= given.head order by ticket limit <size>""",
     ),
     "lines": (["name"], _LINE, f"select * {_matching('limit_line', 'name')}"),
     "counts": (
@@ -74,6 +74,24 @@ _SEARCHES: Final[dict[Search, tuple[Sequence[str], Sequence[str], str]]] = {
 """The arguments, the result and the query of each search."""
 
 _LINES_OF_NEXT: Final = "ck_limit_line line where line.name = given.name and line.limit_key = next.limit_key"
+
+
+_WORDS: Final = {
+    "postgresql": {
+        "<lines>": f"lateral (select * from {_LINES_OF_NEXT} offset 0) line",  # noqa: S608
+        "<page>": "page",
+        "<size>": "given.size",
+        "<rows>": "json_agg",
+        "<row>": "json_build_array",
+    },
+    "sqlite": {
+        "<lines>": _LINES_OF_NEXT,
+        "<page>": "json(page)",
+        "<size>": ":size",  # its `limit` cannot name a column
+        "<rows>": "json_group_array",
+        "<row>": "json_array",
+    },
+}
 
 
 def lock(
@@ -197,21 +215,11 @@ def _search(engine: str, *names: Search) -> str:
     for name in names:
         arguments, columns, sql = _SEARCHES[name]
         given = _given(engine, name, ["place", *arguments])
-        rows = f"select json_agg(json_build_array({', '.join(columns)})) from ({sql}) found"  # noqa: S608
+        rows = f"select <rows>(<row>({', '.join(columns)})) from ({sql}) found"  # noqa: S608
         queries.append(f"select place, ({rows}) page from {given}")  # noqa: S608
     pages = " union all ".join(queries)
-    sql = f"select cast(json_agg(json_build_array(place, <page>)) as text) from ({pages}) pages"  # noqa: S608
-    if engine == "sqlite":
-        words = {
-            "<lines>": _LINES_OF_NEXT,
-            "<page>": "json(page)",
-            "given.size": ":size",
-            "json_agg(json_build_array": "json_group_array(json_array",
-        }
-    else:
-        lines = f"lateral (select * from {_LINES_OF_NEXT} offset 0) line"  # noqa: S608
-        words = {"<lines>": lines, "<page>": "page"}
-    for word, text in words.items():
+    sql = f"select cast(<rows>(<row>(place, <page>)) as text) from ({pages}) pages"  # noqa: S608
+    for word, text in _WORDS[engine].items():
         sql = sql.replace(word, text)
     return sql
 
