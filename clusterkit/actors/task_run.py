@@ -160,6 +160,7 @@ class TaskRun:
             timeout: Seconds, or a `timedelta`, for each try. A slower try is cancelled, and
                 fails with `TimeoutError`. It may have acted all the same.
             limit: Each try first waits for a slot of this `Limit`. `timeout` begins then.
+                A compensation does not wait for a step in the line; a task group cancels it.
 
         Raises:
             Rejected: The function has raised this. It is not tried again. The task gets a

@@ -11,6 +11,7 @@ from typing import assert_type
 
 from clusterkit import (
     DurableEntity,
+    Limit,
     RetryAfter,
     StepFailed,
     TaskRun,
@@ -42,6 +43,13 @@ class Order(aio.DurableEntity[Facts], kind="order"):
 
     async def notify(self) -> str:
         return self.message_id
+
+    @saga
+    async def limited(self, run: TaskRun) -> None:
+        limit = Limit("bank", rate=(5, timedelta(1)))
+        assert_type(await run.step("a", charge, 1, limit=limit[17]), Receipt)
+        await run.step("b", charge, 1, limit=5)  # type: ignore[arg-type]
+        await run.step("c", charge, 1, limit=limit[None])  # type: ignore[index]
 
     @task(durable=True)
     async def results(self, run: TaskRun) -> None:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from clusterkit import DurableEntity, GenServer, TaskRunning, call, task
+from clusterkit import DurableEntity, GenServer, Limit, TaskRunning, call, task
 from tests.tour.fronts import sleep, until
 from tests.tour.visit import Needs
 
@@ -50,7 +50,8 @@ async def tasks(node, kind):
 class Order(DurableEntity[list[str]], kind="order"):
     @task(durable=True)
     async def fulfil(self, run) -> str:
-        total = await run.step("charge", self.charge, 5, timeout=60)
+        limit = Limit("till", per_key=1)[self.key]
+        total = await run.step("charge", self.charge, 5, timeout=60, limit=limit)
         assert await run.update("count", lambda: run.try_number) == 1
         await run.update("note", self.note, f"charged {total}")
         await run.until("approval", lambda: "approved" in self.state)

@@ -13,7 +13,8 @@ host runs the task. `attempt_release` keeps a shutdown from using up attempts.
 *Steps.* `step_runner` carries out the steps and waits of a run, and names its own parts.
 `stored_steps` writes them with the entity's commits. `divergence` notices a run that does not
 repeat them. In a test, `simulated_restarts` starts a saga again after each step.
-`children` lets a step start and await another task.
+`children` lets a step start and await another task. A try with a limit has a `step_slot`;
+`slot_offers` wakes a parked task for it.
 
 *Waits.* A task that only waits is parked in the store when its entity goes idle (`parking`),
 unless it has `volatile_state`. A change of the state wakes it, and so does its alarm
