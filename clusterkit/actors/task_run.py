@@ -303,8 +303,8 @@ class TaskRun:
         The result is stored by the task's return annotation, as for `step`. The parent waits
         while the child is stuck. If the child is erased, it waits until it is cancelled.
 
-        A waiting parent can be parked. With more than about 200 children, it stays in memory
-        while their outcomes arrive, since each would make it replay all.
+        A waiting parent can be parked. With more than 250 steps and children, it waits in
+        memory for up to a day after each outcome, since the next would make it replay all.
 
         Args:
             name: As for `step`.
@@ -325,8 +325,8 @@ class TaskRun:
                 children. For more, give each child a part of the work to fan out.
 
         Guarantees:
-            The child starts once. When the parent ends or is deleted, its open children are
-            cancelled, and so are theirs. The parent does not wait for that. To let a task
+            The child starts once. The commit of the parent's hook, or its deletion, cancels
+            its open children, and so theirs. The parent does not wait for that. To let a task
             outlive its starter, post it in `update`.
 
         Cancellation:

@@ -15,7 +15,7 @@ from clusterkit import (
     saga,
 )
 from clusterkit.entities.durable.posts import delivery
-from clusterkit.entities.durable.tasks import step_quota, step_waits
+from clusterkit.entities.durable.tasks import simulated_restarts, step_quota, step_waits
 from clusterkit.errors import ConfigError, EncodeError, StepFailed
 from clusterkit.store.step_rows import Parent
 from clusterkit.testing import simulated
@@ -270,11 +270,27 @@ async def test_an_open_child_on_another_entity_is_a_divergence(sim, caplog):
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("window", [1, 20])
 @once
-async def test_a_large_batch_is_not_replayed_for_each_outcome(sim, monkeypatch):
-    monkeypatch.setattr(step_waits, "REPLAY_BUDGET", 20)
-    family = Family(lambda *at: family.gather(*at, range(10, 210, 10)), nap)
+async def test_a_large_batch_is_not_replayed_for_each_outcome(sim, monkeypatch, window):
+    monkeypatch.setattr(step_waits, "LARGE_BATCH", 2)
+    monkeypatch.setattr(simulated_restarts, "MAX_RESTARTS", 0)
+
+    async def script(entity, run):
+        slots = asyncio.Semaphore(window)
+
+        async def one(number):
+            async with slots:
+                seconds = 10 + 10 * (number % window)
+                await family.child(entity, run, seconds, name=str(number))
+
+        await asyncio.gather(*map(one, range(20)))
+        await run.sleep("rest", DAY)
+
+    family = Family(script, nap)
     await family.start(sim)
     await family.parked()
-    assert len((await family.end(300)).result) == 20
-    assert len(family.attempts) <= 4
+    await trio.sleep(220)
+    assert family.records() == [("work/steps", "parked")]
+    assert len(family.job_ends) == 20
+    assert len(family.attempts) <= 3

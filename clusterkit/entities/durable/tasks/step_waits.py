@@ -45,9 +45,9 @@ SETTLED: Final = 1.0
 """Seconds for which a task must only wait, until it can be parked. A branch that is between
 two steps needs a moment to begin the next one."""
 
-REPLAY_BUDGET: Final = 50_000
-"""The most steps that a task's open children and waits for slots may make it replay. Each
-of them wakes a parked task, so a large batch would have a quadratic cost."""
+LARGE_BATCH: Final = 250
+"""Steps above which a parent stays in memory between the outcomes of its children. Each outcome
+makes a parked parent replay all its steps, so the cost would be quadratic."""
 
 DAY: Final = 86_400 * SECOND
 """A parked task wakes within this time. So it notices a change of its conditions by a deploy,
@@ -293,10 +293,13 @@ class StepWaits:
         )
 
     def _is_amid_batch(self) -> bool:
-        """Return whether outcomes arrive, and too many are left for `REPLAY_BUDGET`."""
-        left, record = len(self.open), self._record
-        is_large = left * (left + len(record.steps)) > REPLAY_BUDGET
-        return is_large and self._now() - record.last_outcome < DAY
+        """Return whether a large parent has got an outcome within a day, and awaits more."""
+        record = self._record
+        return (
+            len(self.open) + len(record.steps) > LARGE_BATCH
+            and self._now() - record.last_outcome < DAY
+            and any(map(record.open_child, self.open))
+        )
 
     def _would_lose(self) -> bool:
         """Return whether the run has volatile state; warn once that has outlasted `idle`."""
