@@ -7,7 +7,9 @@ import pytest
 import trio
 
 from clusterkit import GenServer, Limit, RetryAfter, task
-from clusterkit.errors import ConfigError
+from clusterkit.entities.durable.limits import broker
+from clusterkit.entities.durable.tasks import step_waits
+from clusterkit.errors import ConfigError, StoreDown, StoreError
 from tests.durable.tasks.sagas import IDLE, STORE, Saga, events, on_both_loops, once
 
 ONE = Limit("one", concurrency=1)
@@ -309,3 +311,45 @@ async def test_a_secret_class_stores_no_key(sim):
         assert rows
         assert "ann@" not in repr(rows)
     assert await jobs.drain() == "ka"
+
+
+@once
+async def test_an_erased_entity_leaves_no_row(sim):
+    jobs = Jobs()
+    await jobs.line_up(sim, "ab", parked=True)
+    for key in "ak":
+        await jobs.node.erase(jobs.cls, key)
+        await trio.sleep(0.5)
+        assert key not in jobs.line()
+    assert (await jobs.drain(), jobs.most) == ("kb", 1)
+
+
+@pytest.mark.parametrize("error", [StoreError, StoreDown])
+@once
+async def test_a_step_without_a_row_neither_parks_nor_fails(sim, monkeypatch, error):
+    def refuse(*_, **__):
+        raise error("no tables")
+
+    jobs = Jobs(is_saga=False)
+    jobs.script = partial(jobs.step, tries=1)
+    with monkeypatch.context() as patch:
+        patch.setattr(broker, "prepare_addition", refuse)
+        await jobs.start(sim)
+        await trio.sleep(IDLE * 6)
+        assert (jobs.calls, jobs.parked_keys()) == ([], [])
+        assert jobs.steps()["s"].notes["waits_for"] == "limit one"
+    assert await jobs.drain(12) == "k"
+
+
+@once
+async def test_a_wide_task_is_not_replayed_for_each_slot(sim, monkeypatch):
+    async def script(_, run):
+        step = partial(run.step, limit=Limit("slow", rate=(1, IDLE * 3)))
+        await jobs.together(*(partial(step, key, jobs.act, key) for key in "abc"))
+
+    monkeypatch.setattr(step_waits, "REPLAY_BUDGET", 2)
+    jobs = Jobs(is_saga=False)
+    jobs.script = script
+    await jobs.start(sim)
+    assert await jobs.drain(40) == "abc"
+    assert jobs.attempts == [1]
