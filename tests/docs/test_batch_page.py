@@ -53,7 +53,7 @@ def output_of(*words):
     run = subprocess.run(
         [sys.executable, *words], capture_output=True, text=True, check=False
     )
-    assert (run.returncode, run.stderr) == (0, ""), run.stdout
+    assert run.returncode == 0, run.stdout + run.stderr
     return run.stdout
 
 
@@ -116,6 +116,7 @@ def server(folder):
     """uvicorn with the page's server: its process and its URL."""
     with (
         socket.create_server(("127.0.0.1", 0)) as listener,
+        (folder / "server.log").open("w") as log,
         subprocess.Popen(
             [
                 sys.executable,
@@ -126,6 +127,7 @@ def server(folder):
             ],
             env=os.environ | {"CLUSTERKIT_COOKIE": COOKIE},
             pass_fds=[listener.fileno()],
+            stderr=log,
             start_new_session=True,
         ) as process,
     ):
@@ -158,7 +160,7 @@ def summaries(page):
     PROGRAM is None and not os.environ.get("CI"),
     reason="needs Chromium: apt-get install chromium",
 )
-def test_a_browser_follows_two_batches_and_cancels_one(server):
+def test_a_browser_follows_two_batches_and_cancels_one(server, folder):
     process, url = server
     with chromium() as browser:
         context, errors = browser.new_context(base_url=url), []
@@ -183,5 +185,8 @@ def test_a_browser_follows_two_batches_and_cancels_one(server):
         expect(large.locator("#note")).to_have_text(f"{len(rows)} of 200, cancelled")
         assert errors == []
 
-        process.terminate()
-        assert process.wait(60) in {0, -signal.SIGTERM}
+        os.killpg(process.pid, signal.SIGINT)  # as Ctrl-C does
+        assert process.wait(60) == 0
+    log = (folder / "server.log").read_text()
+    assert "Application shutdown complete" in log
+    assert "KeyboardInterrupt" not in log

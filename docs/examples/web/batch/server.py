@@ -3,6 +3,7 @@ from concurrent.futures import ProcessPoolExecutor
 from contextlib import asynccontextmanager
 from functools import partial
 from multiprocessing import get_context
+from signal import SIG_IGN, SIGINT, signal
 from typing import Annotated, Any
 
 from batches import Batch, Summary
@@ -17,7 +18,8 @@ from clusterkit.aio import web
 
 @asynccontextmanager
 async def lifespan(app: FastAPI) -> AsyncIterator[dict[str, Any]]:
-    with ProcessPoolExecutor(2, get_context("spawn")) as pool:
+    ignore_ctrl_c = partial(signal, SIGINT, SIG_IGN)  # so running steps can finish
+    with ProcessPoolExecutor(2, get_context("spawn"), ignore_ctrl_c) as pool:
         async with model_client() as model:
             documents = partial(Document, pool, model)
             async with web.lifespan(
