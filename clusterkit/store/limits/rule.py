@@ -123,6 +123,9 @@ def _apply(ledger: Ledger, request: Request, node: str, times: Times) -> None:
             ledger.replace(held, _parked(held) if stays else None)
     elif action == "ask":
         _enqueue(ledger, request, node, times)
+    elif action == "park" and not (request.offer or ledger.waits.get(request.waiter)):
+        # In a partition, another copy of the entity may have declined its offer.
+        _enqueue(ledger, request._replace(owner=0), node, times)
     elif queued and (not request.offer or request.offer == queued.expires):
         is_own = queued.owner == request.owner
         if action == "withdraw" or (action == "leave" and is_own):

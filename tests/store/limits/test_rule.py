@@ -165,6 +165,14 @@ def test_a_delivered_offer_is_dropped_unless_its_step_has_parked_again(transacti
     assert steps(queue.send(after=20)) == steps(queue.rows()) == [2]
 
 
+def test_a_step_that_parks_without_a_row_gets_a_new_one(transaction):
+    queue = Queue(transaction, Numbers(1))
+    [offer] = queue.send(queue.new(), node="gone")
+    queue.send(request("withdraw", offer, owner=0, offer=offer.expires))
+    assert queue.rows() == []
+    assert [wait.state for wait in queue.send(request("park", offer))] == ["offered"]
+
+
 def test_a_step_that_has_moved_waits_first_in_line_for_its_old_slot(transaction):
     queue = Queue(transaction, Numbers(1))
     [held] = queue.send(queue.new(), queue.new())

@@ -35,7 +35,7 @@ def answer_offer(turn: Turn, task: int, step: str, limit: str) -> bool | None:
     """Let a turn wake the step that is offered a slot.
 
     Returns:
-        Whether the step will take it; None if only another release can tell.
+        Whether the step will take it; None if only another host can tell.
     """
     activation, tasks = turn.activation, turn.activation.tasks
     if activation.durables.limits.offer(waiter_of(activation, task, step, limit)):
@@ -47,6 +47,8 @@ def answer_offer(turn: Turn, task: int, step: str, limit: str) -> bool | None:
     if (state := record.status.state) is State.PARKED:
         is_awaited = awaited_limit(record, step) == limit
         return is_awaited and tasks.parking.unpark(turn, record)
+    if tasks.is_on_standby and state is not State.STUCK:
+        return None  # it may wait on the other side of a partition
     # A task that is stuck, or pauses before an attempt, asks again at its next start.
     return state is State.RUNNING and step not in record.steps
 
