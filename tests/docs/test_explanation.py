@@ -76,15 +76,10 @@ def test_every_page_linked_to_exists(page):
 def drawn():
     """The packages in the picture of the floors, as paths below `clusterkit`."""
     page = (DOCS / "explanation" / "architecture.md").read_text()
-    floor, found = "", set()
-    for line in page.split("```")[1].splitlines()[2:]:
-        if floor_drawn := re.match(r"  (\w+)/ ", line):
-            floor = floor_drawn[1]
-            found.add(floor)
-        elif part := re.match(r"    (\w+)/ ", line):
-            found.add(last := f"{floor}/{part[1]}")
-        elif inner := re.match(r"      (\w+)/ ", line):
-            found.add(f"{last}/{inner[1]}")
+    path, found = [], set()
+    for indent, name in re.findall(r"\n( +)(\w+)/ ", page.split("```")[1]):
+        path[len(indent) // 2 - 1 :] = [name]
+        found.add("/".join(path))
     return found
 
 
