@@ -127,13 +127,17 @@ def _apply(ledger: Ledger, request: Request, node: str, times: Times) -> None:
         # In a partition, another copy of the entity may have declined its offer.
         _enqueue(ledger, request._replace(owner=0), node, times)
     elif queued and (not request.offer or request.offer == queued.expires):
-        is_own = queued.owner == request.owner
-        if action == "withdraw" or (action == "leave" and is_own):
-            ledger.replace(queued, None)
-        elif action == "delivered":
-            ledger.replace(queued, queued._replace(state="delivered"))
-        elif action == "park" and (is_own or not queued.owner):
-            ledger.replace(queued, _parked(queued))  # also if it has accepted an offer
+        _update_queued(ledger, request, queued)
+
+
+def _update_queued(ledger: Ledger, request: Request, queued: Wait) -> None:
+    action, is_own = request.action, queued.owner == request.owner
+    if action == "withdraw" or (action == "leave" and is_own):
+        ledger.replace(queued, None)
+    elif action == "delivered":
+        ledger.replace(queued, queued._replace(state="delivered"))
+    elif action == "park" and (is_own or not queued.owner):
+        ledger.replace(queued, _parked(queued))  # also if it has accepted an offer
 
 
 def _enqueue(ledger: Ledger, request: Request, node: str, times: Times) -> None:
