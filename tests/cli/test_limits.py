@@ -45,7 +45,7 @@ async def test_a_limit_with_its_keys_and_holders(sim):
     text = re.sub(r"(order/\w+ +)\d+", r"\1N", await shown(sim, "limits show smtp"))
     assert cells(text) == [
         "NAME|RUNNING|WAITING|OLDEST|STALLED|CAPS",
-        "smtp|2 of 2|3|10 s|10 s|100 in 1 min, 1 per key",
+        "smtp|2 of 2|3|10 s|10 s|100 in 60 s, 1 per key",
         "",
         "KEY|RUNNING|WAITING|OLDEST|FIRST",
         "bolt|1|2|10 s|order/b3",
@@ -124,6 +124,10 @@ async def assert_all_views_say(sim, key, words):
 async def test_a_step_names_its_limit_until_it_runs(sim):
     await busy(sim)
     await assert_all_views_say(sim, "c1", "waits for limit smtp")
+    page = Page(sim.nodes["a"])
+    await trio.sleep(2)
+    assert "smtp 2 of 2 3 " in (await page.cards(entities=""))["limits"]
+    assert "<b>3</b> <small>waiting" in await page.html(entities="")
     await typed(sim, "tasks cancel --of order/a1")
     await trio.sleep(3)
     assert "waits for" not in await shown(sim, "tasks --of order/c1")

@@ -199,7 +199,7 @@ async def play(start_node, cli, url, folder):
         await _posts(node, command)
         await _reminders(node, command)
         await _tasks(node, command)
-        await _limits(node)
+        await _limits(node, command)
         await _logs(node)
         await _values(node)
         await _locks(node, command)
@@ -345,7 +345,7 @@ async def _tasks(node, command):
     await node.erase(Order, "crowded")
 
 
-async def _limits(node):
+async def _limits(node, command):
     database, hour = node.store.database(), 3_600_000_000
     await reach("held", node, "lost")
     for sql in (
@@ -360,6 +360,8 @@ async def _limits(node):
             "waiting", node, rate, Numbers(0, rate, hour), "t1", "backlog"
         )
         slot.close(keeps_place=True)
+    await command("limits")
+    await command("limits", "show", "backlog")
     await node.erase(Order, "k")
 
 

@@ -27,6 +27,10 @@ MAY_SCAN = {
     r"from ck_reminder .* \(stamp & 15\) <> 0": (
         "`reminders --failed` searches. It is no periodic work."
     ),
+    r"from ck_limit_line where .* order by waiting desc": (
+        "`limits show` sorts the keys of a limit. An index on their counts would slow "
+        "each step down."
+    ),
     r"from ck_state where kind = \S+ and key >= \S+ and key < \S+ and value is not null": (
         "A list of keys passes the tombstones within its prefix, which stay for a day. An "
         "index without them would end updates in place."

@@ -150,7 +150,7 @@ def limit_list(data: Mapping[str, Any], style: Style) -> str:
 
 def _limit_cells(row: Mapping[str, Any]) -> list[str]:
     caps = (
-        row["rate"] and f"{row['rate']} in {span_cell(row['span'])}",
+        row["rate"] and f"{row['rate']} in {row['span']:.10g} s",
         row["per_key"] and f"{row['per_key']} per key",
         row["per_host"] and f"{row['per_host']} per host",
     )

@@ -404,7 +404,7 @@ def test_a_node_without_a_store_shows_the_limits_of_a_host(page, tmp_path, monke
 
     with in_thread(cluster()) as (url, _):
         page.goto(f"{url}/ui")
-        smtp = re.compile(r"smtp\s+2 of 2\s+3\s+\d+ s\s+100 in 1 min\s+5")
+        smtp = re.compile(r"smtp\s+2 of 2\s+3\s+\d+ s\s+100 in 60 s\s+5")
         rows = page.locator("#limits tbody tr")
         expect(rows).to_contain_text(
             [smtp, MARKUP], use_inner_text=True, timeout=60_000
