@@ -68,7 +68,9 @@ async def test_children_wait_on_an_old_host(tmp_path, postgres, release_without_
             await until(lambda: has("ck_task where name = 'work/child'"), 120)
             await hosts.end("new", signal.SIGKILL)
             (tmp_path / "open").touch()
-            await until(lambda: "work/child" in (tmp_path / "old.log").read_text(), 120)
+            await until_hosted_by(client, "job", keys, ["old"])
+            for key in keys:
+                assert await client.call(f"job/{key}", "results") == []
             await hosts.start("new", "jobs:Job", module=players.__name__)
             await hosts.end("old")
             await until(lambda: not has("ck_task") and not has("ck_post"), 300)
