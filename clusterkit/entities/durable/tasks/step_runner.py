@@ -99,7 +99,7 @@ class StepRunner:
         self.run = run
         self.runtime = tasks.activation.runtime
         self.clock = tasks.activation.durables.tables.clock
-        self.is_secret = is_secret(type(tasks.server), run.name)
+        self.is_secret: bool = is_secret(type(tasks.server), run.name)
         self.holds: dict[str, Exception] = {}
         self.slots: dict[str, StepSlot] = {}
         self.stuck_by: BaseException | None = None
