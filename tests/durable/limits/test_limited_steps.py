@@ -347,7 +347,7 @@ async def test_a_wide_task_is_not_replayed_for_each_slot(sim, monkeypatch):
         step = partial(run.step, limit=Limit("slow", rate=(1, IDLE * 3)))
         await jobs.together(*(partial(step, key, jobs.act, key) for key in "abc"))
 
-    monkeypatch.setattr(step_waits, "REPLAY_BUDGET", 2)
+    monkeypatch.setattr(step_waits, "LARGE_BATCH", 2)
     jobs = Jobs(is_saga=False)
     jobs.script = script
     await jobs.start(sim)

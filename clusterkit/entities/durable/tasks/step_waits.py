@@ -293,12 +293,12 @@ class StepWaits:
         )
 
     def _is_amid_batch(self) -> bool:
-        """Return whether a large parent has got an outcome within a day, and awaits more."""
+        """Return whether a large task has got an outcome or a slot within a day, and awaits more."""
         record = self._record
         return (
             len(self.open) + len(record.steps) > LARGE_BATCH
             and self._now() - record.last_outcome < DAY
-            and any(map(record.open_child, self.open))
+            and any("waits_for" in record.notes_of(name) for name in self.open)
         )
 
     def _would_lose(self) -> bool:
