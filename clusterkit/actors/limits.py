@@ -33,7 +33,8 @@ class Limit:
         await run.step("send", deliver, to, limit=SMTP[tenant])
 
     Each try takes a *slot* while its function runs. A pause between tries holds none. A step
-    that finds no slot waits in the store, and its task can be parked.
+    that finds no slot waits in the store, and its task can be parked. A task with over 250
+    steps stays in memory between its slots.
 
     `limit[key]` is the same limit for one key, such as a tenant. Keys take turns, and each
     key is first in, first out. All steps without a key share one, also for `per_key`.

@@ -17,8 +17,11 @@ import json
 import re
 import subprocess
 import sys
+from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
+from dataclasses import replace
+from math import ceil
 from pathlib import Path
 from time import monotonic, process_time, sleep  # noqa: TID251
 
@@ -248,6 +251,23 @@ def tenant_rows(server, options):
     yield f"freed slots until a new tenant starts, behind {jobs:,} jobs", place
 
 
+def faults_rows(_, options):
+    """Three simulated hosts, since real ones on one machine cannot be partitioned."""
+    from tests.durable.batches.world import Schedule, play
+
+    broken, counts = Counter(), Counter()
+    for seed in range(ceil(4 * options.scale)):
+        schedule = replace(Schedule.draw(seed), faults=("kill", "maroon", "split"))
+        violations, checked, _ = play(schedule)
+        broken.update(violation.promise for violation in violations)
+        counts.update(checked)
+    caps = "concurrency", "rate", "per_key", "per_host"
+    label = f"limits exceeded in {counts['faults']} simulated kills and partitions"
+    yield label, sum(broken.pop(cap, 0) for cap in caps)
+    yield "slots and other rows leaked", broken.pop("rows", 0)
+    assert not broken, broken
+
+
 def backlog_rows(server, options):
     tasks, slots = options.tasks, 100
     with two_hosts(server, concurrency=slots, idle=2) as hosts:
@@ -276,6 +296,7 @@ ROWS = {
     "cpu": cpu_rows,
     "rate": rate_rows,
     "tenant": tenant_rows,
+    "faults": faults_rows,
     "backlog": backlog_rows,
 }
 

@@ -46,8 +46,8 @@ SETTLED: Final = 1.0
 two steps needs a moment to begin the next one."""
 
 LARGE_BATCH: Final = 250
-"""Steps above which a parent stays in memory between the outcomes of its children. Each outcome
-makes a parked parent replay all its steps, so the cost would be quadratic."""
+"""Steps above which a task stays in memory between its children's outcomes, or its slots. Each
+makes a parked task replay all its steps, so the cost would be quadratic."""
 
 DAY: Final = 86_400 * SECOND
 """A parked task wakes within this time. So it notices a change of its conditions by a deploy,
