@@ -9,6 +9,7 @@ prefix and schema replace `ck_`. All times are microseconds. These words are rep
     {dead}        whether the row of `ck_claim` has expired
     {most}        the function for the greatest of its arguments; {least} likewise
     {for_update}  locks selected rows; nothing on SQLite, which has one writer at a time
+    {by_index}    a value; after it, the transaction runs as with `execute_by_index`
     {i} {b} {t}   the types for 64-bit integers, bytes, and text in the order of its bytes
     {strict}      the options of a table
     {large}       those of a table whose rows can be large
@@ -27,6 +28,10 @@ from __future__ import annotations
 import re
 from typing import Final
 
+# A scan that is off only costs much, and a high cost would start the compiler.
+BY_INDEX: Final = """set_config('enable_bitmapscan', 'off', true)
+  || set_config('enable_seqscan', 'off', true) || set_config('jit', 'off', true)"""
+
 # Not now(), which is when the transaction began: it may have waited for long since.
 _CLOCK: Final = "(extract(epoch from clock_timestamp()) * 1000000)::bigint"
 _OFFSET: Final = (
@@ -41,6 +46,7 @@ _WORDS: Final = {
         "most": "greatest",
         "least": "least",
         "for_update": "for update",
+        "by_index": BY_INDEX,
         "i": "bigint",
         "b": "bytea",
         "t": 'text collate "C"',
@@ -59,6 +65,7 @@ _WORDS: Final = {
         "most": "max",
         "least": "min",
         "for_update": "",
+        "by_index": "null",
         "i": "integer",
         "b": "blob",
         "t": "text",

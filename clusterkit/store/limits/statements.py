@@ -98,10 +98,10 @@ def lock(
     transaction: Transaction, names: Iterable[str]
 ) -> tuple[list[LimitRow], int, int]:
     """Lock or add the rows of limits; return them, the time for leases, and the wall time."""
-    # All hosts lock in one order. The choice of scans lasts for the whole transaction.
+    # All hosts lock in one order.
     given = _parameters(transaction, {"names": [[name] for name in sorted(names)]})
-    rows = transaction.execute_by_index(_lock(transaction.dialect.engine), **given)
-    limits = [parse_limit(row[2:]) for row in rows]
+    rows = transaction.execute(_lock(transaction.dialect.engine), **given)
+    limits = [parse_limit(row[3:]) for row in rows]
     return limits, max(row[0] for row in rows), max(row[1] for row in rows)
 
 
@@ -206,7 +206,7 @@ def _lock(engine: str) -> str:
     columns = ", ".join(LIMIT_COLUMNS)
     return f"""insert into ck_limit ({columns})
     select name, {"0, " * (len(LIMIT_COLUMNS) - 3)} {{wall}}, '' from {_given(engine, "names", ["name"])} where true
-    on conflict (name) do update set waiting = 0 returning {{now}}, {{wall}}, {columns}"""  # noqa: S608
+    on conflict (name) do update set waiting = 0 returning {{now}}, {{wall}}, {{by_index}}, {columns}"""  # noqa: S608
 
 
 @cache

@@ -32,6 +32,7 @@ from psycopg.types.numeric import (
 from psycopg.waiting import Ready, Wait
 
 from clusterkit.net.fork_safety import Descriptor, keep_from_children
+from clusterkit.store.dialect import BY_INDEX
 from clusterkit.store.engine import (
     Attempt,
     ReadOnly,
@@ -73,11 +74,6 @@ select {_STATE}, pg_backend_pid() <> %(pid)s,
 _TIMELINE: Final = """
 select system_identifier::text, left(pg_walfile_name(pg_current_wal_lsn()), 8)
 from pg_control_system()"""
-
-# A scan that is off only costs much, and a high cost would start the compiler.
-_BY_INDEX: Final = """
-select set_config('enable_bitmapscan', 'off', true),
-  set_config('enable_seqscan', 'off', true), set_config('jit', 'off', true)"""
 
 _AT_WORK: Final = f"""
 select objid::bigint, coalesce(wait_event_type, '')
@@ -281,7 +277,7 @@ class Session(psycopg.Connection["Row"]):
     def rows_by_index(self, text: str, parameters: dict[str, Any]) -> list[Row]:
         """Run a statement, with other scans off for the rest of its transaction."""
         with self.pipeline():  # one round trip, and without `begin` one transaction
-            self.execute(_BY_INDEX)
+            self.execute(f"select {BY_INDEX}")
             cursor = self._start(text, parameters)
         return [] if cursor.rownumber is None else cursor.fetchall()
 
