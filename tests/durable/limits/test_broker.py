@@ -3,6 +3,7 @@
 import pytest
 import trio
 
+from clusterkit import Limit
 from clusterkit.store.dialect import LIMIT_TABLES, Dialect
 from clusterkit.store.limits.rows import Numbers
 from clusterkit.store.schema import script
@@ -148,3 +149,18 @@ async def test_a_user_without_ddl_is_refused_until_the_tables_exist(postgres):
         assert "seventh part" in str((await reach("refused", node, 1)).error)
         postgres.execute(parts[6] + grant)
         await use(node, 1)
+
+
+@once
+async def test_a_new_host_moves_the_queue_of_a_dead_one_without_any_request(sim):
+    async def work(_entity, run):
+        await run.step("send", saga.effect, "sent", limit=Limit("api", concurrency=1))
+
+    saga = Saga(work)
+    await saga.start(sim, begins=False)
+    await reach("held", saga.node, 1)
+    await saga.call("begin")
+    await until(saga.alarms)
+    await saga.kill()
+    await saga.end(within=20)
+    assert saga.calls == ["sent"]
