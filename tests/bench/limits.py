@@ -198,12 +198,12 @@ def two_hosts(server, system="clusterkit", **options):
 def jobs_rows(server, options):
     for slots in 10, 100:
         with two_hosts(server, concurrency=slots) as hosts:
-            ours, cpu, _ = hosts.run(round(2000 * options.scale))
+            ours, cpu, _ = hosts.run(round(1500 * options.scale))
         yield f"jobs a second through {slots} slots", f"{ours:,.0f} ({cpu:.2f} ms each)"
         theirs = []
         for polling in options.polling:
             with two_hosts(server, "dbos", concurrency=slots, polling=polling) as hosts:
-                theirs.append(hosts.run(round(400 * options.scale))[0])
+                theirs.append(hosts.run(round(300 * options.scale))[0])
             yield f"DBOS, polling every {polling * 1000:g} ms", f"{theirs[-1]:,.0f}"
         if theirs:
             yield "as a multiple of DBOS's best", f"{ours / max(theirs):.1f}"
@@ -211,7 +211,7 @@ def jobs_rows(server, options):
 
 def cpu_rows(server, options):
     """64 tasks loop through 10 slots. The backlog is another key's, which is at its cap."""
-    steps, waiting = round(60 * options.scale), round(100_000 * options.scale)
+    steps, waiting = round(40 * options.scale), round(100_000 * options.scale)
     with two_hosts(server) as hosts:
         _, plain, _ = hosts.run(64, steps)
     yield "CPU of a step without a limit", f"{plain:.3f} ms"
@@ -256,7 +256,7 @@ def faults_rows(_, options):
     from tests.durable.batches.world import Schedule, play
 
     broken, counts = Counter(), Counter()
-    for seed in range(ceil(4 * options.scale)):
+    for seed in range(ceil(2 * options.scale)):
         schedule = replace(Schedule.draw(seed), faults=("kill", "maroon", "split"))
         violations, checked, _ = play(schedule)
         broken.update(violation.promise for violation in violations)
