@@ -20,6 +20,7 @@ FILES = [
     "tests/typing/log_read.py",
     "tests/typing/tasks.py",
     "tests/typing/steps.py",
+    "tests/typing/children.py",
     "tests/typing/public_tasks.py",
     "docs/examples/bank.py",
     "docs/examples/bank_day.py",

@@ -49,6 +49,10 @@ shutdown is left for `terminate` and the last save."""
 MIN_CANCEL_LIMIT: Final = 0.25
 """Seconds that a cancelled task has at least, even if `drain_timeout` is 0."""
 
+CANCEL_TICKS: Final = 16
+"""That time is counted in so many timers, so a held loop uses up only one. A cancellation needs
+several passes of the loop, and those are slow when a whole batch is cancelled."""
+
 
 class NoTurn(BaseException):
     """Raised in a cancelled task that requests a turn.
@@ -165,8 +169,15 @@ class Run(TaskRun):
             self._refuse_turns()
             runtime = self.tasks.process.runtime
             limit = max(runtime.config.drain_timeout * CANCEL_SHARE, MIN_CANCEL_LIMIT)
-            abandon = partial(self._abandon, limit)
-            self._cancel_timer = runtime.timers.call_after(limit, abandon)
+            self._count_down(limit, CANCEL_TICKS)
+
+    def _count_down(self, limit: float, ticks: int) -> None:
+        if not ticks:
+            self._abandon(limit)
+            return
+        self._cancel_timer = self.tasks.process.runtime.timers.call_after(
+            limit / CANCEL_TICKS, partial(self._count_down, limit, ticks - 1)
+        )
 
     def cut(self) -> None:
         """Cancel the method, and leave out the hook."""

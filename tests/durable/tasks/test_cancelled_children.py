@@ -9,7 +9,7 @@ import trio
 from clusterkit import Rejected
 from clusterkit.entities.durable.tasks import repairs
 from tests.durable.tasks.families import Family, nap
-from tests.durable.tasks.sagas import DAY, on_both_loops, once
+from tests.durable.tasks.sagas import DAY, events, on_both_loops, once
 
 
 @on_both_loops
@@ -130,3 +130,22 @@ async def test_an_erased_entity_tells_nobody_and_stays_erased(sim, erased):
     assert erased not in family.store.execute(
         "select kind, key from ck_state where value is not null"
     )
+
+
+@once
+async def test_a_held_loop_does_not_make_a_cancelled_child_overdue(sim, caplog):
+    async def job(entity, run, number):
+        try:
+            await nap(entity, run, number)
+        finally:
+            trio.lowlevel.current_clock()._now += 3  # as thousands of cancellations do
+            with trio.CancelScope(shield=True):
+                await trio.sleep(0.1)
+
+    family = Family(lambda *at: family.child(*at, DAY), job, "trio")
+    await family.start(sim)
+    await trio.sleep(1)
+    await family.call("cancel")
+    await family.drained()
+    assert family.job_ends == [(str(DAY), "cancelled")]
+    assert not events(caplog, "actor_crashed")

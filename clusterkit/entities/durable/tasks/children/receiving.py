@@ -14,8 +14,6 @@ from clusterkit.entities.durable.encoded_answer import error_in
 from clusterkit.entities.durable.outcome import Refusal, keep_value
 from clusterkit.entities.durable.tasks.children.sending import (
     CANCEL,
-    OUTCOME,
-    START,
     failure,
 )
 from clusterkit.entities.durable.tasks.lifecycle import State
@@ -42,9 +40,9 @@ MAX_TRACE: Final = 55
 
 def parts_of(content: Content) -> tuple[Parent, Any]:
     """Return the arguments of such a post, or raise `DecodeError`."""
-    expected = {START: bytes, CANCEL: str, OUTCOME: bytes}[content.event]
+    expected: type = str if content.event == CANCEL else bytes
     match content.args:
-        case [str(key), argument, *_] if type(argument) is expected:
+        case [str(key), argument, *_] if isinstance(argument, expected):
             if parent := Parent.parse(key):
                 return parent, argument
     raise DecodeError(f"the post {content.event} is damaged")
