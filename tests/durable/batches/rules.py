@@ -226,6 +226,12 @@ RULES = {
     "a new host finds the busy limits": needs(
         returns(broker.Broker, "look_up", False), "progress", PARKED, "lose_offer"
     ),
+    "a new host removes the idle limits": needs(
+        returns(broker.Broker, "look_up", False),
+        "rows",
+        line("paced", 0) | {"seconds": 2},
+        "blackout",
+    ),
     "a parked step gets an offer": needs(
         returns_later(offers, "_offer"), "progress", PARKED
     ),

@@ -357,8 +357,9 @@ class TaskRecovery:
             stuck = self.stuck_count
             if is_count_due and (stuck != StuckCount() or page or wait < inf):
                 stuck = stuck.advanced(self._kind.name, transaction)
-            # A step in memory has asked its own host, so only parked ones need this.
-            return page, wait, now, stuck, wait < inf and limits.look_up(transaction)
+            # Only parked steps need this soon. Otherwise it finds what former hosts have left.
+            has_limits = (wait < inf or is_count_due) and limits.look_up(transaction)
+            return page, wait, now, stuck, has_limits
 
         limits, poll = self._durables.limits, self._durables.host.poll
         if is_count_due := trio.current_time() >= self._counted_at + COUNT_PAUSE:
