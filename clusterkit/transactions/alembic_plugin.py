@@ -42,7 +42,10 @@ ADDED_TABLES: Final = (
     "limit_line",
     "wait",
 )
-"""The tables that only some stores have. Each has the columns `kind` and `key`."""
+"""The tables that only some stores have."""
+
+MARKS: Final = ({"kind", "key"}, {"per_key", "per_host"}, {"limit_key", "turn"})
+"""Each of those tables has one of these pairs of columns."""
 
 VIEWS: Final = ("entity", "entity_log", "json", "position", "values", "log_values")
 """The views and their functions. Only extensions such as alembic_utils drop these."""
@@ -96,7 +99,8 @@ def _our_names(inspector: Inspector, schema: str | None, *, tables: bool) -> set
     ours = {prefix + name for prefix in prefixes for name in TABLES} | {ONCE}
     for name in existing & {p + name for p in prefixes for name in ADDED_TABLES}:
         # With the prefix `shop_`, the app may have a `shop_task` of its own.
-        if {"kind", "key"} <= {c["name"] for c in inspector.get_columns(name, schema)}:
+        columns = {column["name"] for column in inspector.get_columns(name, schema)}
+        if any(mark <= columns for mark in MARKS):
             ours.add(name)
     return ours & existing
 
