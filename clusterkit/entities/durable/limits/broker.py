@@ -50,6 +50,9 @@ TICK: Final = 1.0
 ASK_AGAIN: Final = 300.0
 """Seconds after which the steps that wait in memory ask again. That mends a lost row."""
 
+LINGER: Final = 0.05
+"""Seconds for which a request that frees or gets no slot waits for another one's batch."""
+
 BATCH: Final = 200
 """The most urgent requests of a transaction; likewise its other requests, and its visits."""
 
@@ -84,7 +87,10 @@ class Broker:
         self._unsent: OrderedDict[object, Request] = OrderedDict()
         self._visits: OrderedDict[str, None] = OrderedDict()
         self._reading = -inf, 0  # when the last batch began, and its time for leases
-        self._is_prepared = self._is_ticking = False
+        self._duration, self._gather_until = 0.0, -inf
+        self._all_closed = trio.lowlevel.ParkingLot()
+        self._long_lines: set[tuple[str, str]] = set()  # as of that batch
+        self._is_prepared = self._is_ticking = self._is_due = self._lingers = False
         self._throttle = LogThrottle(self.now, silence=10.0)
 
     def __repr__(self) -> str:
@@ -142,9 +148,12 @@ class Broker:
             self._urgent[key] = request
         else:
             self._unsent[key] = request
-        if request.action != "delivered":  # that can wait for the step's own request
+        if is_urgent or not self._may_linger(request):
             self._flush()
-        if not self._is_ticking:
+        elif not self._lingers:
+            self._lingers = True
+            self.runtime.timers.call_after(LINGER, self._end_linger)
+        if self._slots and not self._is_ticking:
             self._is_ticking = True
             self._context.run(self.runtime.spawn, self._tick)
 
@@ -158,6 +167,8 @@ class Broker:
         """Stop serving a slot."""
         del self._slots[slot.request.owner]
         self._held.pop(slot.request.owner, None)
+        if not self._held:
+            self._all_closed.unpark_all()
         if self._latest.get(slot.request.waiter) is slot:
             del self._latest[slot.request.waiter]
 
@@ -190,6 +201,7 @@ class Broker:
         elif expires and slot.state != "lost":
             slot.deadline = max(slot.deadline, deadline)
             self._held[slot.request.owner] = slot
+            self._gather_until = self.now() + min(self._duration, LINGER)
             slot.become("held")
 
     def _lose(self, slot: Slot) -> None:
@@ -198,7 +210,7 @@ class Broker:
 
     async def _tick(self) -> None:
         ask_at = self.now() + ASK_AGAIN
-        while self._slots or self._urgent:
+        while self._slots:
             first = min((slot.deadline for slot in self._held.values()), default=inf)
             await trio.sleep_until(min(first, self.now() + TICK))
             now = self.now()
@@ -212,13 +224,23 @@ class Broker:
                 for slot in self._slots.values():
                     if slot.state == "waiting":
                         self.send(slot.request)
-            if self._urgent:
-                self._flush()
         self._is_ticking = False
 
     # Batches.
 
+    def _may_linger(self, request: Request) -> bool:
+        if request.is_first and request.action == "ask":
+            line = request.waiter.name, request.limit_key
+            return line in self._long_lines and self.now() < self._reading[0] + LINGER
+        return request.action == "delivered"
+
+    def _end_linger(self) -> None:
+        self._lingers = False
+        if self._urgent or self._unsent:
+            self._flush()
+
     def _flush(self) -> None:
+        self._is_due = True
         if not self.is_sending:
             self.is_sending = True
             self._context.run(self._database.spawn_awaited, self._send_batches)
@@ -226,7 +248,7 @@ class Broker:
     async def _send_batches(self) -> None:
         batch: dict[str, list[Request]] = {}
         in_doubt: dict[object, Wait] = {}
-        while batch := batch or self._next_batch():
+        while batch := batch or (await self._next_batch() if self._is_due else {}):
             try:
                 if self._is_prepared or await self._prepare():
                     await self._send_batch(batch, in_doubt)
@@ -239,7 +261,11 @@ class Broker:
                 await trio.sleep(TICK)
         self.is_sending = False
 
-    def _next_batch(self) -> dict[str, list[Request]]:
+    async def _next_batch(self) -> dict[str, list[Request]]:
+        # Short steps return their slots together. Waiting costs at most one transaction's time.
+        if self._long_lines and self._held and self.now() < self._gather_until:
+            with trio.move_on_at(self._gather_until):
+                await self._all_closed.park()
         batch: dict[str, list[Request]] = {}
         for _ in range(min(BATCH, len(self._visits))):
             batch[self._visits.popitem(last=False)[0]] = []
@@ -247,6 +273,7 @@ class Broker:
             for _ in range(min(BATCH, len(queue))):
                 _, request = queue.popitem(last=False)
                 batch.setdefault(request.waiter.name, []).append(request)
+        self._is_due = bool(self._visits or self._urgent or self._unsent)
         return batch
 
     async def _prepare(self) -> bool:
@@ -290,7 +317,16 @@ class Broker:
 
         ledgers, times, asked_at = await self._database.transact(work)
         clock.see(times.wall, asked_at)
-        self._reading = asked_at, times.now
+        self._reading, self._duration = (asked_at, times.now), self.now() - asked_at
+        self._long_lines = {
+            (name, line.limit_key)
+            for name, ledger in ledgers.items()
+            if all(
+                wait.holder for wait in ledger.served
+            )  # an offer needs a quick `ask`
+            for line in ledger.lines()
+            if line.waiting > line.running
+        }
         self.watch()
         served = {w[:2]: w for ledger in ledgers.values() for w in ledger.served}
         deliver(self, served.values(), is_certain=True)
