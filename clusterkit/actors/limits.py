@@ -84,7 +84,7 @@ class Limit:
             raise ConfigError(f"the name of a limit must be text, not {name!r:.100}")
         self.name: Final = _checked_text(name, "the name of a limit")
         self.key = ""
-        self._unkeyed: Limit | None = None
+        self._unkeyed: Limit | None = None  # outlives its copies, for `limit_conflict`
         self.concurrency: Final = self._count(concurrency, "concurrency")
         self.rate: Final = None if rate is None else self._rate(rate)
         self.per_key: Final = self._count(per_key, "per_key")

@@ -334,16 +334,8 @@ class ActorRef(Generic[S_co]):
         node: Any = self._runtime.node
         spec = awaited_task(task, self.name, self.node)
         wait = partial(node._await_result, self.name, spec, key)  # noqa: SLF001
-        return self._request(wait, inf if self._timeout is None else self._timeout)
-
-    def _request(self, send: Any, timeout: float | None) -> Coroutine[Any, Any, Any]:
-        runtime = self._runtime
-        answer: Coroutine[Any, Any, Any] = (
-            send(timeout)
-            if runtime.thread.ours
-            else runtime.foreign.run(self.name, send, timeout)
-        )
-        return answer
+        timeout = inf if self._timeout is None else self._timeout
+        return _request(self._runtime, self.name, wait, timeout)
 
     def stream(
         self, handler: StreamHandler[S_co, P, R], /, *args: P.args, **kwargs: P.kwargs
@@ -485,7 +477,7 @@ class ActorRef(Generic[S_co]):
         node: Any = self._runtime.node
         page = {"after": after, "before": before, "limit": limit}
         read = partial(node._read_log, self.name, log, page)  # noqa: SLF001
-        return self._request(read, self._timeout)
+        return _request(self._runtime, self.name, read, self._timeout)
 
     def cast(
         self, handler: CastHandler[S_co, P], /, *args: P.args, **kwargs: P.kwargs
@@ -640,6 +632,18 @@ def take_ref(value: object) -> list[Any] | None:
     if isinstance(value, Proxy):
         raise TypeError(f"{value!r} cannot be sent; send a reference from node.ref")
     return [value.name, value.node] if isinstance(value, ActorRef) else None
+
+
+def _request(
+    runtime: Runtime, name: str, send: Any, timeout: float | None
+) -> Coroutine[Any, Any, Any]:
+    """Call `send(timeout)` in the thread of a node."""
+    answer: Coroutine[Any, Any, Any] = (
+        send(timeout)
+        if runtime.thread.ours
+        else runtime.foreign.run(name, send, timeout)
+    )
+    return answer
 
 
 def with_answer_type(function: Callable[..., Any], args: object) -> Callable[..., Any]:

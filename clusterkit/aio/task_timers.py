@@ -2,6 +2,7 @@
 
 A loop does not list its timers. So the first durable task wraps the loop's `call_at` and
 `call_later`, and the last node on that loop takes the wrappers off. They move no timer.
+That node also takes off the wrapper of `executor_jobs`.
 """
 
 from __future__ import annotations

@@ -91,8 +91,8 @@ class Tracing(Middleware):
     `clusterkit.step` (the name), `clusterkit.try` (from 1), `clusterkit.outcome` and
     `error.type`. It ends before the commit of the result.
 
-    So has the start of a child, such as `child Batch.send_all`. The child's steps and children
-    lie below that span, also after a restart.
+    The start of a child has a span such as `child Batch.send_all`. The child's steps and
+    children lie below that span, also after a restart.
 
     The span of a secret handler or task has the type and the frames of an error, but not its
     text. A sender cannot know which handlers are secret. So no span has the text of an error

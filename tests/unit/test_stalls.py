@@ -65,8 +65,11 @@ async def test_no_work_goes_on_after_the_longest_stall(monkeypatch):
 @pytest.mark.parametrize("passes", range(0, 12, 2))
 @virtual_with_io
 async def test_a_handshake_outlasts_a_stall(passes):
+    async def identify():
+        assert (await identify_node(a.kernel, b.kernel.address)).name == b.name
+
     async with pair() as (a, b), trio.open_nursery() as nursery:
-        nursery.start_soon(identify_node, a.kernel, b.kernel.address)
+        nursery.start_soon(identify)
         for _ in range(passes):
             await trio.lowlevel.checkpoint()
         stall(10)

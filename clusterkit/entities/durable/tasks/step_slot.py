@@ -74,7 +74,7 @@ class StepSlot:
     async def wait(self) -> None:
         """Wait until the request is decided; `is_valid` tells how."""
         runner, name, slot = self._runner, self._name, self._slot
-        while slot.state in ("asking", "waiting"):
+        while slot.is_pending:
             if self._is_late and not self._is_noted:
                 await self._store_note()
                 continue
