@@ -41,7 +41,8 @@ class Metrics(Middleware):
     - `outcome` of a handler: `error`, `rejected` or `cancelled`.
     - `outcome` of a task: `done`, `cancelled`, `failed`, or `cut` by a move, stop or crash.
     - `event`: the handler's name. It is `_unknown` for an event without a handler, and
-      `_inspect` for requests such as `show` and `find`.
+      `_inspect` for requests such as `show` and `find`. `_result` is for `ref.result`, whose
+      requests wait for up to 20 seconds.
     - `state` of a feed's subscription: `served`, or `waiting` after an error.
     - `type` of a feed's update: `event` or `snapshot`.
     - `side` of a feed's buffer: `host` or `watcher`.

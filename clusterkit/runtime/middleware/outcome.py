@@ -33,6 +33,8 @@ def handler_of(message: Message) -> tuple[str, str]:
     cls = UNKNOWN if message.type is None else message.type.__name__
     if message.is_known or message.event in _OF_ENTITIES:
         return cls, message.event
+    if message.event.startswith("inspect:result:"):
+        return cls, "_result"
     return cls, "_inspect" if message.event.startswith("inspect:") else UNKNOWN
 
 

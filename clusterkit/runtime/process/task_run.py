@@ -22,7 +22,7 @@ from clusterkit.actors.secrecy import as_logged
 from clusterkit.actors.task_run import TaskRun, label
 from clusterkit.actors.tasks import current_run, current_task_turn
 from clusterkit.actors.time_limits import coroutine_line
-from clusterkit.errors import ConfigError
+from clusterkit.errors import ConfigError, Rejected
 from clusterkit.logs import log
 from clusterkit.runtime.crash_barrier import is_crash, leaves, split_crash
 from clusterkit.runtime.faults import describe
@@ -266,5 +266,8 @@ class Run(TaskRun):
             "error": describe(error),
             "hint": hint_for(error, cls),
         }
+        if self.spec.is_public and all(isinstance(one, Rejected) for one in errors):
+            log(logger, logging.WARNING, "task_failed", **fields)  # it is an answer
+            return
         raised = as_logged(error, cls, self.name)
         log(logger, logging.ERROR, "task_failed", raised, **fields)

@@ -8,6 +8,7 @@ seeds fail without a rule:
 
 from __future__ import annotations
 
+import re
 import sys
 from math import inf
 
@@ -124,12 +125,11 @@ def count_the_wait(within, runner, seconds, work):
 
 def overlook(table):
     """Return a patch by which `result` finds no row in a table."""
-    empty = f"from (select * from {table} limit 0)\n"
+    empty = f"(select * from {table} limit 0)"
     sql = result_waits._LATEST["sqlite"]
-    assert f"from {table}\n" in sql
-    return replaces(
-        result_waits, "_LATEST", {"sqlite": sql.replace(f"from {table}\n", empty)}
-    )
+    sql, found = re.subn(rf"\b{table}\b", empty, sql)
+    assert found
+    return replaces(result_waits, "_LATEST", {"sqlite": sql})
 
 
 @wraps(durable_tasks.DurableTasks, "require_startable")

@@ -31,11 +31,13 @@ from clusterkit.errors import (
     NoSuchHandler,
     StoreError,
 )
+from clusterkit.metrics import Metrics
 from clusterkit.store.dialect import Dialect
 from clusterkit.store.schema import script as store_sql
 from clusterkit.store.sweep import sweep
 from tests.durable.tasks.sagas import DAY, STORE, events, once
 from tests.inspection.orders import client_of
+from tests.metrics.samples import labels
 from tests.store.nodes import node_with
 
 SEEDS = ["a@a:7022", "b@b:7022"]
@@ -325,6 +327,40 @@ async def test_a_host_without_the_public_task(sim):
     await trio.sleep(10)
     with pytest.raises(DecodeError, match="not public"):
         await job.result(Job.work)
+
+
+@once
+async def test_a_post_that_a_bad_release_sets_aside_hides_the_earlier_result(sim):
+    class Sender(DurableEntity[None], kind="sender"):
+        @call
+        async def send(self):
+            await self.node.entity(Job, "k").post(Job.work, "lost")
+
+    await run(await job_on(sim), Job.work, "old")
+    await sim.stop("a")
+    bad = await sim.start("b", entities=[Earlier, Sender], store=STORE)
+    await bad.entity(Sender, 1).call(Sender.send)
+    with trio.fail_after(100):
+        while rows(sim, "post", "tries") != [(12,)]:
+            await sim.skip(300)
+            await trio.sleep(1)
+    await sim.stop("b")
+    job = (await sim.restart("a")).entity(Job, "k").within(5)
+    with pytest.raises(CallTimeout):
+        await job.result(Job.work)
+    assert await run(job, Job.work, "new") == "new"
+
+
+@once
+async def test_a_rejection_is_no_crash_and_a_wait_is_no_inspection(sim, caplog):
+    job = await job_on(sim, middleware=[metrics := Metrics()])
+    with pytest.raises(Bounced):
+        await run(job, Job.work, "bounce")
+    with pytest.raises(StepFailed):
+        await run(job, Job.repeat, None, None)
+    lines = [(e.levelname, bool(e.exc_text)) for e in events(caplog, "task_failed")]
+    assert lines == [("WARNING", False), ("ERROR", True)]
+    assert {"_result", "_inspect"}.intersection(labels(metrics, "event")) == {"_result"}
 
 
 @pytest.mark.parametrize("what", ["state", "log", "task", "initial", "nothing"])

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from clusterkit.entities.durable.posts.post import SET_ASIDE
+from clusterkit.entities.durable.posts.post import MAX_TRIES, SET_ASIDE
 from clusterkit.entities.durable.tasks.task_result import Result
 from clusterkit.store.batch import BatchQueue
 from clusterkit.store.engine import OneStatement
@@ -29,35 +29,49 @@ TaskName = tuple[str, str, str, str]
 LARGE: Final = 64 * 1024
 """Bytes from which a result is read only as the first of a batch."""
 
-_HAS_NO_RECORD: Final = f"""(select 1 from ck_task
-  where kind = wanted.kind and key = wanted.key and task_key = wanted.task_key
-  and name in (wanted.name, wanted.name || '{WITH_STEPS}') limit 1) is null"""  # noqa: S608
+_WANTED: Final = "wanted.kind, wanted.key, wanted.name, wanted.task_key"
+_STORED: Final = f"task.kind, task.key, replace(name, '{WITH_STEPS}', ''), task_key"
+_ENTITIES: Final = "(select distinct kind, key from wanted) entity"
+_RECORDS: Final = "ck_task task where task.kind = entity.kind and task.key = entity.key"
+
+# No index has the names of tasks. So a batch reads each entity's records once, into a set.
+# PostgreSQL would build one for `in` only if it expected few rows.
+_IN_SET: Final = (
+    f"({_WANTED}) in (select {_STORED} from {_ENTITIES} cross join {_RECORDS})"  # noqa: S608
+)
+_IN_JSON: Final = f"""(select jsonb_object_agg(stored, true) from {_ENTITIES},
+  lateral (select row({_STORED})::text stored from {_RECORDS} offset 0) records)
+  ? row({_WANTED})::text"""  # noqa: S608
 
 # A post begins with one byte for its array, and the name of its handler.
 _EVENT: Final = "substr(data, 2, length(wanted.event) / 2)"
 
+# A release without the public task uses up a post's tries, and leaves no outcome for it.
+_IS_RUN: Final = f"(due < {SET_ASIDE} or tries >= {MAX_TRIES} and posted > found.at)"
+
 _HAS_NO_POST: Final = f"""(select 1 from ck_post
   where wanted.task_key = '' and kind = wanted.kind and key = wanted.key
-  and due < {SET_ASIDE} and <event> = wanted.event limit 1) is null"""  # noqa: S608
+  and {_IS_RUN} and <event> = wanted.event limit 1) is null"""  # noqa: S608
 
 _IS_LATEST: Final = f"""found.kind = wanted.kind and found.key = wanted.key
   and found.name = wanted.name and found.task_key = wanted.task_key
-  and case when expires + 0 > {{wall}} then {_HAS_NO_RECORD} and {_HAS_NO_POST} end"""
+  and case when expires + 0 <= {{wall}} or <has record> then false else {_HAS_NO_POST} end"""
 
 _COLUMNS: Final = f"""outcome, error_type, error_message,
   case when n = 1 or length(result) < {LARGE} then result end, length(result)"""
 
 _LATEST: Final = {
-    "postgresql": f"""select n, latest.*
-from unnest(:kinds::text[], :keys::text[], :names::text[], :task_keys::text[], :events::text[])
-  with ordinality wanted (kind, key, name, task_key, event, n),
+    "postgresql": f"""with wanted (kind, key, name, task_key, event, n) as (select *
+  from unnest(:kinds::text[], :keys::text[], :names::text[], :task_keys::text[], :events::text[])
+  with ordinality)
+select n, latest.* from wanted,
 lateral (select {_COLUMNS} from ck_task_outcome found where {_IS_LATEST} offset 0) latest
-""".replace("<event>", f"encode({_EVENT}, 'hex')"),  # noqa: S608
+""".replace("<event>", f"encode({_EVENT}, 'hex')").replace("<has record>", _IN_JSON),  # noqa: S608
     "sqlite": f"""with wanted (kind, key, name, task_key, event, n) as (
   select {", ".join(f"json_extract(value, '$[{n}]')" for n in range(5))}, key + 1
   from json_each(:wanted))
 select n, {_COLUMNS} from wanted cross join ck_task_outcome found where {_IS_LATEST}
-""".replace("<event>", f"lower(hex({_EVENT}))"),  # noqa: S608
+""".replace("<event>", f"lower(hex({_EVENT}))").replace("<has record>", _IN_SET),  # noqa: S608
 }
 
 
