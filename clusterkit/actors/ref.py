@@ -326,7 +326,9 @@ class ActorRef(Generic[S_co]):
         Guarantees:
             A stored post of the task counts as a run, also one from `using`. So after `post`
             this never returns the result of a run that had ended before. A post that is set
-            aside counts as a failed run, unless the task is running then.
+            aside counts as a failed run, unless the task is running then. So a post that
+            middleware refuses replaces the result for the key "". If a release without the
+            task has set it aside, this waits until an operator retries or drops it.
 
         Cancellation:
             Ends the wait. The task goes on.
@@ -620,6 +622,16 @@ class IdempotentRef(Keyed, Generic[S_co]):
         """
         return self._ref._post(self.key, handler, args, kwargs)  # noqa: SLF001
 
+    def result(
+        self: IdempotentRef[D],
+        task: PublicTask[D, ..., R],
+        /,
+        *,
+        key: str | int | UUID = "",
+    ) -> Coroutine[Any, Any, R]:
+        """Wait for the latest run, whichever post has started it; see `ActorRef.result`."""
+        return self._ref.result(task, key=key)
+
 
 def take_ref(value: object) -> list[Any] | None:
     """Return what a reference is encoded as; None for any other object.
@@ -652,6 +664,7 @@ def with_answer_type(function: Callable[..., Any], args: object) -> Callable[...
         case ActorRef() | IdempotentRef() as ref, [CallHandler() as called, *_]:
             if function == ref.call:
                 return wraps(called.handler.function)(lambda *given: function(*given))  # noqa: PLW0108
-        case ActorRef() as ref, [PublicTask() as task] if function == ref.result:
-            return wraps(task.spec.function)(lambda given: function(given))  # noqa: PLW0108
+        case ActorRef() | IdempotentRef() as ref, [PublicTask() as task]:
+            if function == ref.result:
+                return wraps(task.spec.function)(lambda given: function(given))  # noqa: PLW0108
     return function

@@ -273,6 +273,16 @@ class BlockingIdempotentRef(Keyed, Generic[S_co]):
         """Store a message once for this key; see `IdempotentRef.post`."""
         self._ref._post(self.key, handler, args, kwargs)  # noqa: SLF001
 
+    def result(
+        self: BlockingIdempotentRef[D],
+        task: PublicTask[D, ..., R],
+        /,
+        *,
+        key: str | int | UUID = "",
+    ) -> R:
+        """Wait for the latest run of a public task; see `IdempotentRef.result`."""
+        return self._ref.result(task, key=key)
+
 
 def _calling(event: str, cls: type) -> Callable[..., Any]:
     call = BlockingRef._call_durably if is_durable_class(cls) else BlockingRef._call  # noqa: SLF001

@@ -31,6 +31,6 @@ async def results(node):
     with pytest.raises(CallTimeout):
         await mail.within(0.01).result(Mail.send)
     await mail.idempotent("request").post(Mail.send, "ann")
-    assert await mail.result(Mail.send) == Slip("ann")
+    assert await mail.idempotent("request").result(Mail.send) == Slip("ann")
     await mail.post(Mail.send, "bob")
     assert await mail.result(Mail.send) == Slip("bob")
