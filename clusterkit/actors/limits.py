@@ -5,6 +5,7 @@ This module only declares. `entities/durable/limits` hands out the slots.
 
 from __future__ import annotations
 
+from contextlib import contextmanager
 from copy import copy
 from typing import TYPE_CHECKING, Final, Self
 
@@ -13,6 +14,7 @@ from clusterkit.errors.limits import out_of_range, past_limit
 from clusterkit.names import MAX_KEY, check_seconds, is_key, key_text
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
     from uuid import UUID
 
     from clusterkit.names import Duration
@@ -23,6 +25,21 @@ MAX_COUNT: Final = 10**9
 MIN_SPAN: Final = 0.001
 MAX_SPAN: Final = 366 * 86_400
 """The range of the seconds in a rate."""
+
+
+@contextmanager
+def marking_errors() -> Iterator[None]:
+    """Mark the error for a wrong limit, so that it ends no durable task."""
+    try:
+        yield
+    except ConfigError as error:
+        vars(error)["_clusterkit_wrong_limit"] = True
+        raise
+
+
+def is_limit_error(error: BaseException) -> bool:
+    """Return whether an error has that mark."""
+    return "_clusterkit_wrong_limit" in vars(error)
 
 
 class Limit:
@@ -57,6 +74,7 @@ class Limit:
 
     Raises:
         ConfigError: The name is not valid, no number is given, or one is out of range.
+            This error, or that of a key, makes any durable task stuck until a deploy mends it.
 
     Guarantees:
         A slot is a lease of 15 s, so that of a dead host comes free. A host that cannot renew
@@ -71,6 +89,7 @@ class Limit:
 
     __iter__ = None  # or `__getitem__` would make it an endless sequence
 
+    @marking_errors()
     def __init__(
         self,
         name: str,
@@ -101,6 +120,7 @@ class Limit:
         key = f"[{self.key!r}]" if self.key else ""
         return f"Limit({self.name!r}, {numbers}){key}"
 
+    @marking_errors()
     def __getitem__(self, key: str | int | UUID) -> Self:
         """Return this limit for a key. An `int` or a `UUID` counts as its text.
 

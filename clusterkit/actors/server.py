@@ -230,7 +230,7 @@ class GenServer:
     Guarantees:
         Messages from one node arrive in the order in which they were sent. A handler
         that crashes never stops the node, whatever it raises. Only `KeyboardInterrupt`
-        and `SystemExit` do, since they end the program.
+        and `SystemExit` do, since they end the program; but not those of a pool's process.
     """
 
     restart: ClassVar[Literal["permanent", "transient", "temporary"]] = "permanent"

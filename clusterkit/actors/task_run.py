@@ -160,7 +160,8 @@ class TaskRun:
             timeout: Seconds, or a `timedelta`, for each try. A slower try is cancelled, and
                 fails with `TimeoutError`. It may have acted all the same.
             limit: Each try first waits for a slot of this `Limit`. `timeout` begins then.
-                A compensation does not wait for a step in the line; a task group cancels it.
+                If a failed `gather` leaves its first try in the line, a compensation waits
+                for it, in memory. A task group or the end of the task cancels it.
 
         Raises:
             Rejected: The function has raised this. It is not tried again. The task gets a

@@ -46,7 +46,9 @@ def _goes_further(error: BaseException) -> bool:
     if isinstance(error, GeneratorExit):
         # Python closes a coroutine that no event loop runs any more.
         return not trio.lowlevel.in_trio_task()
-    return isinstance(error, ENDS_PROGRAM)
+    # A `ProcessPoolExecutor` passes on what its worker has raised, as after Ctrl-C.
+    is_remote = type(error.__cause__).__module__ == "concurrent.futures.process"
+    return isinstance(error, ENDS_PROGRAM) and not is_remote
 
 
 def leaves(error: BaseException) -> list[BaseException]:

@@ -92,7 +92,6 @@ async def test_another_host_reports_the_stall_of_a_kind_without_a_host(sim):
 
     await measured(sim, saga, "ab")
     await sim.crash("a")
-    node = await sim.start("b", entities=[Other], store=STORE, middleware=[metrics])
-    await node.entity(Other, "c").call(Other.begin)
+    await sim.start("b", entities=[Other], store=STORE, middleware=[metrics])
     await trio.sleep(100)
     assert figures(metrics)[2:] == [about(100), about(100)]

@@ -1,6 +1,7 @@
 """On a real node, a cancelled try keeps its slot while its thread or process works."""
 
 import asyncio  # noqa: TID251
+import sys
 import time
 from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from functools import partial
@@ -84,3 +85,34 @@ def test_the_next_step_waits_for_the_job(run_loop, pool, tmp_path):
         ("cancelled", None),
         ("done", False),
     ]
+
+
+def interrupt():
+    raise KeyboardInterrupt
+
+
+@pytest.mark.parametrize(
+    ("run_loop", "job", "limit"),
+    [(asyncio.run, sys.exit, ONE), (uvloop.run, interrupt, None)],
+)
+def test_the_exit_of_a_worker_is_a_failed_try(run_loop, job, limit, tmp_path):
+    async def act() -> int:
+        return await asyncio.get_running_loop().run_in_executor(pool, next(jobs, int))
+
+    async def main():
+        async with aio.create_cluster(
+            "a",
+            port=0,
+            cookie="test",
+            entities=[saga.cls],
+            store=tmp_path / "app.db",
+            config=Config(store_timeout=60, call_timeout=60),
+        ) as saga.node:
+            await saga.call("begin")
+            await until(lambda: saga.ends)
+
+    jobs = iter([job])
+    saga = Saga(lambda _, run: run.step("s", act, limit=limit), "asyncio", is_saga=True)
+    with ProcessPoolExecutor(1, get_context("spawn")) as pool:
+        run_loop(asyncio.wait_for(main(), 100))
+    assert [(run.outcome, run.result) for run in saga.ends] == [("done", 0)]

@@ -6,9 +6,9 @@ from functools import partial
 import pytest
 import trio
 
-from clusterkit import GenServer, Limit, RetryAfter, task
+from clusterkit import GenServer, Limit, RetryAfter, call, task
 from clusterkit.entities.durable.limits import broker
-from clusterkit.entities.durable.tasks import step_waits
+from clusterkit.entities.durable.tasks import step_waits, stuck
 from clusterkit.errors import ConfigError, StoreDown, StoreError
 from tests.durable.tasks.sagas import IDLE, STORE, Saga, events, on_both_loops, once
 
@@ -170,13 +170,14 @@ async def test_a_cancelled_step_keeps_its_slot_while_it_cleans_up(sim):
 
 
 @once
-async def test_an_offer_does_not_wake_a_stuck_saga(sim):
+async def test_an_offer_does_not_wake_a_stuck_saga(sim, monkeypatch):
     async def script(entity, run):
         if entity.key == "a":
             starts.append(sim.wall())
             raise KeyError
         await jobs.step(entity, run)
 
+    monkeypatch.setattr(stuck, "withdraw_all", lambda *_: None)  # as if it were lost
     jobs, starts = Jobs(), []
     await jobs.line_up(sim, "ab", parked=True)
     jobs.script = script
@@ -353,3 +354,76 @@ async def test_a_wide_task_is_not_replayed_for_each_slot(sim, monkeypatch):
     await jobs.start(sim)
     assert await jobs.drain(40) == "abc"
     assert jobs.attempts == [1]
+
+
+@pytest.mark.parametrize(
+    "wrong", [lambda: Limit("one", concurrency=0), lambda: ONE[None], lambda: 5]
+)
+@once
+async def test_a_wrong_limit_ends_no_plain_task(sim, caplog, wrong):
+    async def script(entity, run):
+        await run.step("s", jobs.act, entity.key, limit=wrong())
+
+    jobs = Jobs(is_saga=False, attempts=1)
+    jobs.script = script
+    await jobs.start(sim)
+    await trio.sleep(3)
+    assert not jobs.ends
+    assert "limit" in events(caplog, "task_stuck")[0].getMessage()
+    jobs.script = jobs.step
+    assert await jobs.drain(20) == "k"
+
+
+@on_both_loops
+@once
+async def test_a_line_moves_on_after_a_deploy_has_renamed_its_step(sim, loop):
+    jobs = Jobs(loop)
+    await jobs.line_up(sim, "abc", parked=True)
+
+    async def script(entity, run):
+        name = "s" if entity.key == "k" else "t"
+        await run.step(name, jobs.act, entity.key, limit=ONE)
+
+    await sim.stop("a")
+    jobs.script = script
+    await sim.start("b", entities=[jobs.cls], store=STORE)
+    assert await jobs.drain(10) == "kkabc"
+
+
+@once
+async def test_a_line_moves_on_past_the_sagas_that_a_deploy_has_broken(sim):
+    async def script(entity, run):
+        assert entity.key in "kc"
+        await jobs.step(entity, run)
+
+    jobs = Jobs()
+    await jobs.line_up(sim, "abc", parked=True)
+    jobs.script = script
+    jobs.held.clear()
+    await trio.sleep(3)
+    assert jobs.calls == ["k", "c"]
+    jobs.script = jobs.step
+    assert sorted(await jobs.drain(30)) == [*"abck"]
+
+
+@once
+async def test_slow_handlers_hold_up_no_line_and_use_up_no_rate(sim):
+    jobs = Jobs()
+
+    class Busy(jobs.cls, kind="order"):
+        @call
+        async def dawdle(self):
+            await asyncio.sleep(25)
+
+    async def keep_busy():
+        while "a" not in jobs.calls:
+            await jobs.node.entity(Busy, "a").within(100).call(Busy.dawdle)
+
+    jobs.cls, jobs.limit = Busy, Limit("x", concurrency=1, rate=(3, 86_400))
+    await jobs.line_up(sim, "ab")
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(keep_busy)
+        jobs.held.clear()
+        await trio.sleep(20)
+        assert jobs.calls == ["k", "b"]
+        assert await jobs.drain(300) == "kba"

@@ -57,15 +57,15 @@ class Slot:
             self.request = self.request._replace(has_started=True)
             self._broker.send(self.request)
 
-    def close(self, *, keeps_place: bool = False) -> None:
+    def close(self, *, keeps_place: bool = False, is_used: bool = True) -> None:
         """Give the slot back, or stop waiting. With `keeps_place`, the step gets an offer."""
         if self.state not in ("closed", "refused"):
             self.request = self.request._replace(
                 action="park" if keeps_place else "leave",
-                has_started=not self.is_pending,
+                has_started=is_used and not self.is_pending,
             )
             self._broker.forget(self)
-            self._broker.send(self.request)
+            self._broker.send(self.request, is_urgent=not self.is_pending)
         self.state = "closed"
 
     def become(self, state: State) -> None:

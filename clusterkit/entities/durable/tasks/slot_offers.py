@@ -9,6 +9,8 @@ from clusterkit.store.limits.rows import Waiter
 from clusterkit.store.step_rows import OPEN
 
 if TYPE_CHECKING:
+    from collections.abc import Container
+
     from clusterkit.entities.durable.activation import DurableActivation
     from clusterkit.entities.durable.tasks.task_record import TaskRecord
     from clusterkit.entities.durable.turn import Turn
@@ -53,9 +55,13 @@ def answer_offer(turn: Turn, task: int, step: str, limit: str) -> bool | None:
     return state is State.RUNNING and step not in record.steps
 
 
-def withdraw_all(activation: DurableActivation, record: TaskRecord) -> None:
-    """Take the steps of a task that has ended out of their lines."""
+def withdraw_all(
+    activation: DurableActivation,
+    record: TaskRecord,
+    only: Container[str] | None = None,
+) -> None:
+    """Take a task's steps out of their lines. An unused offer would idle a slot for a lease."""
     for step in record.open_steps:
-        if (limit := awaited_limit(record, step)) is not None:
+        if (only is None or step in only) and (limit := awaited_limit(record, step)):
             waiter = waiter_of(activation, record.id, step, limit)
             activation.durables.limits.withdraw(waiter)

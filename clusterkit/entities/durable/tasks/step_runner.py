@@ -9,7 +9,8 @@ in turns, which wait in the mailbox like messages.
 
 `replay` follows the run through its stored steps, and `step_commits` queues its turns.
 `step_waits` has its deadlines and pauses, and `step_outcomes` stores what a try has given.
-Concurrent steps need `step_order`, `cancelled_steps`, `delayed_steps` and `running_tries`.
+Concurrent steps need `step_order`, `cancelled_steps`, `delayed_steps`, `running_tries` and
+`queued_steps`.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from typing import TYPE_CHECKING, Any
 import trio
 
 from clusterkit.actors.callables import result_of
-from clusterkit.actors.limits import Limit
+from clusterkit.actors.limits import Limit, marking_errors
 from clusterkit.actors.ref import with_answer_type
 from clusterkit.actors.secrecy import is_secret
 from clusterkit.entities.durable.tasks import step_outcomes
@@ -32,8 +33,10 @@ from clusterkit.entities.durable.tasks.children.child_step import ChildStep
 from clusterkit.entities.durable.tasks.delayed_steps import DelayedSteps
 from clusterkit.entities.durable.tasks.divergence import DivergenceCheck
 from clusterkit.entities.durable.tasks.expired_timers import ExpiredTimers
+from clusterkit.entities.durable.tasks.queued_steps import QueuedSteps
 from clusterkit.entities.durable.tasks.replay import Replay
 from clusterkit.entities.durable.tasks.running_tries import RunningTries
+from clusterkit.entities.durable.tasks.slot_offers import withdraw_all
 from clusterkit.entities.durable.tasks.step_arguments import copies_of
 from clusterkit.entities.durable.tasks.step_commits import StepCommits
 from clusterkit.entities.durable.tasks.step_function import with_function
@@ -90,6 +93,7 @@ class StepRunner:
         is_secret: Whether the task's values and errors stay out of logs.
         holds: The errors of `StepTry.hold` that are not stored yet, by step.
         slots: The request of each step that waits for a slot or holds one.
+        unused_slots: How often slots were returned, since the entity was too busy.
         stuck_by: The first error of `make_stuck`.
     """
 
@@ -102,6 +106,7 @@ class StepRunner:
         self.is_secret: bool = is_secret(type(tasks.server), run.name)
         self.holds: dict[str, Exception] = {}
         self.slots: dict[str, StepSlot] = {}
+        self.unused_slots = 0
         self.stuck_by: BaseException | None = None
         self._trying: dict[str, object] = {}  # the task of each try of a step
         self._loop = loop = tasks.server._clusterkit_runner  # noqa: SLF001
@@ -118,6 +123,8 @@ class StepRunner:
         self.waits = StepWaits(
             tasks, record, self.commits, self.volatile, self.order, ask
         )
+        self._queued = QueuedSteps(self.waits)
+        self._has_new_step = False
         self.divergence: DivergenceCheck = DivergenceCheck(tasks, record)
         self.restarts = tasks.recovery.restarts_of(tasks.activation.name, record)
         if self.restarts:
@@ -139,15 +146,16 @@ class StepRunner:
         if tries is not None and (type(tries) is not int or tries < 1):
             raise ConfigError(f"tries must be 1 or more, or None, not {tries!r:.100}")
         if limit is not None and not isinstance(limit, Limit):
-            raise ConfigError(
-                f"limit must be a Limit or None, not {limit!r:.100}; write "
-                'Limit("name", concurrency=5)'
-            )
+            with marking_errors():
+                raise ConfigError(
+                    f"limit must be a Limit or None, not {limit!r:.100}; write "
+                    'Limit("name", concurrency=5)'
+                )
         seconds = inf if timeout is None else check_seconds(timeout, "timeout")
         function = with_answer_type(function, args)
         name = await self._admit(name, function)
         with self._verb(name, function, args):
-            await self._begin(name, "step")
+            await self._begin(name, "step", limit)
             if name in self.record.open_steps:
                 await leave_former_limit(self, name, limit)
             codec = None
@@ -187,6 +195,7 @@ class StepRunner:
                         is_final=is_final,
                     )
                 )
+                self._queued.discard(name)
             return await self._result(name, "step", function, codec)
 
     async def update(
@@ -310,6 +319,7 @@ class StepRunner:
         """Surround a verb that is admitted."""
         self.replay.enter(name)
         self.waits.enter(name)
+        failures = self._queued.count_failures()
         is_decided = name in self.record.steps or "cancelled" in self.record.notes_of(
             name
         )
@@ -324,6 +334,9 @@ class StepRunner:
             raise
         finally:
             self._tries.discard(name)
+            self._queued.discard(name)
+            if failures != self._queued.failures and not self.divergence.is_in_method:
+                self._queued.add_sibling(self._loop.current_task())
             self.order.leave(name)
             self.replay.leave(name)
             self.waits.leave(name)
@@ -332,7 +345,7 @@ class StepRunner:
                     partial(step_outcomes.leave, self, name), trio.Event()
                 )
 
-    async def _begin(self, name: str, verb: str) -> None:
+    async def _begin(self, name: str, verb: str, limit: Limit | None = None) -> None:
         """Wait for what must come before a step, and store what has led to it."""
         self.delayed.enter(self, name)
         if "cancelled" in self.record.notes_of(name):
@@ -340,11 +353,14 @@ class StepRunner:
         barrier, is_finished = self._tries.barrier, self.record.acted(name) is not None
         if verb == "step" and not is_finished:
             self._tries.add(name)
-        is_delayed = name in self.delayed.after
+            if limit is not None and not self.waits.current(name, verb).tries:
+                self._queued.add(name)
+        is_delayed, failures = name in self.delayed.after, self._queued.failures
         await self.order.enter(name, is_delayed=is_delayed)
         if is_finished:
             return
         self.divergence.check_required(self)
+        self._withdraw_skipped(name)
         if self.cancelled.unstored:
             await self.commits.commit(self.cancelled.take(self))
         if self.waits.is_entity_leaving and name not in self.record.open_steps:
@@ -355,9 +371,25 @@ class StepRunner:
         if has_note and verb == "step":  # the others act only by their commits
             step = self.waits.current(name, verb)
             await self.commits.commit(partial(step_outcomes.save, self, name, step))
-        if barrier is not None and verb in ("step", "update", "child"):
-            await self._ask(self._tries.wait, barrier)
+        if (barrier is not None or failures) and verb in ("step", "update", "child"):
+            await self._wait_for_earlier(name, barrier, failures)
         self.commits.require_alive()
+
+    def _withdraw_skipped(self, name: str) -> None:
+        """At the first new step, take those that a deploy has removed out of their lines."""
+        if not (self._has_new_step or name in self.record.open_steps):
+            self._has_new_step = True
+            withdraw_all(self.tasks.activation, self.record, self.replay.unreached)
+
+    async def _wait_for_earlier(
+        self, name: str, barrier: trio.Event | None, failures: int
+    ) -> None:
+        """Let a compensation wait for the steps that a failure has left behind."""
+        if barrier is not None:
+            await self._ask(self._tries.wait, barrier)
+        if self._queued.blocks(self._loop.current_task(), failures):
+            self._tries.discard(name)
+            await self._queued.wait(name, failures)
 
     async def _begin_try(self, name: str, limit: Limit | None) -> Step | None:
         """Wait until a function may run, and return its step; None if it must wait anew."""
@@ -546,6 +578,7 @@ class StepRunner:
         if error is not None:
             self.quota.was_refused |= "full" in self.record.steps[name].notes
             self._tries.add_barrier()
+            self._queued.watch(self._loop.current_task())
             raise error
         return value
 

@@ -38,6 +38,10 @@ NOTE_AFTER: Final = 1.0
 REFUSED_PAUSE: Final = 10.0
 """Seconds after which a step asks again, if the store lacks the tables."""
 
+PATIENCE: Final = 15.0
+"""Seconds after which a try returns a slot that it cannot use, as behind a slow handler.
+They double each time, so the step of an entity that is always busy still runs."""
+
 JOB_CHECK: Final = 0.05
 """Seconds between two looks at the jobs that a try has left in an executor."""
 
@@ -112,7 +116,7 @@ class StepSlot:
             return
         is_deferred = not self._has_started and runner.waits.is_entity_leaving
         asks_again = runner.record.is_running and (runner.run.is_cut or is_deferred)
-        self._slot.close(keeps_place=asks_again)
+        self._slot.close(keeps_place=asks_again, is_used=self._has_started)
 
     def _close_after_jobs(self, warn_at: float) -> None:
         runtime = self._runner.runtime
@@ -133,6 +137,15 @@ class StepSlot:
         if self._slot.state == "lost" and self._has_started:
             self._report("slot_lost")
             self._restart_task()
+        elif self._slot.state == "held":
+            self._timer.cancel()
+            seconds = PATIENCE * 2**self._runner.unused_slots
+            give_up = partial(self._return_unused, self._runner.unused_slots + 1)
+            self._timer = self._runner.runtime.timers.call_after(seconds, give_up)
+
+    def _return_unused(self, times: int) -> None:
+        self._runner.unused_slots = times
+        self._slot.close(is_used=False)
 
     def _restart_task(self) -> None:
         """Cancel the function before another one gets its slot. That is no failed try."""

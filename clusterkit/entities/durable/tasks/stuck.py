@@ -13,9 +13,11 @@ import logging
 from functools import partial
 from typing import TYPE_CHECKING, Final, Literal
 
+from clusterkit.actors.limits import is_limit_error
 from clusterkit.actors.secrecy import as_logged, is_secret
 from clusterkit.actors.time_limits import raising_line
 from clusterkit.entities.durable.tasks.lifecycle import STUCK_PAUSE, Event
+from clusterkit.entities.durable.tasks.slot_offers import withdraw_all
 from clusterkit.entities.durable.tasks.step_runner import runner_of
 from clusterkit.entities.durable.tasks.step_waits import SECOND
 from clusterkit.entities.durable.tasks.task_errors import is_bug, stored_error
@@ -44,9 +46,10 @@ def bug_of(run: Run) -> BaseException | None:
     """Return the error for which a run that has stopped makes its task stuck."""
     if (runner := runner_of(run)) is None:
         return None
-    if runner.stuck_by is not None or run.error is None or not run.spec.is_saga:
+    if runner.stuck_by is not None or run.error is None:
         return runner.stuck_by
-    return next(filter(is_bug, failures_in(run.error)), None)
+    sticks = is_bug if run.spec.is_saga else is_limit_error
+    return next(filter(sticks, failures_in(run.error)), None)
 
 
 def check_arguments(tasks: DurableTasks, turn: Turn, record: TaskRecord) -> None:
@@ -115,6 +118,7 @@ def stick(
         tasks.apply(turn, record, Event.RELEASE)
     tasks.apply(turn, record, Event.STICK)
     turn.after_commit(partial(setattr, record, "run", None))
+    turn.after_commit(partial(withdraw_all, activation, record))
     record.alarm = step.retry
     turn.after_commit(partial(tasks.recovery.alarms.expect, pause))
     if record.run is not None:
