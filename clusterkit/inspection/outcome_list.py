@@ -10,7 +10,7 @@ from clusterkit.inspection.task_list import ended_step, rows_after
 from clusterkit.locks.schedule import as_text
 from clusterkit.runtime.faults import error_line, text_of
 from clusterkit.store.schema import HAS_FAILED, OUTCOMES, may_write
-from clusterkit.store.step_rows import Step
+from clusterkit.store.step_rows import Parent, Step
 
 if TYPE_CHECKING:
     from clusterkit.inspection.activity import Rows
@@ -61,6 +61,7 @@ def outcomes_of(
 
 def _outcome(row: Row, show_error: ShowError) -> dict[str, Any]:
     kind, key, id_, name, task_key, outcome, at, error_type, message = row
+    parent = Parent.parse(task_key)
     return {
         "kind": kind,
         "key": key,
@@ -70,4 +71,4 @@ def _outcome(row: Row, show_error: ShowError) -> dict[str, Any]:
         "outcome": outcome,
         "at": as_text(at),
         "error": error_line(error_type, message and show_error(message)) or None,
-    }
+    } | ({"parent": parent._asdict()} if parent else {})

@@ -75,7 +75,10 @@ async def wait(
             if answer["result"] is not None:
                 result = Result(*answer["result"])
                 return result.unwrap(runtime, spec, is_secret=answer["is_secret"])
-    why = ": the task has not ended, was never started, or its result has expired"
+    why = (
+        ": the task has not ended, was never started, or its result has expired; "
+        "a child gives its result only to its parent"
+    )
     text = f"no result within {seconds:g} s{cause or why}"
     raise CallTimeout(text, to=name, event=spec.name)
 

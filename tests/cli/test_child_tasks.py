@@ -2,9 +2,10 @@
 
 import pytest
 
-from clusterkit import Config, DurableEntity, Middleware, saga
+from clusterkit import Config, DurableEntity, Middleware, StepFailed, saga
 from clusterkit.cli.entity import check as command
 from clusterkit.cli.output.store_lists import task_title
+from clusterkit.errors import CallTimeout
 from tests.cli.test_tasks import eventually
 
 
@@ -25,6 +26,19 @@ class Changed(Crate):
     async def pack(self, run) -> list[str]: ...
 
 
+class Parcel(DurableEntity[None], kind="parcel"):
+    @saga(public=True)
+    async def ship(self, run) -> None:
+        await run.child("first", self.node.entity(Parcel, "b"), Parcel.pack)
+
+    @saga(public=True)
+    async def pack(self, run) -> None:
+        await run.step("wrap", self.wrap, tries=1)
+
+    async def wrap(self) -> None:
+        raise OSError
+
+
 class Outage(Middleware):
     def incoming(self, message):
         if (message.actor, message.event) == ("crate/down", "pack"):
@@ -35,8 +49,22 @@ class Outage(Middleware):
 @pytest.fixture
 async def foo(start_node, sqlite_url):
     options = {"config": Config(drain_timeout=0.2), "middleware": [Outage()]}
-    async with start_node("foo", entities=[Crate], store=sqlite_url, **options) as node:
+    async with start_node(
+        "foo", entities=[Crate, Parcel], store=sqlite_url, **options
+    ) as node:
         yield node
+
+
+async def test_messages_name_a_failed_child_by_its_parent(foo, at_foo, caplog):
+    await foo.entity(Parcel, "a").post(Parcel.ship)
+    with pytest.raises(StepFailed):
+        await foo.entity(Parcel, "a").result(Parcel.ship)
+    title = "pack (child first of parcel/a)"
+    outcomes = (await at_foo("tasks", "--failed")).data["outcomes"]
+    assert [task_title(each) for each in outcomes] == ["ship", title]
+    assert f"task={title!r} step=wrap" in caplog.text
+    with pytest.raises(CallTimeout, match="only to its parent"):
+        await foo.entity(Parcel, "b").within(0.05).result(Parcel.pack)
 
 
 @pytest.mark.long

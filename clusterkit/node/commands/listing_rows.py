@@ -107,7 +107,8 @@ TASKS: Final = Command(
     f'`reminders`; {_AFTER}. For `retry` and `cancel` `{{"action", "changed"}}`, with the '
     "number of tasks. A list with `--failed` also has `outcomes`: the tasks that have ended as "
     'failed in the last 30 days, as `{"kind", "key", "id", "name", "task_key", "outcome", '
-    '"at", "error"}`. They begin on the last page of `tasks`, and `--limit` counts for each list',
+    '"at", "error"}`, with `parent` for a child. '
+    "They begin on the last page of `tasks`, and `--limit` counts for each list",
     example=("tasks retry --of order/17", "1 task is tried again"),
     arguments=(_action("retry", "cancel"),),
     actions={

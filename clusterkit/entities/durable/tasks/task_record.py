@@ -138,7 +138,9 @@ class TaskRecord:
 
     @property
     def label(self) -> str:
-        """The task and its key, as messages name them."""
+        """The task and its key or parent, as messages name them."""
+        if parent := self.parent:
+            return f"{self.spec.name} (child {parent.step:.100} of {parent.entity})"
         return label(self.spec.name, self.key)
 
     def label_of(self, step: str) -> str:
