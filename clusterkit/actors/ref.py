@@ -298,6 +298,7 @@ class ActorRef(Generic[S_co]):
         It waits for the latest run, or else for the first. It has no time limit but that of
         `within`, and goes on through crashes, deploys and outages. It starts no entity, and
         keeps none in memory. The caller needs the class, but no store and no `register`.
+        The read itself has at least a second, so `within(0)` returns a result that is stored.
 
         A result is stored as that of a step, by the task's return annotation. One that does
         not fit, or has over 16 MiB, makes a saga stuck and fails any other task. A stuck task

@@ -42,6 +42,9 @@ HOLD: Final = 20.0
 POLL: Final = 1.0
 """The same for another host, which learns of no commit; and the pause after a failure."""
 
+FIRST_READ: Final = 1.0
+"""Seconds for an answer under a shorter timeout, so that `within(0)` finds a stored result."""
+
 _TRANSIENT: Final = (
     ActorDown,
     CallTimeout,
@@ -62,10 +65,12 @@ async def wait(
         "task": spec.name,
         "key": check_text(key_text(key), "the key of a task"),
     }
-    with trio.move_on_after(seconds):
+    deadline = trio.current_time() + seconds
+    with trio.move_on_after(max(seconds, FIRST_READ)):
         while True:
+            hold = min(max(deadline - trio.current_time(), 0), HOLD)
             try:
-                answer, cause = await _ask(runtime, name, arguments), ""
+                answer = await _ask(runtime, name, {**arguments, "hold": hold})
             except _TRANSIENT as error:
                 if runtime.kernel.ended or runtime.ending is not None:
                     raise
@@ -75,6 +80,9 @@ async def wait(
             if answer["result"] is not None:
                 result = Result(*answer["result"])
                 return result.unwrap(runtime, spec, is_secret=answer["is_secret"])
+            cause = ""
+            if trio.current_time() >= deadline:
+                break
     why = (
         ": the task has not ended, was never started, or its result has expired; "
         "a child gives its result only to its parent"
@@ -103,7 +111,7 @@ def _action(task: str) -> str:
 
 
 async def result(
-    request: InspectionRequest, *, task: Any, key: Any, room: Any
+    request: InspectionRequest, *, task: Any, key: Any, hold: Any, room: Any
 ) -> dict[str, Any]:
     """The operation `result`: return the fields of a `Result`, or None while there is none.
 
@@ -123,7 +131,8 @@ async def result(
     host: Any = request.host  # with a public task it has durable kinds
     wanted = request.kind_name, request.key, task, check_text(key, "the key of a task")
     is_owner = runtime.router.owner(request.name) == runtime.name
-    found = await host.durables.results.wait(wanted, HOLD if is_owner else POLL)
+    seconds = min(check_timeout(hold), HOLD if is_owner else POLL)
+    found = await host.durables.results.wait(wanted, seconds)
     if found and not count_within(request, room, [(len(found.data), 0)]):
         raise MessageTooLarge(
             f"the result of {task} of {request.name} has {len(found.data):,} bytes, "

@@ -52,9 +52,9 @@ async def test_a_limit_with_its_keys_and_holders(sim):
         f"postgres://u:{HIDDEN}@db/x|0|1|10 s|order/c1",
         "acme|1|0|-|-",
         "",
-        "HOLDER|ID|STEP|KEY|STATE|NODE|AGE",
-        "order/a1|N|send|acme|running|a|10 s",
-        "order/b1|N|send|bolt|running|a|10 s",
+        "HOLDER|ID|STEP|KEY|STATE|NODE|QUEUED",
+        "order/a1|N|send|acme|running|a|10 s ago",
+        "order/b1|N|send|bolt|running|a|10 s ago",
     ]
     assert cells(await shown(sim, "limits")) == cells(text)[:2]
     assert "there are more" in await shown(sim, "limits show smtp --limit 2")

@@ -15,7 +15,7 @@ _TASKS: Final = ("ENTITY", "ID", "TASK", "STATE", "STEP", "FAILURES", "NEXT")
 _OUTCOMES: Final = ("ENTITY", "ID", "TASK", "OUTCOME", "ENDED")
 _LIMITS: Final = ("NAME", "RUNNING", "WAITING", "OLDEST", "STALLED", "CAPS")
 _LIMIT_KEYS: Final = ("KEY", "RUNNING", "WAITING", "OLDEST", "FIRST")
-_HOLDERS: Final = ("HOLDER", "ID", "STEP", "KEY", "STATE", "NODE", "AGE")
+_HOLDERS: Final = ("HOLDER", "ID", "STEP", "KEY", "STATE", "NODE", "QUEUED")
 _JOBS: Final = ("NAME", "STATE", "EVERY", "LAST", "NEXT", "MISSED", "NODES")
 _LOCKS: Final = ("NAME", "TYPE", "LEASE", "HOLDERS", "WAITERS")
 
@@ -182,7 +182,7 @@ def _holder_cells(step: Mapping[str, Any]) -> list[str]:
             str(step[n]) or NOTHING
             for n in ("id", "step", "limit_key", "state", "node")
         ),
-        age(step["age"]),
+        f"{age(step['age'])} ago",
     ]
 
 

@@ -204,6 +204,17 @@ async def test_a_cancelled_task_fails(sim, action):
     assert (failure.value.step, failure.value.type) == ("work", "Cancelled")
 
 
+@pytest.mark.parametrize("timeout", [0, 1e-6])
+@once
+async def test_the_shortest_timeout_finds_a_stored_result(sim, timeout):
+    job = await job_on(sim)
+    await job.post(Job.work, "a", 5)
+    with trio.fail_after(0.5), pytest.raises(CallTimeout, match="has not ended"):
+        await job.within(timeout).result(Job.work)
+    await job.result(Job.work)
+    assert await job.within(timeout).result(Job.work) == "a"
+
+
 @once
 async def test_a_result_that_cannot_be_stored_or_sent(sim, caplog):
     job = await job_on(sim, config=Config(max_message=2**20))

@@ -103,7 +103,7 @@ class ResultWaits:
         router, deadline = self._host.runtime.router, trio.current_time() + seconds
         placement = router.placement
         await self._tables.prepare()
-        while trio.current_time() < deadline and router.placement is placement:
+        while True:
             scope = trio.CancelScope(deadline=deadline)
             scopes = self._waiting.setdefault(task, {})
             scopes[scope] = None  # before the read, which may miss a commit
@@ -117,7 +117,8 @@ class ResultWaits:
                 del scopes[scope]
                 if not scopes:
                     del self._waiting[task]
-        return None
+            if trio.current_time() >= deadline or router.placement is not placement:
+                return None
 
     async def _read_batch(self, tasks: list[TaskName]) -> list[Result | None]:
         wanted = [(*task, self._host.store.encode(task[2]).hex()) for task in tasks]
