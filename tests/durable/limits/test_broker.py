@@ -138,7 +138,7 @@ async def test_hosts_create_the_tables_at_once_and_lock_in_one_order(request, ur
 
 
 @pytest.mark.long
-async def test_a_user_without_ddl_is_refused_until_the_tables_exist(postgres):
+async def test_a_user_without_ddl_is_refused_until_the_tables_exist(postgres, caplog):
     name = postgres.fresh_name()
     grant = f"grant all on all tables in schema {name} to {name};"
     parts = script(Dialect("postgresql", "ck_", name)).split("\n\n")
@@ -146,7 +146,8 @@ async def test_a_user_without_ddl_is_refused_until_the_tables_exist(postgres):
     postgres.execute("\n".join([*parts[:6], role]))
     url = f"{postgres.url(user=name)}&schema={name}"
     async with node_with(url, entities=ENTITIES) as node:
-        assert "seventh part" in str((await reach("refused", node, 1)).error)
+        await reach("refused", node, 1)
+        assert "seventh part" in caplog.text
         postgres.execute(parts[6] + grant)
         await use(node, 1)
 

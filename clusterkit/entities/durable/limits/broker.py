@@ -54,7 +54,7 @@ LINGER: Final = 0.05
 """Seconds for which a request that frees or gets no slot waits for another one's batch."""
 
 BATCH: Final = 200
-"""The most urgent requests of a transaction; likewise its other requests, and its visits."""
+"""A transaction has at most so many urgent requests, other requests, and visits, each."""
 
 
 class Broker:
@@ -63,7 +63,6 @@ class Broker:
     Attributes:
         now: Returns the node's time, in any thread.
         declared: The limit that a step has last used under each name.
-        is_used: Whether this host has seen the tables of limits.
         busiest: The limits for metrics, as of the last poll; see `store.limits.usage`.
         is_sending: Whether requests are on their way.
     """
@@ -71,7 +70,7 @@ class Broker:
     def __init__(self, host: EntityHost, clock: ClockGuard) -> None:
         self.runtime = host.runtime
         self.now = trio.lowlevel.current_clock().current_time
-        self.is_used = self.is_sending = False
+        self.is_sending = False
         self.declared: WeakValueDictionary[str, Limit] = WeakValueDictionary()
         self.busiest: list[dict[str, Any]] = []
         self._host = host
@@ -136,7 +135,6 @@ class Broker:
 
     def watch(self) -> None:
         """Keep the queues of all limits moving, until they are idle."""
-        self.is_used = True
         self._poller.start()
 
     def send(self, request: Request, *, is_urgent: bool = False) -> None:
@@ -277,7 +275,7 @@ class Broker:
         return batch
 
     async def _prepare(self) -> bool:
-        """Create or check the tables. If the store refuses, so are the steps that ask."""
+        """Create or check the tables. If the store refuses that, refuse the waiting steps."""
         store = str(self._database.location)
         try:
             await self._database.transact(
@@ -290,7 +288,6 @@ class Broker:
             for slot in [slot for slot in self._slots.values() if slot.is_pending]:
                 self.forget(slot)
                 self._unsent.pop(slot.request.owner, None)
-                slot.error = error
                 slot.become("refused")
         else:
             self._is_prepared = True
@@ -321,9 +318,8 @@ class Broker:
         self._long_lines = {
             (name, line.limit_key)
             for name, ledger in ledgers.items()
-            if all(
-                wait.holder for wait in ledger.served
-            )  # an offer needs a quick `ask`
+            # An offer needs a quick `ask`.
+            if all(wait.holder for wait in ledger.served)
             for line in ledger.lines()
             if line.waiting > line.running
         }

@@ -48,7 +48,7 @@ def deliver(broker: Broker, served: Iterable[Wait], *, is_certain: bool) -> None
 
 
 async def _grant(runtime: Runtime, node: str, grants: list[Any]) -> None:
-    with suppress(ClusterError):
+    with suppress(ClusterError):  # the steps get offers when their leases end
         await runtime.call(node, ENTITIES, "grant", (grants,), {}, TIMEOUT)
 
 

@@ -9,7 +9,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from clusterkit.entities.durable.limits.broker import Broker
-    from clusterkit.errors import StoreError
     from clusterkit.store.limits.rows import Request
 
 State: TypeAlias = Literal["asking", "waiting", "held", "lost", "refused", "closed"]
@@ -21,12 +20,11 @@ class Slot:
     Attributes:
         request: What the broker sends for it next.
         state: It is `asking` until its row is stored; only then may its task park. If it
-            is `lost`, its function must stop.
+            is `lost`, its function must stop. It is `refused` without the tables.
         deadline: When it is lost unless it is renewed, on the node's clock.
-        error: Why it is `refused`.
     """
 
-    __slots__ = ("_broker", "_on_change", "deadline", "error", "request", "state")
+    __slots__ = ("_broker", "_on_change", "deadline", "request", "state")
 
     def __init__(
         self, broker: Broker, request: Request, on_change: Callable[[], object]
@@ -36,7 +34,6 @@ class Slot:
         self.request = request
         self.state: State = "asking"
         self.deadline = -inf
-        self.error: StoreError | None = None
 
     def __repr__(self) -> str:
         return f"<Slot of {self.request.waiter.name!r} {self.state}>"
