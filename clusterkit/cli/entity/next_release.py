@@ -19,8 +19,8 @@ from clusterkit.cli.entity.dry_init import NotChecked, run_init
 from clusterkit.config import MAX_MESSAGE
 from clusterkit.entities.durable.field_history import retired_of
 from clusterkit.entities.durable.posts.post import Content
-from clusterkit.entities.durable.tasks.children.receiving import parts_of, public_spec
-from clusterkit.entities.durable.tasks.children.sending import CANCEL, OUTCOME, START
+from clusterkit.entities.durable.tasks.children.inbox import parts_of, public_spec
+from clusterkit.entities.durable.tasks.children.outbox import CANCEL, OUTCOME, START
 from clusterkit.entities.durable.tasks.lifecycle import RUNNING
 from clusterkit.entities.durable.tasks.step_function import find_function
 from clusterkit.entities.durable.tasks.step_outcomes import codec_in

@@ -10,7 +10,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from clusterkit.store.engine import Row
-    from clusterkit.store.limits.rows import LimitRow
+    from clusterkit.store.limits.rows import StoredLimit
 
 
 class Ledger:
@@ -26,7 +26,7 @@ class Ledger:
         is_miscounted: Whether the counts contradict the rows, as after a manual `delete`.
     """
 
-    def __init__(self, limit: LimitRow) -> None:
+    def __init__(self, limit: StoredLimit) -> None:
         self.limit = limit
         self.waits: dict[Waiter, dict[int, Wait]] = {}
         self.keys: dict[str, dict[str, Line]] = {}

@@ -87,7 +87,7 @@ class HostCounts:
 
 
 @dataclass(slots=True)
-class LimitRow:
+class StoredLimit:
     """A row of `ck_limit`.
 
     Attributes:

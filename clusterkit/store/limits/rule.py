@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
     from clusterkit.store.engine import Row
     from clusterkit.store.limits.ledger import Ledger
-    from clusterkit.store.limits.rows import LimitRow, Line, Request, Search, Times
+    from clusterkit.store.limits.rows import Line, Request, Search, StoredLimit, Times
 
 Wanted: TypeAlias = "list[tuple[Search, Row]]"
 Searches: TypeAlias = "Generator[Wanted, list[list[Any]], None]"
@@ -177,7 +177,7 @@ def _parked(wait: Wait) -> Wait:
     return wait._replace(holder=0, state="waiting", expires=0, owner=0)
 
 
-def _grant(limit: LimitRow, wait: Wait, times: Times) -> Wait:
+def _grant(limit: StoredLimit, wait: Wait, times: Times) -> Wait:
     limit.moved = times.wall
     return wait._replace(holder=wait.owner, state="held", expires=times.now + LEASE)
 
@@ -185,16 +185,16 @@ def _grant(limit: LimitRow, wait: Wait, times: Times) -> Wait:
 # The caps.
 
 
-def _host_of(limit: LimitRow, node: str) -> str:
+def _host_of(limit: StoredLimit, node: str) -> str:
     return node if limit.numbers.per_host else ""
 
 
-def _has_room(limit: LimitRow, host: str) -> bool:
+def _has_room(limit: StoredLimit, host: str) -> bool:
     counts = limit.hosts.get(host)
     return not (counts and 0 < limit.numbers.per_host <= counts.running)
 
 
-def _room(limit: LimitRow) -> int:
+def _room(limit: StoredLimit) -> int:
     """Return how many waiting steps `concurrency` and `rate` let in."""
     room, numbers = limit.waiting, limit.numbers
     if numbers.concurrency:
@@ -202,12 +202,12 @@ def _room(limit: LimitRow) -> int:
     return min(room, starts_left(limit)) if numbers.rate else room
 
 
-def starts_left(limit: LimitRow) -> int:
+def starts_left(limit: StoredLimit) -> int:
     """Return how many more slots the rate of a limit allows now."""
     return limit.numbers.rate - limit.unstarted - sum(n for _, n in limit.starts)
 
 
-def _count_start(limit: LimitRow, times: Times) -> None:
+def _count_start(limit: StoredLimit, times: Times) -> None:
     if limit.numbers.rate:
         starts, at = limit.starts, times.wall + times.behind
         width = limit.numbers.span // BUCKETS + 1
@@ -217,11 +217,11 @@ def _count_start(limit: LimitRow, times: Times) -> None:
             starts.append([at, 1])
 
 
-def _may_forget(limit: LimitRow, times: Times) -> bool:
+def _may_forget(limit: StoredLimit, times: Times) -> bool:
     return times.steady_for >= min(limit.numbers.span, PROBATION * 1e6)
 
 
-def _forget_starts(limit: LimitRow, times: Times) -> None:
+def _forget_starts(limit: StoredLimit, times: Times) -> None:
     if _may_forget(limit, times):
         wall, span = times.wall, limit.numbers.span
         limit.starts = [
@@ -232,7 +232,7 @@ def _forget_starts(limit: LimitRow, times: Times) -> None:
         limit.starts[0][1] += count
 
 
-def _schedule(limit: LimitRow, times: Times, *, has_more: bool) -> None:
+def _schedule(limit: StoredLimit, times: Times, *, has_more: bool) -> None:
     """Note when some host has to look at the limit, even if no step asks."""
     limit.expires = (limit.expires or times.now + LEASE) if limit.running else 0
     if has_more or not limit.starts:

@@ -9,7 +9,7 @@ import json
 from functools import cache
 from typing import TYPE_CHECKING, Any, Final
 
-from clusterkit.store.limits.rows import HostCounts, LimitRow, Numbers, Wait, Waiter
+from clusterkit.store.limits.rows import HostCounts, Numbers, StoredLimit, Wait, Waiter
 from clusterkit.store.statements import to_json
 
 if TYPE_CHECKING:
@@ -96,7 +96,7 @@ _WORDS: Final = {
 
 def lock(
     transaction: Transaction, names: Iterable[str]
-) -> tuple[list[LimitRow], int, int]:
+) -> tuple[list[StoredLimit], int, int]:
     """Lock or add the rows of limits; return them, the time for leases, and the wall time."""
     # All hosts lock in one order.
     given = _parameters(transaction, {"names": [[name] for name in sorted(names)]})
@@ -105,12 +105,12 @@ def lock(
     return limits, max(row[0] for row in rows), max(row[1] for row in rows)
 
 
-def parse_limit(row: Row) -> LimitRow:
+def parse_limit(row: Row) -> StoredLimit:
     """Decode all columns of a row of `ck_limit`."""
     name, *numbers, _, _, due, expires, moved, data = row
     last, unstarted, starts, hosts = json.loads(data or "[0, 0, [], {}]")[:4]
     hosts = {host: HostCounts(*counts) for host, counts in hosts.items()}
-    return LimitRow(
+    return StoredLimit(
         name, Numbers(*numbers), due, expires, moved, last, unstarted, starts, hosts
     )
 

@@ -25,7 +25,7 @@ from clusterkit.entities.durable.tasks import (
     stuck,
     task_outcome,
 )
-from clusterkit.entities.durable.tasks.children import receiving, sending
+from clusterkit.entities.durable.tasks.children import inbox, outbox
 from clusterkit.entities.durable.tasks.lifecycle import State
 from clusterkit.entities.durable.tasks.step_runner import StepRunner
 from clusterkit.entities.durable.tasks.step_slot import StepSlot
@@ -137,7 +137,7 @@ def run_one_child_at_once(require, tasks, spec, key):
     require(tasks, spec, next(iter(tasks.keys(spec)), key))
 
 
-@wraps(receiving, "_finish_step")
+@wraps(inbox, "_finish_step")
 def drop_outcomes_while_stuck(finish, tasks, turn, record, *args):
     if record.status.state is not State.STUCK:
         finish(tasks, turn, record, *args)
@@ -298,7 +298,7 @@ RULES = {
         returns(hook_turn, "tell_parent"), "progress", family(job(0))
     ),
     "a rejection keeps its class": needs(
-        changes(sending, "failure_of", data=b""),
+        changes(outbox, "failure_of", data=b""),
         "result",
         family(job(0, ending="rejects")),
     ),

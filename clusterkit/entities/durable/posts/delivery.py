@@ -30,8 +30,8 @@ from clusterkit.entities.durable.posts.post import (
     event_of,
 )
 from clusterkit.entities.durable.posts.statements import POSTPONED, POSTPONED_NEW, TAKEN
-from clusterkit.entities.durable.tasks.children import receiving
-from clusterkit.entities.durable.tasks.children.sending import (
+from clusterkit.entities.durable.tasks.children import inbox
+from clusterkit.entities.durable.tasks.children.outbox import (
     CANCEL,
     OUTCOME,
     START,
@@ -136,7 +136,7 @@ class PostDelivery:
         try:
             content, parent = self._decode(post.data), None
             if content.event == START:
-                parent, data = receiving.parts_of(content)
+                parent, data = inbox.parts_of(content)
                 content = self._decode(data)
         except DecodeError as error:
             turn = activation.begin()
@@ -156,7 +156,7 @@ class PostDelivery:
         instead = None
         if parent is not None:
             trace = content.metadata.get("traceparent", "")
-            instead = partial(receiving.start, turn, record, parent, trace)
+            instead = partial(inbox.start, turn, record, parent, trace)
         with self._poller.releasable(self) if count_in_advance else _NO_CONTEXT:
             await run_turn(turn, instead)
         if activation.intents and row_id in activation.intents:
@@ -182,7 +182,7 @@ class PostDelivery:
         turn = self._activation.begin()
         turn.observe(self._on_commit_end)
         try:
-            receiving.handle(turn, content)
+            inbox.handle(turn, content)
         except (DecodeError, NoSuchHandler) as error:
             self._fail(turn, error)
         else:
@@ -254,7 +254,7 @@ class PostDelivery:
         activation, post = self._activation, self._post
         if event_of(post.data) == START:
             with suppress(DecodeError):  # it names no parent, so it is set aside
-                parent, data = receiving.parts_of(self._decode(post.data))
+                parent, data = inbox.parts_of(self._decode(post.data))
                 hides = is_secret(activation.kind.cls, event_of(data))
                 tell_parent(turn, parent, failure(activation, error, hides=hides))
                 turn.add(TAKEN, (self._due, post.id))

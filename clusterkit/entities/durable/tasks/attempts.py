@@ -9,7 +9,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING
 
-from clusterkit.entities.durable.tasks.children.sending import failure, tell_parent
+from clusterkit.entities.durable.tasks.children.outbox import failure, tell_parent
 from clusterkit.entities.durable.tasks.lifecycle import (
     STUCK_PAUSE,
     Event,

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from clusterkit.entities.durable.tasks.children.sending import cancel_child
+from clusterkit.entities.durable.tasks.children.outbox import cancel_child
 from clusterkit.entities.durable.tasks.divergence import report_divergence
 from clusterkit.entities.durable.tasks.step_waits import SECOND, SETTLED
 from clusterkit.store.step_rows import CANCELLED, Step

@@ -12,7 +12,7 @@ from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.entities.durable.tasks import attempts, hook_turn, launch, stuck
-from clusterkit.entities.durable.tasks.children.sending import (
+from clusterkit.entities.durable.tasks.children.outbox import (
     WAS_CANCELLED,
     cancel_child,
     tell_parent,

@@ -12,7 +12,7 @@ from clusterkit.entities.durable import outcome
 from clusterkit.entities.durable.answers.call_attempt import message_id
 from clusterkit.entities.durable.intents import OF_HOOK, Intent
 from clusterkit.entities.durable.tasks import attempts, stuck
-from clusterkit.entities.durable.tasks.children.sending import (
+from clusterkit.entities.durable.tasks.children.outbox import (
     WAS_CANCELLED,
     outcome_of,
     tell_parent,

@@ -99,7 +99,7 @@ class StepSlot:
     def start(self, step: Step) -> Step:
         """Note that the function begins; return its step, which no longer waits."""
         self._has_started = True
-        self._runner.record.last_outcome = self._runner.clock.now()
+        self._runner.record.last_progress = self._runner.clock.now()
         self._slot.start()
         self._timer.cancel()
         if self._is_noted:

@@ -297,7 +297,7 @@ class StepWaits:
         record = self._record
         return (
             len(self.open) + len(record.steps) > LARGE_BATCH
-            and self._now() - record.last_outcome < DAY
+            and self._now() - record.last_progress < DAY
             and any("waits_for" in record.notes_of(name) for name in self.open)
         )
 

@@ -109,7 +109,7 @@ class TaskRecord:
         parent: The step that awaits it, if it is a child. Its first stored argument is then
             its `trace`.
         trace: The W3C `traceparent` for the spans of a parent or a child; "" without one.
-        last_outcome: The store's time when this activation last got a child's outcome, or a slot.
+        last_progress: The store's time when this activation last got a child's outcome, or a slot.
         context: The context variables for its run, unless it is a saga.
         run: Its run on this host, once that has begun.
     """
@@ -129,7 +129,7 @@ class TaskRecord:
         self.stuck: Step | None = None
         self.parent: Parent | None = None
         self.trace = ""
-        self.last_outcome = 0
+        self.last_progress = 0
         self.context = copy_context()
         self.run: Run | None = None
 

@@ -7,5 +7,5 @@
 
 Posts take effect once, and in their order. So a cancel never overtakes its start.
 
-`child_step` is the parent's verb. `sending` writes the posts, and `receiving` handles them.
+`child_step` is the parent's verb. `outbox` writes the posts, and `inbox` handles them.
 """

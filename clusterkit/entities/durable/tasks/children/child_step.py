@@ -10,7 +10,7 @@ from clusterkit.actors.ref import ActorRef
 from clusterkit.entities.durable.posts.post import Content
 from clusterkit.entities.durable.posts.sending import add_post
 from clusterkit.entities.durable.tasks import step_outcomes
-from clusterkit.entities.durable.tasks.children.sending import START, encoded
+from clusterkit.entities.durable.tasks.children.outbox import START, encoded
 from clusterkit.entities.durable.tasks.step_function import with_function
 from clusterkit.entities.durable.tasks.step_try import StepTry
 from clusterkit.errors import ConfigError, Rejected

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 from clusterkit.actors.secrecy import is_secret
 from clusterkit.entities.durable.encoded_answer import error_in
 from clusterkit.entities.durable.outcome import Refusal, keep_value
-from clusterkit.entities.durable.tasks.children.sending import (
+from clusterkit.entities.durable.tasks.children.outbox import (
     CANCEL,
     failure,
 )
@@ -117,7 +117,7 @@ def _finish_step(
         step = step.noted(order=len(record.steps))
     tasks.steps.save(turn, record, name, step.noted(waits_for=None))
     tasks.steps.arriving.add((record, name))
-    record.last_outcome = now
+    record.last_progress = now
     turn.after_commit(partial(_announce, tasks, record, name, step.status))
     if record.status.state is State.PARKED and "cancelled" not in step.notes:
         tasks.parking.unpark(turn, record)
