@@ -108,8 +108,13 @@ def drop_a_missed_offer(expire, ledger, wait, times):
 
 
 @wraps(rule, "_has_expired")
-def keep_an_unused_offer(has_expired, wait, times):
+def expire_no_delivered_offer(has_expired, wait, times):
     return wait.state != "delivered" and has_expired(wait, times)
+
+
+def keep_an_unused_offer(patch):
+    returns(StepRunner, "_withdraw_skipped")(patch)
+    expire_no_delivered_offer(patch)
 
 
 def keep_rows_without_tasks(patch):
