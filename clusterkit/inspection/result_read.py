@@ -5,7 +5,10 @@ The result travels as it is stored, and the caller decodes it by its own class.
 
 from __future__ import annotations
 
+from functools import partial
+from math import inf
 from typing import TYPE_CHECKING, Any, Final
+from weakref import WeakKeyDictionary
 
 import trio
 
@@ -31,6 +34,8 @@ from clusterkit.runtime.faults import describe
 from clusterkit.store.rows import check_text
 
 if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
     from clusterkit.actors.tasks import TaskSpec
     from clusterkit.inspection.request import InspectionRequest
     from clusterkit.names import Duration
@@ -56,6 +61,29 @@ _TRANSIENT: Final = (
 )
 
 
+class _Quota:
+    """Keeps the waits of one node or client from using up the `inbound_calls` of a host."""
+
+    def __init__(self, calls: int) -> None:
+        self._held = trio.Semaphore(max(calls // 4, 1))
+        self._polls = trio.Semaphore(max(calls // 20, 1))
+
+    async def send(
+        self, ask: Callable[..., Awaitable[Any]], deadline: float, patience: float
+    ) -> Any:
+        """Send a request that the host holds; if too many are held for a while, a poll."""
+        with trio.move_on_at(min(deadline, trio.current_time() + patience)) as scope:
+            async with self._held:
+                scope.deadline = inf
+                left = max(deadline - trio.current_time(), 0)
+                return await ask(hold=min(left, HOLD))
+        async with self._polls:
+            return await ask(hold=0)
+
+
+_quotas: Final[WeakKeyDictionary[Runtime, _Quota]] = WeakKeyDictionary()
+
+
 async def wait(
     runtime: Runtime, name: str, spec: TaskSpec, key: object, timeout: Duration
 ) -> Any:
@@ -65,12 +93,14 @@ async def wait(
         "task": spec.name,
         "key": check_text(key_text(key), "the key of a task"),
     }
+    if (quota := _quotas.get(runtime)) is None:
+        quota = _quotas[runtime] = _Quota(runtime.config.inbound_calls)
+    ask, patience = partial(_ask, runtime, name, **arguments), POLL / 4
     deadline = trio.current_time() + seconds
     with trio.move_on_after(max(seconds, FIRST_READ)):
         while True:
-            hold = min(max(deadline - trio.current_time(), 0), HOLD)
             try:
-                answer = await _ask(runtime, name, {**arguments, "hold": hold})
+                answer = await quota.send(ask, deadline, patience)
             except _TRANSIENT as error:
                 if runtime.kernel.ended or runtime.ending is not None:
                     raise
@@ -80,6 +110,7 @@ async def wait(
             if answer["result"] is not None:
                 result = Result(*answer["result"])
                 return result.unwrap(runtime, spec, is_secret=answer["is_secret"])
+            patience = min(4 * patience, HOLD)
             cause = ""
             if trio.current_time() >= deadline:
                 break
@@ -91,9 +122,7 @@ async def wait(
     raise CallTimeout(text, to=name, event=spec.name)
 
 
-async def _ask(
-    runtime: Runtime, name: str, arguments: dict[str, Any]
-) -> dict[str, Any]:
+async def _ask(runtime: Runtime, name: str, **arguments: Any) -> dict[str, Any]:
     """Ask the entity's host; if its release lacks the public task, any other host."""
     (kind, _, key), action = name.partition("/"), _action(arguments["task"])
 

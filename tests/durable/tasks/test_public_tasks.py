@@ -310,6 +310,23 @@ async def test_thousands_wait_and_hold_up_nothing(sim):
         nursery.cancel_scope.cancel()
 
 
+@once
+async def test_waits_leave_room_for_other_calls(sim):
+    config = Config(inbound_calls=20)
+    await job_on(sim, config=config)
+    web = await sim.start("web", seeds=SEEDS, config=config)
+    await sim.converged()
+    jobs = [web.entity(Job, key) for key in range(30)]
+    with trio.fail_after(12):
+        async with trio.open_nursery() as nursery:
+            for job in jobs:
+                nursery.start_soon(job.result, Job.work)
+            await trio.sleep(6)
+            assert await run(web.entity(Job, "k").within(1), Job.work, "a") == "a"
+            for job in jobs:
+                await job.post(Job.work, "a")
+
+
 class Earlier(DurableEntity[None], kind="job"):
     @saga
     async def work(self, run, text, seconds=0) -> str:

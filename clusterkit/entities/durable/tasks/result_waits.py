@@ -55,7 +55,7 @@ _HAS_NO_POST: Final = f"""(select 1 from ck_post
 
 _IS_LATEST: Final = f"""found.kind = wanted.kind and found.key = wanted.key
   and found.name = wanted.name and found.task_key = wanted.task_key
-  and case when expires + 0 <= {{wall}} or <has record> then false else {_HAS_NO_POST} end"""
+  and case when expires + 0 <= {{wall}} or <has_record> then false else {_HAS_NO_POST} end"""
 
 _COLUMNS: Final = f"""outcome, error_type, error_message,
   case when n = 1 or length(result) < {LARGE} then result end, length(result)"""
@@ -66,12 +66,12 @@ _LATEST: Final = {
   with ordinality)
 select n, latest.* from wanted,
 lateral (select {_COLUMNS} from ck_task_outcome found where {_IS_LATEST} offset 0) latest
-""".replace("<event>", f"encode({_EVENT}, 'hex')").replace("<has record>", _IN_JSON),  # noqa: S608
+""".replace("<event>", f"encode({_EVENT}, 'hex')").replace("<has_record>", _IN_JSON),  # noqa: S608
     "sqlite": f"""with wanted (kind, key, name, task_key, event, n) as (
   select {", ".join(f"json_extract(value, '$[{n}]')" for n in range(5))}, key + 1
   from json_each(:wanted))
 select n, {_COLUMNS} from wanted cross join ck_task_outcome found where {_IS_LATEST}
-""".replace("<event>", f"lower(hex({_EVENT}))").replace("<has record>", _IN_SET),  # noqa: S608
+""".replace("<event>", f"lower(hex({_EVENT}))").replace("<has_record>", _IN_SET),  # noqa: S608
 }
 
 
