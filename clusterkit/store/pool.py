@@ -8,6 +8,7 @@ database that hangs costs one thread for each connection, however long it hangs.
 
 All modes share the connections, and work takes the one that was used last. So a node that
 does one thing at a time uses one connection, and the others stay idle until they close.
+While requests overlap, each mode returns to its own connection, which has its plans.
 """
 
 from __future__ import annotations
@@ -106,12 +107,13 @@ class Pool:
         self._linger = linger
         self._idle: list[tuple[Connection, float]] = []  # each with its last use
         self._busy: dict[Attempt, Connection] = {}
+        self._last_used: dict[Mode, Connection] = {}
         self._exchanges: dict[Attempt, Exchange] = {}  # those that the loop waits for
         self._changed = threading.Condition()
         self._reaper: threading.Thread | None = None
         self._closing = threading.Event()
         self._process = os.getpid()
-        self._missed_until = self._steady_until = -inf
+        self._missed_until = self._steady_until = self._overlapped_at = -inf
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {len(self._busy)} busy>"
@@ -128,7 +130,7 @@ class Pool:
             await limiter.acquire_on_behalf_of(attempt)
         exchange, thread = None, None
         try:
-            connection = self._take(attempt)
+            connection = self._take(attempt, mode)
             try:
                 if isinstance(work, OneStatement) and hasattr(connection, "begin"):
                     exchange = connection.begin(work, mode, attempt)
@@ -163,13 +165,20 @@ class Pool:
             if attempt in self._busy:
                 self._busy[attempt].sever()
 
-    def _take(self, attempt: Attempt) -> Connection:
+    def _take(self, attempt: Attempt, mode: Mode) -> Connection:
         with self._changed:
             self._start_reaper()
-            if not self._idle and (now := time.monotonic()) < self._missed_until:
+            now, place = time.monotonic(), -1
+            if self._busy:
+                self._overlapped_at = now
+            if now - self._overlapped_at < SPARE / 4:
+                for n, (idle, _) in enumerate(self._idle):
+                    if idle is self._last_used.get(mode):
+                        place = n
+            if not self._idle and now < self._missed_until:
                 self._steady_until = now + STEADY
-            connection = self._idle.pop()[0] if self._idle else self._new()
-            self._busy[attempt] = connection
+            connection = self._idle.pop(place)[0] if self._idle else self._new()
+            self._busy[attempt] = self._last_used[mode] = connection
         return connection
 
     def _start_thread(
@@ -232,6 +241,8 @@ class Pool:
         with self._changed:
             # If the server is full, the retry has to get a connection that is open.
             place = 0 if has_failed else len(self._idle)
+            if has_failed:
+                self._last_used.clear()
             self._idle.insert(place, (self._busy.pop(attempt), time.monotonic()))
             self._changed.notify()
 

@@ -4,12 +4,14 @@ import logging
 import os
 import threading
 from collections import Counter
+from contextlib import aclosing
 from math import inf
 
 import pytest
 import trio
 
 from clusterkit import Entity, cast
+from clusterkit.store.engine import Attempt
 from tests.store.nodes import node_with, together
 from tests.store.pgbouncer import PgBouncer
 from tests.waiting import until
@@ -59,6 +61,29 @@ async def test_spare_connections_close_and_later_the_last_one(postgres, monkeypa
             await until(lambda: not backends(admin, user))
             assert await node.store.table("t").get("a") == 1
             await until(lambda: not backends(admin, user))
+
+
+async def test_each_mode_keeps_its_connection_while_requests_overlap(
+    postgres, monkeypatch
+):
+    from clusterkit.store.postgres.engine import PostgresEngine
+
+    async def backend_of(mode, wait=lambda: None):
+        def work(transaction):
+            wait()
+            return transaction.execute("select pg_backend_pid()")
+
+        return await pool.run(work, mode, Attempt())
+
+    monkeypatch.setattr("clusterkit.store.pool.SPARE", 600)
+    modes, both_there = ("read", "save"), threading.Barrier(2, timeout=60)
+    async with node_with(postgres.fresh_url()) as node:
+        location = node.store.database().location
+    async with aclosing(PostgresEngine(location, 60)) as pool:
+        own = await together(*(backend_of(mode, both_there.wait) for mode in modes))
+        assert [await backend_of(mode) for mode in modes] == own
+        monkeypatch.setattr("clusterkit.store.pool.SPARE", 0)
+        assert await backend_of("read") == await backend_of("save")
 
 
 async def test_a_node_that_gets_one_connection_does_all_its_work_on_it(postgres):
