@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 from clusterkit.entities.durable.posts import scan
 from clusterkit.entities.reminders import sql
 from clusterkit.inspection.activity import MAX_ROWS
+from clusterkit.inspection.live_tasks import with_live
 from clusterkit.inspection.task_list import TaskFilter, select
 from clusterkit.locks.schedule import as_text
 
@@ -30,7 +31,8 @@ async def waiting_posts(request: InspectionRequest) -> dict[str, Any]:
 
 async def stored_tasks(request: InspectionRequest) -> dict[str, Any]:
     """Return the durable tasks, the failing ones first. An error has only its class."""
-    return await _listed(request, _tasks)
+    found = await _listed(request, _tasks)
+    return found | {"rows": await with_live(request, found["rows"])}
 
 
 async def overdue_reminders(request: InspectionRequest) -> dict[str, Any]:

@@ -57,6 +57,10 @@ OPERATIONS: Final = {
         name: Operation(f"inspection.backlog:{name}", "kind", feature="such list")
         for name in ("waiting_posts", "stored_tasks", "overdue_reminders")
     },
+    "live_tasks": Operation(
+        "inspection.live_tasks:live_tasks", "kind", feature="list of running steps"
+    ),
+    "timeline": Operation("inspection.timeline:timeline", "entity", feature="timeline"),
     "show_stored": Operation("inspection.stored_state:show_stored", "entity"),
     "edit_stored": Operation(
         "inspection.stored_state:edit_stored", "entity", changes=True

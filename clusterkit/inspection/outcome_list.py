@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-import json
 from typing import TYPE_CHECKING, Any, Final
 
+from clusterkit.entities.durable.tasks.task_outcome import LAST_STEPS
 from clusterkit.inspection.activity import MAX_NAME, MAX_ROWS
-from clusterkit.inspection.task_list import ended_step, rows_after
+from clusterkit.inspection.task_list import ended_steps, rows_after
 from clusterkit.locks.schedule import as_text
 from clusterkit.runtime.faults import error_line, text_of
 from clusterkit.store.schema import HAS_FAILED, OUTCOMES, may_write
-from clusterkit.store.step_rows import Parent, Step
+from clusterkit.store.step_rows import Parent
 
 if TYPE_CHECKING:
     from clusterkit.inspection.activity import Rows
@@ -52,11 +52,25 @@ def outcomes_of(
         return [], 0
     outcomes = []
     for row in transaction.execute(_LATEST, kind=kind, key=key):
-        stored = json.loads(row[-1])
-        steps = [ended_step(name, Step(*rest), show_error) for name, *rest in stored]
+        steps = ended_steps(row[-1], show_error)
         outcomes.append(_outcome(row[:-1], show_error) | {"steps": steps})
     [(count,)] = transaction.execute(f"select count(*) {_OF_KEY}", kind=kind, key=key)
     return outcomes, count
+
+
+def ended_timeline(
+    which: TaskFilter, show_error: ShowError, transaction: Transaction
+) -> dict[str, Any] | None:
+    """Return the outcome of one task, in the form of `timeline_of`."""
+    if may_write(OUTCOMES, transaction):
+        query = f"select {_COLUMNS}, steps {_OF_KEY} and id = :id"
+        for row in transaction.execute(
+            query, kind=which.kind, key=which.key, id=which.id
+        ):
+            steps = ended_steps(row[-1], show_error, is_timed=True)
+            more = len(steps) == LAST_STEPS
+            return _outcome(row[:-1], show_error) | {"steps": steps, "more": more}
+    return None
 
 
 def _outcome(row: Row, show_error: ShowError) -> dict[str, Any]:

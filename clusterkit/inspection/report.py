@@ -27,6 +27,7 @@ from clusterkit.entities.reminders.schedule import SECOND
 from clusterkit.errors import NoSuchActor, StoreError
 from clusterkit.inspection.activity import MAX_ROWS, activity_of
 from clusterkit.inspection.failed_posts import failed_posts
+from clusterkit.inspection.live_tasks import runs_of
 from clusterkit.inspection.outcome_list import outcomes_of
 from clusterkit.inspection.stored_state import show_stored
 from clusterkit.inspection.task_list import steps_of
@@ -215,7 +216,8 @@ class _Report:
 
     async def _read_tasks(self) -> None:
         request = self._request
-        for name, rows_of in ("steps", steps_of), ("outcomes", outcomes_of):
+        with_runs = partial(steps_of, runs_of(request, request.key))
+        for name, rows_of in ("steps", with_runs), ("outcomes", outcomes_of):
             read = partial(rows_of, request.kind_name, request.key, self._error)
             self._add(name, await request.store.database().read_in_background(read))
 

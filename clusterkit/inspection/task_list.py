@@ -6,6 +6,7 @@ index, without reading the tasks that merely wait.
 
 from __future__ import annotations
 
+import json
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
@@ -18,9 +19,10 @@ from clusterkit.runtime.faults import error_line, text_of
 from clusterkit.store import step_rows as rows
 from clusterkit.store.schema import EXPIRING, exists
 from clusterkit.text.passwords import without_passwords
+from clusterkit.text.task_states import FAILING_STATES, OPEN_STATES
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable, Mapping, Sequence
 
     from clusterkit.inspection.activity import Rows
     from clusterkit.store.engine import Row, Transaction
@@ -83,6 +85,20 @@ class TaskFilter(NamedTuple):
     only_active: bool = False
 
 
+class LiveRun(NamedTuple):
+    """What a host says about a task that it works on.
+
+    Attributes:
+        node: The host.
+        age: The seconds since the run has begun.
+        tries: The step, verb, age, earlier failures and `Step.began` of each; the oldest first.
+    """
+
+    node: str
+    age: float
+    tries: Sequence[tuple[str, str, float, int, int]]
+
+
 def select(
     which: TaskFilter,
     last: tuple[str, str, int],
@@ -102,6 +118,22 @@ def select(
     return tasks
 
 
+def with_run(task: dict[str, Any], run: LiveRun) -> dict[str, Any]:
+    """Return a task from `select` with what its host does now."""
+    if task["parked"]:
+        return task
+    step, task = task["step"], task | _run(run)
+    for name, _, age, *_ in run.tries if step else ():
+        if without_passwords(name) == step["name"]:
+            step = task["step"] = _as_running(step, age)
+            if step["name"] == task["running"]["name"]:
+                task["running"] = step
+    is_failing = step and step["state"] in FAILING_STATES
+    if run.tries and task["state"] in OPEN_STATES and not is_failing:
+        task["state"] = "running"
+    return task
+
+
 def count_failing(kind: str, most: int, transaction: Transaction) -> int:
     """Return how many tasks of a kind have a step that is retried, up to `most`."""
     which = TaskFilter(kind, None, only_failed=True)
@@ -109,11 +141,15 @@ def count_failing(kind: str, most: int, transaction: Transaction) -> int:
 
 
 def steps_of(
-    kind: str, key: str, show_error: ShowError, transaction: Transaction
+    runs: Mapping[int, LiveRun],
+    kind: str,
+    key: str,
+    show_error: ShowError,
+    transaction: Transaction,
 ) -> Rows:
     """Return those of an entity's first tasks that have steps, and the number of its tasks.
 
-    The `steps` of a task are the failing ones, the waiting ones and then the latest.
+    The `steps` of a task are the failing ones, the running ones, the waiting ones and then the latest.
     """
     records = _records(TaskFilter(kind, key), ("", "", 0), MAX_ROWS, transaction)
     if (count := len(records)) == MAX_ROWS:
@@ -124,20 +160,46 @@ def steps_of(
         low, high = (rows.id_range if is_whole else rows.open_range)(record[2])
         values = {"kind": kind, "key": key, "low": low, "high": high}
         limit = 2 * MAX_STEPS if is_whole else MAX_ROWS  # a step may have two rows
-        steps = _parsed(transaction.execute(_STEPS, **values, limit=limit))
+        run = runs.get(record[2])
+        steps = _parsed(transaction.execute(_STEPS, **values, limit=limit), run)
         room -= len(steps)
-        steps.sort(key=lambda s: (s.urgency, s.is_open, s.order))
-        latest = sorted(steps[-MAX_ROWS:], key=lambda step: step.order)
+        latest = _foremost(steps, MAX_ROWS)
         if latest or not is_whole:
             listed = [_step(each, show_error) for each in latest]
             more = len(steps) - len(latest) if is_whole else None
-            tasks.append(_task(record, steps) | {"steps": listed, "more": more})
+            tasks.append(_task(record, steps, run) | {"steps": listed, "more": more})
     return tasks, count
 
 
-def ended_step(name: str, step: rows.Step, show_error: ShowError) -> dict[str, Any]:
-    """Return a step of a task that has ended, in the form of `steps_of`."""
-    return _step(_StoredStep(name, is_open=False, header=step), show_error)
+def timeline_of(
+    which: TaskFilter,
+    run: LiveRun | None,
+    show_error: ShowError,
+    transaction: Transaction,
+) -> dict[str, Any] | None:
+    """Return one task with up to `MAX_STEPS` timed `steps`, and whether there are `more`."""
+    for record in _records(which, ("", "", 0), 1, transaction):
+        low, high = rows.id_range(record[2])
+        values = {"kind": which.kind, "key": which.key, "low": low, "high": high}
+        found = transaction.execute(_STEPS, **values, limit=2 * MAX_STEPS)
+        steps = _parsed(found, run, with_cancelled=True)
+        return _task(record, steps, run) | {
+            "steps": [_timed(s, show_error) for s in _foremost(steps, MAX_STEPS)],
+            "more": len(steps) > MAX_STEPS,
+        }
+    return None
+
+
+def ended_steps(
+    data: bytes, show_error: ShowError, *, is_timed: bool = False
+) -> list[dict[str, Any]]:
+    """Return the column `steps` of an outcome, in the form of `steps_of` or `timeline_of`."""
+    steps = []
+    for name, *items in json.loads(data):
+        notes = items.pop() if isinstance(items[-1], dict) else {}
+        step = _StoredStep(name, is_open=False, header=rows.Step(*items).noted(**notes))
+        steps.append((_timed if is_timed else _step)(step, show_error))
+    return steps
 
 
 def rows_after(
@@ -200,23 +262,26 @@ def _open_steps(records: Sequence[Row], transaction: Transaction) -> list[list[R
 
 
 class _StoredStep(NamedTuple):
-    """A row of a step. Its `header` is None if that is damaged."""
+    """A row of a step. Its `header` is None if damaged. It has an `age` during a try."""
 
     name: str
     is_open: bool
     header: rows.Step | None
+    age: float | None = None
 
     @property
     def state(self) -> str:
         if self.header is None:
             return "damaged"
+        if self.age is not None:
+            return "running"
         if self.header.status == rows.OPEN:
             if self.name == rows.STUCK:
                 return "stuck"
             if self.header.is_held:
                 return "held"
             return "retrying" if self.header.is_failing else "waiting"
-        return _FINISHED[self.header.status]
+        return self.header.status.replace(" ", "_")
 
     @property
     def urgency(self) -> int:
@@ -227,36 +292,55 @@ class _StoredStep(NamedTuple):
         return self.header.began if self.header else 0, self.name
 
 
-_URGENCY: Final = {"retrying": 1, "held": 2, "stuck": 3}
-_FINISHED: Final = {
-    rows.DONE: "done",
-    rows.REJECTED: "rejected",
-    rows.FAILED: "failed",
-    rows.TIMED_OUT: "timed_out",
-    rows.CANCELLED: "cancelled",
-}
+_URGENCY: Final = {state: n for n, state in enumerate(("running", *FAILING_STATES), 1)}
 
 
-def _parsed(found: Sequence[Row]) -> list[_StoredStep]:
-    """Return the steps in rows, without those that their task has stopped waiting for."""
+def _parsed(
+    found: Sequence[Row], run: LiveRun | None = None, *, with_cancelled: bool = False
+) -> list[_StoredStep]:
+    """Return the steps in rows, and those that run."""
     steps: dict[str, _StoredStep] = {}
     for id_, data in found:
         (_, name, is_open), header = rows.parse_id(id_), None
         with suppress(DecodeError):  # it is listed as damaged
             header = rows.parse_step(data)
-        is_cancelled = header is not None and header.status == rows.CANCELLED
-        if not is_cancelled and (is_open or name not in steps):
+        if header is not None and header.status == rows.CANCELLED:
+            if with_cancelled and name != rows.STUCK:
+                steps.setdefault(name, _StoredStep(name, is_open=False, header=header))
+        elif is_open or name not in steps:
             steps[name] = _StoredStep(name, is_open, header)
+    for name, verb, age, failures, began in run.tries if run else ():
+        header = steps[name].header if name in steps else None
+        header = header or rows.Step(rows.OPEN, verb, began, tries=failures)
+        if header.is_open and header.tries <= failures:  # or the try has ended since
+            steps[name] = _StoredStep(name, is_open=True, header=header, age=age)
     return list(steps.values())
 
 
-def _task(record: Row, steps: Sequence[_StoredStep]) -> dict[str, Any]:
+def _foremost(steps: Sequence[_StoredStep], most: int) -> list[_StoredStep]:
+    """Return the steps that matter most, in the order in which they began."""
+    ranked = sorted(steps, key=lambda s: (s.urgency, s.age or 0, s.is_open, s.order))
+    return sorted(ranked[-most:], key=lambda step: step.order)
+
+
+def _run(run: LiveRun | None) -> dict[str, Any]:
+    oldest = _parsed((), run._replace(tries=run.tries[:1])) if run else []
+    return {
+        "node": run and run.node,
+        "age": run and run.age,
+        "running": _step(oldest[0], str) if oldest else None,
+    }
+
+
+def _task(
+    record: Row, steps: Sequence[_StoredStep], run: LiveRun | None = None
+) -> dict[str, Any]:
     kind, key, id_, name, task_key, stored, attempt = record
     states, is_parked = {step.state for step in steps}, stored == rows.PARKED
-    if stored != RUNNING and not is_parked:
+    if stored != RUNNING and not is_parked and "stuck" not in states:
         state = stored.replace(" ", "_")
-    elif failing := states & _URGENCY.keys():
-        state = max(failing, key=_URGENCY.__getitem__)
+    elif urgent := states & _URGENCY.keys():
+        state = max(urgent, key=_URGENCY.__getitem__)
     else:
         state = "waiting" if is_parked or "waiting" in states else "running"
     parent = rows.Parent.parse(task_key) if rows.is_child(name) else None
@@ -269,6 +353,7 @@ def _task(record: Row, steps: Sequence[_StoredStep]) -> dict[str, Any]:
         "state": state,
         "parked": is_parked,
         "attempt": attempt,
+        **_run(run),
     } | ({"parent": parent._asdict()} if parent else {})
 
 
@@ -277,7 +362,8 @@ def _step(stored: _StoredStep, show_error: ShowError) -> dict[str, Any]:
     message = step.error_message and show_error(step.error_message)
     name = stored.name.rstrip() if stored.name == rows.STUCK else stored.name
     waits_for = step.notes.get("waits_for") if stored.is_open else None
-    return {
+    error, child = error_line(step.error_type, message) or None, step.notes.get("child")
+    shown = {
         "name": without_passwords(name),
         "verb": step.verb or None,
         "state": stored.state,
@@ -286,10 +372,33 @@ def _step(stored: _StoredStep, show_error: ShowError) -> dict[str, Any]:
         "failures": step.tries,
         "deadline": _time(step.deadline * stored.is_open),
         "next_try": _time(step.retry * stored.is_open),
-        "error": error_line(step.error_type, message) or None,
+        "age": None,
+        "error": None if stored.state == "waiting" else error,
+        "earlier_error": error
+        if stored.state in ("waiting", "done", "timed_out")
+        else None,
         "at": step.notes.get("at"),
         "diverged": "diverged" in step.notes,
         "waits_for": waits_for and without_passwords(waits_for),
+        "child": child and {"entity": without_passwords(child[0]), "name": child[1]},
+    }
+    return shown if stored.age is None else _as_running(shown, stored.age)
+
+
+def _as_running(step: dict[str, Any], age: float) -> dict[str, Any]:
+    over = dict.fromkeys(("error", "next_try", "waits_for"))
+    earlier = step["error"] or step["earlier_error"]
+    return step | over | {"state": "running", "age": age, "earlier_error": earlier}
+
+
+def _timed(stored: _StoredStep, show_error: ShowError) -> dict[str, Any]:
+    """Return a step with its times in seconds since 1970."""
+    step = stored.header or rows.Step("", "", 0)
+    start = step.began / SECOND
+    return _step(stored, show_error) | {
+        "start": start or None,
+        "end": None if stored.is_open else (start + step.took / SECOND) or None,
+        "failed_at": [start + ms / 1000 for ms in step.notes.get("failed", ())],
     }
 
 

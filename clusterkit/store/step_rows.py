@@ -73,6 +73,12 @@ MAX_TYPE: Final = 100
 MAX_MESSAGE: Final = 500
 """The characters that are stored of an error's class and text."""
 
+MAX_LINE: Final = 200
+"""The characters that are stored of an error's file and line, from their end."""
+
+LAST_FAILURES: Final = 10
+"""The failed tries whose times the note `failed` has."""
+
 HEADER_BYTES: Final = 6144
 """The first line of a row is shorter than this, even if JSON escapes each character."""
 

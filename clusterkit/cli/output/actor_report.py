@@ -196,7 +196,7 @@ def _steps(task: Mapping[str, Any], state: str, style: Style) -> str:
             step_title(step),
             step["state"].replace("_", " "),
             time_cell(step["began"]),
-            span_cell(step["seconds"]),
+            span_cell(step.get("age") or step["seconds"]),
             str(step["failures"]),
         ]
         for step in task["steps"]

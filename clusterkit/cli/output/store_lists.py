@@ -5,13 +5,14 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.cli.output.tables import NOTHING, Style, span_cell, table, time_cell
+from clusterkit.text.task_states import current_step
 from clusterkit.text.units import age
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
 _REMINDERS: Final = ("ENTITY", "NAME", "STATE", "DUE", "EVERY", "FAILURES")
-_TASKS: Final = ("ENTITY", "ID", "TASK", "STATE", "STEP", "FAILURES", "NEXT")
+_TASKS: Final = ("ENTITY", "ID", "TASK", "STATE", "STEP", "FAILURES", "NEXT", "AGE")
 _OUTCOMES: Final = ("ENTITY", "ID", "TASK", "OUTCOME", "ENDED")
 _LIMITS: Final = ("NAME", "RUNNING", "WAITING", "OLDEST", "STALLED", "CAPS")
 _LIMIT_KEYS: Final = ("KEY", "RUNNING", "WAITING", "OLDEST", "FIRST")
@@ -55,7 +56,7 @@ def task_list(data: Mapping[str, Any], style: Style) -> str:
     for task in data["tasks"]:
         entity, step, cells = (
             f"{task['kind']}/{task['key']}",
-            task["step"],
+            current_step(task),
             [NOTHING] * 3,
         )
         if step:
@@ -69,6 +70,13 @@ def task_list(data: Mapping[str, Any], style: Style) -> str:
                 notes.append(f"{entity}: {step['name']}: {step_error(step)}")
             if wait := step_wait(step):
                 notes.append(f"{entity}: {step['name']}: {wait}")
+        running = task.get("running")
+        if running and running is not step:
+            notes.append(
+                f"{entity}: {running['name']}: running for {age(running['age'])}"
+            )
+        seconds = (step or task).get("age")
+        cells.append(NOTHING if seconds is None else age(seconds))
         rows.append(
             [entity, str(task["id"]), task_title(task), task_state(task), *cells]
         )
@@ -80,6 +88,15 @@ def task_list(data: Mapping[str, Any], style: Style) -> str:
         "\n".join(notes),
         *ended,
         refused,
+        unanswered_hosts(data),
+    )
+
+
+def unanswered_hosts(data: Mapping[str, Any]) -> str:
+    """Return which hosts have not told their running steps; "" for none."""
+    hosts = ", ".join(data.get("unanswered", ()))
+    return hosts and (
+        f"{hosts}: down, silent or on an earlier release, so its running steps are not known"
     )
 
 
@@ -109,7 +126,9 @@ def task_state(task: Mapping[str, Any]) -> str:
 
 def step_error(step: Mapping[str, Any]) -> str:
     """Return the last error of a step, with its file and line if they are stored."""
-    return ", at ".join(filter(None, (step["error"], step.get("at"))))
+    earlier = step.get("earlier_error")
+    error = f"earlier: {earlier}" if earlier else step["error"]
+    return ", at ".join(filter(None, (error, step.get("at"))))
 
 
 def step_wait(step: Mapping[str, Any]) -> str:

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.errors import ConfigError, Rejected
 from clusterkit.inspection.known_kind import require_known_kind
+from clusterkit.inspection.live_tasks import ask_hosts
 from clusterkit.inspection.outcome_list import select_failed
 from clusterkit.inspection.sender import ask
 from clusterkit.inspection.task_list import TaskFilter, select
@@ -120,10 +121,24 @@ class TasksCommand:
             [row for row in rows[:limit] if row["key"] in keys.get(row["kind"], ())]
             for rows in (found, ended)
         )
+        active = {
+            kind: {t["key"] for t in found if t["kind"] == kind and not t["parked"]}
+            for kind in keys
+        }
+        live = await ask_hosts(
+            self._runtime, self._directory, self._requester, active, self._left() / 2
+        )
+        found = [*map(live.apply, found)]
         hosted = {kind for kind in keys if self._directory.possible_holders(kind)}
         tasks = [t if t["kind"] in hosted else t | {"state": "no_host"} for t in found]
         outcomes = {"outcomes": ended} if which.only_failed else {}
-        return {"tasks": tasks, **outcomes, "refused": refused, "after": after}
+        return {
+            "tasks": tasks,
+            **outcomes,
+            "refused": refused,
+            "unanswered": live.unanswered,
+            "after": after,
+        }
 
     async def _change_one(self) -> int:
         name, number = self._values["of"], self._which.id

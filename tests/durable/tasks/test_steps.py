@@ -11,11 +11,18 @@ import pytest
 import trio
 
 from clusterkit import GenServer, Rejected, StepFailed, TaskRun, call, task
-from clusterkit.entities.durable.tasks import step_function, step_quota, stuck
+from clusterkit.entities.durable.tasks import step_function, step_quota
 from clusterkit.entities.durable.tasks.step_try import current_work
 from clusterkit.errors import ConfigError, DecodeError, TaskGaveUp
 from clusterkit.store.database import Database
-from clusterkit.store.step_rows import FAILING, HEADER_BYTES, Step, parse_step
+from clusterkit.store.step_rows import (
+    FAILING,
+    HEADER_BYTES,
+    LAST_FAILURES,
+    MAX_LINE,
+    Step,
+    parse_step,
+)
 from clusterkit.wire.state import result
 from tests.durable.tasks.sagas import Saga, events, on_both_loops, once
 
@@ -569,7 +576,8 @@ def test_the_longest_header_of_a_step_can_be_read_without_its_result():
         expired=[2**62] * 2,
         origin=[2**32, 1, "f" * 8],
         function="\1" * step_function.MAX_NAME,
-        at="\1" * stuck.MAX_LINE,
+        at="\1" * MAX_LINE,
+        failed=[2**42] * LAST_FAILURES,
     )
     assert parse_step(step.encode()) == step
     assert parse_step(step.encode()[:HEADER_BYTES])._replace(result=step.result) == step

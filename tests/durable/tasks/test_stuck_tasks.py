@@ -117,7 +117,8 @@ async def test_a_cancelled_task_runs_only_its_hook_until_that_works(sim, where):
         await sim.skip(3000)
         await saga.kill()
         [task] = await failed(saga)
-        assert task["state"] == "cancelled"
+        assert task["state"] == "stuck"
+        assert saga.records() == [("work/steps", "cancelled")]
         assert 11 < task["step"]["failures"] < 22
         saga.has_bug = False
         await sim.skip(601)

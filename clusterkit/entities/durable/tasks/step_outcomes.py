@@ -12,7 +12,7 @@ from clusterkit.entities.durable.tasks.step_log import report_changes, report_st
 from clusterkit.entities.durable.tasks.step_quota import refusal_of
 from clusterkit.entities.durable.tasks.step_times import checked_expiry
 from clusterkit.entities.durable.tasks.step_waits import LONGEST_PAUSE, SECOND
-from clusterkit.entities.durable.tasks.task_errors import stored_error
+from clusterkit.entities.durable.tasks.task_errors import stored_error, stored_line
 from clusterkit.entities.retry_pause import retry_pause
 from clusterkit.errors import (
     ConfigError,
@@ -29,6 +29,7 @@ from clusterkit.store.step_rows import (
     CANCELLED,
     DONE,
     FAILED,
+    LAST_FAILURES,
     NEVER,
     OPEN,
     REJECTED,
@@ -139,7 +140,9 @@ def hold(
 def with_error(runner: StepRunner, step: Step, error: BaseException) -> Step:
     """Return a step with one more failed try."""
     error_type, message = stored_error(error, is_secret=runner.is_secret)
-    return step._replace(
+    milliseconds = max(runner.clock.now() - step.began, 0) // 1000
+    failed = [*step.notes.get("failed", ()), milliseconds][-LAST_FAILURES:]
+    return step.noted(at=stored_line(error), failed=failed)._replace(
         tries=step.tries + 1, retry=0, error_type=error_type, error_message=message
     )
 

@@ -92,6 +92,7 @@ class StepRunner:
         restarts: Those of a saga in a simulation; otherwise None.
         is_secret: Whether the task's values and errors stay out of logs.
         holds: The errors of `StepTry.hold` that are not stored yet, by step.
+        open_tries: The tries whose functions run, the oldest first.
         slots: The request of each step that waits for a slot or holds one.
         unused_slots: How often slots were returned, since the entity was too busy.
         stuck_by: The first error of `make_stuck`.
@@ -106,6 +107,7 @@ class StepRunner:
         self.is_secret: bool = is_secret(type(tasks.server), run.name)
         self.holds: dict[str, Exception] = {}
         self.slots: dict[str, StepSlot] = {}
+        self.open_tries: dict[str, StepTry] = {}
         self.unused_slots = 0
         self.stuck_by: BaseException | None = None
         self._trying: dict[str, object] = {}  # the task of each try of a step

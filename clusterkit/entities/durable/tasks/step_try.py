@@ -37,6 +37,8 @@ class StepTry:
         verb: The method of `TaskRun` that runs it.
         number: 1 at first. It rises with each failed try.
         since: The earliest time of the store at which a try may have begun.
+        step_began: The store's time of its step's first try.
+        started: The node's time of this one.
         is_open: Whether the block runs. A task that it has started may outlive it.
         once_ids: See `Turn`.
     """
@@ -49,6 +51,8 @@ class StepTry:
         self.name = name
         self.verb = step.verb
         self.number = step.tries + 1
+        self.step_began = step.began
+        self.started = runner.runtime.now()
         self.since = min(step.began, runner.replay.reached_at[name])
         self.is_open = False
         self.once_ids: set[str] | None = None
@@ -60,6 +64,7 @@ class StepTry:
 
     def __enter__(self) -> Self:
         self.is_open = True
+        self.runner.open_tries[self.name] = self
         _current.set(self)
         begin_work()
         if self.verb != "until":
@@ -76,6 +81,7 @@ class StepTry:
         traceback: TracebackType | None,
     ) -> None:
         self.is_open = False
+        self.runner.open_tries.pop(self.name, None)
         _current.set(None)
         while self._ends:
             with self._logging_errors():

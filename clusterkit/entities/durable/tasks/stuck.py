@@ -15,15 +15,18 @@ from typing import TYPE_CHECKING, Final, Literal
 
 from clusterkit.actors.limits import is_limit_error
 from clusterkit.actors.secrecy import as_logged, is_secret
-from clusterkit.actors.time_limits import raising_line
 from clusterkit.entities.durable.tasks.lifecycle import STUCK_PAUSE, Event
 from clusterkit.entities.durable.tasks.slot_offers import withdraw_all
 from clusterkit.entities.durable.tasks.step_runner import runner_of
 from clusterkit.entities.durable.tasks.step_waits import SECOND
-from clusterkit.entities.durable.tasks.task_errors import is_bug, stored_error
+from clusterkit.entities.durable.tasks.task_errors import (
+    is_bug,
+    stored_error,
+    stored_line,
+)
 from clusterkit.entities.retry_pause import retry_pause
 from clusterkit.errors import DecodeError
-from clusterkit.runtime.faults import error_line, text_of
+from clusterkit.runtime.faults import error_line
 from clusterkit.runtime.process.crash_hints import hint_for
 from clusterkit.runtime.process.task_run import failures_in
 from clusterkit.store.step_rows import NEVER, OPEN, Step
@@ -37,9 +40,6 @@ if TYPE_CHECKING:
 
 BACKOFF_RESET: Final = 3600 * SECOND
 """If a task was last stuck longer ago than this, its pauses begin anew."""
-
-MAX_LINE: Final = 200
-"""The characters that are stored of an error's file and line, from their end."""
 
 
 def bug_of(run: Run) -> BaseException | None:
@@ -98,7 +98,7 @@ def stick(
         last = Step(OPEN, part, now)
     pause = retry_pause(last.tries + 1, activation.runtime.kernel.rng, STUCK_PAUSE)
     is_held = turn.intent is not None and turn.intent.refusal is not None
-    line = raising_line(error)
+    line = stored_line(error)
     error_type, message = stored_error(error, is_secret=is_secret(cls, name))
     turn.after_undo(partial(setattr, record, "stuck", record.stuck))
     step = record.stuck = Step(
@@ -110,7 +110,7 @@ def stick(
         error_type=error_type,
         error_message=message,
     ).noted(
-        at=line and text_of(line[-MAX_LINE:]),
+        at=line,
         node=tasks.recovery.node_id,
         diverged=_has_diverged(record) or None,
     )

@@ -10,7 +10,7 @@ from clusterkit.actors.secrecy import is_secret
 from clusterkit.entities.durable.tasks.task_result import Result, failure_of
 from clusterkit.store.schema import OUTCOMES
 from clusterkit.store.statements import CommitStatement, matching_ctids, to_json
-from clusterkit.store.step_rows import CANCELLED
+from clusterkit.store.step_rows import CANCELLED, Step
 
 if TYPE_CHECKING:
     from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
@@ -128,4 +128,9 @@ def _last_steps(record: TaskRecord) -> list[list[object]]:
     }
     steps = reversed((record.steps | left).items())
     last = nlargest(LAST_STEPS, steps, key=lambda item: item[1].began)
-    return [[name, *step.header] for name, step in reversed(last)]
+    return [[name, *step.header, *_shown_notes(step)] for name, step in reversed(last)]
+
+
+def _shown_notes(step: Step) -> list[dict[str, object]]:
+    notes = {n: step.notes[n] for n in ("at", "child", "failed") if n in step.notes}
+    return [notes] if notes else []

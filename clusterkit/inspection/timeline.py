@@ -1,0 +1,46 @@
+"""The operation `timeline`: the steps of one task with their times, for the dashboard."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from clusterkit.actors.secrecy import is_secret
+from clusterkit.entities.reminders.schedule import SECOND
+from clusterkit.errors import BadArguments
+from clusterkit.inspection.live_tasks import runs_of
+from clusterkit.inspection.outcome_list import ended_timeline
+from clusterkit.inspection.task_list import TaskFilter, timeline_of
+from clusterkit.runtime.redaction import redact
+from clusterkit.text.passwords import HIDDEN
+
+if TYPE_CHECKING:
+    from clusterkit.inspection.request import InspectionRequest
+    from clusterkit.inspection.task_list import LiveRun, ShowError
+    from clusterkit.store.engine import Transaction
+
+
+async def timeline(request: InspectionRequest, id: object) -> dict[str, Any] | None:
+    """Return a task or its outcome with its `steps`; None if the store has neither."""
+    if type(id) is not int or not 0 < id < 1 << 63:
+        raise BadArguments("the id of a task is needed")
+    hides = is_secret(request.hosted_kind().cls, None)
+    work = partial(
+        _read,
+        TaskFilter(request.kind_name, request.key, id),
+        runs_of(request, request.key).get(id),
+        lambda text: HIDDEN if hides else redact(request.runtime, text),
+    )
+    return await request.store.database().read_in_background(work)
+
+
+def _read(
+    which: TaskFilter,
+    run: LiveRun | None,
+    show_error: ShowError,
+    transaction: Transaction,
+) -> dict[str, Any] | None:
+    task = timeline_of(which, run, show_error, transaction)
+    task = task or ended_timeline(which, show_error, transaction)
+    [(now,)] = transaction.execute("select {wall}")
+    return task and task | {"now": now / SECOND}

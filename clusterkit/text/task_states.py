@@ -1,0 +1,25 @@
+"""The words for the states of durable tasks and steps, in commands, pages and metrics."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+FAILING_STATES: Final = ("retrying", "held", "stuck")
+"""The most urgent is last."""
+
+OPEN_STATES: Final = ("running", "waiting", *FAILING_STATES)
+STEP_OUTCOMES: Final = ("done", "rejected", "failed", "timed_out")
+STEP_STATES: Final = (*OPEN_STATES, *STEP_OUTCOMES, "cancelled", "damaged")
+TASK_STATES: Final = (*OPEN_STATES, "cancelled", "gave_up", "no_host")
+OUTCOMES: Final = ("done", "cancelled", "failed")
+
+
+def current_step(task: Mapping[str, Any]) -> dict[str, Any] | None:
+    """Return the step of a listed task that fails, or else runs, or else waits."""
+    step: dict[str, Any] | None = task.get("step")
+    if step and step["state"] in FAILING_STATES:
+        return step
+    return task.get("running") or step
