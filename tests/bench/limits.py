@@ -196,15 +196,17 @@ def two_hosts(server, system="clusterkit", **options):
 
 
 def jobs_rows(server, options):
+    jobs, figures = round(1500 * options.scale), "{:,.0f} ({:.2f} ms each)".format
     for slots in 10, 100:
         with two_hosts(server, concurrency=slots) as hosts:
-            ours, cpu, _ = hosts.run(round(1500 * options.scale))
-        yield f"jobs a second through {slots} slots", f"{ours:,.0f} ({cpu:.2f} ms each)"
+            ours, cpu, _ = hosts.run(jobs)
+        yield f"jobs a second through {slots} slots", figures(ours, cpu)
         theirs = []
         for polling in options.polling:
             with two_hosts(server, "dbos", concurrency=slots, polling=polling) as hosts:
-                theirs.append(hosts.run(round(300 * options.scale))[0])
-            yield f"DBOS, polling every {polling * 1000:g} ms", f"{theirs[-1]:,.0f}"
+                speed, cpu, _ = hosts.run(jobs)
+            theirs.append(speed)
+            yield f"DBOS, polling every {polling * 1000:g} ms", figures(speed, cpu)
         if theirs:
             yield "as a multiple of DBOS's best", f"{ours / max(theirs):.1f}"
 
