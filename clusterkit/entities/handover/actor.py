@@ -11,10 +11,11 @@ not taken yet, although its entity has stopped.
 
 from __future__ import annotations
 
+from contextlib import suppress
 from math import inf
 from typing import TYPE_CHECKING, Any, ClassVar, Final
 
-from clusterkit.actors.handlers import call
+from clusterkit.actors.handlers import call, cast
 from clusterkit.actors.server import GenServer
 from clusterkit.cluster.gossip.member_actor import NotHeard
 from clusterkit.entities.handover.protocol import (
@@ -105,12 +106,13 @@ class HandoverActor(GenServer):
             if type(name) is str and self._host.durables is not None:
                 self._host.durables.posts.wake_here(name)
 
-    @call
+    @cast
     async def grant(self, slots: Any) -> None:
         """Let steps run, since the caller has stored that they hold their slots."""
-        self._check_sender(slots)
-        if self._host.durables is not None:
-            self._host.durables.limits.take_grants(slots)
+        with suppress(NotHeard):  # a cast has no answer
+            self._check_sender(slots)
+            if self._host.durables is not None:
+                self._host.durables.limits.take_grants(slots)
 
     def _check_sender(self, batch: Any) -> str:
         """Return the node that has sent a batch. It need not be known as a member yet.

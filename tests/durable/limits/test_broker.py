@@ -45,6 +45,19 @@ async def test_a_slot_whose_row_is_gone_is_lost(sim):
 
 
 @once
+async def test_only_another_host_grants_a_slot(sim):
+    a, b = await two_hosts(sim)
+    await reach("held", a, 1)
+    slot = await reach("waiting", b, 2)
+    [(expires,)] = sim.store(STORE).execute("select max(expires) from ck_wait")
+    grants = [[*slot.request.waiter, slot.request.owner, expires]]
+    for sender, state in (b, "waiting"), (a, "held"):
+        await sender.cast("_entities@b", "grant", grants)
+        await trio.sleep(1)
+        assert slot.state == state
+
+
+@once
 async def test_a_grant_that_comes_after_its_lease_starts_nothing(sim):
     a, b = await two_hosts(sim)
     await reach("held", a, 1)

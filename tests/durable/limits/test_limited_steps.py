@@ -1,6 +1,8 @@
 """A step with a limit: when it takes a slot, how it waits, and when it returns the slot."""
 
 import asyncio  # noqa: TID251
+import gc
+import weakref
 from functools import partial
 
 import pytest
@@ -92,6 +94,24 @@ async def test_the_branches_of_a_parked_task_share_the_slots(sim, loop):
     await trio.sleep(25)
     assert (len(jobs.calls), jobs.parked_keys()) == (2, ["k"])
     assert sorted(await jobs.drain(40)) == [*"abcde"]
+
+
+@once
+async def test_a_run_is_freed_without_the_garbage_collector(sim):
+    async def script(entity, run):
+        runners.append(weakref.ref(run.steps))
+        await jobs.step(entity, run)
+
+    jobs, runners, collects = Jobs(is_saga=False), [], gc.isenabled()
+    jobs.script = script
+    gc.disable()
+    try:
+        await jobs.line_up(sim, "a")
+        await jobs.drain()
+        assert [runner() for runner in runners] == [None, None]
+    finally:
+        if collects:
+            gc.enable()
 
 
 @once

@@ -22,7 +22,6 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from clusterkit.entities.durable.limits.broker import Broker
-    from clusterkit.runtime.runtime import Runtime
     from clusterkit.store.limits.rows import Wait
 
 TIMEOUT: Final = LEASE / 1e6
@@ -44,12 +43,9 @@ def deliver(broker: Broker, served: Iterable[Wait], *, is_certain: bool) -> None
     broker.take_grants(grants.pop(runtime.name, []))
     for node, items in grants.items():
         for start in range(0, len(items), MAX_KEYS):
-            runtime.spawn(_grant, runtime, node, items[start : start + MAX_KEYS])
-
-
-async def _grant(runtime: Runtime, node: str, grants: list[Any]) -> None:
-    with suppress(ClusterError):  # the steps get offers when their leases end
-        await runtime.call(node, ENTITIES, "grant", (grants,), {}, TIMEOUT)
+            args = (items[start : start + MAX_KEYS],)
+            with suppress(ClusterError):  # the steps get offers when their leases end
+                runtime.cast_nowait(node, ENTITIES, "grant", args, {})
 
 
 async def _offer(broker: Broker, wait: Wait) -> None:

@@ -30,7 +30,7 @@ class Slot:
         self, broker: Broker, request: Request, on_change: Callable[[], object]
     ) -> None:
         self._broker = broker
-        self._on_change = on_change
+        self._on_change: Callable[[], object] | None = on_change
         self.request = request
         self.state: State = "asking"
         self.deadline = -inf
@@ -64,10 +64,11 @@ class Slot:
             self._broker.forget(self)
             self._broker.send(self.request, is_urgent=not self.is_pending)
         self.state = "closed"
+        self._on_change = None  # a reference cycle, which would keep the whole run
 
     def become(self, state: State) -> None:
         """Change the state, and tell the step."""
-        if state != self.state:
+        if state != self.state and self._on_change:
             self.state = state
             self.request = self.request._replace(
                 action="ask" if self.is_pending else "renew", is_first=False

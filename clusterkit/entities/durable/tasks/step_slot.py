@@ -133,7 +133,8 @@ class StepSlot:
         runtime.timers.call_after(JOB_CHECK, partial(self._close_after_jobs, warn_at))
 
     def _on_change(self) -> None:
-        self._runner.waits.wake_step(self._name)
+        if not self._slot.is_pending or self._is_noted:  # it may go on, or park
+            self._runner.waits.wake_step(self._name)
         if self._slot.state == "lost" and self._has_started:
             self._report("slot_lost")
             self._restart_task()
