@@ -242,8 +242,9 @@ class TaskRun:
     ) -> Any:
         """Wait until a condition returns a true value; store and return that value.
 
-        The condition runs in a turn of its own: at first, and after each change of the state
-        or a log. It can miss what holds for only a few turns, so keep the fact in the state.
+        The condition runs in a turn: at first, and after each change of the state or a log.
+        It may run twice for one change, so it must have no effect outside of its entity's state.
+        It can miss what holds for only a few turns, so keep the fact in the state.
         It may consume the fact, as by `pop`. A turn with a false value is undone, also one
         with `0` or `""`. A `LookupError`, such as a `KeyError`, counts as a false value.
         Any other error is a failed try, as in `update`, and puts the timeout off.

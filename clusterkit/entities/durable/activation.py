@@ -178,7 +178,7 @@ class DurableActivation(Activation):
                 resumption.request_recovery(self.tasks)
             raise
         finally:
-            self._leave(turn)
+            self.leave(turn)
         if recovery is not None:
             remove_orphans(self, loaded)
             self._wake_conditions(turn)
@@ -274,7 +274,7 @@ class DurableActivation(Activation):
         await self.wait_for_room()
 
     def begin(self, record: Record | None = None, origin: Any = None) -> Turn:
-        """Begin a turn in the entity's task; `end` must follow."""
+        """Begin a turn in the entity's task; `end` or `leave` must follow."""
         turn = Turn(self, record, origin)
         if record is not None and origin is not None:
             handler = self.server._clusterkit_handlers.get(record[m.EVENT])  # noqa: SLF001
@@ -292,7 +292,7 @@ class DurableActivation(Activation):
 
     def end(self, turn: Turn) -> None:
         """Pass a turn to the gate. If it has crashed, restart the entity."""
-        self._leave(turn)
+        self.leave(turn)
         turn.error = None  # its traceback holds the frames of the handler
         if self.kind.has_tasks:
             self._wake_conditions(turn)
@@ -306,7 +306,8 @@ class DurableActivation(Activation):
         if (tasks := self.tasks) is not None:
             tasks.parking.wake_for(turn)
 
-    def _leave(self, turn: Turn) -> None:
+    def leave(self, turn: Turn) -> None:
+        """End a turn without the gate. Nothing that it has seen may leave the entity."""
         turn.has_ended, self.turn, self.mailbox.on_post = True, None, None
         current_turn.set(None)
 
@@ -553,7 +554,7 @@ class DurableActivation(Activation):
     def _abort_turn(self) -> None:
         """Give up a turn that an error has kept from its `end`."""
         if (turn := self.turn) is not None:
-            self._leave(turn)
+            self.leave(turn)
             turn.drop_effects()
             self.gate.refuse_turn(turn, self.gate.not_saved())
 

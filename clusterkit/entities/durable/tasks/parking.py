@@ -13,6 +13,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from clusterkit.entities.durable.tasks import attempts
+from clusterkit.entities.durable.tasks.conditions import Conditions
 from clusterkit.entities.durable.tasks.lifecycle import (
     Event,
     State,
@@ -24,8 +25,6 @@ from clusterkit.store.log_rows import MOVED
 from clusterkit.store.step_rows import OPEN
 
 if TYPE_CHECKING:
-    import trio
-
     from clusterkit.entities.durable.activation import DurableActivation
     from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
     from clusterkit.entities.durable.tasks.task_record import TaskRecord
@@ -36,20 +35,20 @@ class Parking:
     """Parks and wakes the tasks of one activation.
 
     Attributes:
-        conditions: The events that the next change sets; one for each condition in memory.
+        conditions: Those that wait in memory.
         selected: The tasks to park, each with the time when its first wait ends.
         rewriting: The turn that is about to end, if it writes the state without a change.
     """
 
     def __init__(self, activation: DurableActivation) -> None:
-        self.conditions: dict[trio.Event, None] = {}
+        self.conditions = Conditions(activation)
         self.selected: dict[TaskRecord, int] = {}
         self.rewriting: Turn | None = None
         self._activation = activation
         self._parked: list[TaskRecord] = []  # only those with a condition
 
     def __repr__(self) -> str:
-        return f"<Parking conditions={len(self.conditions)} parked={len(self._parked)}>"
+        return f"<Parking parked={len(self._parked)}>"
 
     def load(self) -> None:
         """Note the loaded tasks that a change has to unpark."""
@@ -65,7 +64,7 @@ class Parking:
 
     def keeps_entity(self) -> bool:
         """Return whether there is a task that is not parked, and cannot be parked now."""
-        return not all(
+        return bool(self.conditions.unchecked) or not all(
             record.is_parked
             or ((runner := runner_of(record.run)) and runner.waits.may_park)
             for record in tasks_of(self._activation).records
@@ -75,7 +74,9 @@ class Parking:
         """Choose the tasks to park, before the idle entity cancels them."""
         runners = filter(None, map(runner_of, tasks_of(self._activation).runs))
         self.selected = {
-            one.record: one.waits.due for one in runners if one.waits.may_park
+            one.record: one.waits.due
+            for one in runners
+            if one.waits.may_park and not self.conditions.unchecked
         }
 
     def park(self, turn: Turn, record: TaskRecord) -> None:
@@ -105,9 +106,7 @@ class Parking:
         ):
             return
         self.selected = {}  # a last hook may end a wait while the entity stops
-        conditions, self.conditions = self.conditions, {}
-        for changed in conditions:
-            changed.set()
+        self.conditions.note_change()
         parked, self._parked = self._parked, []
         for record in parked:
             if record.status.state is State.PARKED:  # it may have got stuck since

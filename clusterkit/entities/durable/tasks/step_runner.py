@@ -30,6 +30,7 @@ from clusterkit.actors.secrecy import is_secret
 from clusterkit.entities.durable.tasks import step_outcomes
 from clusterkit.entities.durable.tasks.cancelled_steps import CancelledSteps
 from clusterkit.entities.durable.tasks.children.child_step import ChildStep
+from clusterkit.entities.durable.tasks.conditions import Condition, is_missing_fact
 from clusterkit.entities.durable.tasks.delayed_steps import DelayedSteps
 from clusterkit.entities.durable.tasks.divergence import DivergenceCheck
 from clusterkit.entities.durable.tasks.expired_timers import ExpiredTimers
@@ -211,7 +212,7 @@ class StepRunner:
             while name not in self.record.steps:
                 await self._pause(name)
                 step = self.waits.current(name, "update")
-                await self._try_in_turn(name, step, function, args, trio.Event())
+                await self._try_in_turn(name, step, function, args)
             return await self._result(name, "update", function)
 
     async def until(
@@ -222,14 +223,15 @@ class StepRunner:
         name = await self._admit(name, condition)
         with self._verb(name):
             await self._begin(name, "until")
-            while name not in self.record.steps:
-                step, changed = self.waits.current(name, "until", expiry), trio.Event()
-                try:
-                    await self._try_in_turn(name, step, condition, (), changed)
+            watched = Condition(condition)
+            try:
+                while name not in self.record.steps:
+                    step = self.waits.current(name, "until", expiry)
+                    await self._try_in_turn(name, step, condition, (), watched)
                     if name not in self.record.steps:
-                        await self.waits.wait(name, changed)
-                finally:
-                    self.tasks.parking.conditions.pop(changed, None)
+                        await self.waits.wait(name, watched.woken)
+            finally:
+                self.tasks.parking.conditions.discard(watched)
             return await self._result(name, "until", condition)
 
     async def sleep(self, name: str, duration: object) -> None:
@@ -475,10 +477,9 @@ class StepRunner:
         step: Step,
         function: Callable[..., Any],
         args: Sequence[Any],
-        changed: trio.Event,
+        condition: Condition | None = None,
     ) -> None:
-        """Try an update or a condition. After a condition, a change sets `changed`."""
-        is_condition = step.verb == "until"
+        """Try an update or a condition. A condition that is not over then awaits a change."""
         stored = self.record.open_steps.get(name)
         # A new deadline is stored only if it comes from a steady time.
         is_valid = self.clock.is_steady or stored is not None or not step.deadline
@@ -497,12 +498,11 @@ class StepRunner:
                 step_outcomes.save(self, name, waiting._replace(status=TIMED_OUT), turn)
             elif waiting != self.record.open_steps.get(name):
                 step_outcomes.save(self, name, waiting, turn)
-            if (
-                is_condition
-                and name in self.waits.open
-                and name not in self.record.steps
-            ):
-                self.tasks.parking.conditions[changed] = None
+            if condition and name in self.waits.open:
+                self.tasks.parking.conditions.discard(condition)
+                if name not in self.record.steps:
+                    false_try = StepTry(self, name, step) if outcome is None else None
+                    self.tasks.parking.conditions.add(condition, false_try)
 
         await StepTurn(self, conclude).call(
             partial(self._call, name, step, function, args)
@@ -518,9 +518,9 @@ class StepRunner:
             try:
                 value = await result_of(function(*self._for_try(args)))
             except LookupError as error:
-                if not is_condition or isinstance(error, Rejected):
+                if not (is_condition and is_missing_fact(error)):
                     raise
-                value = None  # the fact is not there yet
+                value = None
             if is_condition and not value:
                 return None
             result = codec.encode(value)
