@@ -114,5 +114,14 @@ OPERATIONS: Final = {
     "repair_task": Operation(
         "inspection.task_repair:repair_task", "entity", changes=True, feature="steps"
     ),
+    **{
+        name: Operation(
+            f"inspection.group_operations:{name}",
+            "kind",
+            changes=name == "repair_group",
+            feature="groups of tasks",
+        )
+        for name in ("task_groups", "group_tasks", "repair_group")
+    },
     "end": Operation("inspection.ending:end", "entity", changes=True),
 }

@@ -98,6 +98,15 @@ async def ask(
         pause = min(2 * pause, LONGEST_PAUSE)
 
 
+def cause_of(error: ClusterError | None) -> str:
+    """Return the text of an error without the call that has failed."""
+    return (
+        str(error).removeprefix(f"{error.to} {error.event}: ")
+        if isinstance(error, CallError)
+        else str(error)
+    )
+
+
 class _Route:
     """The tries of one request."""
 

@@ -91,7 +91,8 @@ async def test_they_show_errors_and_steps_but_no_secrets(foo, at_foo):
     assert [(s["name"], s["state"]) for s in failed.pop("steps")] == [
         ("reserve", "done")
     ]
-    assert (await at_foo("tasks", "--failed")).data["outcomes"] == [failed]
+    [listed] = (await at_foo("tasks", "--failed")).data["outcomes"]
+    assert listed == failed | {"group": listed["group"]}
     await place(foo, "a", error=f"\0{HOSTILE}", name="odd")
     for words in ("show", "order/a"), ("tasks", "--failed"):
         text = (await at_foo(*words, terminal=True)).out

@@ -338,7 +338,7 @@ async def test_middleware_guards_each_action(foo, at_foo, guard):
         assert (await at_foo("tasks", action, "--of", "order/bad1")).status == 1
     partly = await at_foo("tasks", "retry", "--of", "order")
     assert partly.status == 1
-    assert "tried again: 1; 1 not" in partly.json["error"]["message"]
+    assert "again: 1; some of order are left out" in partly.json["error"]["message"]
     for guard.refused in ("order", "inspect:cancel_tasks", "call"):
         assert (await at_foo("tasks", "cancel", "--of", "order/bad2")).status == 1
     assert [each["state"] for each in await stored_tasks(foo)] == ["retrying"] * 2

@@ -1,4 +1,4 @@
-"""Changes of `posts` and `reminders` that take several requests.
+"""Forms of `posts`, `tasks` and `reminders` that take several requests.
 
 A node changes only so many rows for one request. The command line asks until none is left.
 """
@@ -29,6 +29,10 @@ async def ask_until_done(
     Raises:
         Incomplete: Only a part of the work is done.
     """
+    if command.view is View.TASKS:
+        from clusterkit.cli.tasks.dispatch import carry_out_tasks
+
+        return await carry_out_tasks(ask, values, output)
     action = values.get("action")
     if command.view is View.POSTS and action in ("retry", "drop"):
         return await _change_posts(ask, values, output)

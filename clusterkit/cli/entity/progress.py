@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import sys
 from collections import Counter
-from shutil import get_terminal_size
-from time import monotonic
 from typing import TYPE_CHECKING, Any, Final, Self
 
 from clusterkit.cli.errors import Incomplete
+from clusterkit.cli.output.status_line import StatusLine
 from clusterkit.errors import ClusterError
 
 if TYPE_CHECKING:
@@ -17,11 +15,8 @@ if TYPE_CHECKING:
 MOST_NAMED: Final = 100
 """Failures that an action names. It counts the others."""
 
-REDRAW: Final = 0.2
-"""Seconds between two updates of the line."""
 
-
-class Progress:
+class Progress(StatusLine):
     """Counts outcomes by name, and shows them in one line if stderr is a terminal.
 
     If its block ends by an error or Ctrl-C, it notes how far the action has come.
@@ -33,21 +28,18 @@ class Progress:
     Attributes:
         counts: How many there are of each outcome.
         total: What their sum will be; 0 if that is unknown.
-        is_shown: Whether it draws its line.
     """
 
     def __init__(
         self, invocation: Invocation, outcomes: tuple[str, ...], if_stopped: str
     ) -> None:
+        super().__init__()
         self.counts = Counter(dict.fromkeys((*outcomes, "failed"), 0))
         self.total = 0
-        self.is_shown = sys.stderr.isatty()
         self._invocation = invocation
         self._if_stopped = if_stopped
         self._failures: list[dict[str, Any]] = []
         self._warnings: dict[str, int] = {}  # how often each has been repeated
-        self._drawn = 0  # columns
-        self._due = 0.0
 
     def __str__(self) -> str:
         counts = [counted(n, name) for name, n in self.counts.items() if n]
@@ -57,7 +49,7 @@ class Progress:
         return self
 
     def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
-        self._draw("")
+        self.close()
         for text, count in self._warnings.items():
             if count:
                 self._invocation.output.note(f"and {count:,} more like this: {text}")
@@ -74,12 +66,6 @@ class Progress:
             done = self.counts.total()
             self.show(f"{done * 100 // self.total}% of {self}" if self.total else self)
 
-    def show(self, text: object) -> None:
-        """Replace the line by a text, at most every `REDRAW` seconds."""
-        if self.is_shown and (now := monotonic()) >= self._due:
-            self._due = now + REDRAW
-            self._draw(f"{text} ...")
-
     def fail(self, place: str, error: str, **fields: Any) -> None:
         """Count a failure, and name it at once.
 
@@ -90,7 +76,7 @@ class Progress:
         """
         if len(self._failures) < MOST_NAMED:
             self._failures.append({**fields, "error": error})
-            self._draw("")
+            self.close()
             self._invocation.output.note(f"{place}: {error}")
         self.add("failed")
 
@@ -99,7 +85,7 @@ class Progress:
         if text not in self._warnings and len(self._warnings) >= MOST_NAMED:
             text = "there is a warning beyond those that are shown"
         if text not in self._warnings:
-            self._draw("")
+            self.close()
             self._invocation.output.note(f"{place}: {text}")
         self._warnings[text] = self._warnings.get(text, -1) + 1
 
@@ -131,13 +117,6 @@ class Progress:
             raise Incomplete(text, data)
         if on_stdout:
             invocation.report(data, text)
-
-    def _draw(self, text: str) -> None:
-        if text or self._drawn:
-            text = text[: get_terminal_size().columns - 1]
-            sys.stderr.write(f"\r{text:{self._drawn}}\r")
-            sys.stderr.flush()
-            self._drawn = len(text)
 
 
 def counted(count: int, name: str) -> str:

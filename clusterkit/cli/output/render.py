@@ -20,9 +20,9 @@ from clusterkit.cli.output.store_lists import (
     lock_list,
     post_list,
     reminder_list,
-    task_list,
 )
 from clusterkit.cli.output.tables import NOTHING, Style, fits, table
+from clusterkit.cli.output.task_groups import tasks_text
 from clusterkit.frozen import frozen
 from clusterkit.names import NodeInfo
 from clusterkit.node.commands.spec import View
@@ -386,7 +386,7 @@ _VIEWS: Final[dict[View, Callable[[Result], str]]] = {
     View.ENTITIES: _entities,
     View.POSTS: lambda result: post_list(result.data, result.style),
     View.REMINDERS: lambda result: reminder_list(result.data, result.style),
-    View.TASKS: lambda result: task_list(result.data, result.style),
+    View.TASKS: lambda result: tasks_text(result.data, result.style),
     View.JOBS: lambda result: job_list(result.data, result.style),
     View.LIMITS: lambda result: limit_list(result.data, result.style),
     View.LOCKS: lambda result: lock_list(result.data, result.style),

@@ -43,7 +43,7 @@ def reminder_list(data: Mapping[str, Any], style: Style) -> str:
         for each in data["reminders"]
     ]
     listed = table(_REMINDERS, rows, style, numbers=("FAILURES",))
-    refused = _refused(data)
+    refused = refusals(data)
     return _page(data, listed if rows else "" if refused else "no reminders", refused)
 
 
@@ -80,7 +80,7 @@ def task_list(data: Mapping[str, Any], style: Style) -> str:
         rows.append(
             [entity, str(task["id"]), task_title(task), task_state(task), *cells]
         )
-    listed, refused = table(_TASKS, rows, style, numbers=("FAILURES",)), _refused(data)
+    listed, refused = table(_TASKS, rows, style, numbers=("FAILURES",)), refusals(data)
     ended = _outcome_parts(data.get("outcomes", ()), style)
     return _page(
         data,
@@ -145,7 +145,8 @@ def step_title(step: Mapping[str, Any]) -> str:
     )
 
 
-def _refused(data: Mapping[str, Any]) -> str:
+def refusals(data: Mapping[str, Any]) -> str:
+    """Return what a list has left out; "" for nothing."""
     return "\n".join(f"{r['kind']}: left out: {r['error']}" for r in data["refused"])
 
 
@@ -161,7 +162,7 @@ def limit_list(data: Mapping[str, Any], style: Style) -> str:
         listed,
         table(_LIMIT_KEYS, keys, style, numbers=numbers) if keys else "",
         table(_HOLDERS, holders, style) if holders else "",
-        _refused(data),
+        refusals(data),
         "there are more; raise --limit, or choose keys with --prefix" * data["more"],
     )
     return "\n\n".join(filter(None, parts))

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
-from clusterkit.errors import CallError, ClusterError, Rejected
-from clusterkit.inspection.sender import EarlierRelease, ask
+from clusterkit.errors import Rejected
+from clusterkit.inspection.sender import EarlierRelease, ask, cause_of
 from clusterkit.node.multi_call import gather
 
 if TYPE_CHECKING:
@@ -82,12 +82,3 @@ class Admission(NamedTuple):
                 f"middleware cannot be asked about {subject}; upgrade one of them"
             ) from error
         return refused
-
-
-def cause_of(error: ClusterError | None) -> str:
-    """Return the text of an error without the call that has failed."""
-    return (
-        str(error).removeprefix(f"{error.to} {error.event}: ")
-        if isinstance(error, CallError)
-        else str(error)
-    )

@@ -173,7 +173,8 @@ def _as_call(name: str, values: Mapping[str, Any]) -> tuple[str, str] | None:
         is_for_edit = action == "show" and values.get("is_for_edit")
         return _with_slash(values["name"]), "edit" if is_for_edit else action
     if name in ("reminders", "tasks") and action != "list":
-        return _with_slash(str(values.get("of") or "")), f"{action}_{name}"
+        target = values.get("of") or values.get("among") or ""
+        return _with_slash(str(target)), f"{action}_{name}"
     if name == "jobs" and action != "list":
         return str(values.get("name") or ""), f"{action}_job"
     return None

@@ -95,7 +95,7 @@ REMINDERS: Final = Command(
 
 TASKS: Final = Command(
     name="tasks",
-    help="List the durable tasks; retry their failing steps now, or cancel one.",
+    help="Show the durable tasks in groups; list, retry or cancel them.",
     data='`{"action", "tasks", "refused", "after"}`; `tasks` is a list of `{"kind", "key", '
     '"id", "name", "task_key", "state", "parked", "attempt", "step"}`; `state` is `running`, '
     "`waiting`, `retrying`, `held`, `stuck` or `no_host`, or `cancelled` or `gave_up` until the hook has run; "
@@ -108,31 +108,60 @@ TASKS: Final = Command(
     "number of tasks. A list with `--failed` also has `outcomes`: the tasks that have ended as "
     'failed in the last 30 days, as `{"kind", "key", "id", "name", "task_key", "outcome", '
     '"at", "error"}`, with `parent` for a child. '
-    "They begin on the last page of `tasks`, and `--limit` counts for each list",
+    "They begin on the last page of `tasks`, and `--limit` counts for each list. "
+    'Each task and outcome has the id of its `group`. For `groups` `{"action", "groups", '
+    '"more", "all", "refused", "unanswered"}`; a group is `{"group", "kind", "name", "state", '
+    '"verb", "step", "error", "example", "at", "waits_for", "slow", "count", "more", "oldest", '
+    '"age", "oldest_entity", "oldest_id", "entities", "more_entities", "parents", '
+    '"more_parents"}`; `entities` and `parents` are the five with most tasks, as `{"entity", '
+    '"count"}`; `age` is the seconds of the longest running try; `more` says that not all '
+    "tasks are counted",
     example=("tasks retry --of order/17", "1 task is tried again"),
-    arguments=(_action("retry", "cancel"),),
+    arguments=(
+        replace(
+            _action("groups", "retry", "cancel"),
+            help="By default `groups` on a terminal, and else `list`.",
+        ),
+    ),
     actions={
         "list": Action(
             "List tasks, in the order of kind, key and id.",
             "--failed",
             "It shows no arguments or results. Without `--of` it leaves out what "
             "middleware refuses, and says so.",
-            takes=("failed", "active", "limit", "after"),
+            takes=("group", "failed", "active", "limit", "after"),
+            only_reads=True,
+        ),
+        "groups": Action(
+            "Count tasks by kind, task, state, step and error; failing ones first.",
+            "--failed",
+            "Ids in names and errors do not split a group. Steps that have run for a minute "
+            "get their own group, marked `slow`. Without `--all` it counts only the first "
+            "1,000 parked tasks that wait, and 10,000 that have ended as failed.",
+            takes=("failed", "active", "all"),
             only_reads=True,
         ),
         "retry": Action(
             "End the pauses of failing steps and stuck tasks.",
             "--of order",
-            "It needs `--of`. With `--id` it also ends a pause between attempts. It works "
-            "for half of `--timeout`, and exits with 1 if tasks are left. A held step runs again. "
+            "It needs `--group` or `--of`. With `--id` it also ends a pause between attempts. It "
+            "waits a minute for a host that does not answer, and exits with 1 if tasks are left. A held step runs again. "
             "A saga that has diverged takes its new path, but only if `--of` names its entity.",
-            takes=("after",),
+            takes=(
+                "group",
+                "after",
+            ),
         ),
         "cancel": Action(
-            "Cancel a task. Its hook runs, and no step is undone.",
+            "Cancel tasks. Their hooks run, and no step is undone.",
             "--of order/17",
-            "It needs `--of` with an entity, and `--id` if that has several tasks.",
-            takes=("yes",),
+            "It needs `--of` with an entity, and `--id` if that has several tasks. "
+            "With `--group`, or `--of` and `--all`, it cancels many, and waits as `retry` does.",
+            takes=(
+                "group",
+                "all",
+                "yes",
+            ),
             question="Cancel the task of {}?",
         ),
     },
@@ -151,6 +180,17 @@ TASKS: Final = Command(
         ),
         Option(
             flags=("--active",), name="active", help="Only tasks that are not parked."
+        ),
+        Option(
+            flags=("--group",),
+            name="group",
+            help="Only the tasks of this group.",
+            kind=Kind.WORD,
+        ),
+        Option(
+            flags=("--all",),
+            name="all",
+            help="Count all tasks, or cancel all of `--of`.",
         ),
         YES,
         *PAGE_OPTIONS,

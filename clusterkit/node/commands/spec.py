@@ -99,7 +99,7 @@ class View(Enum):
     ENTITY = "a table of keys, a stored state, or what was changed"
     POSTS = "a table of posts, and their errors"
     REMINDERS = "a table of reminders"
-    TASKS = "a table of tasks, and their errors"
+    TASKS = "groups of tasks, or a table of tasks and their errors"
     JOBS = "a table of jobs, and their errors"
     LOCKS = "a table of locks"
     LIMITS = "a table of limits; for one limit also its keys and holders"

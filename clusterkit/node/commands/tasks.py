@@ -5,14 +5,22 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from clusterkit.errors import ConfigError, Rejected
+from clusterkit.errors import ConfigError, NodeDown, Rejected
 from clusterkit.inspection.known_kind import require_known_kind
-from clusterkit.inspection.live_tasks import ask_hosts
+from clusterkit.inspection.live_tasks import LiveTasks, ask_hosts
 from clusterkit.inspection.outcome_list import select_failed
-from clusterkit.inspection.sender import ask
+from clusterkit.inspection.task_groups import (
+    ACTIVE,
+    ENDED,
+    FAILING,
+    list_of,
+    with_groups,
+)
 from clusterkit.inspection.task_list import TaskFilter, select
-from clusterkit.node.commands.admission import Admission, cause_of
+from clusterkit.inspection.task_repair import BATCH, ask_repair, failure, repair_tasks
+from clusterkit.node.commands.admission import Admission
 from clusterkit.node.commands.paging import (
+    MAX_ROWS,
     bad_after,
     cursor,
     cursor_in,
@@ -20,8 +28,8 @@ from clusterkit.node.commands.paging import (
     limit_in,
     number_in,
 )
-from clusterkit.node.multi_call import gather
 from clusterkit.runtime.redaction import redact
+from clusterkit.store.rows import check_text
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -30,13 +38,7 @@ if TYPE_CHECKING:
     from clusterkit.node.node import ClusterNode
     from clusterkit.runtime.runtime import Runtime
 
-BATCH: Final = 50
-"""Tasks that `retry` changes at once. Each may start an entity."""
-
 _MAX_ID: Final = (1 << 63) - 1
-
-_ENDED: Final = "e"
-"""Precedes the id in the cursor of an outcome."""
 
 
 class TasksCommand:
@@ -83,6 +85,8 @@ class TasksCommand:
             await self._admission.require(kind, [key] if key else [])
         if self._action == "list":
             return {"action": "list", **await self._list()}
+        if "among" in self._values:
+            return await self._change_batch()
         is_one = self._action == "cancel" or self._which.id is not None
         count = await (self._change_one() if is_one else self._retry_all())
         return {"action": self._action, "changed": count}
@@ -102,8 +106,8 @@ class TasksCommand:
         """Outcomes follow the last task, so that they push no task to a later page."""
         values, which = self._values, self._which
         limit, found, ended = limit_in(values), [], []
-        if which.only_failed and cursor_in(values, 3)[2].startswith(_ENDED):
-            last = _start_in(values, _ENDED)
+        if which.only_failed and cursor_in(values, 3)[2].startswith(ENDED):
+            last = _start_in(values, ENDED)
         else:
             found, last = await self._select(_start_in(values), limit + 1), ("", "", 0)
         if which.only_failed and not found[limit:]:
@@ -116,22 +120,14 @@ class TasksCommand:
             kind, key, number = _position(page[-1])
             if kind not in keys:
                 kind, key, number = f"{kind} ", "", 0  # before all later kinds
-            after = cursor(kind, key, f"{_ENDED if ended else ''}{number}")
+            after = cursor(kind, key, f"{ENDED if ended else ''}{number}")
         found, ended = (
             [row for row in rows[:limit] if row["key"] in keys.get(row["kind"], ())]
             for rows in (found, ended)
         )
-        active = {
-            kind: {t["key"] for t in found if t["kind"] == kind and not t["parked"]}
-            for kind in keys
-        }
-        live = await ask_hosts(
-            self._runtime, self._directory, self._requester, active, self._left() / 2
-        )
-        found = [*map(live.apply, found)]
-        hosted = {kind for kind in keys if self._directory.possible_holders(kind)}
-        tasks = [t if t["kind"] in hosted else t | {"state": "no_host"} for t in found]
-        outcomes = {"outcomes": ended} if which.only_failed else {}
+        live = await self._ask_hosts(found)
+        tasks = self._shown(found, live)
+        outcomes = {"outcomes": with_groups(ended)} if which.only_failed else {}
         return {
             "tasks": tasks,
             **outcomes,
@@ -139,6 +135,56 @@ class TasksCommand:
             "unanswered": live.unanswered,
             "after": after,
         }
+
+    async def _ask_hosts(self, tasks: list[dict[str, Any]]) -> LiveTasks:
+        active: dict[str, set[str]] = {}
+        for task in tasks:
+            if not task["parked"]:
+                active.setdefault(task["kind"], set()).add(task["key"])
+        return await ask_hosts(
+            self._runtime, self._directory, self._requester, active, self._left() / 2
+        )
+
+    def _shown(
+        self, tasks: list[dict[str, Any]], live: LiveTasks
+    ) -> list[dict[str, Any]]:
+        hosted = set(
+            filter(self._directory.possible_holders, {t["kind"] for t in tasks})
+        )
+        return with_groups(
+            t if t["kind"] in hosted else t | {"state": "no_host"}
+            for t in map(live.apply, tasks)
+        )
+
+    async def _change_batch(self) -> dict[str, Any]:
+        """Change those of the named tasks that still exist, and are still in their group."""
+        filters, show_error = (
+            _batch_in(self._values, self._which),
+            partial(redact, self._runtime),
+        )
+        found = await self._database.read_in_background(
+            lambda transaction: [
+                task
+                for one in filters
+                for task in select(one, ("", "", 0), 1, show_error, transaction)
+            ]
+        )
+        if (group := self._values.get("group")) is None:
+            return await self._change(found)
+        # A failing step stays in its group during a try that has begun since the list.
+        live = await self._ask_hosts([] if list_of(group) == FAILING else found)
+        found = self._shown(found, live)
+        done = await self._change([task for task in found if task["group"] == group])
+        if live.unanswered and list_of(group) == ACTIVE:
+            error = NodeDown(
+                f"{live.unanswered[0]} has not said what runs there", "not sent"
+            )
+            done["failures"] += [
+                failure(t, error)
+                for t in found
+                if t["group"] != group and t["state"] == "running" and not t["node"]
+            ]
+        return done
 
     async def _change_one(self) -> int:
         name, number = self._values["of"], self._which.id
@@ -148,8 +194,17 @@ class TasksCommand:
             which = f"task {number}" if number else "durable task"
             raise ConfigError(f"{name} has no {which}; `tasks` lists those that exist")
         if found[1:]:
-            raise ConfigError(f"{name} has several tasks, so add --id; {listing} them")
-        if not await self._change(found[0]):
+            raise ConfigError(
+                f"{name} has several tasks, so add --id or --all; {listing} them"
+            )
+        if not await ask_repair(
+            self._runtime,
+            self._requester,
+            self._action,
+            found[0],
+            self._left(),
+            is_named=True,
+        ):
             why = (
                 "has nothing to retry"
                 if self._action == "retry"
@@ -165,10 +220,9 @@ class TasksCommand:
         last, count, errors = _start_in(self._values), 0, []
         while True:
             found = await self._select(last, BATCH + 1)
-            batch = {_cursor(task): task for task in found[:BATCH]}
-            answers = await gather(list(batch), lambda name: self._change(batch[name]))  # noqa: B023
-            count += sum(answer.value is True for answer in answers)
-            errors += [cause_of(answer.error) for answer in answers if answer.error]
+            done = await self._change(found[:BATCH])
+            count += done["changed"]
+            errors += [each["error"] for each in done["failures"]]
             if not found[BATCH:] or self._left() < self._values["timeout"] / 2:
                 break
             last = _position(found[BATCH - 1])
@@ -189,24 +243,15 @@ class TasksCommand:
             )
         return count
 
-    async def _change(self, task: Mapping[str, Any]) -> bool:
-        name, step = f"{task['kind']}/{task['key']}", task["step"]
-        if self._which.key is None and step and step["diverged"]:
-            await self._admission.require(task["kind"], [task["key"]])
-            raise Rejected(
-                f"{name} has diverged, so a step may act again; check its steps, then "
-                f"`tasks retry --of {name}`"
-            )
-        is_done: bool = await ask(
+    async def _change(self, tasks: list[dict[str, Any]]) -> dict[str, Any]:
+        return await repair_tasks(
             self._runtime,
-            "repair_task",
-            name,
-            {"action": self._action, "id": task["id"]},
-            requester=self._requester,
-            action=f"{self._action}_tasks",
-            timeout=self._left(),
+            self._requester,
+            self._action,
+            tasks,
+            self._left(),
+            is_named=self._which.key is not None,
         )
-        return is_done
 
     def _left(self) -> float:
         return float(self._deadline - self._runtime.now())
@@ -215,6 +260,10 @@ class TasksCommand:
 def _selection(action: str, values: Mapping[str, Any]) -> TaskFilter:
     if action not in ("list", "retry", "cancel"):
         raise ConfigError(f"expected list, retry or cancel, not {action!r:.100}")
+    if "among" in values:
+        if values.get("of") or not values["among"]:
+            raise ConfigError("a batch needs `among`, and no `of`")
+        return TaskFilter(*entities_in(values, "among"))
     kind, key = entities_in(values, "of")
     number = number_in(values, "id", 1, _MAX_ID)
     only_failed, only_active = (
@@ -223,6 +272,7 @@ def _selection(action: str, values: Mapping[str, Any]) -> TaskFilter:
     if key is None and (number or action == "cancel"):
         raise ConfigError(
             f"{'--id' if number else 'cancel'} needs --of, with an entity: kind/key"
+            + ("" if number else "; or --group, or --all")
         )
     if only_failed and only_active:
         raise ConfigError("give either --failed or --active")
@@ -235,6 +285,21 @@ def _selection(action: str, values: Mapping[str, Any]) -> TaskFilter:
         if values.get(name):
             raise ConfigError(f"--{name} does not apply to this {action}; leave it out")
     return TaskFilter(kind, key, number, only_failed=not is_one)
+
+
+def _batch_in(values: Mapping[str, Any], among: TaskFilter) -> list[TaskFilter]:
+    tasks, filters = values.get("tasks"), []
+    for task in tasks if isinstance(tasks, list) and not tasks[MAX_ROWS:] else [None]:
+        match task:
+            case [str(key), int(id_)] if (
+                among.key in (None, key) and 0 < id_ <= _MAX_ID
+            ):
+                filters.append(TaskFilter(among.kind, check_text(key, "a key"), id_))
+            case _:
+                raise ConfigError(
+                    "`tasks` must be the keys and ids of tasks in `among`"
+                )
+    return filters
 
 
 def _position(task: Mapping[str, Any]) -> tuple[str, str, int]:

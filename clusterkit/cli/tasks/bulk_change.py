@@ -1,0 +1,166 @@
+"""Retries or cancels many tasks.
+
+It lists them first, so it leaves alone a task that a hook starts in reaction. Then it names
+them to the node in batches, and the node skips those that have left the group.
+"""
+
+from __future__ import annotations
+
+from contextlib import closing
+from typing import TYPE_CHECKING, Any, Final
+
+import trio
+
+from clusterkit.cli.output.printer import Failure
+from clusterkit.cli.output.status_line import StatusLine
+from clusterkit.cli.tasks.listing import Listing
+from clusterkit.errors import ClusterError, ConfigError, NodeDown, Rejected
+from clusterkit.inspection import task_groups as lists
+from clusterkit.inspection.task_repair import BATCH
+
+if TYPE_CHECKING:
+    from clusterkit.cli.commands.repairs import Ask
+    from clusterkit.cli.output.printer import Output
+
+PATIENCE: Final = 60.0
+PAUSE: Final = 0.5
+"""Seconds without progress after which it gives up, and between two tries."""
+
+MOST_NAMED: Final = 20
+"""Entities whose failure it prints."""
+
+_TRANSIENT: Final = {
+    "timeout",
+    "nodedown",
+    "nonode",
+    "moved",
+    "busy",
+    "down",
+    "not_saved",
+    "store_down",
+}
+
+
+class BulkChange:
+    """One `tasks retry` or `tasks cancel` of a group, a kind or an entity."""
+
+    def __init__(self, ask: Ask, values: dict[str, Any], output: Output) -> None:
+        self._send = ask
+        self._values = values
+        self._output = output
+        self._kind = values.get("of", "").partition("/")[0]
+        self._left: list[tuple[str, int]] = []
+        self._changed = 0
+        self._errors: list[tuple[str, str]] = []  # a key and a text for each task
+        self._listing = Listing(self._ask, values)
+
+    async def find(self) -> bool:
+        """List the tasks; return whether there are any."""
+        action, group = self._values["action"], self._values.get("group")
+        source = lists.FAILING if action == "retry" else lists.WAITING
+        if group is not None:
+            lists.check_action(action, group)
+            source = lists.list_of(group)
+        await self._listing.read(source, self._add)
+        return bool(self._left)
+
+    async def run(self) -> dict[str, Any]:
+        """Change the tasks that `find` has listed, and return the command's result.
+
+        Raises:
+            ConfigError: The group is empty.
+            Rejected: Not all tasks were changed.
+        """
+        action, total, group = (
+            self._values["action"],
+            len(self._left),
+            self._values.get("group"),
+        )
+        problems = [
+            f"some of {each['kind']} are left out: {each['error']}"
+            for each in self._listing.refused
+            if self._kind in ("", each["kind"])
+        ]
+        if group and group[0] == lists.ACTIVE:
+            problems += [
+                f"{host} has not said what runs there"
+                for host in sorted(self._listing.unanswered)
+            ]
+        if group and not total and not problems:
+            raise ConfigError(
+                f"no task is in {group} now; `tasks groups` lists the groups"
+            )
+        try:
+            with closing(StatusLine()) as line:
+                await self._change_all(line)
+        except ClusterError as error:
+            cause = Failure.of(error).message
+            problems.append(
+                f"{len(self._left)} are left, so repeat the command: {cause}"
+            )
+        if errors := self._errors:
+            problems.insert(0, f"{len(errors)} not, the first because {errors[0][1]}")
+            for key, text in [*dict(errors).items()][1:MOST_NAMED]:
+                self._output.note(f"{self._kind}/{key}: {text}")
+        if problems:
+            done = "tried again" if action == "retry" else "cancelled"
+            raise Rejected(
+                "; ".join([f"tasks that are {done}: {self._changed}", *problems])
+            )
+        if total > self._changed:
+            self._output.note(
+                f"tasks that had moved on meanwhile: {total - self._changed}"
+            )
+        return {"action": action, "changed": self._changed}
+
+    def _add(self, tasks: list[dict[str, Any]]) -> None:
+        for task in tasks:
+            self._kind = task["kind"]
+            self._left.append((task["key"], task["id"]))
+
+    async def _change_all(self, line: StatusLine) -> None:
+        """The tasks of an entity that does not answer go to the end of the queue."""
+        values, left, total = self._values, self._left, len(self._left)
+        # Release 0.3.0 would ignore `tasks`, but it refuses a change without `of`.
+        request = {
+            "action": values["action"],
+            "among": values.get("of") or self._kind,
+            "group": values.get("group"),
+        }
+        late: dict[str, str] = {}
+        deadline = trio.current_time() + PATIENCE
+        while left and (left[0][0] not in late or trio.current_time() < deadline):
+            line.show_bar(
+                total - len(left), total, ", waiting for a host" * (left[0][0] in late)
+            )
+            batch = left[:BATCH]
+            done = await self._ask(request | {"tasks": batch})
+            self._changed += done["changed"]
+            del left[:BATCH]
+            again = [each for each in done["failures"] if each["code"] in _TRANSIENT]
+            self._errors += [
+                (f["key"], f["error"]) for f in done["failures"] if f not in again
+            ]
+            if again:
+                late |= (keys := {each["key"]: each["error"] for each in again})
+                left += [(each["key"], each["id"]) for each in again]
+                left[:] = [t for t in left if t[0] not in keys] + [
+                    t for t in left if t[0] in keys
+                ]
+            if len(again) < len(batch):
+                deadline = trio.current_time() + PATIENCE
+            else:
+                await trio.sleep(PAUSE)
+        self._errors += [(key, late[key]) for key, _ in left]
+
+    async def _ask(self, request: dict[str, Any]) -> Any:
+        """Repeat a request while a host or the store is late, but not on a lost connection."""
+        deadline = trio.current_time() + PATIENCE
+        while True:
+            try:
+                return await self._send(request)
+            except ClusterError as error:
+                is_final = isinstance(error, NodeDown) or error.code not in _TRANSIENT
+                if is_final or trio.current_time() > deadline:
+                    raise
+            await trio.sleep(PAUSE)

@@ -1,0 +1,66 @@
+"""Chooses how the command line carries out a form of `tasks`."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, Final
+
+from clusterkit.cli.errors import UsageError
+from clusterkit.cli.tasks.bulk_change import BulkChange
+from clusterkit.cli.tasks.listing import Listing
+from clusterkit.errors import Rejected
+from clusterkit.inspection.sender import EarlierRelease
+
+if TYPE_CHECKING:
+    from clusterkit.cli.commands.repairs import Ask
+    from clusterkit.cli.output.printer import Output
+
+FEW: Final = 10
+"""Up to this many tasks are listed below their groups."""
+
+
+async def carry_out_tasks(ask: Ask, values: dict[str, Any], output: Output) -> Any:
+    """Return the result of the command."""
+    action, given = values.get("action"), values.keys()
+    if action in ("retry", "cancel"):
+        return await _change(ask, values, output)
+    if action == "groups":
+        _refuse(values, "limit", "after", "group")
+        return await Listing(ask, values).groups()
+    if "group" in given:
+        return await Listing(ask, values).page_of_group()
+    data = await ask(values)
+    if not (action or output.as_json or given & {"id", "limit", "after"}):
+        with suppress(EarlierRelease):
+            groups = await Listing(ask, values).groups()
+            is_short = len(data["tasks"] + data.get("outcomes", [])) <= FEW
+            return groups | {"list": data} if is_short else groups
+    return data
+
+
+async def _change(ask: Ask, values: dict[str, Any], output: Output) -> Any:
+    change, given = BulkChange(ask, values, output), values.keys()
+    if given & {"group", "all"}:
+        _refuse(values, "limit")
+        if not given & {"group", "of"}:
+            raise UsageError("--all needs --of, with a kind or an entity")
+        await change.find()
+        return await change.run()
+    is_found = False
+    if (
+        values["action"] == "retry"
+        and "of" in given
+        and not given & {"id", "limit", "active"}
+    ):
+        # A node that refuses the list, or has an earlier release, finds the tasks itself.
+        with suppress(Rejected):
+            is_found = await change.find()
+    return await (change.run() if is_found else ask(values))
+
+
+def _refuse(values: dict[str, Any], *names: str) -> None:
+    for name in names:
+        if name in values:
+            raise UsageError(
+                f"--{name} does not apply to {values['action']}; leave it out"
+            )

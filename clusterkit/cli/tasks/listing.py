@@ -1,0 +1,113 @@
+"""Reads the lists of `tasks` page by page, so that no request holds the node."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from math import inf
+from typing import TYPE_CHECKING, Any
+
+from clusterkit.cli.output.status_line import StatusLine
+from clusterkit.inspection import task_groups as lists
+from clusterkit.inspection.sender import EarlierRelease
+from clusterkit.node.commands.paging import cursor, limit_in
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from clusterkit.cli.commands.repairs import Ask
+
+
+class Listing:
+    """The tasks that the options of one command choose.
+
+    Attributes:
+        refused: What the pages have left out so far.
+        unanswered: The hosts that have not said what their tasks do.
+    """
+
+    def __init__(self, ask: Ask, values: dict[str, Any]) -> None:
+        self.refused: list[dict[str, str]] = []
+        self.unanswered: set[str] = set()
+        self._ask = ask
+        self._values = values
+
+    async def groups(self) -> dict[str, Any]:
+        """Return the result of `tasks groups`."""
+        values, groups, cut = self._values, lists.Groups(), set()
+        sources: tuple[str, ...] = lists.SOURCES
+        if values.get("failed"):
+            sources = lists.FAILING, lists.ENDED
+        elif values.get("active"):
+            sources = (lists.ACTIVE,)
+        for source in sources:
+            most = inf if values.get("all") else lists.SAMPLE.get(source, inf)
+            if await self.read(source, groups.add, most):
+                cut.add(source)
+        rows = [row | {"more": row["group"][0] in cut} for row in groups.rows()]
+        return {
+            "action": "groups",
+            "groups": rows,
+            "more": bool(cut),
+            "all": "all" in values,
+            **self._gaps(),
+        }
+
+    async def page_of_group(self) -> dict[str, Any]:
+        """Return the result of `tasks list --group`."""
+        source, limit = lists.list_of(self._values["group"]), limit_in(self._values)
+        found: list[dict[str, Any]] = []
+        await self.read(source, found.extend, limit + 1)
+        name, mark = ("outcomes", source) if source == lists.ENDED else ("tasks", "")
+        data: dict[str, Any] = {
+            "action": "list",
+            "tasks": [],
+            name: found[:limit],
+            "after": None,
+        }
+        if found[limit:]:
+            last = found[limit - 1]
+            data["after"] = cursor(last["kind"], last["key"], f"{mark}{last['id']}")
+        return data | self._gaps()
+
+    async def read(
+        self,
+        source: str,
+        take: Callable[[list[dict[str, Any]]], None],
+        most: float = inf,
+    ) -> bool:
+        """Pass on the chosen rows of a list; return whether it has stopped after `most`.
+
+        Raises:
+            EarlierRelease: The node has no groups.
+        """
+        request = self._values | {"action": "list", "limit": lists.PAGE}
+        group, is_ended, count = request.pop("group", None), source == lists.ENDED, 0
+        if source != lists.WAITING and not (
+            source == lists.ACTIVE and request.get("failed")
+        ):
+            request["active" if source == lists.ACTIVE else "failed"] = True
+        if is_ended:
+            request.setdefault("after", cursor("", "", f"{lists.ENDED}0"))
+        with closing(StatusLine()) as line:
+            while count < most:
+                page = await self._ask(request)
+                if "unanswered" not in page:
+                    raise EarlierRelease(
+                        "this node runs an earlier release of clusterkit, which has no "
+                        "groups of tasks; connect to an upgraded node"
+                    )
+                self.refused += [r for r in page["refused"] if r not in self.refused]
+                self.unanswered.update(page["unanswered"])
+                rows = page["outcomes" if is_ended else "tasks"]
+                take(rows := [row for row in rows if group in (None, row["group"])])
+                count += len(rows)
+                request["after"] = after = page["after"]
+                if not after or (
+                    after.split("/")[2][0] == lists.ENDED and not is_ended
+                ):
+                    return False
+                line.show(f"{count:,} tasks found")
+        return True
+
+    def _gaps(self) -> dict[str, Any]:
+        return {"refused": self.refused, "unanswered": sorted(self.unanswered)}
