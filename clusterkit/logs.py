@@ -127,8 +127,12 @@ class LogThrottle:
     def __repr__(self) -> str:
         return f"<LogThrottle kinds={len(self._logged)}>"
 
-    def due(self, *kind: str) -> dict[str, int] | None:
+    def due(self, *kind: str, burst: int = 1) -> dict[str, int] | None:
         """Return what to add to a line of this kind, or None if it is not due.
+
+        Args:
+            *kind: What its lines have in common.
+            burst: How many lines are due at once after a quiet time.
 
         Returns:
             `more`: how many lines of this kind were left out since the last one;
@@ -138,15 +142,24 @@ class LogThrottle:
         logged_at, more = self._logged.get(kind, (now - self._silence, 0))
         if now - logged_at < self._silence:
             self._logged[kind] = logged_at, more + 1
-            return None
+            return {} if more < 0 else None  # below 0 while the burst lasts
         self._logged.pop(kind, None)  # it is added again at the end: oldest first
         if not self._make_room(now):
             self._others += 1
             return None
-        self._logged[kind] = now, 0
+        self._logged[kind] = now, 0 if more > 0 else 1 - burst
         others, self._others = self._others, 0
         counts = {"more": more, "others": others}
-        return {name: count for name, count in counts.items() if count}
+        return {name: count for name, count in counts.items() if count > 0}
+
+    def left_out(self, *kind: str) -> int:
+        """Return how many lines of a kind were left out since its last one."""
+        return max(0, self._logged.get(kind, (0, 0))[1])
+
+    def restart_count(self, *kind: str) -> None:
+        """Note that a line has told of those that were left out."""
+        if kind in self._logged:
+            self._logged[kind] = self._logged[kind][0], 0
 
     def _make_room(self, now: float) -> bool:
         """Forget the kind logged longest ago, if its pause is over."""

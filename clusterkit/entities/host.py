@@ -116,7 +116,7 @@ class EntityHost:
         self._passivation = Passivation(self.kinds.values())
         self._count = 0
         self.last_misrouted_at = -inf
-        self._throttle = LogThrottle(runtime.now, silence=10.0)
+        self._log = runtime.throttled_log.log
         self._postponed_throttle = LogThrottle(runtime.now)
         self.hibernation = Hibernation(self)
         runtime.entities = self
@@ -280,16 +280,14 @@ class EntityHost:
         """Count, publish and log that an entity's unsaved state is dropped."""
         kind.lost += 1
         self.runtime.notify(EntityLost(kind.name, name.partition("/")[2], reason))
-        if (due := self._throttle.due("lost", kind.name)) is not None:
-            fields = {"entity": name, "reason": reason, **due}
-            log(logger, logging.ERROR, "entity_lost", error, **fields)
+        fields = {"entity": name, "reason": reason}
+        self._log(logger, logging.ERROR, "entity_lost", [kind.name], fields, error)
 
     def report_failure(self, kind: Kind, name: str, error: Exception) -> None:
         """Count and log that an entity could not load or save."""
         kind.crashed += 1
-        if (due := self._throttle.due("failed", kind.name)) is not None:
-            fields = {"entity": name, "error": describe(error), **due}
-            log(logger, logging.ERROR, "entity_store_failed", **fields)
+        fields = {"entity": name, "error": describe(error)}
+        self._log(logger, logging.ERROR, "entity_store_failed", [kind.name], fields)
 
 
 def _durables_of(host: EntityHost) -> DurableHost | None:

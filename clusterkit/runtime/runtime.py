@@ -54,6 +54,7 @@ from clusterkit.runtime.send.pending_calls import Calls, Pending
 from clusterkit.runtime.send.streams import ClientEnd
 from clusterkit.runtime.start_gate import Ending
 from clusterkit.runtime.thread_guard import ForeignThread, ThreadGuard
+from clusterkit.runtime.throttled_log import ThrottledLog
 from clusterkit.wire import messages as m
 from clusterkit.wire.frame import array_header
 from clusterkit.wire.values.stream_values import encode_value
@@ -196,6 +197,7 @@ class Runtime:
         # The clock's own method: `trio.current_time` adds two calls to it, and this is
         # used for every message.
         self.now = trio.lowlevel.current_clock().current_time
+        self.throttled_log = ThrottledLog(self.timers)
         self.durable = DurableCalls(self)
         self.router = Router(self)
         self.resolver: Resolver = self.router
@@ -263,6 +265,7 @@ class Runtime:
             finally:
                 self._ended = True  # the nursery is about to take no more tasks
                 self.drop_counts.publish()
+                self.throttled_log.flush()
 
     @property
     def nursery(self) -> trio.Nursery | None:

@@ -46,7 +46,6 @@ from clusterkit.errors import (
     StoreDown,
     StoreError,
 )
-from clusterkit.logs import LogThrottle, log
 from clusterkit.names import OWNER
 from clusterkit.net.link import Link
 from clusterkit.runtime.faults import describe
@@ -201,7 +200,6 @@ class Scheduler:
         self._progress = trio.lowlevel.ParkingLot()
         self._sleep = trio.CancelScope()
         self._share = 1.0
-        self._throttle = LogThrottle(host.runtime.now, silence=10.0)
         self._is_claiming = False
         database.add_clock_user(self)
 
@@ -435,10 +433,10 @@ class Scheduler:
                 self._report("reminders_not_renewed", error)
 
     def _report(self, event: str, error: Exception | str, **fields: Any) -> None:
-        if (more := self._throttle.due(event)) is not None:
-            text = error if isinstance(error, str) else describe(error)
-            fields |= {"error": text, **more}
-            log(logger, logging.WARNING, event, kind=self._entity_kind, **fields)
+        text = error if isinstance(error, str) else describe(error)
+        fields = {"kind": self._entity_kind, **fields, "error": text}
+        kind = "scheduler", self._kind
+        self._runtime.throttled_log.log(logger, logging.WARNING, event, kind, fields)
 
 
 def is_loss(error: ClusterError) -> bool:

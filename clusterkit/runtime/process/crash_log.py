@@ -52,7 +52,7 @@ def log_crash(
     raised = as_logged(error, type(loop.server), event)
     handler = handler or event
     fields["_handler" if handler == event else "handler"] = handler
-    log(logger, logging.ERROR, "actor_crashed", raised, **fields)
+    loop.runtime.throttled_log.log_actor(logging.ERROR, "actor_crashed", fields, raised)
 
 
 def log_not_started(actor: str) -> None:

@@ -196,7 +196,8 @@ class Process(Loop):
     def give_up(self) -> None:
         """Answer callers and fire monitors of an actor that did not stop in time."""
         at = self.task and waiting_line(self.task)
-        log(logger, logging.WARNING, "actor_cut", actor=self.name, at=at)
+        fields = {"actor": self.name, "at": at}
+        self.runtime.throttled_log.log_actor(logging.WARNING, "actor_cut", fields)
         self.runtime.inbound_calls.fail_calls_to(self.name, "shutdown")
         self.runtime.monitors.ended(self.name, "shutdown")
 

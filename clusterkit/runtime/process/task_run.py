@@ -23,11 +23,10 @@ from clusterkit.actors.task_run import TaskRun, label
 from clusterkit.actors.tasks import current_run, current_task_turn
 from clusterkit.actors.time_limits import coroutine_line
 from clusterkit.errors import ConfigError, Rejected
-from clusterkit.logs import log
 from clusterkit.runtime.crash_barrier import is_crash, leaves, split_crash
 from clusterkit.runtime.faults import describe
 from clusterkit.runtime.process.crash_hints import hint_for
-from clusterkit.runtime.process.crash_log import log_node_ended, logger
+from clusterkit.runtime.process.crash_log import log_node_ended
 from clusterkit.runtime.process.open_scopes import innermost, take_off
 from clusterkit.trio_internals import Interrupted
 
@@ -266,8 +265,9 @@ class Run(TaskRun):
             "error": describe(error),
             "hint": hint_for(error, cls),
         }
+        log = self.tasks.process.runtime.throttled_log.log_actor
         if self.spec.is_public and all(isinstance(one, Rejected) for one in errors):
-            log(logger, logging.WARNING, "task_failed", **fields)  # it is an answer
+            log(logging.WARNING, "task_failed", fields)  # it is an answer
             return
         raised = as_logged(error, cls, self.name)
-        log(logger, logging.ERROR, "task_failed", raised, **fields)
+        log(logging.ERROR, "task_failed", fields, raised)

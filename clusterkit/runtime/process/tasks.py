@@ -22,9 +22,8 @@ from clusterkit.actors.tasks import (
     current_task_turn,
 )
 from clusterkit.errors import TaskRunning
-from clusterkit.logs import log
 from clusterkit.runtime.crash_barrier import is_crash
-from clusterkit.runtime.process.crash_log import log_node_ended, logger
+from clusterkit.runtime.process.crash_log import log_node_ended
 from clusterkit.runtime.process.loop import CALLBACK, FAILED
 from clusterkit.runtime.process.task_run import Run
 from clusterkit.runtime.process.task_turn import TaskTurn
@@ -206,7 +205,8 @@ class Tasks:
         self.finish(run)
         if self.is_closed:
             fields = {"actor": self.process.name, "task": run.name, "error": error}
-            log(logger, logging.ERROR, "task_abandoned", **fields)
+            log = self.process.runtime.throttled_log.log_actor
+            log(logging.ERROR, "task_abandoned", fields)
         else:
             self._crash(run, error)
 

@@ -38,7 +38,6 @@ from clusterkit.entities.durable.posts.sql_poller import SqlPoller
 from clusterkit.entities.durable.starter import Starter
 from clusterkit.entities.handover.protocol import MAX_KEYS
 from clusterkit.errors import ClusterError, MailboxFull, StoreError
-from clusterkit.logs import LogThrottle, log
 from clusterkit.runtime.faults import describe
 from clusterkit.runtime.send.turn_posts import SLICE
 from clusterkit.store.schema import SQL_SENDER
@@ -110,7 +109,7 @@ class PostPoller:
         self._unsent: dict[str, dict[str, None]] = {}  # receivers, by their owner
         self._starter = Starter(host, self._report_wait)  # starts the receivers
         self._sleep = trio.CancelScope()
-        self._throttle = LogThrottle(host.runtime.now, silence=10.0)
+        self._log = host.runtime.throttled_log.log
 
     def __repr__(self) -> str:
         return f"<PostPoller readers={len(self._readers)}>"
@@ -183,8 +182,7 @@ class PostPoller:
 
     def report(self, event: str, level: int, kind: str, **fields: object) -> None:
         """Log an event, unless the same was just logged for this kind."""
-        if (repeats := self._throttle.due(event, kind)) is not None:
-            log(logger, level, event, **fields, **repeats)
+        self._log(logger, level, event, [kind], fields)
 
     # Tries that do not count against their post.
 

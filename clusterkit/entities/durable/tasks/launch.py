@@ -18,13 +18,10 @@ from clusterkit.entities.durable.tasks.task_record import (
     gave_up,
 )
 from clusterkit.errors import DecodeError
-from clusterkit.logs import log
 from clusterkit.runtime.process.task_run import Run
 
 if TYPE_CHECKING:
     from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
-
-logger = logging.getLogger("clusterkit.entities")
 
 
 def begin(tasks: DurableTasks, record: TaskRecord, status: TaskStatus) -> Run:
@@ -66,9 +63,15 @@ def _report_restart(
     level, reason = logging.INFO, "its entity has moved or started anew"
     if status.cause == "failure":
         level, reason = logging.WARNING, "it has crashed, or its host has died"
-    fields = {"entity": tasks.activation.name, "task": record.label}
-    log(
-        logger, level, "task_restarted", **fields, attempt=status.attempt, reason=reason
+    tasks.recovery.report(
+        "task_restarted",
+        record.spec.name,
+        reason,
+        level=level,
+        entity=tasks.activation.name,
+        task=record.label,
+        attempt=status.attempt,
+        reason=reason,
     )
 
 

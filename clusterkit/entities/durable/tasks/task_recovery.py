@@ -29,7 +29,6 @@ from clusterkit.entities.durable.tasks.stuck_count import StuckCount
 from clusterkit.entities.durable.tasks.takeover import Takeover
 from clusterkit.entities.durable.tasks.unknown_tasks import REMEDY
 from clusterkit.errors import StoreError
-from clusterkit.logs import Confidential, LogThrottle, log
 from clusterkit.runtime.faults import describe
 from clusterkit.store.step_rows import NOT_PARKED, task_name
 
@@ -42,6 +41,7 @@ if TYPE_CHECKING:
     from clusterkit.entities.host import EntityHost
     from clusterkit.entities.kind import Kind
     from clusterkit.errors import NotSaved
+    from clusterkit.logs import Confidential
     from clusterkit.store.engine import Row, Transaction
 
 logger = logging.getLogger("clusterkit.entities")
@@ -158,7 +158,6 @@ class TaskRecovery:
         self._is_trying = False
         self._hosts_changed = trio.Event()
         self._sees_timers = True
-        self._throttle = LogThrottle(runtime.now, silence=10.0)
 
     def __repr__(self) -> str:
         return f"<TaskRecovery of {self._kind.name} held={len(self._held)}>"
@@ -233,8 +232,8 @@ class TaskRecovery:
         **fields: object,
     ) -> None:
         """Log an event, unless the same was just logged for this `kind` of it."""
-        if (more := self._throttle.due(event, *kind)) is not None:
-            log(logger, level, event, raised, **fields, **more)
+        kind = self._kind.name, *kind
+        self._runtime.throttled_log.log(logger, level, event, kind, fields, raised)
 
     # Starts.
 

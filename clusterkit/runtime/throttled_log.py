@@ -1,0 +1,88 @@
+"""`ThrottledLog`: logs the events that may come once for each of a node's entities."""
+
+from __future__ import annotations
+
+import logging
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from clusterkit.actors.time_limits import raising_line
+from clusterkit.logs import Confidential, LogThrottle, log
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Mapping
+
+    from clusterkit.runtime.process.timers import Timer, Timers
+
+_actors = logging.getLogger("clusterkit.actors")
+
+SILENCE: Final = 10.0
+"""Seconds for which the repeats of an event are only counted."""
+
+CRASH_BURST: Final = 10
+"""Crashes of one kind that are logged before that. Each may have another cause."""
+
+
+class ThrottledLog:
+    """A `LogThrottle` that tells its count, even if no further event comes.
+
+    For that it logs the last event that it has left out, without its traceback.
+    """
+
+    def __init__(self, timers: Timers) -> None:
+        self._timers = timers
+        self._throttle = LogThrottle(timers.runtime.now, silence=SILENCE, most=4096)
+        self._last: dict[tuple[str, ...], tuple[Timer, Callable[[], None]]] = {}
+
+    def __repr__(self) -> str:
+        return f"<ThrottledLog pending={len(self._last)}>"
+
+    def log(
+        self,
+        logger: logging.Logger,
+        level: int,
+        event: str,
+        kind: Iterable[str],
+        fields: Mapping[str, object],
+        raised: BaseException | Confidential | None = None,
+        burst: int = 1,
+    ) -> None:
+        """Log an event, or count it if the same was just logged for this `kind` of it."""
+        key = event, *kind
+        timer, _ = self._last.pop(key, (None, None))
+        if (counts := self._throttle.due(*key, burst=burst)) is not None:
+            if timer is not None:
+                timer.cancel()
+            log(logger, level, event, raised, **fields, **counts)
+        elif n := self._throttle.left_out(*key):
+            timer = timer or self._timers.call_after(SILENCE, partial(self._write, key))
+            line = partial(log, logger, level, event, **fields, more=n - 1 or None)
+            self._last[key] = timer, line
+
+    def log_actor(
+        self,
+        level: int,
+        event: str,
+        fields: Mapping[str, object],
+        raised: BaseException | Confidential | None = None,
+    ) -> None:
+        """Log a failure of `fields["actor"]`. Only those of entities are throttled."""
+        kind, slash, _ = str(fields["actor"]).partition("/")
+        if not slash:
+            log(_actors, level, event, raised, **fields)
+            return
+        error = raised.error if isinstance(raised, Confidential) else raised
+        line = None if error is None else raising_line(error)
+        cause = kind, type(error), line, *map(fields.get, ("event", "task", "at"))
+        self.log(_actors, level, event, map(str, cause), fields, raised, CRASH_BURST)
+
+    def flush(self) -> None:
+        """Tell all counts now, since the node ends."""
+        for key in list(self._last):
+            self._write(key)
+
+    def _write(self, key: tuple[str, ...]) -> None:
+        timer, line = self._last.pop(key)
+        timer.cancel()
+        self._throttle.restart_count(*key)
+        line()
