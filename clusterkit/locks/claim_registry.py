@@ -104,6 +104,11 @@ class Locks:
         rows = await database.read(queue_sql.QUEUE, name=options.key)
         return status_of(options.kind, rows, released)
 
+    def count_waiters(self, key: str) -> int:
+        """Return how many callers of this node wait for a lock; the store has only the first."""
+        queue = self._local_queues.get(key)
+        return 0 if queue is None else queue.locked() + queue.statistics().tasks_waiting
+
     def end(self) -> None:
         """Refuse all waiters, and end all leases, since the store is about to close."""
         self._has_ended = True

@@ -20,7 +20,7 @@ from clusterkit.errors import (
     MessageTooLarge,
     Rejected,
 )
-from clusterkit.node.lock_and_job_methods import jobs_of
+from clusterkit.node.lock_and_job_methods import jobs_of, locks_of
 from clusterkit.runtime.faults import to_fault
 from clusterkit.runtime.local_peer import LocalPeer
 from clusterkit.runtime.send.call_cycles import AWAITED
@@ -81,7 +81,14 @@ def node_actor(
     server.on_call(AWAITED)(partial(_awaited_calls, server))
     server.on_call("expect_cast")(_expecting_casts(server))
     server.on_call("jobs")(partial(_jobs_among, server))
+    server.on_call("lock_waiters")(partial(_lock_waiters, server))
     return server
+
+
+async def _lock_waiters(server: GenServer, keys: object) -> list[int]:
+    if type(keys) is not list or not all(type(key) is str for key in keys):
+        raise BadArguments("a list of names is needed")
+    return [locks_of(server.node).count_waiters(key) for key in keys]
 
 
 async def _jobs_among(server: GenServer, names: object, wake: object) -> list[str]:

@@ -241,11 +241,22 @@ def lock_list(data: Mapping[str, Any], style: Style) -> str:
                 max((each["remaining"] for each in lock["holders"]), default=None)
             ),
             _nodes(lock["holders"], 0 if lock["waiters"] else lock["more"]),
-            _nodes(lock["waiters"], lock["more"] if lock["waiters"] else 0),
+            _waiters(lock),
         ]
         for lock in data["locks"]
     ]
-    return _page(data, table(_LOCKS, rows, style) if rows else "no lock is in use")
+    silent = ", ".join(data.get("unanswered", ()))
+    note = silent and f"more may wait on {silent}, which gave no count"
+    return _page(
+        data, table(_LOCKS, rows, style) if rows else "no lock is in use", note
+    )
+
+
+def _waiters(lock: Mapping[str, Any]) -> str:
+    named, total = lock["waiters"], lock.get("waiting", 0)  # release 0.3.0 has none
+    if not named:
+        return str(total or NOTHING)
+    return _nodes(named, max(lock["more"], total - len(named)))
 
 
 def _page(data: Mapping[str, Any], *parts: str) -> str:

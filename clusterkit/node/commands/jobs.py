@@ -5,13 +5,12 @@ from __future__ import annotations
 import logging
 from typing import TYPE_CHECKING, Any, Final
 
-from clusterkit.cluster.reserved_names import NODE
-from clusterkit.errors import ConfigError, NodeDown
+from clusterkit.errors import ConfigError
 from clusterkit.locks.jobs.repairs import change_job, list_jobs, show_job
 from clusterkit.logs import log
+from clusterkit.node.commands.other_nodes import ask_members
 from clusterkit.node.commands.paging import cursor, cursor_in, limit_in, prefix_in
 from clusterkit.node.lock_and_job_methods import locks_of
-from clusterkit.node.multi_call import gather
 from clusterkit.runtime.redaction import redact_error
 from clusterkit.store.rows import check_text
 
@@ -25,9 +24,6 @@ if TYPE_CHECKING:
 logger = logging.getLogger("clusterkit.locks")
 
 _LOGGED: Final = {"run": "job_made_due", "reset": "job_reset"}
-
-_MEMBER_TIMEOUT: Final = 1.0
-"""Seconds for a member to say which jobs it has. The result does not need its answer."""
 
 
 async def run_jobs(
@@ -81,16 +77,8 @@ async def _add_nodes(
     runtime: Runtime, members: Sequence[str], jobs: list[dict[str, Any]], *, wake: bool
 ) -> list[str]:
     """Add to each job the members that have it; return those that did not answer."""
-    arguments = [job["name"] for job in jobs], wake
-
-    async def ask(node: str) -> set[str]:
-        if node in runtime.absent and node != runtime.name:
-            raise NodeDown("it is dead or stopped", "not sent")
-        return set(
-            await runtime.call(node, NODE, "jobs", arguments, {}, _MEMBER_TIMEOUT)
-        )
-
-    answers = await gather(members if jobs else (), ask)
+    names, asked = [job["name"] for job in jobs], members if jobs else ()
+    answers, unanswered = await ask_members(runtime, asked, "jobs", names, wake)
     for job in jobs:
-        job["nodes"] = [a.node for a in answers if job["name"] in (a.value or ())]
-    return [answer.node for answer in answers if not answer.ok]
+        job["nodes"] = [node for node, own in answers.items() if job["name"] in own]
+    return unanswered

@@ -251,17 +251,18 @@ JOBS: Final = Command(
 LOCKS: Final = Command(
     name="locks",
     help="Show who holds and who waits for locks, semaphores and jobs.",
-    data='`{"locks", "after"}`; `locks` is a list of `{"type", "name", "size", '
-    '"holders", "waiters", "more"}`; `type` is `job`, `lock` or `semaphore`, and only a '
+    data='`{"locks", "unanswered", "after"}`; `locks` is a list of `{"type", "name", "size", '
+    '"holders", "waiters", "more", "waiting"}`; `type` is `job`, `lock` or `semaphore`, and only a '
     'semaphore has a `size`; `holders` and `waiters` are lists of `{"node", "token", '
     f'"shared", "remaining"}}`, together the first {MAX_CLAIMS}, and `more` counts the '
-    f"others; `remaining` is the seconds of the lease; {_AFTER}",
+    "others; `waiting` counts all who wait, but only the first on the members in "
+    f"`unanswered` and on nodes outside of the cluster; `remaining` is the seconds of the lease; {_AFTER}",
     example=("locks", "report  lock  24.1 s  foo  bar"),
     arguments=(_action(),),
     actions={"list": Action("List the locks that are in use.", only_reads=True)},
     options=(PREFIX, *PAGE_OPTIONS),
     details="It reads the store of the connected node, and lists only what is in use. "
-    "Of the waiters it shows the first of each node.",
+    "Of the waiters it names the first of each node, and asks the members for their number.",
     view=View.LOCKS,
 )
 

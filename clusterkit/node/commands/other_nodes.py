@@ -5,16 +5,37 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.cluster.reserved_names import NODE
-from clusterkit.errors import CallError, LinkError, NoSuchHandler
+from clusterkit.errors import CallError, LinkError, NodeDown, NoSuchHandler
 from clusterkit.inspection.sender import EarlierRelease
+from clusterkit.node.multi_call import gather
 from clusterkit.runtime.faults import from_fault
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
     from clusterkit.runtime.runtime import Runtime
 
 TIMEOUT: Final = 3.0
 """Seconds for the answer. A tool waits five by default, so it gets this error and not
 its own, which could not say which of the two nodes is silent."""
+
+_MEMBER_TIMEOUT: Final = 1.0
+"""Seconds for a member to add to a result that does not need its answer."""
+
+
+async def ask_members(
+    runtime: Runtime, members: Sequence[str], event: str, *args: object
+) -> tuple[dict[str, Any], list[str]]:
+    """Return the answers to a query by member, and the members that gave none."""
+
+    async def ask(node: str) -> Any:
+        if node in runtime.absent and node != runtime.name:
+            raise NodeDown("it is dead or stopped", "not sent")
+        return await runtime.call(node, NODE, event, args, {}, _MEMBER_TIMEOUT)
+
+    answers = await gather(members, ask)
+    silent = [answer.node for answer in answers if not answer.ok]
+    return {answer.node: answer.value for answer in answers if answer.ok}, silent
 
 
 async def ask_node(runtime: Runtime, node: str, event: str) -> Any:

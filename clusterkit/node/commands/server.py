@@ -352,7 +352,8 @@ class CommandServer(CommandDispatcher):
         from clusterkit.node.commands.locks import run_locks  # noqa: PLC0415
 
         self._operator("locks")
-        return await run_locks(self._node.store.database(), values)
+        database = self._node.store.database()
+        return await run_locks(self._runtime, self._everyone(), database, values)
 
     @command
     async def find(self, key: str, n: int | None = None) -> list[dict[str, Any]]:

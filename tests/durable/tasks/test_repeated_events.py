@@ -26,7 +26,7 @@ async def begun(sim, script, n=MANY):
 @pytest.mark.parametrize(("n", "lines"), [(1, [1]), (2, [1, 1]), (MANY, [1, MANY - 1])])
 @once
 async def test_a_kill(sim, caplog, n, lines):
-    saga = await begun(sim, lambda *_: trio.sleep_forever(), n)
+    saga = await begun(sim, lambda _, run: run.step("a", trio.sleep_forever), n)
     await saga.kill()
     await trio.sleep(3 * SILENCE)
     assert counts(caplog, "task_restarted") == lines
