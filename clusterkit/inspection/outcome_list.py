@@ -36,7 +36,7 @@ def select_failed(
 ) -> list[dict[str, Any]]:
     """Return the tasks that have ended as failed, after a kind, key and id."""
     where, values = rows_after(which, last, "id")
-    if not where or not may_write(OUTCOMES, transaction):
+    if not where or which.waits_for or not may_write(OUTCOMES, transaction):
         return []
     query = f"""select {_COLUMNS} {_KEPT} and {HAS_FAILED} and {where}
     order by kind, key, id limit :limit"""
@@ -63,10 +63,9 @@ def ended_timeline(
 ) -> dict[str, Any] | None:
     """Return the outcome of one task, in the form of `timeline_of`."""
     if may_write(OUTCOMES, transaction):
-        query = f"select {_COLUMNS}, steps {_OF_KEY} and id = :id"
-        for row in transaction.execute(
-            query, kind=which.kind, key=which.key, id=which.id
-        ):
+        where, values = rows_after(which, ("", "", 0), "id")
+        query = f"select {_COLUMNS}, steps {_KEPT} and {where}"
+        for row in transaction.execute(query, **values):
             steps = ended_steps(row[-1], show_error, is_timed=True)
             more = len(steps) == LAST_STEPS
             return _outcome(row[:-1], show_error) | {"steps": steps, "more": more}

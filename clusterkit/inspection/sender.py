@@ -75,7 +75,7 @@ async def ask(
             outgoing middleware sees the request.
         action: What the user has asked for, if that is not the operation. Middleware sees
             the event `inspect:` and this word.
-        node: The node of an actor that is no entity, or the host for `live_tasks`.
+        node: The node of an actor that is no entity, or the host to ask about a kind.
         timeout: Seconds for all tries.
 
     Raises:
@@ -84,7 +84,7 @@ async def ask(
         ClusterError: What the operation has raised, or the node does not answer.
     """
     route = _Route(runtime, operation, name, action or operation, timeout)
-    if node is not None and ("/" not in name or operation == "live_tasks"):
+    if node is not None and ("/" not in name or OPERATIONS[operation].scope == "kind"):
         return await route.send(node, arguments or {}, requester)
     pause = FIRST_PAUSE
     while True:

@@ -32,6 +32,9 @@ if TYPE_CHECKING:
 MAX_STEPS: Final = 10_000
 """Once `steps_of` has read this many steps, it reads only the open ones of further tasks."""
 
+MAX_FAILING: Final = 4
+"""The failing steps that `select` returns of one task."""
+
 _COLUMNS: Final = "kind, key, id, name, task_key, state, attempt"
 _PAGE: Final = "{} order by kind, key, id limit :limit"
 _NEXT_TASKS: Final = f"select {_COLUMNS} from ck_task where {_PAGE}"  # noqa: S608
@@ -54,6 +57,9 @@ _WITHOUT_INDEX: Final = {
     "how": "materialized",
     "is_failing": f"expires = {rows.FAILING} and {EXPIRING}",
 }
+_WAITS: Final = """exists (select 1 from ck_wait w where w.kind = ck_task.kind
+and w.key = ck_task.key and w.task = ck_task.id and w.name = :waits_for
+and w.state = 'waiting')"""
 _COUNT: Final = "select count(*) from ck_task where kind = :kind and key = :key"
 
 _HEADERS: Final = f"select id, substr(data, 1, {rows.HEADER_BYTES}) from ck_answer"  # noqa: S608
@@ -76,6 +82,8 @@ class TaskFilter(NamedTuple):
         id: The id of their record; None for any.
         only_failed: Whether they must have a step that is retried.
         only_active: Whether to leave out those that are parked.
+        parent: `Parent.key` or `Parent.prefix` of their parent; None for any.
+        waits_for: The limit for which one of their steps waits; None for any.
     """
 
     kind: str | None
@@ -83,6 +91,8 @@ class TaskFilter(NamedTuple):
     id: int | None = None
     only_failed: bool = False
     only_active: bool = False
+    parent: str | None = None
+    waits_for: str | None = None
 
 
 class LiveRun(NamedTuple):
@@ -110,11 +120,12 @@ def select(
     records = _records(which, last, limit, transaction)
     tasks = []
     for record, found in zip(records, _open_steps(records, transaction), strict=True):
-        steps = _parsed(found)
-        first = min(steps, key=lambda s: (-s.urgency, s.order), default=None)
-        tasks.append(
-            _task(record, steps) | {"step": first and _step(first, show_error)}
-        )
+        steps = sorted(_parsed(found), key=lambda s: (-s.urgency, s.order))
+        task = _task(record, steps)
+        task["step"] = _step(steps[0], show_error) if steps else None
+        if others := [_step(s, show_error) for s in steps[1:MAX_FAILING] if s.urgency]:
+            task["also_failing"] = others
+        tasks.append(task)
     return tasks
 
 
@@ -122,14 +133,19 @@ def with_run(task: dict[str, Any], run: LiveRun) -> dict[str, Any]:
     """Return a task from `select` with what its host does now."""
     if task["parked"]:
         return task
-    step, task = task["step"], task | _run(run)
-    for name, _, age, *_ in run.tries if step else ():
-        if without_passwords(name) == step["name"]:
-            step = task["step"] = _as_running(step, age)
+    task, failing = task | _run(run), []
+    ages = {without_passwords(name): age for name, _, age, *_ in run.tries}
+    for step in filter(None, [task["step"], *task.pop("also_failing", ())]):
+        if step["name"] in ages:
+            task["step"] = _as_running(step, ages[step["name"]])
             if step["name"] == task["running"]["name"]:
-                task["running"] = step
-    is_failing = step and step["state"] in FAILING_STATES
-    if run.tries and task["state"] in OPEN_STATES and not is_failing:
+                task["running"] = task["step"]
+        elif step["state"] in FAILING_STATES:
+            failing.append(step)
+    if failing:
+        task["step"], *others = failing
+        task |= {"also_failing": others} if others else {}
+    elif ages and task["state"] in OPEN_STATES:
         task["state"] = "running"
     return task
 
@@ -173,13 +189,13 @@ def steps_of(
 
 def timeline_of(
     which: TaskFilter,
-    run: LiveRun | None,
+    runs: Mapping[int, LiveRun],
     show_error: ShowError,
     transaction: Transaction,
 ) -> dict[str, Any] | None:
     """Return one task with up to `MAX_STEPS` timed `steps`, and whether there are `more`."""
     for record in _records(which, ("", "", 0), 1, transaction):
-        low, high = rows.id_range(record[2])
+        (low, high), run = rows.id_range(record[2]), runs.get(record[2])
         values = {"kind": which.kind, "key": which.key, "low": low, "high": high}
         found = transaction.execute(_STEPS, **values, limit=2 * MAX_STEPS)
         steps = _parsed(found, run, with_cancelled=True)
@@ -216,18 +232,23 @@ def rows_after(
         rest = columns[len(equal) :]
         conditions.append(f"({', '.join(rest)}) > (:{', :'.join(rest)})")
     values = dict(zip(columns, (*equal, *last[len(equal) :]), strict=True))
+    if which.parent is not None:
+        conditions.append("substr(task_key, 1, length(:parent)) = :parent")
+        values["parent"] = which.parent
     return " and ".join(conditions), values
 
 
 def _records(
     which: TaskFilter, last: tuple[str, str, int], limit: int, transaction: Transaction
 ) -> list[Row]:
-    if not exists(transaction, "task"):
+    if not exists(transaction, "wait" if which.waits_for else "task"):
         return []
     by_step = which.only_failed and which.id is None
     where, values = rows_after(which, last, "step" if by_step else "id")
     if not where:
         return []
+    if which.waits_for:
+        where, values["waits_for"] = f"{where} and {_WAITS}", which.waits_for
     if by_step:
         values["step"] = rows.id_range(last[2])[1]
     if which.only_failed:

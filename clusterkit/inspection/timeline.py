@@ -12,6 +12,7 @@ from clusterkit.inspection.live_tasks import runs_of
 from clusterkit.inspection.outcome_list import ended_timeline
 from clusterkit.inspection.task_list import TaskFilter, timeline_of
 from clusterkit.runtime.redaction import redact
+from clusterkit.store.step_rows import Parent
 from clusterkit.text.passwords import HIDDEN
 
 if TYPE_CHECKING:
@@ -20,15 +21,26 @@ if TYPE_CHECKING:
     from clusterkit.store.engine import Transaction
 
 
-async def timeline(request: InspectionRequest, id: object) -> dict[str, Any] | None:
-    """Return a task or its outcome with its `steps`; None if the store has neither."""
-    if type(id) is not int or not 0 < id < 1 << 63:
-        raise BadArguments("the id of a task is needed")
+async def timeline(
+    request: InspectionRequest, id: object = None, parent: object = None
+) -> dict[str, Any] | None:
+    """Return a task or its outcome with its `steps`; None if the store has neither.
+
+    A parent knows no `id` of its child, so the fields of a `Parent` name that.
+    """
+    which = TaskFilter(request.kind_name, request.key)
+    match id, parent:
+        case int(number), None if 0 < number < 1 << 63:
+            which = which._replace(id=int(number))
+        case None, [str(entity), int(task), str(step)]:
+            which = which._replace(parent=Parent(entity, task, step).key)
+        case _:
+            raise BadArguments("the id of a task or its parent is needed")
     hides = is_secret(request.hosted_kind().cls, None)
     work = partial(
         _read,
-        TaskFilter(request.kind_name, request.key, id),
-        runs_of(request, request.key).get(id),
+        which,
+        runs_of(request, request.key),
         lambda text: HIDDEN if hides else redact(request.runtime, text),
     )
     return await request.store.database().read_in_background(work)
@@ -36,11 +48,11 @@ async def timeline(request: InspectionRequest, id: object) -> dict[str, Any] | N
 
 def _read(
     which: TaskFilter,
-    run: LiveRun | None,
+    runs: dict[int, LiveRun],
     show_error: ShowError,
     transaction: Transaction,
 ) -> dict[str, Any] | None:
-    task = timeline_of(which, run, show_error, transaction)
+    task = timeline_of(which, runs, show_error, transaction)
     task = task or ended_timeline(which, show_error, transaction)
     [(now,)] = transaction.execute("select {wall}")
     return task and task | {"now": now / SECOND}

@@ -14,7 +14,7 @@ from clusterkit.metrics.handler_meter import HandlerMeter
 from clusterkit.metrics.link_meter import LinkMeter
 from clusterkit.metrics.series import OTHER
 from clusterkit.node.commands.ring_shares import shares
-from clusterkit.store.step_rows import DONE, FAILED, REJECTED, TIMED_OUT
+from clusterkit.text.task_states import OUTCOMES, STEP_OUTCOMES
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -31,14 +31,7 @@ if TYPE_CHECKING:
 MAX_TASKS: Final = 256
 """The most tasks that get series of their own."""
 
-TASK_OUTCOMES: Final = ("done", "cancelled", "failed", "cut")
-
-STEP_OUTCOMES: Final = {
-    DONE: "done",
-    REJECTED: "rejected",
-    FAILED: "failed",
-    TIMED_OUT: "timed_out",
-}
+TASK_OUTCOMES: Final = (*OUTCOMES, "cut")
 
 
 class NodeMeter:
@@ -132,7 +125,9 @@ class NodeMeter:
                 for name, value in host.durables.posts.samples(row.kind):
                     yield name, (row.kind,), value
                 if recovery := host.durables.task_recoveries.get(row.kind):
-                    yield "tasks_stuck", (row.kind,), recovery.stuck_count.total
+                    stuck = recovery.stuck_count
+                    yield "tasks_stuck", (row.kind, "stuck"), stuck.total - stuck.held
+                    yield "tasks_stuck", (row.kind, "held"), stuck.held
                     yield from _step_samples(host.kinds[row.kind], recovery.step_counts)
 
     def _limits(self) -> Iterator[Sample]:
@@ -205,7 +200,8 @@ class _TaskMeter:
 def _step_samples(kind: Kind, counts: Counter[tuple[str, ...]]) -> Iterator[Sample]:
     """Yield the counters of steps for each durable task of a kind. All begin at 0."""
     for task in (name for name, s in kind.cls._clusterkit_tasks.items() if s.durable):
-        for status, outcome in STEP_OUTCOMES.items():
+        for outcome in STEP_OUTCOMES:
+            status = outcome.replace("_", " ")
             ends = counts["step_ends_total", task, status]
             yield "step_ends_total", (kind.name, task, outcome), ends
         for metric in ("step_retries_total", "step_stuck_retries_total"):

@@ -60,7 +60,10 @@ GAUGES: Final = {
     "jobs_stuck": ("", "Jobs whose run waits for longer than stuck_after."),
     "tasks": ("class task", "Tasks that run."),
     "task_oldest_seconds": ("class task", "Age of the oldest task that runs."),
-    "tasks_stuck": ("kind", "Stuck tasks and held steps in the store, of all hosts."),
+    "tasks_stuck": (
+        "kind state",
+        "Stuck tasks and held steps in the store, of all hosts.",
+    ),
     "limit_waiting": ("limit", "Steps of all hosts that wait for a slot."),
     "limit_running": ("limit", "Slots that steps of all hosts hold or are offered."),
     "limit_oldest_seconds": ("limit", "Longest wait of a step that waits for a slot."),

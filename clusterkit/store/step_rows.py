@@ -232,6 +232,11 @@ class Parent(NamedTuple):
         """The task key of the child."""
         return _to_json(self)
 
+    @staticmethod
+    def prefix(entity: str) -> str:
+        """Return how the task keys of all children of an entity begin."""
+        return f"[{_to_json(entity)},"
+
     @classmethod
     def parse(cls, key: str) -> Parent | None:
         """Return the parent that a task key names; None for any other key."""

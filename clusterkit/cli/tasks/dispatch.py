@@ -18,6 +18,8 @@ if TYPE_CHECKING:
 FEW: Final = 10
 """Up to this many tasks are listed below their groups."""
 
+_RELATIONS: Final = {"parent", "waits_for"}
+
 
 async def carry_out_tasks(ask: Ask, values: dict[str, Any], output: Output) -> Any:
     """Return the result of the command."""
@@ -30,6 +32,11 @@ async def carry_out_tasks(ask: Ask, values: dict[str, Any], output: Output) -> A
     if "group" in given:
         return await Listing(ask, values).page_of_group()
     data = await ask(values)
+    if given & _RELATIONS and "unanswered" not in data:
+        raise EarlierRelease(
+            "this node runs an earlier release of clusterkit, which has neither --parent "
+            "nor --waits-for; connect to an upgraded node"
+        )
     if not (action or output.as_json or given & {"id", "limit", "after"}):
         with suppress(EarlierRelease):
             groups = await Listing(ask, values).groups()
@@ -46,6 +53,8 @@ async def _change(ask: Ask, values: dict[str, Any], output: Output) -> Any:
             raise UsageError("--all needs --of, with a kind or an entity")
         await change.find()
         return await change.run()
+    if given & _RELATIONS:
+        raise UsageError("a change with --parent or --waits-for needs --group or --all")
     is_found = False
     if (
         values["action"] == "retry"

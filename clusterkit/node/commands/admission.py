@@ -6,17 +6,23 @@ node does.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, NamedTuple
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final, NamedTuple
 
-from clusterkit.errors import Rejected
+import trio
+
+from clusterkit.errors import ClusterError, Rejected
 from clusterkit.inspection.sender import EarlierRelease, ask, cause_of
 from clusterkit.node.multi_call import gather
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Collection, Iterable
 
     from clusterkit.inspection.requester import Requester
     from clusterkit.runtime.runtime import Runtime
+
+HEDGE_AFTER: Final = 0.5
+"""Seconds after which all hosts of a kind are asked, since the first may hang."""
 
 
 class Admission(NamedTuple):
@@ -36,7 +42,7 @@ class Admission(NamedTuple):
     action: str
     timeout: float
 
-    async def require(self, kind: str, keys: Iterable[str]) -> None:
+    async def require(self, kind: str, keys: Collection[str]) -> None:
         """Raise `Rejected` if middleware refuses the kind or one of the keys."""
         for error in (await self._refusals(kind, keys)).values():
             raise Rejected(error)
@@ -63,8 +69,32 @@ class Admission(NamedTuple):
             refused += [{"kind": kind, "error": error} for error in errors]
         return keys, refused
 
-    async def _refusals(self, kind: str, keys: Iterable[str]) -> dict[str, str]:
+    async def _refusals(self, kind: str, keys: Collection[str]) -> dict[str, str]:
         """Return the keys that middleware refuses; raise if it refuses the kind."""
+        answers: list[dict[str, str] | ClusterError] = []
+
+        async def hedge(host: str) -> None:
+            await trio.sleep(HEDGE_AFTER)
+            with suppress(ClusterError):  # the first request reports the error
+                answers.append(await self._ask(kind, keys, host))
+                nursery.cancel_scope.cancel()
+
+        hosts = self.runtime.router.placement.kinds.get(kind, ())
+        async with trio.open_nursery() as nursery:
+            for host in hosts if len(hosts) > 1 else ():
+                nursery.start_soon(hedge, host.node.id)
+            try:
+                answers.append(await self._ask(kind, keys, None))
+            except ClusterError as error:
+                answers.append(error)
+            nursery.cancel_scope.cancel()
+        if isinstance(answers[0], ClusterError):
+            raise answers[0]
+        return answers[0]
+
+    async def _ask(
+        self, kind: str, keys: Collection[str], host: str | None
+    ) -> dict[str, str]:
         subject = self.subject
         try:
             refused: dict[str, str] = await ask(
@@ -74,6 +104,7 @@ class Admission(NamedTuple):
                 {"keys": sorted(keys)},
                 requester=self.requester,
                 action=subject if self.action == "list" else f"{self.action}_{subject}",
+                node=host,
                 timeout=self.timeout,
             )
         except EarlierRelease as error:

@@ -30,6 +30,7 @@ from clusterkit.node.commands.paging import (
 )
 from clusterkit.runtime.redaction import redact
 from clusterkit.store.rows import check_text
+from clusterkit.store.step_rows import Parent
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -277,7 +278,9 @@ def _selection(action: str, values: Mapping[str, Any]) -> TaskFilter:
     if only_failed and only_active:
         raise ConfigError("give either --failed or --active")
     if action == "list":
-        return TaskFilter(kind, key, number, only_failed, only_active)
+        return TaskFilter(
+            kind, key, number, only_failed, only_active, *_relations(values)
+        )
     if kind is None:
         raise ConfigError("say which tasks to retry: --of, with a kind or an entity")
     is_one = action == "cancel" or number is not None
@@ -300,6 +303,17 @@ def _batch_in(values: Mapping[str, Any], among: TaskFilter) -> list[TaskFilter]:
                     "`tasks` must be the keys and ids of tasks in `among`"
                 )
     return filters
+
+
+def _relations(values: Mapping[str, Any]) -> tuple[str | None, str | None]:
+    """Return `parent` and `waits_for` of a `TaskFilter`."""
+    (kind, key), limit = entities_in(values, "parent"), values.get("waits_for")
+    if kind is not None and key is None:
+        raise ConfigError("--parent needs an entity: kind/key")
+    return (
+        kind and Parent.prefix(f"{kind}/{key}"),
+        None if limit is None else check_text(limit, "the name of a limit"),
+    )
 
 
 def _position(task: Mapping[str, Any]) -> tuple[str, str, int]:

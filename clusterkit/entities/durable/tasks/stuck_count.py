@@ -35,12 +35,16 @@ class StuckCount(NamedTuple):
         so_far: What this pass has found.
         after: The key and the id of its last row.
         keys: The keys with a stuck task on its last page, unless that is held.
+        held: The held steps among `total`.
+        held_so_far: Those among `so_far`.
     """
 
     total: int = 0
     so_far: int = 0
     after: tuple[str, str] = "", ""
     keys: tuple[str, ...] = ()
+    held: int = 0
+    held_so_far: int = 0
 
     def advanced(self, kind: str, transaction: Transaction) -> StuckCount:
         """Return the state after one more page."""
@@ -56,6 +60,10 @@ class StuckCount(NamedTuple):
         )
         keys = tuple(key for key, id_, held in rows if id_.endswith(STUCK) and not held)
         found = self.so_far + len(keys) + sum(held for _, _, held in rows)
+        steps = self.held_so_far + sum(
+            held for _, id_, held in rows if not id_.endswith(STUCK)
+        )
         if len(rows) < PAGE:
-            return StuckCount(found, keys=keys)
-        return StuckCount(max(self.total, found), found, rows[-1][:2], keys)
+            return StuckCount(found, keys=keys, held=steps)
+        total, held = max((self.total, self.held), (found, steps))
+        return StuckCount(total, found, rows[-1][:2], keys, held, steps)

@@ -295,7 +295,9 @@ class TaskRecovery:
         while True:
             if is_urgent := self._hosts_changed.is_set():
                 self._hosts_changed = trio.Event()
-                self.stuck_count = StuckCount(self.stuck_count.total)
+                self.stuck_count = StuckCount(
+                    self.stuck_count.total, held=self.stuck_count.held
+                )
                 self._counted_at = -inf
             has_records = await self._sweep(is_urgent=is_urgent)
             if is_urgent:
