@@ -23,6 +23,7 @@ from clusterkit.errors import ClusterError, NodeDown
 from clusterkit.logs import log
 from clusterkit.node.exception_groups import collapsed_groups
 from clusterkit.node.messaging import runtime_of
+from clusterkit.node.watchdog import culprit
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -222,10 +223,16 @@ class NodeThread:
 
     def log_not_ended(self) -> None:
         """Log that the node has not ended within `end_timeout`."""
-        fields = {
-            "seconds": f"{self.end_timeout:g}",
-            "remedy": "a handler holds its thread",
-        }
+        fields: dict[str, Any] = {"seconds": f"{self.end_timeout:g}"}
+        remedy = "it is still stopping: raise drain_timeout, or keep fewer entities in memory"
+        if self._thread is not None and hasattr(self, "runtime"):
+            fields |= culprit(self.runtime.registry, self._thread.ident or 0)
+            remedy = f"if the line is yours, do not block there; otherwise {remedy}"
+        if "actor" in fields:
+            remedy = (
+                "this handler holds the node's thread; move its work to another one"
+            )
+        fields["remedy"] = remedy
         log(logger, logging.ERROR, "node_not_ended", **fields)
 
     def _run(self) -> None:

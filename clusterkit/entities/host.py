@@ -25,6 +25,7 @@ from clusterkit.entities.handover.rebalancer import rebalance
 from clusterkit.entities.hibernation import Hibernation
 from clusterkit.entities.host_discovery import HostDiscovery
 from clusterkit.entities.kind import Kind
+from clusterkit.entities.pacer import Pacer
 from clusterkit.entities.passivation import Passivation
 from clusterkit.entities.poll_batcher import PollBatcher
 from clusterkit.entities.reminders.reminders import Reminders
@@ -66,6 +67,7 @@ class EntityHost:
         batches: Sends the messages of handovers to other hosts.
         forwarding: The forwarding addresses of keys that have moved recently.
         hibernation: Starts the tasks of the entities, and ends those of idle ones.
+        pacer: Admits the work that is due together in portions.
         holds: Delays the move of an entity while its background tasks run.
         waiting: The entities that have no room to start.
         reminders: The reminders of its entities.
@@ -100,6 +102,9 @@ class EntityHost:
         self.discovery = HostDiscovery(runtime, directory, gossip)
         self.batches = BatchSender(runtime, directory)
         self.forwarding = Forwarding()
+        self.pacer = Pacer(
+            runtime, lambda: self.durables.backlog if self.durables else 0
+        )
         self.holds = Holds()
         self.waiting = WaitingList(self)
         self.reminders = Reminders(self)

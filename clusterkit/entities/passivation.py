@@ -85,11 +85,23 @@ class Passivation:
 async def _sweep_once(kind: Kind) -> None:
     now = trio.current_time()
     for index, activation in enumerate(list(kind.activations.values()), 1):
-        if update_usage(activation, now) and now - activation.used_at >= kind.idle:
-            activation.close("idle")
+        if _is_idle(activation, now):
+            activation.host.pacer.submit("idle", _close_if_idle, activation)
         if index % YIELD_EVERY == 0:
             await trio.lowlevel.checkpoint()
             now = trio.current_time()
+
+
+def _is_idle(activation: Activation, now: float) -> bool:
+    return (
+        update_usage(activation, now)
+        and now - activation.used_at >= activation.kind.idle
+    )
+
+
+def _close_if_idle(activation: Activation) -> None:
+    if _is_idle(activation, trio.current_time()):
+        activation.close("idle")
 
 
 def update_usage(activation: Activation, now: float) -> bool:

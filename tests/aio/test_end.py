@@ -81,6 +81,14 @@ async def test_an_error_in_the_block_passes_through():
             1 / 0  # noqa: B018
 
 
+@on_asyncio
+async def test_a_slow_end_blames_no_handler(caplog):
+    async with aio.create_cluster("a", **HERE) as a:
+        a._bridge.thread.log_not_ended()
+    assert "raise drain_timeout" in caplog.text
+    assert "handler holds" not in caplog.text
+
+
 @in_thread
 @on_asyncio
 async def test_a_handler_that_holds_the_thread_delays_the_end_only_for_a_while(caplog):
@@ -91,6 +99,7 @@ async def test_a_handler_that_holds_the_thread_delays_the_end_only_for_a_while(c
             held = asyncio.create_task(a.call("s", "hold"))
             await asyncio.to_thread(gate.reached.wait)
         assert "node_not_ended" in caplog.text
+        assert "this handler holds" in caplog.text
         gate.__exit__()
         await held
         while not a._bridge.thread.is_over:

@@ -29,6 +29,7 @@ class _GateQueue:
 
     def __init__(self) -> None:
         self.gates: dict[OutputGate, None] = {}
+        self.taken = 0  # by the batch that is under way
         self._idle = trio.lowlevel.ParkingLot()
 
     def add(self, gate: OutputGate) -> None:
@@ -38,8 +39,10 @@ class _GateQueue:
 
     async def next_gates(self, most: int) -> list[OutputGate]:
         """Wait for gates, and return those that fit into a batch; they stay queued."""
+        self.taken = 0
         while not self.gates:
             await self._idle.park()
+        self.taken = min(len(self.gates), most)
         return list(islice(self.gates, most))
 
 
@@ -63,6 +66,11 @@ class Committer:
 
     def __repr__(self) -> str:
         return f"<Committer {len(self._commits.gates)} + {len(self._checks.gates)}>"
+
+    @property
+    def backlog(self) -> int:
+        """About how many entities wait for a commit or a check."""
+        return sum(len(q.gates) + q.taken for q in (self._commits, self._checks))
 
     def enlist(self, gate: OutputGate, waiting: CommitGroup) -> None:
         """Queue a gate that has waiting turns, and no commit or check under way."""

@@ -52,6 +52,7 @@ class DurableHost:
 
     def __init__(self, host: EntityHost) -> None:
         self.host = host
+        self._loading = 0
         self.task_recoveries = {
             name: TaskRecovery(self, kind)
             for name, kind in host.kinds.items()
@@ -83,6 +84,11 @@ class DurableHost:
 
     def __repr__(self) -> str:
         return f"<DurableHost of {self.host.runtime.name}>"
+
+    @property
+    def backlog(self) -> int:
+        """How many entities wait for the store."""
+        return self._loading + self.committer.backlog
 
     async def start(self) -> None:
         """Prepare the tables, and start the tasks.
@@ -127,7 +133,11 @@ class DurableHost:
         """
         await self.tables.prepare()
         await self.history.prepare()
-        loaded = await self.tables.load(kind, key)
+        self._loading += 1
+        try:
+            loaded = await self.tables.load(kind, key)
+        finally:
+            self._loading -= 1
         self.versions.check_loaded(kind, key, loaded.data)
         return loaded
 

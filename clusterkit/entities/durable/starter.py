@@ -56,7 +56,7 @@ class Starter:
 
     def start(self, name: str) -> None:
         """Start `kind/key` soon, unless another host owns it or it is in a backoff."""
-        if self._may_start(name):
+        if name not in self._queue and self._may_start(name):
             self._queue[name] = None
             self._start_next()
 
@@ -85,12 +85,13 @@ class Starter:
             name, _ = self._queue.popitem(last=False)
             if self._may_start(name):
                 self._starting.add(name)
-                self._runtime.spawn(self._start, name)
+                self._host.pacer.submit("start", self._runtime.spawn, self._start, name)
 
     async def _start(self, name: str) -> None:
         """Start an entity. A failed start counts against none of its posts and tasks."""
         try:
-            await self._runtime.call(OWNER, name, WAKE, (), {}, START_TIMEOUT)
+            if self._runtime.ending is None:
+                await self._runtime.call(OWNER, name, WAKE, (), {}, START_TIMEOUT)
         except ClusterError as error:
             _, last = self._backoffs.get(name, (0.0, 0.0))
             backoff = min(2 * last or FIRST_BACKOFF, LONGEST_BACKOFF)

@@ -20,7 +20,7 @@ of one running receiver.
 from __future__ import annotations
 
 import logging
-from collections import Counter, deque
+from collections import Counter
 from contextlib import contextmanager, suppress
 from functools import partial
 from itertools import islice
@@ -39,7 +39,6 @@ from clusterkit.entities.durable.starter import Starter
 from clusterkit.entities.handover.protocol import MAX_KEYS
 from clusterkit.errors import ClusterError, MailboxFull, StoreError
 from clusterkit.runtime.faults import describe
-from clusterkit.runtime.send.turn_posts import SLICE
 from clusterkit.store.schema import SQL_SENDER
 
 if TYPE_CHECKING:
@@ -104,7 +103,6 @@ class PostPoller:
         self._counts: Counter[str] = Counter()  # estimated backlogs, by receiver
         self._to_recount: dict[str, None] = {}
         self._depths: dict[str, scan.Depth] = {}  # last counts, for `_prior_tries`
-        self._to_wake: deque[str] = deque()
         self._overdue: set[str] = set()
         self._unsent: dict[str, dict[str, None]] = {}  # receivers, by their owner
         self._starter = Starter(host, self._report_wait)  # starts the receivers
@@ -237,16 +235,8 @@ class PostPoller:
             self._unsent[owner][name] = None
 
     def wake_soon(self, name: str) -> None:
-        """Wake one of many receivers, and let other tasks run between them."""
-        if not self._to_wake:
-            self._runtime.spawn(self._wake_in_slices)
-        self._to_wake.append(name)
-
-    async def _wake_in_slices(self) -> None:
-        while self._to_wake:
-            await trio.lowlevel.checkpoint()
-            for _ in range(min(SLICE, len(self._to_wake))):
-                self.wake(self._to_wake.popleft())
+        """Wake one of many receivers, when the pacer admits it."""
+        self._host.pacer.submit("post", self.wake, name)
 
     async def _send_wake_ups(self, owner: str) -> None:
         while names := self._unsent[owner]:
@@ -328,12 +318,15 @@ class PostPoller:
     async def _scan_for_due(self) -> None:
         """Wake all receivers of due posts, as fast as this host starts them."""
         due_scan = scan.Scan(newest_only=True, kinds=self._host.kinds)
+        pacer = self._host.pacer
         try:
             while not due_scan.is_done:
                 rows = await self._database.read_in_background(due_scan.read)
-                self._wake_owned(b.name for b in due_scan.advance(rows) if b.is_due)
+                for backlog in due_scan.advance(rows):
+                    if backlog.is_due and self._owns(backlog.name):
+                        self.wake_soon(backlog.name)
                 await trio.sleep(SCAN_PAUSE)
-                while self._starter.queued > scan.PAGE_SIZE:  # noqa: ASYNC110
+                while self._starter.queued + pacer.queued("post") > scan.PAGE_SIZE:  # noqa: ASYNC110
                     await trio.sleep(SCAN_PAUSE)
         except StoreError as error:
             self._report_read_failure(error)

@@ -19,4 +19,5 @@ repeat them. In a test, `simulated_restarts` starts a saga again after each step
 *Waits.* A task that only waits is parked in the store when its entity goes idle (`parking`),
 unless it has `volatile_state`. A change of the state wakes it, and so does its alarm
 (`alarms`, `repairs`). In memory, `conditions` finds the waits that a change ends.
+`task_timers` finds those that are due, and `deadline_order` keeps their order.
 """

@@ -11,6 +11,8 @@ from __future__ import annotations
 from math import inf
 from typing import TYPE_CHECKING, Any
 
+import trio
+
 from clusterkit.actors.turn import WAKE
 from clusterkit.entities.reminders.scheduler import POLL, Scheduler
 from clusterkit.entities.reminders.sql import next_claims
@@ -59,6 +61,7 @@ class AlarmScheduler(Scheduler):
             self._expect(POLL)
 
     async def _call(self, entity: str, name: str, timeout: float) -> Any:
+        await self._host.pacer.wait("deadline", trio.Event())
         args = "alarm", int(name)
         return await self._runtime.call(OWNER, entity, WAKE, args, {}, timeout)
 

@@ -24,6 +24,7 @@ from clusterkit.runtime.process.loop import CALLBACK
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from clusterkit.actors.runner import Event
     from clusterkit.entities.durable.activation import DurableActivation
     from clusterkit.entities.durable.tasks.step_try import StepTry
     from clusterkit.entities.durable.turn import Turn
@@ -41,12 +42,16 @@ class Condition:
     """The function of one `run.until`, with the context variables of its caller.
 
     Attributes:
+        new_event: Makes an event that the caller's loop can await.
         woken: Ends the wait after its last try.
         false_try: That try, if it was false. Otherwise each change wakes it.
     """
 
-    def __init__(self, function: Callable[[], object]) -> None:
-        self.woken = trio.Event()
+    def __init__(
+        self, function: Callable[[], object], new_event: Callable[[], Event]
+    ) -> None:
+        self.new_event = new_event
+        self.woken = new_event()
         self.false_try: StepTry | None = None
         self._function = function
         self._context = copy_context()
@@ -92,7 +97,7 @@ class Conditions:
 
     def add(self, condition: Condition, false_try: StepTry | None) -> None:
         """Let a condition wait for the next change."""
-        condition.woken, condition.false_try = trio.Event(), false_try
+        condition.woken, condition.false_try = condition.new_event(), false_try
         self._waiting[condition] = None
 
     def discard(self, condition: Condition) -> None:

@@ -38,6 +38,7 @@ from clusterkit.entities.durable.tasks.task_record import (
 )
 from clusterkit.entities.durable.tasks.task_turn import DurableTaskTurn, SagaTurn
 from clusterkit.entities.durable.turn import Turn
+from clusterkit.entities.pacer import PORTION
 from clusterkit.errors import TaskRunning
 from clusterkit.runtime.process.loop import CALLBACK
 from clusterkit.runtime.process.tasks import Tasks
@@ -251,8 +252,11 @@ class DurableTasks(Tasks):
                 record.run.cut()
             elif record.run is not None and status.stored_state == CANCELLED:
                 record.run.cancel()
-        for record in changes:
-            self._advance(record)
+        for record, status in changes.items():
+            if len(changes) > PORTION and record.spec.durable and status.is_open:
+                self.activation.host.pacer.submit("start", self._advance, record)
+            else:
+                self._advance(record)
 
     def queue_turn(self, change: Callable[..., None], *args: object) -> None:
         """Call a function with these tasks and a turn of its own, between two messages."""

@@ -188,6 +188,7 @@ class StepRunner:
                     self._trying.pop(name, None)
                     if name in self.slots:
                         self.slots.pop(name).close()
+                await self.waits.deadlines.wait(name)
                 await self.commits.commit(
                     partial(
                         step_outcomes.conclude,
@@ -223,7 +224,7 @@ class StepRunner:
         name = await self._admit(name, condition)
         with self._verb(name):
             await self._begin(name, "until")
-            watched = Condition(condition)
+            watched = Condition(condition, self.commits.new_event)
             try:
                 while name not in self.record.steps:
                     step = self.waits.current(name, "until", expiry)
@@ -243,7 +244,7 @@ class StepRunner:
             while name not in self.record.steps:
                 step = self.waits.current(name, "sleep", expiry)
                 if not self.clock.is_steady and step.deadline != step.began:
-                    await self.waits.wait(name, trio.Event())
+                    await self.waits.wait(name)
                 elif step.due <= self.clock.now():
                     await self.commits.commit(
                         partial(step_outcomes.conclude, self, name, step, b"null")
@@ -253,7 +254,7 @@ class StepRunner:
                         partial(step_outcomes.save, self, name, step)
                     )
                 else:
-                    await self.waits.wait(name, trio.Event())
+                    await self.waits.wait(name)
             await self._keep_order(name)
             if self.restarts:
                 await self.restarts.after(self, name)
@@ -363,6 +364,7 @@ class StepRunner:
         await self.order.enter(name, is_delayed=is_delayed)
         if is_finished:
             return
+        await self.waits.deadlines.wait(name)
         self.divergence.check_required(self)
         self._withdraw_skipped(name)
         if self.cancelled.unstored:
@@ -541,7 +543,7 @@ class StepRunner:
                     partial(step_outcomes.save, self, name, step._replace(status=OPEN))
                 )
             else:
-                await self.waits.wait(name, trio.Event())
+                await self.waits.wait(name)
         if self.waits.is_entity_leaving:
             self._tries.discard(name)
             await self.waits.defer(name)

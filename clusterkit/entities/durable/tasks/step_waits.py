@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 import trio
 
 from clusterkit.entities.durable.tasks import attempts
+from clusterkit.entities.durable.tasks.deadline_order import DeadlineOrder
 from clusterkit.entities.durable.tasks.step_times import NO_EXPIRY, Expiry
 from clusterkit.entities.retry_pause import full_pause
 from clusterkit.store.clock_guard import RECHECK, TOLERANCE, horizon
@@ -63,6 +64,8 @@ class StepWaits:
     Attributes:
         open: When each verb under way began.
         has_deferred: Whether a verb is left to the next host.
+        deadlines: Keeps later outcomes behind the deadlines that have passed.
+        children: How many verbs await the outcome of a child.
     """
 
     def __init__(
@@ -85,6 +88,8 @@ class StepWaits:
         self._now = self._clock.now
         self.open: dict[str, float] = {}
         self.has_deferred = False
+        self.deadlines = DeadlineOrder(commits.new_event)
+        self.children = 0
         self._waiting: set[str] = set()  # those of them that pause, sleep or watch
         self._blocked: dict[str, Event] = {}  # those that are blocked in `wait`
         self._staying: dict[str, Event] = {}  # those that keep the task in memory
@@ -154,9 +159,41 @@ class StepWaits:
             return RECHECK * SECOND
         return 0 if step is None or self._is_ahead(step) else step.due - self._now()
 
-    async def wait(self, name: str, woken: trio.Event) -> None:
-        """Wait until an open step is due, or until an event is set."""
-        await self._wait(name, woken, partial(self._ask, self._block, name, woken))
+    async def wait(self, name: str, woken: Event | None = None) -> None:
+        """Wait until an open step is due and admitted, or for an event of `new_event`."""
+        self._commits.require_alive()
+        woken = self._commits.new_event() if woken is None else woken
+        self._check_due(name, woken)
+        try:
+            await self._wait(name, woken)
+            await self.deadlines.wait(name)
+        finally:
+            self._tasks.recovery.timers.cancel(woken)
+            self.deadlines.discard(name)
+        self._commits.require_alive()
+
+    def _check_due(self, name: str, woken: Event) -> None:
+        """Pass a wait that is due to the pacer, or else set its timer."""
+        if woken.is_set():
+            return
+        pacer = self._tasks.activation.host.pacer
+        if (left := self._time_left(name)) > 0:
+            check = partial(self._check_due, name, woken)
+            self._tasks.recovery.timers.start(woken, left / SECOND, check, CLOCK_CHECK)
+        elif (step := self._record.open_steps.get(name)) and step.retry:
+            pacer.submit("retry", self._end_pause, woken)
+        else:
+            self.deadlines.add(name)
+            if self.children:  # a post stores their outcomes, and would overtake it
+                woken.set()
+            else:
+                pacer.submit("deadline", woken.set)
+
+    def _end_pause(self, woken: Event) -> None:
+        """Wake a retry. In a shutdown only one with a rival needs that, in order to `defer`."""
+        is_ending = self._runtime.ending is not None and self.is_entity_leaving
+        if not is_ending or len(self.open) > 1 or self._volatile.has_timer():
+            woken.set()
 
     async def wait_for_wake(self, name: str, *, may_park: bool = True) -> None:
         """Wait for `wake_step`. That takes no timer, so thousands of such waits are cheap."""
@@ -165,7 +202,7 @@ class StepWaits:
         if not may_park:
             self._staying[name] = woken
         try:
-            await self._wait(name, woken, woken.wait)
+            await self._wait(name, woken)
         finally:
             self._staying.pop(name, None)
 
@@ -174,22 +211,16 @@ class StepWaits:
         if name in self._blocked:
             self._blocked[name].set()
 
-    async def _wait(self, name: str, woken: Event, block: Callable[[], Any]) -> None:
+    async def _wait(self, name: str, woken: Event) -> None:
         self._blocked[name] = woken
         if name not in self._waiting:
             self._waiting.add(name)
             self._note_change()
         try:
-            await block()
+            await woken.wait()
         finally:
             del self._blocked[name]
         self._commits.require_alive()
-
-    async def _block(self, name: str, woken: trio.Event) -> None:
-        timers = self._tasks.recovery.timers
-        while not woken.is_set() and (left := self._time_left(name)) > 0:
-            with timers.timeout(left / SECOND), trio.move_on_after(CLOCK_CHECK):
-                await woken.wait()
 
     @property
     def is_entity_leaving(self) -> bool:

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import logging
 from collections import Counter
-from contextlib import contextmanager
 from contextvars import copy_context
 from functools import partial
 from math import inf
@@ -27,18 +26,16 @@ from clusterkit.entities.durable.tasks.alarms import AlarmScheduler
 from clusterkit.entities.durable.tasks.simulated_restarts import SimulatedRestarts
 from clusterkit.entities.durable.tasks.stuck_count import StuckCount
 from clusterkit.entities.durable.tasks.takeover import Takeover
+from clusterkit.entities.durable.tasks.task_timers import TaskTimers
 from clusterkit.entities.durable.tasks.unknown_tasks import REMEDY
 from clusterkit.errors import StoreError
 from clusterkit.runtime.faults import describe
 from clusterkit.store.step_rows import NOT_PARKED, task_name
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Hashable, Iterator
-
     from clusterkit.entities.durable.activation import DurableActivation
     from clusterkit.entities.durable.host import DurableHost
     from clusterkit.entities.durable.tasks.task_record import TaskRecord
-    from clusterkit.entities.host import EntityHost
     from clusterkit.entities.kind import Kind
     from clusterkit.errors import NotSaved
     from clusterkit.logs import Confidential
@@ -64,57 +61,6 @@ _FIRST: Final = "", -1
 _PAGE: Final = f"""
 select key, id, name from ck_task where kind = :kind and (key, id) > (:key, :id)
 and {NOT_PARKED} order by key, id limit :page"""  # noqa: S608
-
-
-class RetryTimers:
-    """Timers for the durable tasks that wait for their next attempt, or in a step.
-
-    They belong to the host, so a pause continues while its entity restarts. They follow
-    a simulation that skips time.
-    """
-
-    def __init__(self, host: EntityHost) -> None:
-        self._runtime = host.runtime
-        self._scopes: set[trio.CancelScope] = set()
-        self._callbacks: dict[Hashable, Callable[[], None]] = {}
-        host.store.database().add_clock_user(self)
-
-    def __repr__(self) -> str:
-        return f"<RetryTimers of {len(self._scopes)} tasks>"
-
-    def start(self, key: Hashable, pause: float, callback: Callable[[], None]) -> None:
-        """Call a function after a pause. A running pause with this key keeps its end."""
-        if key not in self._callbacks:
-            scope = trio.CancelScope(deadline=trio.current_time() + pause)
-            self._scopes.add(scope)
-            self._runtime.spawn(self._wait, key, scope)
-        self._callbacks[key] = callback
-
-    async def _wait(self, key: Hashable, scope: trio.CancelScope) -> None:
-        with scope:
-            await trio.sleep_forever()
-        self._scopes.remove(scope)
-        self._callbacks.pop(key)()
-
-    @contextmanager
-    def timeout(self, seconds: float) -> Iterator[None]:
-        """Cancel a block after some time."""
-        with trio.move_on_after(seconds) as scope:
-            self._scopes.add(scope)
-            try:
-                yield
-            finally:
-                self._scopes.remove(scope)
-
-    def until_due(self, transaction: Transaction) -> float:
-        """Return the seconds until the next pause ends; see `ClockUser`."""
-        first = min((scope.deadline for scope in self._scopes), default=inf)
-        return first - trio.current_time()
-
-    def clock_skipped(self, seconds: float) -> None:
-        """Shorten the pauses."""
-        for scope in self._scopes:
-            scope.deadline -= seconds
 
 
 class TaskRecovery:
@@ -150,7 +96,7 @@ class TaskRecovery:
         self.step_counts: Counter[tuple[str, ...]] = Counter()
         self.stuck_count, self._counted_at = StuckCount(), -inf
         self.alarms = AlarmScheduler(durables.host, kind.name)
-        self.timers = RetryTimers(durables.host)
+        self.timers = TaskTimers(durables.host)
         self.takeover = Takeover(durables, kind, self._wanted.__contains__)
         self.context = copy_context()
         self.node_id = crc32(f"{runtime.name} {runtime.kernel.me.incarnation}".encode())

@@ -13,6 +13,7 @@ from clusterkit.entities.durable.tasks import step_outcomes
 from clusterkit.entities.durable.tasks.children.outbox import START, encoded
 from clusterkit.entities.durable.tasks.step_function import with_function
 from clusterkit.entities.durable.tasks.step_try import StepTry
+from clusterkit.entities.pacer import PORTION
 from clusterkit.errors import ConfigError, Rejected
 from clusterkit.runtime.send.turn_posts import outgoing_post, require_same_store
 from clusterkit.store.rows import check_text
@@ -58,6 +59,9 @@ class ChildStep:
         runner, spec, entity = self._runner, self.spec, self.entity
         activation, runtime = runner.tasks.activation, runner.runtime
         spec.check(args, kwargs)
+        if len(runner.waits.open) > PORTION:
+            await activation.host.pacer.wait("child", runner.commits.new_event())
+            runner.commits.require_alive()
         step_outcomes.codec_for(runner, "child", spec.function)
         require_same_store(runtime, entity)
         parent = Parent(activation.name, runner.record.id, name)
@@ -97,8 +101,13 @@ class ChildStep:
             runner.commits.queue(
                 partial(self._reopen, name), runner.commits.new_event()
             )
-        while name not in record.steps or (record, name) in runner.tasks.steps.arriving:
-            await runner.waits.wait_for_wake(name)
+        arriving = runner.tasks.steps.arriving
+        runner.waits.children += 1
+        try:
+            while name not in record.steps or (record, name) in arriving:
+                await runner.waits.wait_for_wake(name)
+        finally:
+            runner.waits.children -= 1
         runner.waits.resume(name)
 
     def _reopen(self, name: str, turn: Turn) -> None:

@@ -1,0 +1,45 @@
+"""`DeadlineOrder`: lets a deadline that has passed win its race, although it awaits the `Pacer`."""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from clusterkit.actors.runner import Event
+
+
+class DeadlineOrder:
+    """The queue of a run's passed deadlines, and of the verbs that became ready after them."""
+
+    __slots__ = ("_new_event", "_queue")
+
+    def __init__(self, new_event: Callable[[], Event]) -> None:
+        self._new_event = new_event
+        self._queue: OrderedDict[str, Event | None] = OrderedDict()
+
+    def __repr__(self) -> str:
+        return f"<DeadlineOrder queued={len(self._queue)}>"
+
+    def add(self, name: str) -> None:
+        """Note that the deadline of a verb has passed."""
+        self._queue[name] = None
+
+    async def wait(self, name: str) -> None:
+        """Wait until the verbs before this one have gone on. It must then queue its turn."""
+        if not self._queue:
+            return
+        try:
+            if next(iter(self._queue)) != name:
+                self._queue[name] = is_first = self._new_event()
+                await is_first.wait()
+        finally:
+            self.discard(name)
+
+    def discard(self, name: str) -> None:
+        """Take a verb out of the queue, and wake the first one."""
+        self._queue.pop(name, None)
+        if (is_first := next(iter(self._queue.values()), None)) is not None:
+            is_first.set()

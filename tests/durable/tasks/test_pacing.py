@@ -1,0 +1,189 @@
+"""Work that is due together begins in portions, and the order within each saga holds."""
+
+from collections import Counter
+from datetime import UTC, datetime
+from functools import partial
+from random import Random
+from types import SimpleNamespace
+
+import pytest
+import trio
+
+from clusterkit import RetryAfter
+from clusterkit.entities import pacer
+from clusterkit.entities.durable.posts import sending
+from clusterkit.entities.durable.tasks import durable_tasks
+from clusterkit.entities.durable.tasks.children import child_step
+from tests.durable.tasks.families import Family
+from tests.durable.tasks.sagas import Saga, on_both_loops, once
+
+PORTION = 2
+MANY = 12
+TICK = 0.1
+
+
+@pytest.fixture(autouse=True)
+def small_and_slow_portions(monkeypatch):
+    for module in (pacer, durable_tasks, child_step):
+        monkeypatch.setattr(module, "PORTION", PORTION)
+    monkeypatch.setattr(sending, "SLICE", PORTION)
+    monkeypatch.setattr(pacer, "TICK", TICK)
+
+
+def assert_paced(times):
+    assert len(times) == MANY
+    pairs = zip(times, times[2 * PORTION :], strict=False)
+    assert all(later - earlier > TICK / 2 for earlier, later in pairs)
+
+
+def after(sim, seconds):
+    return datetime.fromtimestamp(sim.wall() + seconds, UTC)
+
+
+async def begin_many(saga, sim):
+    await saga.start(sim, begins=False)
+    for number in range(MANY):
+        await saga.call("begin", key=str(number))
+
+
+@pytest.mark.parametrize("backlog", [0, 1000])
+@once
+async def test_lanes_take_turns_and_keep_their_order(sim, backlog):
+    for seed in range(10):
+        rng, done = Random(seed), []
+        work = [(rng.choice(["retry", "retry", "start"]), n) for n in range(30)]
+        async with trio.open_nursery() as nursery:
+            runtime = SimpleNamespace(now=trio.current_time, spawn=nursery.start_soon)
+            one, began = pacer.Pacer(runtime, lambda: backlog), trio.current_time()
+            for piece in work + work[PORTION:]:
+                one.submit(piece[0], done.append, piece)
+            assert done == work[:PORTION]
+        assert sorted(done, key=lambda piece: piece[0]) == sorted(work)
+        lanes = [lane for lane, _ in done[PORTION:]]
+        shorter = min(Counter(lanes).values())
+        assert lanes[: 2 * shorter] == lanes[:2] * shorter
+        ticks = len(lanes) / PORTION * (pacer.MAX_TICKS if backlog else 1)
+        assert trio.current_time() - began == pytest.approx(ticks * TICK)
+
+
+@on_both_loops
+@pytest.mark.parametrize("seconds", [2, pytest.param(20, marks=pytest.mark.long)])
+@pytest.mark.parametrize("verb", ["sleep", "until", "retry"])
+@once
+async def test_a_common_time_is_paced_and_hung_steps_block_none(
+    sim, loop, verb, seconds
+):
+    due, times = after(sim, seconds), []
+
+    async def script(order, run):
+        async def hang() -> None:
+            if verb == "retry" and run.try_number == 1:
+                raise RetryAfter(due)
+            times.append(sim.wall())
+            await saga.sleep(1000)
+
+        if verb == "sleep":
+            await run.sleep("wait", due)
+        elif verb == "until":
+            await run.until("wait", lambda: False, timeout=due)
+        await run.step("hang", hang)
+
+    await begin_many(saga := Saga(script, loop, grace=0), sim)
+    await trio.sleep(seconds + 2)
+    assert_paced(times)
+
+
+@pytest.mark.parametrize("is_one_entity", [False, True])
+@pytest.mark.parametrize("is_stuck", [False, True])
+@once
+async def test_the_starts_after_a_deploy_are_paced(sim, is_stuck, is_one_entity):
+    times = []
+
+    async def old(order, run):
+        if is_stuck:
+            raise NameError
+        await trio.sleep_forever()
+
+    async def new(order, run):
+        times.append(sim.wall())
+
+    saga = Saga(old, is_saga=True, grace=0)
+    await saga.start(sim, begins=False)
+    for key in map(str, range(MANY)):
+        await saga.call("begin", key, key="k" if is_one_entity else key)
+    await trio.sleep(20)
+    await sim.stop("a")
+    saga.script = new
+    await sim.restart("a")
+    await saga.end()
+    assert_paced(times)
+
+
+@on_both_loops
+@pytest.mark.parametrize("rival", ["sleep", "step", "update", "until"])
+@once
+async def test_a_deadline_that_awaits_its_portion_wins_its_race(sim, loop, rival):
+    due, later, winners = after(sim, 2), after(sim, 2.05), {}
+
+    async def until_later() -> None:
+        await saga.sleep(later.timestamp() - sim.wall())
+
+    async def script(order, run):
+        async def update():
+            await until_later()
+            await run.update("rival", lambda: None)
+
+        async def branch(name, verb):
+            await verb()
+            winners.setdefault(order.key, name)
+
+        verb = {
+            "sleep": partial(run.sleep, "rival", later),
+            "step": partial(run.step, "rival", until_later),
+            "update": update,
+            "until": partial(run.until, "rival", lambda: len(order.state.items)),
+        }[rival]
+        deadline = partial(branch, "deadline", partial(run.sleep, "deadline", due))
+        await saga.together(partial(branch, "rival", verb), deadline)
+
+    await begin_many(saga := Saga(script, loop), sim)
+    await trio.sleep(later.timestamp() - sim.wall())
+    for number in reversed(range(MANY)):
+        await saga.call("add", 1, key=str(number))
+    await saga.end()
+    assert [*winners.values()] == ["deadline"] * MANY
+
+
+@once
+async def test_a_shutdown_does_not_wait_for_queued_retries(sim, monkeypatch):
+    monkeypatch.setattr(pacer, "TICK", 100)
+    due = after(sim, 1)
+
+    async def refuse() -> None:
+        raise RetryAfter(due)
+
+    await begin_many(Saga(lambda _, run: run.step("charge", refuse)), sim)
+    await trio.sleep(2)
+    with trio.fail_after(1):
+        await sim.stop("a")
+
+
+@on_both_loops
+@once
+async def test_many_children_start_and_are_cancelled_in_portions(sim, loop):
+    begun, cancelled = [], []
+
+    async def job(entity, run, number):
+        begun.append(sim.wall())
+        try:
+            await saga.sleep(1000)
+        finally:
+            cancelled.append(sim.wall())
+
+    saga = Family(lambda order, run: saga.gather(order, run, range(MANY)), job, loop)
+    await saga.start(sim)
+    await trio.sleep(3)
+    await saga.call("cancel")
+    await saga.end()
+    assert_paced(begun)
+    assert_paced(cancelled)
