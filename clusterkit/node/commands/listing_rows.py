@@ -15,6 +15,7 @@ from clusterkit.node.commands.spec import (
     Option,
     View,
 )
+from clusterkit.text.task_states import TASK_STATES
 
 MAX_CLAIMS: Final = 20
 """Holders and waiters that `locks` names for one lock."""
@@ -96,14 +97,18 @@ REMINDERS: Final = Command(
 TASKS: Final = Command(
     name="tasks",
     help="Show the durable tasks in groups; list, retry or cancel them.",
-    data='`{"action", "tasks", "refused", "after"}`; `tasks` is a list of `{"kind", "key", '
-    '"id", "name", "task_key", "state", "parked", "attempt", "step"}`; `state` is `running`, '
-    "`waiting`, `retrying`, `held`, `stuck` or `no_host`, or `cancelled` or `gave_up` until the hook has run; "
+    data='`{"action", "tasks", "refused", "unanswered", "after"}`; `tasks` is a list of `{"kind", "key", '
+    '"id", "name", "task_key", "state", "parked", "attempt", "step", "running", "node", "age"}`; '
+    f"`state` is one of `{'`, `'.join(TASK_STATES)}`; "
     '`step` is `null`, or the failing or waiting step as `{"name", "verb", "state", "began", '
-    '"seconds", "failures", "deadline", "next_try", "error", "at", "diverged", "waits_for"}`; '
+    '"seconds", "failures", "deadline", "next_try", "error", "at", "diverged", "waits_for", '
+    '"child", "age", "earlier_error"}`; `running` is `null`, or the step that has run longest; '
+    "`age` is the seconds of a task's run on its `node`, or of a step's try; `unanswered` are "
+    "the hosts that have not told these; `earlier_error` is an error that is over; "
+    "a task with several failing steps has the next ones in `also_failing`; "
     'a child also has `parent`, as `{"entity", "task", "step"}`; '
     "`waits_for` names a limit or a child, or is `null`; a stuck task has "
-    "the step `(stuck)`, with a file and line in `at`; `refused` is as for "
+    "the step `(stuck)`; `at` is the file and line of an error; `refused` is as for "
     f'`reminders`; {_AFTER}. For `retry` and `cancel` `{{"action", "changed"}}`, with the '
     "number of tasks. A list with `--failed` also has `outcomes`: the tasks that have ended as "
     'failed in the last 30 days, as `{"kind", "key", "id", "name", "task_key", "outcome", '
@@ -129,7 +134,15 @@ TASKS: Final = Command(
             "--failed",
             "It shows no arguments or results. Without `--of` it leaves out what "
             "middleware refuses, and says so.",
-            takes=("group", "failed", "active", "limit", "after"),
+            takes=(
+                "group",
+                "failed",
+                "active",
+                "parent",
+                "waits_for",
+                "limit",
+                "after",
+            ),
             only_reads=True,
         ),
         "groups": Action(
@@ -138,7 +151,7 @@ TASKS: Final = Command(
             "Ids in names and errors do not split a group. Steps that have run for a minute "
             "get their own group, marked `slow`. Without `--all` it counts only the first "
             "1,000 parked tasks that wait, and 10,000 that have ended as failed.",
-            takes=("failed", "active", "all"),
+            takes=("failed", "active", "parent", "waits_for", "all"),
             only_reads=True,
         ),
         "retry": Action(
@@ -180,6 +193,18 @@ TASKS: Final = Command(
         ),
         Option(
             flags=("--active",), name="active", help="Only tasks that are not parked."
+        ),
+        Option(
+            flags=("--parent",),
+            name="parent",
+            help="Only the children of this entity.",
+            kind=Kind.RECEIVER,
+        ),
+        Option(
+            flags=("--waits-for",),
+            name="waits_for",
+            help="Only tasks that wait for a slot of this limit.",
+            kind=Kind.LIMIT,
         ),
         Option(
             flags=("--group",),
