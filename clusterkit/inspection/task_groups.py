@@ -41,11 +41,12 @@ _ID: Final = re.compile(
     r"""(?P<status>\b(?:HTTP|status|code|Errno|error)\W{1,3}\d{1,3}\b)
     | \b[\da-f]{8,}(?:-[\da-f]{4,})*\b  # a digest or a UUID
     | (?<![\w.+-])[\w.+-]+(?:@[\w.-]+|\.(?:pdf|csv|txt|docx?|xlsx?|png|jpe?g|zip)\b)
-    | (?<=\w/)[^\s'",:)]+  # an entity's key, or the rest of a path
     | (?<![^\W_])[^\W\d_]*\d[^\W_]*  # a word with a digit
     """,
     re.VERBOSE | re.IGNORECASE,
 )
+# An entity's key, or the rest of a path. In the name of a step, only that of a URL.
+_PATH: Final = re.compile(r"""(?<=\w/)[^\s'",:)]+""")
 _SERIES: Final = re.compile(r"\*(?:[-_.:, ]*\*)+")
 
 
@@ -188,10 +189,10 @@ def _patterns(task: Mapping[str, Any]) -> dict[str, str | None]:
     """Return the texts with `*` for each id. An error's class and a limit's name stay."""
     keys, texts = (task["key"], task["task_key"]), _texts(task)
     if step := texts["step"]:
-        texts["step"] = _masked(step, keys)
+        texts["step"] = _masked(_PATH.sub("*", step) if "://" in step else step, keys)
     if error := texts["error"]:
         name, colon, message = error.partition(": ")
-        texts["error"] = name + colon + _masked(message, keys)
+        texts["error"] = name + colon + _masked(_PATH.sub("*", message), keys)
     if wait := texts["waits_for"]:
         texts["waits_for"] = re.sub(r"(?s)^(child .*?/).*", r"\1*", wait)
     return texts

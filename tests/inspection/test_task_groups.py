@@ -1,0 +1,328 @@
+"""Groups of tasks, and changes of many, in a simulated cluster."""
+
+import io
+import random
+import sys
+from functools import partial
+from uuid import UUID
+
+import pytest
+import trio
+
+from clusterkit import DurableEntity, Rejected, call, saga
+from clusterkit.cli.output.printer import Output
+from clusterkit.cli.output.tables import Style
+from clusterkit.cli.output.task_groups import tasks_text
+from clusterkit.cli.tasks import bulk_change
+from clusterkit.cli.tasks.dispatch import carry_out_tasks
+from clusterkit.entities.durable.tasks import step_outcomes
+from clusterkit.errors import ClusterError, ConfigError
+from clusterkit.inspection import group_operations, task_groups
+from clusterkit.inspection.sender import EarlierRelease
+from clusterkit.node.commands.tasks import TasksCommand
+from clusterkit.testing import simulated
+
+from .repairs import TOOL, hosts, key_at, request
+from .test_request_guards import RULES, Guard
+
+once = simulated(seeds=[0])
+BROKEN, ENDS = set(), []
+
+
+@pytest.fixture(autouse=True)
+def _small_pages(monkeypatch):
+    monkeypatch.setattr(task_groups, "PAGE", 3)
+    monkeypatch.setattr(bulk_change, "BATCH", 2)
+    monkeypatch.setattr(group_operations, "BATCH", 2)
+    monkeypatch.setattr(step_outcomes, "retry_pause", lambda *_: 3600.0)
+
+
+async def parse(how: str, number: int) -> None:
+    if how == "hang":
+        await trio.sleep_forever()
+    if how == "reject":
+        raise Rejected(f"card {number} is blocked")
+    if how in BROKEN:
+        raise LookupError(f"{how} {number} not found")
+
+
+class Batch(DurableEntity[None], kind="payments"):
+    @call
+    async def begin(self, how: str, count: int) -> None:
+        for number in range(count):
+            await self.work[f"{how}{number}"].start(how, number)
+
+    @saga(public=True, grace=0.1)
+    async def fan(self, run) -> None:
+        async with trio.open_nursery() as nursery:
+            for n in range(2):
+                child = self.node.entity(Batch, f"child{n}")
+                nursery.start_soon(run.child, f"part {n}", child, Batch.work, "user", n)
+
+    @saga(public=True, grace=0.1)
+    async def work(self, run, how: str, number: int) -> None:
+        await run.step(f"parse {number}", parse, how, number)
+        await run.sleep("rest", 86_400)
+
+    @work.ended
+    async def ended(self, run) -> None:
+        ENDS.append((self.key, run.outcome))
+        if self.key == "undo":
+            await self.work[f"undo {run.key}"].start("fine", 0)
+
+
+async def cluster(sim, names="a", **options):
+    BROKEN.update(("order", "user"))
+    ENDS.clear()
+    return (await hosts(sim, names, [Batch], **options))[0]
+
+
+async def begin(node, key, how, count):
+    await node.entity(Batch, key).call(Batch.begin, how, count)
+    await trio.sleep(2)
+
+
+async def send(node, values):
+    return await TasksCommand(node, node._runtime, TOOL, values | {"timeout": 5}).run()
+
+
+async def tasks(node, action, *, before_change=None, **values):
+    hooks = [before_change] if before_change else []
+
+    async def ask(sent):
+        if "tasks" in sent and hooks:
+            await hooks.pop()()
+        return await send(node, sent)
+
+    data = await carry_out_tasks(ask, {"action": action, **values}, Output())
+    await trio.sleep(1)
+    return data
+
+
+async def groups(node, **values):
+    return (await tasks(node, "groups", **values))["groups"]
+
+
+def counts(found):
+    return [(group["state"], group["count"]) for group in found]
+
+
+def group_of(error, step="parse", key="k"):
+    step = {"name": step, "state": "retrying", "error": error, "at": None}
+    task = {"kind": "a", "key": key, "name": "t", "task_key": "", "state": "retrying"}
+    return task_groups.with_groups([task | {"step": step}])[0]["group"]
+
+
+def test_ids_do_not_split_a_group():
+    rng = random.Random(0)
+
+    def word():
+        return "".join(rng.choices("ghjkmnqvwxyz", k=6))
+
+    for make in (
+        lambda _: rng.randrange(10 ** rng.randint(1, 12)),
+        lambda _: UUID(int=rng.getrandbits(128)),
+        lambda _: rng.randbytes(rng.randint(4, 16)).hex(),
+        lambda _: f"cus_{word()}{rng.randrange(99)}",
+        lambda _: f"{word()}@{word()}.org",
+        lambda _: f"{word()}.pdf",
+        lambda _: f"https://shop.example/{word()}?a={word()}",
+        lambda key: key,
+    ):
+        found = set()
+        for key in [f"{word()}-{n}" for n in range(50)] + [word()]:
+            id_ = make(key)
+            found.add(group_of(f"E: order {id_} not found", f"parse {id_}", key))
+        assert len(found) == 1, id_
+
+
+def test_causes_stay_apart():
+    errors = (
+        "E: HTTP 404",
+        "E: HTTP 503",
+        "KeyError: 'title'",
+        "KeyError: 'body'",
+        "Http404",
+        "Http500",
+        "E: no order 1",
+        "E: no user 1",
+    )
+    steps = "parse", "s3_upload", "s3_download", "pdf/parse", "pdf/render"
+    assert len({group_of(e, s) for e in errors for s in steps}) == len(errors) * len(
+        steps
+    )
+
+
+@once
+async def test_groups_name_each_cause_and_lead_to_their_tasks(sim, monkeypatch):
+    web = await cluster(sim)
+    await web.entity(Batch, "parent").post(Batch.fan)
+    for batch in (
+        ("a", "fine", 7),
+        ("b", "order", 1),
+        ("c", "order", 4),
+        ("d", "reject", 4),
+        ("e", "hang", 1),
+    ):
+        await begin(web, *batch)
+    await trio.sleep(task_groups.SLOW)
+    await begin(web, "f", "hang", 2)
+    data = await tasks(web, "groups")
+    orders, users, hung, *_ = found = data["groups"]
+    assert counts(found) == [
+        ("retrying", 5),
+        ("retrying", 2),
+        ("running", 1),
+        ("failed", 4),
+        ("running", 2),
+        ("waiting", 7),
+        ("waiting", 1),
+    ]
+    assert (orders["step"], orders["error"]) == (
+        "parse *",
+        "LookupError: order * not found",
+    )
+    assert orders["oldest_entity"] == "payments/b"
+    assert users["parents"] == [{"entity": "payments/parent", "count": 2}]
+    text = tasks_text(data, Style())
+    assert "payments/c (4), payments/b (1)" in text
+    assert "1 running (slow)  payments work: parse 0" in text
+    for group in found:
+        listed, page = [], {}
+        while page.get("after", True):
+            after = {"after": page["after"]} if page else {}
+            page = await tasks(web, "list", group=group["group"], limit=2, **after)
+            listed += page["tasks"] + page.get("outcomes", [])
+        assert (
+            len({(t["key"], t["id"]) for t in listed}) == len(listed) == group["count"]
+        )
+
+    ENDS.clear()
+    await tasks(web, "cancel", group=hung["group"])
+    await tasks(web, "cancel", group=orders["group"], of="payments/b")
+    assert ENDS == [("e", "cancelled"), ("b", "cancelled")]
+    for action, values, why in (
+        ("cancel", {"group": hung["group"]}, "no task is in"),
+        ("cancel", {"group": ""}, "is no group"),
+        ("cancel", {"all": True}, "needs --of"),
+        ("cancel", {"group": users["group"], "limit": 1}, "does not apply"),
+        ("retry", {"group": found[3]["group"]}, "have ended"),
+        ("retry", {"group": found[5]["group"]}, "only `cancel`"),
+    ):
+        with pytest.raises(ClusterError, match=why):
+            await tasks(web, action, **values)
+    BROKEN.clear()
+    assert (await tasks(web, "retry", group=orders["group"]))["changed"] == 4
+    assert counts(await groups(web, failed=True)) == [("retrying", 2), ("failed", 4)]
+
+
+@once
+async def test_an_overview_reads_only_some_parked_tasks(sim, monkeypatch):
+    monkeypatch.setitem(task_groups.SAMPLE, task_groups.WAITING, 3)
+    web = await cluster(sim)
+    await begin(web, "a", "fine", 8)
+    await begin(web, "z", "order", 4)
+    await sim.skip(1200)
+    assert [(g["count"], g["more"]) for g in await groups(web)] == [
+        (4, False),
+        (3, True),
+    ]
+    assert counts(await groups(web, all=True)) == [("retrying", 4), ("waiting", 8)]
+
+
+@pytest.mark.parametrize("fault", ["crash", "pause"])
+@pytest.mark.parametrize("action", ["retry", "cancel"])
+@once
+async def test_a_change_outlasts_a_host(sim, fault, action, monkeypatch):
+    async def fail():
+        await sim.crash("b", silent=True) if fault == "crash" else sim.pause("b")
+
+    web = await cluster(sim, "ab")
+    for host in "ab":
+        await begin(web, key_at(web, host), "order", 5)
+        await begin(web, key_at(web, host), "user", 1)
+    orders, users = await groups(web)
+    BROKEN.remove("order")
+    monkeypatch.setattr(sys, "stderr", terminal := io.StringIO())
+    terminal.isatty = lambda: True
+    done = await tasks(web, action, group=orders["group"], before_change=fail)
+    assert done == {"action": action, "changed": 10}
+    assert "] 0 of 10" in terminal.getvalue()
+    assert await groups(web, failed=True) == [users]
+    if fault == "pause":
+        sim.resume("b")
+
+
+@once
+async def test_a_change_gives_up_without_any_host(sim):
+    web = await cluster(sim)
+    await begin(web, "a", "order", 3)
+    with pytest.raises(Rejected, match="tried again: 0; 3 "):
+        await tasks(web, "retry", of="payments", before_change=partial(sim.crash, "a"))
+
+
+@once
+async def test_a_cancel_spares_tasks_that_have_recovered_or_begun_since(sim):
+    web = await cluster(sim)
+    await begin(web, "a", "order", 3)
+    await begin(web, "b", "order", 1)
+    [orders] = await groups(web)
+    BROKEN.clear()
+    recover = partial(tasks, web, "retry", of="payments/a")
+    await tasks(web, "cancel", group=orders["group"], before_change=recover)
+    assert ENDS == [("b", "cancelled")]
+    await begin(web, "undo", "fine", 5)
+    assert (await tasks(web, "cancel", of="payments/undo", all=True))["changed"] == 5
+    assert counts(await groups(web)) == [("waiting", 8)]
+    for batch in None, [["b", 1]], [["a", 2**63]], ["a"]:
+        with pytest.raises(ConfigError, match="keys and ids"):
+            await send(web, {"action": "cancel", "among": "payments/a", "tasks": batch})
+
+
+@once
+async def test_refused_entities_are_neither_counted_nor_changed(sim):
+    web = await cluster(sim, middleware=[Guard(RULES["key"])])
+    for key in "ann", "bob":
+        await begin(web, key, "order", 2)
+    [orders] = await groups(web)
+    assert orders["entities"] == [{"entity": "payments/bob", "count": 2}]
+    with pytest.raises(Rejected, match="may not use"):
+        await request(web, "task_groups", "payments/")
+    with pytest.raises(Rejected, match="cancelled: 2; some of payments are left out"):
+        await tasks(web, "cancel", group=orders["group"])
+    assert ENDS == [("bob", "cancelled")] * 2
+
+
+@once
+async def test_the_operations_go_through_a_group(sim):
+    web = await cluster(sim)
+    await begin(web, "a", "order", 7)
+    await begin(web, "b", "fine", 1)
+    orders, _ = (await request(web, "task_groups", "payments/"))["rows"]
+    assert (orders["count"], orders["example"]) == (7, "LookupError")
+    cancel = partial(
+        request,
+        web,
+        "repair_group",
+        "payments/",
+        action="cancel",
+        group=orders["group"],
+    )
+    done = await cancel()
+    assert (done["changed"], done["failures"]) == (2, [])
+    while done["after"]:
+        done = await cancel(after=done["after"])
+    await trio.sleep(1)
+    assert ENDS == [("a", "cancelled")] * 7
+
+
+async def test_a_node_without_groups_gets_no_change_of_a_group():
+    async def ask(values):
+        sent.append(values["action"])
+        return {"action": values["action"], "tasks": [], "refused": [], "after": None}
+
+    sent, retry = [], {"action": "retry", "of": "order"}
+    with pytest.raises(EarlierRelease):
+        await carry_out_tasks(ask, retry | {"group": "f01234567"}, Output())
+    await carry_out_tasks(ask, retry, Output())
+    assert sent == ["list", "list", "retry"]
