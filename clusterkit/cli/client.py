@@ -104,6 +104,7 @@ class Client:
     """
 
     node: ServingNode  # set once connected
+    _to: Destination
 
     def __init__(self, codec: Codec, config: Config) -> None:
         self.calls = Calls(0, self._abandon)
@@ -163,6 +164,15 @@ class Client:
         if command.name == "join":
             self.node.ring = values["ring"]
         return data
+
+    async def ask_or_reconnect(
+        self, command: Command, values: dict[str, Any], timeout: float
+    ) -> Any:
+        """Like `ask`; once the connection is lost, each request gets a new one."""
+        if not self.ended.is_set():
+            return await self.ask(command, values, timeout)
+        async with open_client(replace(self._to, former=self.node)) as client:
+            return await client.ask(command, values, timeout)
 
     def _unsupported(self, command: Command, values: dict[str, Any]) -> str:
         """Return the error for a command that the node's release does not have.
@@ -255,6 +265,7 @@ class Client:
         Raises:
             ClusterError: The first attempt has failed.
         """
+        self._to = to
         await self._run_connection(to, task_status.started)
         try:
             while self._has_paused:

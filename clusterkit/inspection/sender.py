@@ -165,7 +165,11 @@ class _Route:
         runtime, event = self._runtime, f"{EVENT}:{self._action}"
         message = Message("call", self._name, event, (), {}, {}, runtime.name, node)
         with nullcontext() if requester else runtime.middleware.around_sending(message):
-            who = [*requester] if requester else [None, None, checked(message.metadata)]
+            who = (
+                [*requester[:2], dict(requester.metadata)]
+                if requester
+                else [None, None, checked(message.metadata)]
+            )
             left = self.left()
             what = self._operation, self._action, self._name, dict(arguments)
             values = *what, who, SHARE * left

@@ -101,16 +101,15 @@ class Groups:
                 self._groups[task["group"]].add(task)
 
     def rows(self) -> list[dict[str, Any]]:
-        """Return the groups: failing, slow, ended, running, waiting; then by age and size."""
-        order = FAILING, "slow", ENDED, ACTIVE, WAITING
-        return sorted(
-            (group.row() for group in self._groups.values()),
-            key=lambda row: (
-                order.index("slow" if row["slow"] else row["group"][0]),
-                -(row["age"] or 0),
-                -row["count"],
-            ),
-        )
+        """Return the groups, in the order of `urgency`."""
+        return sorted((group.row() for group in self._groups.values()), key=urgency)
+
+
+def urgency(row: Mapping[str, Any]) -> tuple[int, float, int]:
+    """Return a group's rank: failing, slow, ended, running, waiting; then age and size."""
+    order = FAILING, "slow", ENDED, ACTIVE, WAITING
+    rank = order.index("slow" if row["slow"] else row["group"][0])
+    return rank, -(row["age"] or 0), -row["count"]
 
 
 class _Group:

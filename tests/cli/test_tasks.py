@@ -8,6 +8,7 @@ import pytest
 import trio
 
 from clusterkit import Config, DurableEntity, Middleware, call, task
+from clusterkit.cli.client import Client
 from clusterkit.cli.entity import check
 from clusterkit.entities.durable.tasks import step_outcomes
 from clusterkit.errors import Rejected
@@ -295,6 +296,30 @@ async def test_pages_of_failing_tasks_are_the_same_with_their_index(foo):
         assert await pages(failing("x", "a")) == expected[:3]
         assert await pages(failing("x", "a", 12)) == [("a", 12)]
         await build(step_rows.FAILING_INDEX, database)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("engine", ["sqlite", "postgres"])
+async def test_a_change_of_a_group_outlasts_its_connection(
+    foo, at_foo, guard, monkeypatch
+):
+    async def ask(client, row, values, timeout):
+        if "tasks" in values:
+            monkeypatch.setattr(Client, "ask", real)
+            client.node.lost = "dead"
+            client.node.ended.set()
+        return await real(client, row, values, timeout)
+
+    await place(foo, "bad1", "bad2", "good")
+    group = (await at_foo("tasks", "groups")).data["groups"][0]["group"]
+    assert f"{group}  2 retrying" in (await at_foo("tasks", terminal=True)).out
+    guard.refused = "call"
+    assert (await at_foo("tasks", "cancel", "--group", group)).status == 1
+    guard.refused, real = None, Client.ask
+    monkeypatch.setattr(Client, "ask", ask)
+    assert (await at_foo("tasks", "cancel", "--group", group)).status == 0
+    assert [await outcome(foo, key) for key in ("bad1", "bad2")] == ["cancelled"] * 2
+    assert states((await at_foo("tasks")).data) == {"good": "waiting"}
 
 
 async def test_a_change_that_is_not_made_is_an_error(foo, at_foo):

@@ -154,7 +154,7 @@ def test_causes_stay_apart():
 
 
 @once
-async def test_groups_name_each_cause_and_lead_to_their_tasks(sim, monkeypatch):
+async def test_groups_name_each_cause_and_lead_to_their_tasks(sim):
     web = await cluster(sim)
     await web.entity(Batch, "parent").post(Batch.fan)
     for batch in (
@@ -230,6 +230,7 @@ async def test_an_overview_reads_only_some_parked_tasks(sim, monkeypatch):
     assert counts(await groups(web, all=True)) == [("retrying", 4), ("waiting", 8)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fault", ["crash", "pause"])
 @pytest.mark.parametrize("action", ["retry", "cancel"])
 @once

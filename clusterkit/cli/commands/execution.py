@@ -108,6 +108,8 @@ async def _ask(
     values: dict[str, Any],
 ) -> Any:
     """Send a command, with the typed words if JSON has lost their spelling."""
+    if command.view is View.TASKS:
+        return await client.ask_or_reconnect(command, values, timeout)
     if words and any(type(value) is not str for value in values["args"]):
         # A node of an earlier release refuses `words` before it does anything.
         with suppress(BadArguments):

@@ -14,7 +14,7 @@ import trio
 from clusterkit.cli.output.printer import Failure
 from clusterkit.cli.output.status_line import StatusLine
 from clusterkit.cli.tasks.listing import Listing
-from clusterkit.errors import ClusterError, ConfigError, NodeDown, Rejected
+from clusterkit.errors import ClusterError, ConfigError, Rejected
 from clusterkit.inspection import task_groups as lists
 from clusterkit.inspection.task_repair import BATCH
 
@@ -154,13 +154,12 @@ class BulkChange:
         self._errors += [(key, late[key]) for key, _ in left]
 
     async def _ask(self, request: dict[str, Any]) -> Any:
-        """Repeat a request while a host or the store is late, but not on a lost connection."""
+        """Repeat a request while the node, a host or the store does not answer."""
         deadline = trio.current_time() + PATIENCE
         while True:
             try:
                 return await self._send(request)
             except ClusterError as error:
-                is_final = isinstance(error, NodeDown) or error.code not in _TRANSIENT
-                if is_final or trio.current_time() > deadline:
+                if error.code not in _TRANSIENT or trio.current_time() > deadline:
                     raise
             await trio.sleep(PAUSE)

@@ -36,8 +36,10 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from clusterkit.inspection.requester import Requester
+    from clusterkit.inspection.task_list import ShowError
     from clusterkit.node.node import ClusterNode
     from clusterkit.runtime.runtime import Runtime
+    from clusterkit.store.engine import Transaction
 
 _MAX_ID: Final = (1 << 63) - 1
 
@@ -159,17 +161,9 @@ class TasksCommand:
 
     async def _change_batch(self) -> dict[str, Any]:
         """Change those of the named tasks that still exist, and are still in their group."""
-        filters, show_error = (
-            _batch_in(self._values, self._which),
-            partial(redact, self._runtime),
-        )
-        found = await self._database.read_in_background(
-            lambda transaction: [
-                task
-                for one in filters
-                for task in select(one, ("", "", 0), 1, show_error, transaction)
-            ]
-        )
+        named = _batch_in(self._values, self._which)
+        work = partial(_select_named, named, partial(redact, self._runtime))
+        found = await self._database.read_in_background(work)
         if (group := self._values.get("group")) is None:
             return await self._change(found)
         # A failing step stays in its group during a try that has begun since the list.
@@ -288,6 +282,25 @@ def _selection(action: str, values: Mapping[str, Any]) -> TaskFilter:
         if values.get(name):
             raise ConfigError(f"--{name} does not apply to this {action}; leave it out")
     return TaskFilter(kind, key, number, only_failed=not is_one)
+
+
+def _select_named(
+    named: list[TaskFilter], show_error: ShowError, transaction: Transaction
+) -> list[dict[str, Any]]:
+    """Most batches are neighbours, so one page saves a query for each task."""
+    near = {}
+    for kind, key, id_, *_ in named[:1]:
+        before = kind or "", key or "", (id_ or 0) - 1
+        page = select(
+            TaskFilter(kind, None), before, len(named), show_error, transaction
+        )
+        near = {TaskFilter(*_position(task)): [task] for task in page}
+    return [
+        task
+        for one in named
+        for task in near.get(one)
+        or select(one, ("", "", 0), 1, show_error, transaction)
+    ]
 
 
 def _batch_in(values: Mapping[str, Any], among: TaskFilter) -> list[TaskFilter]:
