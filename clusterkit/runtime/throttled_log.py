@@ -47,8 +47,11 @@ class ThrottledLog:
         raised: BaseException | Confidential | None = None,
         burst: int = 1,
     ) -> None:
-        """Log an event, or count it if the same was just logged for this `kind` of it."""
-        key = event, *kind
+        """Log an event, or count it if the same was just logged for this `kind` of it.
+
+        Events from different lines of code (the field `at`) are not the same.
+        """
+        key = event, str(fields.get("at")), *kind
         timer, _ = self._last.pop(key, (None, None))
         if (counts := self._throttle.due(*key, burst=burst)) is not None:
             if timer is not None:
@@ -73,7 +76,7 @@ class ThrottledLog:
             return
         error = raised.error if isinstance(raised, Confidential) else raised
         line = None if error is None else raising_line(error)
-        cause = kind, type(error), line, *map(fields.get, ("event", "task", "at"))
+        cause = kind, type(error), line, fields.get("event"), fields.get("task")
         self.log(_actors, level, event, map(str, cause), fields, raised, CRASH_BURST)
 
     def flush(self) -> None:

@@ -385,6 +385,7 @@ async def test_a_bug_never_leads_to_both_paths(sim, loop, is_branch, bug, caplog
     await saga.start(sim)
     await stuck_message(saga, caplog)
     await sim.crash("a")
+    caplog.clear()  # a node that ends logs the repeats that it has left out
     is_typo, bug = bug != "key", None
     saga.node = await sim.restart("a")
     await sim.skip(20)

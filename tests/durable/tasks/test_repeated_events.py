@@ -14,6 +14,10 @@ def counts(caplog, event):
     return [1 + line.fields.get("more", 0) for line in events(caplog, event)]
 
 
+async def hang(order, run):
+    await trio.sleep_forever()
+
+
 async def begun(sim, script, n=MANY):
     saga = Saga(script)
     await saga.start(sim, begins=False)
@@ -26,7 +30,7 @@ async def begun(sim, script, n=MANY):
 @pytest.mark.parametrize(("n", "lines"), [(1, [1]), (2, [1, 1]), (MANY, [1, MANY - 1])])
 @once
 async def test_a_kill(sim, caplog, n, lines):
-    saga = await begun(sim, lambda _, run: run.step("a", trio.sleep_forever), n)
+    saga = await begun(sim, hang, n)
     await saga.kill()
     await trio.sleep(3 * SILENCE)
     assert counts(caplog, "task_restarted") == lines
