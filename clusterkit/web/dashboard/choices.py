@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import TYPE_CHECKING, Final
 
 from clusterkit.errors import ConfigError
@@ -17,6 +18,8 @@ MAX_TEXT: Final = 256
 SORTS: Final = ("rate", "mailbox", "handler_time", "busy", "restarts")
 """The attributes of an actor that its table can be sorted by."""
 
+_NUMBERS: Final = ("after_id", "task", "first", "last")
+
 
 @frozen(kw_only=True)
 class Choices:
@@ -31,6 +34,9 @@ class Choices:
         entities: The kind whose page is shown in place of the cluster.
         prefix: That page lists the keys that begin with this.
         after: It lists those after this key.
+        group: A group of that kind's tasks to list, after the task `after_id` of `after`.
+        task: The id of a task of `key`, to draw its steps from `first` to `last`.
+        parent: If given, `task` belongs to this entity, and the child of its `step` is drawn.
     """
 
     key: str = ""
@@ -41,19 +47,30 @@ class Choices:
     entities: str = ""
     prefix: str = ""
     after: str = ""
+    group: str = ""
+    after_id: str = ""
+    task: str = ""
+    first: str = ""
+    last: str = ""
+    parent: str = ""
+    step: str = ""
 
     @classmethod
     def of(cls, query: Mapping[str, str]) -> Choices:
         """Return the choices in a query.
 
         Raises:
-            ValueError: A value is too long, `sort` is unknown, or `entities` is no name.
+            ValueError: A value is too long or invalid, or lacks the one that it belongs to.
         """
         given = {name: query[name] for name in cls.__annotations__ if query.get(name)}
         for name, value in given.items():
             if len(value) > MAX_TEXT:
                 raise ValueError(f"{name} has more than {MAX_TEXT} characters")
+            if name in _NUMBERS and not re.fullmatch("[0-9]{1,18}", value):
+                raise ValueError(f"{name} must be a number of at most 18 digits")
         choices = cls(**given)
+        if (choices.group or choices.task) and not choices.entities:
+            raise ValueError("group and task need a kind in entities")
         if choices.sort not in SORTS:
             raise ValueError(f"sort must be one of {', '.join(SORTS)}")
         if choices.entities:

@@ -15,7 +15,7 @@ import trio
 from clusterkit.errors import ClusterError, ConfigError, NoSuchActor, StoreError
 from clusterkit.inspection.report import NOT_RUNNING
 from clusterkit.inspection.requester import Requester
-from clusterkit.inspection.sender import ask
+from clusterkit.inspection.sender import EarlierRelease, ask
 from clusterkit.names import entity_name
 from clusterkit.node.messaging import runtime_of
 from clusterkit.wire.state.json_text import plain_of
@@ -30,6 +30,8 @@ KEYS: Final = 20
 TIMEOUT: Final = 3.0
 """Seconds for one request. Two may follow each other before a page counts as stale."""
 
+REQUESTER: Final = Requester("/ui", "tool", {})
+
 _BACKLOG: Final = {
     "waiting_posts": "list",
     "stored_tasks": "tasks",
@@ -40,10 +42,16 @@ _BACKLOG: Final = {
 
 @dataclass(slots=True)
 class Answer:
-    """The result of one request, or its error; neither if it was not needed."""
+    """The result of one request, or its error; neither if it was not needed or `is_pending`."""
 
     value: Any = None
     error: ClusterError | None = None
+    is_pending: bool = False
+
+    @property
+    def is_from_earlier_release(self) -> bool:
+        """Whether the host does not know the request."""
+        return isinstance(self.error, EarlierRelease)
 
     @property
     def has_store_failed(self) -> bool:
@@ -91,11 +99,18 @@ def why_no_key(choices: Choices) -> str:
     return ""
 
 
-async def details_of(node: ClusterNode, choices: Choices) -> Details:
-    """Ask for all that an operator sees of the chosen kind and key."""
+async def details_of(
+    node: ClusterNode, choices: Choices, groups: Answer | None
+) -> Details:
+    """Ask for all that an operator sees of the chosen kind and key.
+
+    The first tasks are listed only if the host cannot give their `groups`.
+    """
     details, kind, key = Details(), f"{choices.entities}/", choices.entity
     has_backlog = not key and runtime_of(node).durable.is_durable(kind)
-    details.backlog = {name: Answer() for name in _BACKLOG if has_backlog}
+    has_groups = groups and not groups.is_from_earlier_release
+    lists = [name for name in _BACKLOG if not (has_groups and name == "stored_tasks")]
+    details.backlog = {name: Answer() for name in lists if has_backlog}
 
     async def fill(answer: Answer, operation: str, name: str, **arguments: Any) -> None:
         try:
@@ -104,7 +119,7 @@ async def details_of(node: ClusterNode, choices: Choices) -> Details:
                 operation,
                 name,
                 arguments,
-                requester=Requester("/ui", "tool", {}),
+                requester=REQUESTER,
                 action=_BACKLOG.get(operation, "list" if name == kind else "show"),
                 timeout=TIMEOUT,
             )

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import json
+from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Final
 from urllib.parse import urlencode
 
+from clusterkit.text.task_states import current_step
 from clusterkit.text.units import age, amount, duration, long_age, span
 
 if TYPE_CHECKING:
@@ -47,6 +49,11 @@ def moment(text: str) -> str:
     return text.replace("T", " ").replace("+00:00", " UTC")
 
 
+def precise_moment(seconds: float) -> str:
+    """Return a Unix time in UTC, to the millisecond."""
+    return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%d %H:%M:%S.%f}"[:-3]
+
+
 def as_json(value: object, margin: str = "") -> str:
     """Return JSON. A long map, or a long list of containers, has a line for each item."""
     flat = json.dumps(value, ensure_ascii=False)
@@ -70,5 +77,5 @@ def query(choices: Mapping[str, str]) -> str:
 
 FILTERS: Final = (
     *(tone, amount, duration, age, long_age, span, percent, trend),
-    *(moment, as_json, query),
+    *(moment, precise_moment, current_step, as_json, query),
 )

@@ -13,12 +13,15 @@ import trio
 from clusterkit.inspection.report import NOT_RUNNING
 from clusterkit.node.overview.figures import Figures
 from clusterkit.text.escapes import escaped
+from clusterkit.text.task_states import FAILING_STATES
 from clusterkit.web.dashboard.choices import MAX_TEXT
 from clusterkit.web.dashboard.kind_page import details_of, hosts_of_kinds, why_no_key
 from clusterkit.web.dashboard.notation import FILTERS
 from clusterkit.web.dashboard.redaction import redacted
 from clusterkit.web.dashboard.ring_chart import Band, arcs, locate
+from clusterkit.web.dashboard.step_chart import StepChart
 from clusterkit.web.dashboard.tables import FEW, Tables
+from clusterkit.web.dashboard.task_reader import TaskReader, chosen_groups
 
 if TYPE_CHECKING:
     from jinja2 import Environment
@@ -26,7 +29,6 @@ if TYPE_CHECKING:
     from clusterkit.node.node import ClusterNode
     from clusterkit.node.overview.snapshot import LinkRow, Snapshot
     from clusterkit.web.dashboard.choices import Choices
-    from clusterkit.web.dashboard.kind_page import Details
 
 MAX_KEPT: Final = 32
 """Different pictures of one snapshot that are kept for other pages."""
@@ -78,10 +80,12 @@ class Renderer:
 
     Attributes:
         rendered: Number of renderings so far.
+        tasks: Reads the durable tasks that the pictures show.
     """
 
     def __init__(self, node: ClusterNode, *, has_operators: bool) -> None:
         self.rendered = 0
+        self.tasks = TaskReader(node)
         self._node = node
         self._has_operators = has_operators
         self._snapshot: Snapshot | None = None
@@ -103,10 +107,7 @@ class Renderer:
         self._latest(snapshot)
         if view in self._kept:
             return self._kept[view]
-        details = None
-        # Before the turn, because a host may be slow.
-        if view.is_operator and view.choices.entities:
-            details = await details_of(self._node, view.choices)
+        answers = await self._answers(snapshot, view)  # before the turn: it may be slow
         if self._turn.statistics().tasks_waiting >= MAX_WAITING:
             raise trio.WouldBlock
         async with self._turn:
@@ -114,8 +115,18 @@ class Renderer:
                 await trio.to_thread.run_sync(compiled_templates)
             if view not in self._kept:
                 await trio.sleep_until(self._paused_until)
-                self._render(self._latest(snapshot), view, details)
+                self._render(self._latest(snapshot), view, answers)
             return self._kept[view]
+
+    async def _answers(self, snapshot: Snapshot, view: View) -> dict[str, Any]:
+        """Ask the hosts for what only operators see. No other viewer causes a request."""
+        choices, tasks, details = view.choices, {}, None
+        if view.is_operator:
+            tasks = await self.tasks.answers(choices, snapshot.durable_kinds)
+            if choices.entities and not (choices.group or choices.task):
+                groups = tasks.get(f"{choices.entities}/")
+                details = await details_of(self._node, choices, groups)
+        return {"tasks": tasks, "details": details}
 
     def _latest(self, snapshot: Snapshot) -> Snapshot:
         """Take a snapshot if it is new; return the newest."""
@@ -131,11 +142,11 @@ class Renderer:
             self._totals.append(_totals(snapshot))
         return snapshot
 
-    def _render(self, snapshot: Snapshot, view: View, details: Details | None) -> None:
+    def _render(self, snapshot: Snapshot, view: View, answers: dict[str, Any]) -> None:
         began = trio.current_time()
         shown = snapshot if view.is_operator else redacted(snapshot)
         template = compiled_templates().get_template(view.template)
-        html = template.render(self._context(shown, view), details=details)
+        html = template.render(self._context(shown, view) | answers)
         if len(self._kept) >= MAX_KEPT:
             del self._kept[next(iter(self._kept))]
         self._kept[view] = gzip.compress(html.encode(errors="replace"), 3)
@@ -216,6 +227,8 @@ def compiled_templates() -> Environment:
     )
     templates.filters.update({function.__name__: function for function in FILTERS})
     templates.globals.update(FEW=FEW, MAX_TEXT=MAX_TEXT, NOT_RUNNING=NOT_RUNNING)
+    templates.filters.update(chosen_groups=chosen_groups)
+    templates.globals.update(FAILING_STATES=FAILING_STATES, StepChart=StepChart)
     for name in templates.list_templates(["html"]):
         templates.get_template(name)
     return templates

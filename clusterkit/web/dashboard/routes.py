@@ -18,12 +18,17 @@ from starlette.responses import RedirectResponse, Response
 from starlette.routing import Route
 
 from clusterkit.errors import ClusterError
+from clusterkit.inspection.requester import USER
+from clusterkit.inspection.sender import ask
+from clusterkit.node.messaging import runtime_of
 from clusterkit.node.overview.actions import ACTIONS
 from clusterkit.node.overview.overview import overview_of
 from clusterkit.web.bearer_auth import HEADER, offers_secret
 from clusterkit.web.dashboard.choices import Choices
+from clusterkit.web.dashboard.kind_page import REQUESTER
 from clusterkit.web.dashboard.renderer import Renderer, View
 from clusterkit.web.dashboard.stream import Streams
+from clusterkit.web.dashboard.task_reader import TIMEOUT
 from clusterkit.web.dashboard.timeline import Timeline
 from clusterkit.web.health import phase
 from clusterkit.web.request_body import read_object
@@ -82,6 +87,7 @@ class Dashboard:
             Route("/ui/events", self.streams, methods=["GET"]),
             Route("/ui/operator", self._check_secret),
             Route("/ui/action", self._act, methods=["POST"]),
+            Route("/ui/tasks", self._repair, methods=["POST"]),
             *(
                 Route(f"/ui/{file.name}", partial(_file, file.read_bytes(), media_type))
                 for file in (files(__package__) / "static").iterdir()
@@ -126,12 +132,40 @@ class Dashboard:
         if order or not are_texts or not node or action not in ACTIONS:
             expected = f"action ({', '.join(ACTIONS)}), node, and perhaps actor"
             return answer({"error": f"the body must be an object of {expected}"}, 400)
-        by = f"/ui from {request.client.host}" if request.client else "/ui"
         try:
-            await overview_of(self._node).act(action, node, actor, by=by)
+            await overview_of(self._node).act(
+                action, node, actor, by=_operator(request)
+            )
         except ClusterError as error:
             return answer({"error": str(error)}, 409)
         return answer({"ok": True})
+
+    async def _repair(self, request: Request) -> Response:
+        """Retry or cancel a group's next tasks. The page repeats this until `after` is null."""
+        if not self._auth.admits_request(request, "/ui/tasks"):
+            return refused(request)
+        order = await read_object(request, MAX_ACTION) or {}
+        kind, action = order.pop("kind", None), order.get("action")
+        is_whole = isinstance(kind, str) and {*order} == {"action", "group", "after"}
+        if not is_whole or action not in ("retry", "cancel"):
+            expected = "action (retry, cancel), kind, group and after"
+            return answer({"error": f"the body must be an object of {expected}"}, 400)
+        what = runtime_of(self._node), "repair_group", f"{kind}/", order
+        who = REQUESTER._replace(metadata={USER: _operator(request)})
+        try:
+            done = await ask(
+                *what, requester=who, action=f"{action}_tasks", timeout=TIMEOUT
+            )
+        except ClusterError as error:
+            return answer({"error": str(error)}, 409)
+        if done["after"] is None:
+            self.renderer.tasks.expire()
+        return answer(done)
+
+
+def _operator(request: Request) -> str:
+    """Return who asks for a change, for the log."""
+    return f"/ui from {request.client.host}" if request.client else "/ui"
 
 
 async def lead_to_ui(

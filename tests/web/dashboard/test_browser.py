@@ -17,6 +17,7 @@ from clusterkit.web.dashboard import stream
 from tests.durable.limits.queues import enqueue, queue
 from tests.integration.nodes import running
 from tests.waiting import until
+from tests.web.dashboard.batch import BATCH, STEP, Batches
 from tests.web.dashboard.chromium import PROGRAM, chromium
 from tests.web.dashboard.clusters import (
     APPLICATION,
@@ -381,6 +382,78 @@ def test_in_the_demo_a_node_dies_and_comes_back(page):
         expect(state).to_have_text("dead", timeout=120_000)
         expect(state).to_have_text("alive", timeout=120_000)
         expect(page.locator("#crashes")).to_contain_text("KeyError: 'unicorn'")
+
+
+@pytest.mark.long
+@pytest.mark.timeout(300)
+def test_by_keyboard_from_a_group_to_timelines_and_to_its_repair(page, tmp_path):
+    batches = Batches()
+
+    @asynccontextmanager
+    async def cluster():
+        async with (
+            running("a", entities=batches.classes, store=tmp_path / "app.db") as node,
+            serving(web.app(node, operator_secret=SECRET)) as url,
+        ):
+            await batches.submit(node, 60)
+            yield url
+
+    def choose(name, within=page):
+        within.locator("a, button", has_text=name).first.press("Enter")
+
+    def group(*texts):
+        rows = page.locator("#task_groups tr", has_text="60 tasks")
+        return rows.filter(has_text=re.compile(".*".join(texts), re.DOTALL))
+
+    page.set_default_timeout(100_000)
+    bars, timeline = page.locator(".bars tr"), page.locator("#timeline")
+    with in_thread(cluster()) as (url, _):
+        page.goto(f"{url}/ui")
+        unlock(page)
+        choose("60 tasks", group("retrying"))
+        choose("Next tasks")
+        expect(page.locator("#group_tasks tbody tr")).to_have_count(10)
+        choose("read", page.locator("#group_tasks"))
+        expect(bars).to_contain_text(["fetch", STEP])
+        expect(bars.locator(".failure")).to_be_visible()
+        expect(page.locator("#main")).to_be_focused()
+        assert page.locator(".injected").count() == 0
+        assert fits(page, 400)
+        choose(BATCH, timeline)
+        choose("Steps 11 to 20")
+        expect(bars.locator(".child")).to_have_count(10)
+        choose("document/", bars)
+        expect(timeline).to_contain_text("Timeline of read")
+        page.keyboard.type("/fetch")
+        expect(bars).to_have_count(1)
+
+        batches.is_broken, held = False, []
+        choose("Cluster")
+        choose("Retry all", group("retrying"))
+        page.route(
+            "**/ui/tasks",
+            lambda r: (
+                held.append(r) if r.request.post_data_json["after"] else r.fallback()
+            ),
+        )
+        page.press("#yes", "Enter")
+        expect(page.locator("progress")).to_have_attribute("value", "50")
+        while not held:
+            page.evaluate("0")  # lets Playwright call the handler
+        held.pop().fallback()
+        expect(page.locator("#done")).to_contain_text("60 retried")
+
+        choose("Cancel all", group("waiting", "rest"))
+        page.press("#yes", "Enter")
+        while not held:
+            page.evaluate("0")
+        held.pop().abort()
+        expect(page.locator("#confirm")).to_contain_text("the node does not answer")
+        expect(page.locator("#progress")).to_contain_text("50 cancelled")
+        page.unroute("**/ui/tasks")
+        page.press("#yes", "Enter")
+        expect(page.locator("#done")).to_contain_text("10 cancelled")
+        expect(page.locator("#task_groups")).to_have_count(0)
 
 
 @pytest.mark.long

@@ -144,11 +144,11 @@ async def test_an_incident_is_counted_once_and_leads_to_its_lists(sim, monkeypat
     assert f"private stuck 0 {MARKUP}2 postsfor 5 min" in cards["waiting_posts"]
     assert "refuses" not in cards["waiting_posts"]
     assert re.search(
-        "first private 3 .*?charge: ConnectionError,", cards["stored_tasks"]
+        "retrying charge ConnectionError.*? parcel/private 3", cards["task_groups"]
     )
     assert "private nudge" in cards["overdue_reminders"]
     assert "later" not in cards["overdue_reminders"]
-    lists = {"waiting_posts", "stored_tasks", "overdue_reminders"}
+    lists = {"waiting_posts", "task_groups", "overdue_reminders"}
     assert not lists & {*await page.cards(entities="quiet")}
 
     guard.rule = lambda message: message.actor.startswith("parcel/private")

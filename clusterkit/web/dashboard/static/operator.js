@@ -22,22 +22,56 @@ export function offerActions(onChange) {
   });
   onSubmit($("confirm"), async () => {
     const { title, ...body } = order;
-    await request("ui/action", { secret, timeoutMs: TIMEOUT_MS, body: JSON.stringify(body) }).catch((error) => {
-      throw error instanceof NoAnswer ? new Error(`${error.message}; it may have acted all the same`) : error;
-    });
-    $("done").replaceChildren(Object.assign(document.createElement("p"), { textContent: `${title}: done` }));
+    const result = body.group ? await repairGroup(order) : await post("ui/action", body).then(() => "done");
+    $("done").replaceChildren(Object.assign(document.createElement("p"), { textContent: `${title}: ${result}` }));
     onChange();
   });
   document.addEventListener("click", ({ target }) => {
     const button = target.closest("[data-action]");
     if (!button) return;
-    const { action, node, actor } = button.dataset;
-    order = { action, node, actor, title: button.getAttribute("aria-label") };
+    const { action, group } = button.dataset;
+    order = { ...button.dataset, title: button.getAttribute("aria-label") };
+    $("progress").hidden = true;
+    $("confirm").querySelector("[type=button]").textContent = group ? "Close" : "Cancel";
     $("question").textContent = `${order.title}?`;
     $("yes").textContent = button.textContent;
     for (const text of $("confirm").querySelectorAll("[data-for]")) text.hidden = text.dataset.for !== action;
     show($("confirm"));
   });
+}
+
+async function post(path, body) {
+  try {
+    return JSON.parse(await request(path, { secret, timeoutMs: TIMEOUT_MS, body: JSON.stringify(body) }));
+  } catch (error) {
+    throw error instanceof NoAnswer ? new Error(`${error.message}; it may have acted all the same`) : error;
+  }
+}
+
+// Goes through a group in portions, until its end or until its dialog closes. Returns what it has done.
+async function repairGroup(own) {
+  const { action, kind, group, count } = own;
+  const [bar, text] = $("progress").children;
+  const failures = [];
+  let [after, changed] = [null, 0];
+  const result = () => `${changed} ${action === "retry" ? "retried" : "cancelled"}`;
+  const showProgress = () => {
+    Object.assign(bar, { max: count, value: changed + failures.length });
+    text.textContent = `${result()}. Closing this dialog stops it.`;
+  };
+  $("progress").hidden = false;
+  showProgress();
+  do {
+    const portion = await post("ui/tasks", { action, kind, group, after });
+    after = portion.after;
+    changed += portion.changed;
+    failures.push(...portion.failures);
+    if (order !== own || !$("confirm").open) return `stopped, ${result()}, ${failures.length} failed`;
+    showProgress();
+  } while (after);
+  text.textContent = `${result()}.`;
+  if (failures.length) throw new Error(`${failures.length} of them, first ${failures[0].key}: ${failures[0].error}`);
+  return result();
 }
 
 function show(dialog) {

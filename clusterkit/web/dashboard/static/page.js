@@ -44,8 +44,10 @@ async function fetchPicture() {
   if (!picture.getElementById("summary")) throw new Error("the answer is another page; reload this one to log in again");
   feed.setInterval(1000 * picture.getElementById("summary").dataset.interval);
   document.title = picture.title;
-  if (picture.getElementById("main").dataset.entities !== $("main").dataset.entities) {
+  if (picture.getElementById("main").dataset.page !== $("main").dataset.page) {
+    const hadFocus = $("main").contains(document.activeElement);
     $("main").replaceWith(picture.getElementById("main"));
+    if (hadFocus) $("main").focus();
     scrollTo(0, 0);
   }
   for (const part of [...picture.body.children]) morph($(part.id), part);
