@@ -6,7 +6,6 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import trio
 
-from clusterkit.entities.durable.activation import DurableActivation
 from clusterkit.entities.durable.tasks.step_runner import runner_of
 from clusterkit.errors import ClusterError
 from clusterkit.inspection.request import admit
@@ -98,15 +97,14 @@ def runs_of(request: InspectionRequest, key: str) -> dict[int, LiveRun]:
     """Return the tasks of an entity on this host by id, without those that only wait."""
     kind, now, runs = request.kind, request.runtime.now(), {}
     activation = kind.activations.get(f"{kind.name}/{key}") if kind else None
-    if not isinstance(activation, DurableActivation) or activation.tasks is None:
+    if activation is None or activation.tasks is None:
         return {}
-    for run, record in activation.tasks.records_of_runs.items():
-        runner = runner_of(run)
+    for runner in filter(None, map(runner_of, activation.tasks.runs)):
         tries = [
             (t.name, t.verb, round(now - t.started, 3), t.number - 1, t.step_began)
-            for t in (runner.open_tries.values() if runner else ())
+            for t in runner.open_tries.values()
         ]
-        if tries or not (runner and runner.is_waiting):
-            age = round(now - run.began, 3)
-            runs[record.id] = LiveRun(request.runtime.name, age, tries)
+        if tries or not runner.is_waiting:
+            age = round(now - runner.run.began, 3)
+            runs[runner.record.id] = LiveRun(request.runtime.name, age, tries)
     return runs
