@@ -69,6 +69,17 @@ async def test_false_conditions_share_a_turn_that_needs_no_store(
     assert (len(gated), len(undos)) == (1, 1)
 
 
+@once
+async def test_they_need_no_store_when_their_task_starts_again(sim, monkeypatch):
+    saga = await waiting(sim, reads)
+    gated = calls_of(monkeypatch, OutputGate, "add")
+    await saga.kill()
+    await add(saga, 5)
+    await trio.sleep(10)
+    assert saga.calls == [5]
+    assert len(gated) < WAITS / 3
+
+
 @pytest.mark.parametrize("condition", [reads, takes_its_own, takes_any])
 @once
 async def test_waits_that_end_one_by_one_take_few_turns(sim, condition, monkeypatch):

@@ -87,6 +87,7 @@ class StepCommits:
         self.require_alive()
         self.queue(change, settled := self.new_event())
         await self.wait_for(settled)
+        self.note_current()
 
     @property
     def is_current(self) -> bool:
@@ -126,6 +127,9 @@ class StepCommits:
         finally:
             del self._commits[settled]
         self.require_alive()
+
+    def note_current(self) -> None:
+        """Note that the task has just waited for a turn that the store has confirmed."""
         outdated = self._confirmed_at + SLOW_CHECK
         self._current_until = min(self._runtime.now() + AT_ONCE, outdated)
 

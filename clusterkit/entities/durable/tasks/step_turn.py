@@ -1,7 +1,7 @@
 """`StepTurn`: one try of an update or a condition, as a turn of its entity.
 
 The function runs in the task, as the block of `run.turn()` does. But its errors only undo
-the turn, and so does a cancellation.
+the turn, and so does a cancellation. A condition that stays false does not wait for the store.
 """
 
 from __future__ import annotations
@@ -39,6 +39,7 @@ class StepTurn(TaskTurn):
         self._conclude = conclude
         self._outcome: bytes | BaseException | None = None
         self._has_outcome = False
+        self._is_gated = True
         self._settled = runner.commits.new_event()
 
     async def call(self, function: Callable[[], Awaitable[bytes | None]]) -> None:
@@ -57,6 +58,8 @@ class StepTurn(TaskTurn):
             current_turn.set(None)
             await self.__aexit__(None, None, None)
         await self._runner.commits.wait_for(self._settled)
+        if self._is_gated:
+            self._runner.commits.note_current()
 
     async def run_block(self) -> None:
         """Let the function run, and queue its turn for the commit."""
@@ -74,5 +77,10 @@ class StepTurn(TaskTurn):
             outcome.undo(turn)
         if self._has_outcome:
             self._conclude(turn, self._outcome)
+            self._is_gated = self._outcome is not None or turn.has_effects
         self._outcome = None  # the traceback of an error holds this object
-        turn.activation.end(turn)
+        if self._is_gated:
+            turn.activation.end(turn)
+        else:
+            turn.activation.leave(turn)
+            self._settled.set()
