@@ -45,7 +45,7 @@ class PagedTable(NamedTuple):
         start: The columns to sort by, `key` first. Each has a value that precedes all rows.
         columns: Further columns; the last has the data.
         condition: The SQL condition for the rows to include.
-        later_keys: The condition for the rows of later keys, if a comparison would scan.
+        later_keys: The query for the next keys with rows, if a comparison would scan.
     """
 
     name: str
@@ -66,8 +66,20 @@ class PagedTable(NamedTuple):
                 self.later_keys or f"({', '.join(leading)}) > (:{', :'.join(leading)})"
             )
 
-    def query(self, columns: str, within: str) -> str:
+    def query(self, columns: str, within: str, engine: str) -> str:
         """Return the query for some columns of the rows in a range."""
+        if within == self.later_keys:
+            *_, (last, least) = self.start.items()
+            of_key = f"{last} > '{least}' and key"
+            if (
+                engine == "postgresql"
+            ):  # without statistics, a join reads the whole kind
+                rows = self.query("*", f"{of_key} = later", engine)
+                return (
+                    f"select {columns} from ({within}) keys (later), lateral ({rows}) found "  # noqa: S608
+                    f"order by later, {last} limit :limit"
+                )
+            within = f"{of_key} in ({within})"
         return (
             f"select {columns} from ck_{self.name} where kind = :kind "  # noqa: S608
             f"and {within} and {self.condition} "
@@ -76,10 +88,10 @@ class PagedTable(NamedTuple):
 
 
 # Steps share their table with the answers of all keys, so the tasks lead to them.
-_LATER_STEPS: Final = """id > 's' and key in (
+_LATER_STEPS: Final = """
   select key from ck_task task where kind = :kind and key > :key and (
     select 1 from ck_answer where kind = task.kind and key = task.key
-    and id > 's' and id < 't' limit 1) is not null order by key limit 100)"""
+    and id > 's' and id < 't' limit 1) is not null order by key limit 100"""
 # With `||`, the index seeks the page's position, and not the first step.
 _IS_STEP: Final = "id || '' > 's' and id < 't'"
 
@@ -215,8 +227,9 @@ def _read(
         others.append(heads_column(transaction))
     # A letter of a key has up to four bytes, and a row needs about a hundred more.
     size = f"length({data}) + 4 * length(key) + 100"
+    engine = transaction.dialect.engine
     for within in table.ranges():
-        query = table.query(size, within)
+        query = table.query(size, within, engine)
         if sizes := transaction.execute_by_index(query, limit=PAGE, **where):
             break
     budget = min(PAGE_BYTES, room // 2)
@@ -224,5 +237,5 @@ def _read(
     columns = ", ".join([*others, f"case when {size} <= :room then {data} end"])
     limit = max(fitting, 1)
     return transaction.execute_by_index(
-        table.query(columns, within), limit=limit, room=room, **where
+        table.query(columns, within, engine), limit=limit, room=room, **where
     )

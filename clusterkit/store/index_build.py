@@ -31,6 +31,9 @@ PAUSE: Final = 0.5
 LONGEST_PAUSE: Final = 30.0
 """Seconds before the second try. They double up to the longest pause."""
 
+SQLITE_BUILD_ROWS: Final = 100_000
+"""Most rows for `build_unless_blocking` on SQLite, where commits wait for a build."""
+
 _MAY_BUILD: Final = """
 select pg_has_role(relowner, 'usage') and has_schema_privilege(relnamespace, 'create')
 from pg_class where oid = :table::regclass"""
@@ -89,6 +92,27 @@ async def build_or_warn(index: TableIndex, database: Database, cost: str) -> boo
         warn_not_built(index, database, cost, str(error))
         return False
     return True
+
+
+async def build_unless_blocking(
+    index: TableIndex, database: Database, cost: str
+) -> bool:
+    """Like `build_or_warn`, but leave a build that would hold up commits for long."""
+    try:
+        if not await database.read_in_background(partial(_would_block, index)):
+            return await build_or_warn(index, database, cost)
+        reason = "commits would wait for the build"
+    except StoreError as error:
+        reason = str(error)
+    warn_not_built(index, database, cost, reason)
+    return False
+
+
+def _would_block(index: TableIndex, transaction: Transaction) -> bool:
+    if transaction.dialect.engine != "sqlite" or index.is_valid(transaction):
+        return False
+    beyond = f"select 1 from ck_{index.table} limit 1 offset :n"  # noqa: S608
+    return bool(transaction.execute(beyond, n=SQLITE_BUILD_ROWS))
 
 
 def warn_not_built(

@@ -1,7 +1,8 @@
 """`LogCleaner`: removes the entries that a deletion or a trim has hidden.
 
 `ck_log_removal` lists them, so any node can go on after a crash. The cleaner works in small
-transactions with pauses, and locks no row that the commit of an entity needs.
+transactions with pauses, and locks no row that the commit of an entity needs. Long
+ranges take turns with the others, so no erasure waits for the log of another key.
 """
 
 # ruff: noqa: S608 - statements are put together from constants
@@ -9,6 +10,7 @@ transactions with pauses, and locks no row that the commit of an entity needs.
 from __future__ import annotations
 
 import logging
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 import trio
@@ -43,13 +45,17 @@ MAX_ENTRIES: Final = 250
 MAX_BYTES: Final = 256 * 1024
 """One transaction ends after so many ranges, entries or bytes."""
 
+ERASE_INTERVAL: Final = 10.0
+"""Seconds of work after which the copies of erased entries go, although work is left."""
+
+_START: Final = -(1 << 63)
 _COLUMNS: Final = ("id", "kind", "key", "name", "generation", "first", "last")
 _IN_RANGE: Final = "found.number between given.first and given.last"
 _IS_HIDDEN: Final = f"""found.kind = given.kind and found.key = given.key
   and found.name = given.name and found.generation = given.generation and {_IN_RANGE}"""
 # Only the rows of an import wait; their ids are negative. A wrong clock delays no other.
 _DUE: Final = f"""
-select * from ck_log_removal where id + 0 > 0 or due <= (select {{wall}})
+select * from ck_log_removal where id > :after and (id + 0 > 0 or due <= (select {{wall}}))
 order by id limit {MAX_RANGES}"""
 
 # A range has a size only if it and those before it have few enough entries.
@@ -145,13 +151,17 @@ class LogCleaner:
             return
         if sweeps:
             await sweep_table(_UNANCHORED, database)
+        after, erased_at = _START, trio.current_time()
         while True:
-            began = trio.current_time()
-            lateness = await database.transact(_remove_some, timeout=TIMEOUT)
-            if lateness is None:
+            began, work = trio.current_time(), partial(_remove_some, after)
+            if (progress := await database.transact(work, timeout=TIMEOUT)) is None:
                 break
+            lateness, after = progress
             if lateness < OVERDUE:
                 await trio.sleep(PAUSE * (trio.current_time() - began))
+            if self._erases and began - erased_at > ERASE_INTERVAL:
+                await database.transact(_leave_no_copy)
+                erased_at = trio.current_time()
         if erases:
             self._erases = self._erases and self._woken.is_set()
             await database.transact(_leave_no_copy)
@@ -161,12 +171,16 @@ def _leave_no_copy(transaction: Transaction) -> None:
     transaction.erases = True
 
 
-def _remove_some(transaction: Transaction) -> int | None:
-    """Remove the oldest hidden entries; return how late that is, or None if none is left."""
+def _remove_some(after: int, transaction: Transaction) -> tuple[int, int] | None:
+    """Remove entries of the ranges after an id.
+
+    Returns:
+        How late that is, and after which id to go on; None if no range is left.
+    """
     execute, engine = transaction.execute_by_index, transaction.dialect.engine
-    ranges = execute(_SIZED[engine])
+    ranges = execute(_SIZED[engine], after=after)
     if not ranges:
-        return None
+        return None if after == _START else (0, _START)
     ids, room = [], MAX_BYTES
     for _, size, range_id, *_ in ranges:
         if size is None or (room := room - size) < 0:
@@ -179,7 +193,10 @@ def _remove_some(transaction: Transaction) -> int | None:
             execute(statement, ids=to_json(ids))
     else:
         execute(_REMOVE_IN_POSTGRES, ids=tuple(ids))
-    return None if len(ids) == len(ranges) < MAX_RANGES else int(ranges[0][0])
+    served, lateness = len(ids) or 1, int(ranges[0][0])
+    if served == len(ranges) < MAX_RANGES:
+        return None if ids and after == _START else (lateness, _START)
+    return lateness, ranges[served - 1][2]
 
 
 def _remove_part(row: Row, transaction: Transaction) -> None:

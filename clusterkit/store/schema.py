@@ -22,13 +22,12 @@ from clusterkit.store.dialect import (
     TABLES,
     TASK_TABLES,
 )
-from clusterkit.store.indexes import partial_index
+from clusterkit.store.indexes import TableIndex, partial_index
 from clusterkit.store.step_rows import ACTIVE_INDEX, FAILING_INDEX
 
 if TYPE_CHECKING:
     from clusterkit.store.dialect import Dialect
     from clusterkit.store.engine import Transaction
-    from clusterkit.store.indexes import TableIndex
 
 FORMAT: Final = 1
 """The version of the tables and of the values in them."""
@@ -87,6 +86,14 @@ FROM_SQL: Final = f"sender = '{SQL_SENDER}' and due = 0"
 """The condition for the posts that applications have inserted, and that have not failed."""
 
 FROM_SQL_INDEX: Final = partial_index("post", "post_sql", "kind, key", FROM_SQL)
+SQL_ID_INDEX: Final = partial_index("post", "post_sql_id", "id", FROM_SQL)
+
+NUMBER_INDEX: Final = TableIndex(
+    "log_entry",
+    "log_number",
+    dict.fromkeys(("sqlite", "postgresql"), " (kind, key, name, number)"),
+)
+"""Orders a log for `ck_entity_log`, whose queries do not name the generation."""
 
 # The index on `due` is an expression, so that only a query that asks for it uses it.
 _CREATE_DURABLE: Final = """\
@@ -280,7 +287,7 @@ DURABLE: Final = Addition(
     users="durable entities",
     contents="answers and posts",
     part="second",
-    indexes=(EXPIRES_INDEX, FROM_SQL_INDEX),
+    indexes=(EXPIRES_INDEX, FROM_SQL_INDEX, SQL_ID_INDEX),
 )
 TASKS: Final = Addition(
     key="tasks",
@@ -299,6 +306,7 @@ LOGS: Final = Addition(
     users="logs of entities",
     contents="entries",
     part="fourth",
+    indexes=(NUMBER_INDEX,),
 )
 INTENTS: Final = Addition(
     key="intents",
@@ -410,7 +418,8 @@ def script(dialect: Dialect) -> str:
             "-- For expired answers; in a PostgreSQL store that is in use, write `create "
             f"index concurrently`.\n{indexed(EXPIRES_INDEX)}"
         ),
-        f"-- For posts from SQL; likewise.\n{indexed(FROM_SQL_INDEX)}",
+        f"-- For posts from SQL; likewise.\n{indexed(FROM_SQL_INDEX, SQL_ID_INDEX)}",
+        f"-- For the view of logs; likewise.\n{indexed(NUMBER_INDEX)}",
         f"-- For parked tasks and failing steps; likewise.\n{indexed(ACTIVE_INDEX, FAILING_INDEX)}",
     )
     return "\n\n".join(parts)
@@ -458,7 +467,7 @@ def prepare_addition(
             or write them, or a sequence needs an administrator.
     """
     if not all(_pieces(addition, transaction)):
-        _lock_creation(transaction)
+        lock_creation(transaction)
         _add(addition, transaction, store)
     version = format_of(addition, transaction) or 0
     if version > addition.version:
@@ -470,7 +479,7 @@ def prepare_addition(
     if transaction.dialect.engine == "postgresql":
         for table in sequences.PROBES.keys() & addition.tables:
             if drawn := sequences.lagging_id(transaction, table, dry_run=dry_run):
-                _lock_creation(transaction)
+                lock_creation(transaction)
                 sequences.advance(transaction, table, drawn, store, dry_run=dry_run)
 
 
@@ -486,7 +495,7 @@ def add_view(transaction: Transaction, *, with_logs: bool = False) -> bool:
     names = {"table": dialect.qualified("state"), "prefix": dialect.prefix}
     [(_, may_create, found)] = transaction.execute(view.FOUND, **names)
     if may_create and objects.keys() - found:
-        _lock_creation(transaction)
+        lock_creation(transaction)
         [(schema, _, found)] = transaction.execute(view.FOUND, **names)
         # In full, because a tool that reads the view may have another search path.
         within = transaction.within(schema)
@@ -536,7 +545,8 @@ def _statements(dialect: Dialect) -> list[str]:
     return [*statements, f"insert into ck_format (version, id) values {row}"]  # noqa: S608
 
 
-def _lock_creation(transaction: Transaction) -> None:
+def lock_creation(transaction: Transaction) -> None:
+    """Wait until no other node changes the schema, and keep them from it."""
     if transaction.dialect.engine == "postgresql":
         lock = "select pg_advisory_xact_lock(:number)"
         transaction.execute(lock, number=_CREATION_LOCK)
@@ -577,7 +587,7 @@ def _add(addition: Addition, transaction: Transaction, store: str) -> None:
 def _create(transaction: Transaction) -> None:
     dialect, execute = transaction.dialect, transaction.execute
     if dialect.engine == "postgresql":
-        _lock_creation(transaction)
+        lock_creation(transaction)
         if exists(transaction):
             return
         # "if not exists" needs the right to create, even if there is nothing to do.

@@ -48,11 +48,11 @@ _REMOVE: Final = {
     "postgresql": """
 delete from {table} where ctid = any(array(select ctid from {table} where ctid = any(array(
   select ctid from (select ctid, {unused} as is_unused {rows} limit :step) step
-  where is_unused)) and {unused} for update skip locked)) returning 1""",
+  where is_unused)) and {unused} for update skip locked)) returning {result}""",
     "sqlite": """
 delete from {table} where ({key}) in (
   select {key} from (select {key}, {unused} as is_unused {rows} limit :step)
-  where is_unused) returning 1""",
+  where is_unused) returning {result}""",
 }
 
 _CURSOR: Final = "from ck_state where kind = '_sweep' and key = :name"
@@ -85,26 +85,39 @@ class Garbage(NamedTuple):
             transaction: Runs the statement.
             parameters: Those of the query.
         """
-        statement = _REMOVE[transaction.dialect.engine].format(
+        statement = self._removal(rows, "1", transaction)
+        return len(transaction.execute_by_index(statement, step=STEP, **parameters))
+
+    def _removal(self, rows: str, result: str, transaction: Transaction) -> str:
+        return _REMOVE[transaction.dialect.engine].format(
             table=f"ck_{self.name}",
             key=", ".join(self.first),
             unused=f"({self.unused})",
             rows=rows,
+            result=result,
         )
-        return len(transaction.execute_by_index(statement, step=STEP, **parameters))
 
-    def remove_oldest(self, transaction: Transaction) -> int:
-        """Remove up to `STEP`, by an index on `expires` with the condition `EXPIRING`."""
-        rows = (
-            f"from ck_{self.name} where {EXPIRING} and {self.unused} order by expires"
-        )
-        return self.remove(rows, transaction)
+    def remove_oldest(self, least: int, transaction: Transaction) -> list[int]:
+        """Remove up to `STEP` that have expired since `least`; return when each has.
+
+        That needs an index on `expires` with the condition `EXPIRING`.
+        """
+        rows = f"from ck_{self.name} where {EXPIRING} and expires >= :least and {self.unused}"
+        statement = self._removal(f"{rows} order by expires", "expires", transaction)
+        found = transaction.execute_by_index(statement, step=STEP, least=least)
+        return [row[0] for row in found]
 
     async def remove_expired(self, database: Database) -> None:
-        """Repeat `remove_oldest` until it finds few."""
-        work, removed = self.remove_oldest, STEP
-        while removed > STEP // 100:  # rows expire all the time
+        """Repeat `remove_oldest` until it finds few.
+
+        Each step begins behind the removed rows, which an open transaction may keep.
+        """
+        removed = [-(1 << 63)]
+        while True:
+            work = partial(self.remove_oldest, max(removed))
             removed = await database.transact(work, timeout=TIMEOUT)
+            if len(removed) <= STEP // 100:  # rows expire all the time
+                return
 
 
 _OUTCOMES: Final = Garbage(

@@ -70,10 +70,12 @@ create view if not exists ck_entity as
         cast(value as text), null) as stored
     from ck_state where value is not null and substr(kind, 1, 1) <> '_')"""
 
+# With a join, the planner reads and sorts a whole log for its last entries.
 _ENTRIES: Final = f"""\
-select kind, key, name as log, number, at, data
-  from ck_log join ck_log_entry using (kind, key, name, generation)
-  where number between first and last and {LIVE}"""  # noqa: S608
+select kind, key, name as log, number, at, data from ck_log_entry entry
+  where (select 1 from ck_log where kind = entry.kind and key = entry.key
+    and name = entry.name and generation = entry.generation
+    and entry.number between first and last and {LIVE}) is not null"""  # noqa: S608
 
 _LOG_ROWS: Final = f"""\
 create function ck_log_values() returns table
@@ -110,6 +112,12 @@ _LOG_OBJECTS: Final = {
     "sqlite": {"entity_log": _SQLITE_LOG_VIEW},
     "postgresql": {"log_values": _LOG_ROWS, "entity_log": _POSTGRES_LOG_VIEW},
 }
+
+LOG_REPLACEMENT: Final = {
+    "sqlite": ("drop view ck_entity_log", _SQLITE_LOG_VIEW),
+    "postgresql": (_LOG_ROWS.replace("create", "create or replace", 1),),
+}
+"""Replaces an older `ck_entity_log`. Grants and the views that read it stay."""
 
 FOUND: Final = """
 select nspname, has_schema_privilege(home.oid, 'create') and (select count(*) = 2

@@ -5,7 +5,7 @@ from functools import partial
 import pytest
 
 from clusterkit.store.engine import Transaction
-from clusterkit.store.log_cleaner import MAX_BYTES, MAX_ENTRIES, _remove_some
+from clusterkit.store.log_cleaner import _START, MAX_BYTES, MAX_ENTRIES, _remove_some
 from clusterkit.store.schema import LOGS, prepare_addition
 from tests.store.nodes import node_with
 
@@ -43,18 +43,37 @@ async def test_a_transaction_is_bounded_in_statements_entries_and_bytes(
     async with node_with(store_url) as node:
         database = node.store.database()
         await database.transact(partial(fill, store_url, ranges, width, size))
-        counts = [ranges * width + 2]
+        counts, after = [ranges * width + 2], _START
         for _ in range(9):
             statements.clear()
-            lateness = await database.transact(_remove_some)
+            progress = await database.transact(partial(_remove_some, after))
             assert len(statements) <= 4
             counts += (await database.read("select count(*) from ck_log_entry"))[0]
             assert counts[-2] - counts[-1] <= min(MAX_ENTRIES, MAX_BYTES // size + 1)
-            if lateness is None:
+            if progress is None:
                 break
+            _, after = progress
         kept = "select generation, number from ck_log_entry order by generation"
         assert await database.read(kept) == [(1, ranges * width + 1), (2, 1)]
         assert await database.read("select id from ck_log_removal") == []
+
+
+@pytest.mark.parametrize("long_id", [-1, 0], ids=["import", "deletion"])
+async def test_a_long_range_takes_turns_with_later_ones(store_url, long_id):
+    long = f"""insert into ck_log_removal values ({long_id}, 0, 'chat', 'k', 'history', 3, 1, 3000)"""
+    left = "select distinct generation from ck_log_entry where number in (300, 3000)"
+    async with node_with(store_url) as node:
+        database, after = node.store.database(), _START
+        await database.transact(partial(fill, store_url, 1, 300, 1))
+        await database.transact(
+            lambda t: t.execute(ENTRIES, count=3000, generation=3, data=b"")
+        )
+        await database.transact(lambda t: t.execute(long))
+        for _ in range(4):
+            _, after = await database.transact(partial(_remove_some, after))
+        assert await database.read(left) == [(3,)]
+        await node.store.log_cleaner().clean(sweeps=False)
+        assert await database.read(left) == []
 
 
 async def test_a_long_range_without_entries_is_removed(store_url):

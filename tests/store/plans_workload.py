@@ -11,7 +11,7 @@ from clusterkit import DurableEntity, Entity, Log, call, feed, task
 from clusterkit.actors.turn import current_turn
 from clusterkit.entities.durable.answers.expiry import prune
 from clusterkit.entities.durable.once_ids import confirm_turn
-from clusterkit.entities.durable.posts import scan
+from clusterkit.entities.durable.posts import reads, scan
 from clusterkit.entities.durable.posts.interrupted import INTERRUPTED
 from clusterkit.entities.durable.posts.post import SET_ASIDE
 from clusterkit.entities.reminders import clock_watch
@@ -245,6 +245,9 @@ async def _logs(node):
     await busy.call(Order.note, 2, 300)
     for page in ({}, {"after": 0}, {"before": 100_000}):
         assert await busy.call(Order.count_notes, page) == 100
+    last = """select * from ck_entity_log where kind = 'order' and key = 'busy'
+        and log = 'history' order by number desc limit 10"""
+    assert len(await node.store.database().read(last)) == 10
     for key in ("removed", "erased"):
         await node.entity(Order, key).call(Order.note, 3)
     await node.entity(Order, "removed").call(Order.remove)
@@ -292,6 +295,8 @@ async def _posts(node, command):
 
     await _eventually(has_arrived)
     await node.entity(Order, "a").call(Order.remove)
+    ahead = partial(reads.pages, [reads.PageRequest("gone", "o7", ahead=1000)], 1)
+    assert (await database.read_in_background(ahead))[0].ahead
     # A host counts this backlog only after it has passed all of it, in 100 s.
     await database.read_in_background(partial(scan.depths, ["order/stuck"], 1000))
     for words in (

@@ -1,6 +1,6 @@
 """No statement reads rows that it has no business with, in tables of 200,000 rows.
 
-A new statement fails this test until `plans_workload` runs it.
+That holds before the first ANALYZE of PostgreSQL, too. A new statement fails this test until `plans_workload` runs it.
 """
 
 import re
@@ -21,7 +21,7 @@ MAY_SCAN = {
         "`posts` without a key sorts the posts that it selects. An index on `id` would "
         "slow each post down."
     ),
-    r"due = 0 and sender not in": (
+    r"due = 0 and id >= \S+ and sender not in": (
         "A receiver that is woken passes its own blocked posts. No index has the sender."
     ),
     r"from ck_reminder .* \(stamp & 15\) <> 0": (
@@ -49,7 +49,7 @@ NOT_RUN = {
     r"max\(due\) - … from ck_post": "Only the simulator runs it.",
     r"select min\(pause\)": "Only the simulator runs it.",
     r"limit :page\) failing": "It needs a store without the index.",
-    r"select 1 from ck_answer limit 1 offset": "It needs a store without the index.",
+    r"select 1 from ck_… limit 1 offset": "It needs a store without the index.",
 }
 """Patterns of the statements that the workload leaves out, and the reason."""
 
@@ -68,6 +68,36 @@ def unexcused(texts, excuses):
     return [t for t in texts if not any(re.search(excuse, t) for excuse in excuses)]
 
 
+def explain_all(server):
+    # A host cannot read a sequence in this state, so it draws an id.
+    server.execute("select setval('ck_post_id_seq', nextval('ck_post_id_seq'), false)")
+    for name, value in plans.AUTO_EXPLAIN.items():
+        server.execute(f"alter database postgres set {name} = '{value}'")
+
+
+@pytest.mark.long
+@pytest.mark.timeout(300)
+async def test_no_statement_needs_statistics(
+    postgres,
+    start_node,  # noqa: F811
+    cli,  # noqa: F811
+    tmp_path,
+    monkeypatch,
+):
+    with Postgres(postgres.programs) as server:
+        server.set("autovacuum", "off")
+        await filled(server.url())
+        explain_all(server)
+        hurry(monkeypatch)
+        await play(start_node, cli, server.url(), tmp_path)
+        explained = plans.plans_in((server.folder / "log").read_text())
+
+    assert len(explained) > 100
+    scans = plans.scans_in_postgres(explained)
+    if faults := [f"{scans[text]}: {text}" for text in unexcused(scans, MAY_SCAN)]:
+        pytest.fail("\n\n".join(faults), pytrace=False)
+
+
 @pytest.mark.long
 @pytest.mark.timeout(300)
 async def test_no_statement_grows_with_the_tables(
@@ -81,12 +111,7 @@ async def test_no_statement_grows_with_the_tables(
     with Postgres(postgres.programs) as server:  # its log has only these plans
         assert await together(filled(file), filled(server.url())) == [None, None]
         server.execute("vacuum analyze")
-        # A host cannot read a sequence in this state, so it draws an id.
-        server.execute(
-            "select setval('ck_post_id_seq', nextval('ck_post_id_seq'), false)"
-        )
-        for name, value in plans.AUTO_EXPLAIN.items():
-            server.execute(f"alter database postgres set {name} = '{value}'")
+        explain_all(server)
         recorder = plans.Recorder(monkeypatch)
         hurry(monkeypatch)
         for url in (file, server.url()):

@@ -114,6 +114,16 @@ async def test_a_late_post_passes_the_blocked_ones_around_it(sim, blocked):
 
 
 @once
+async def test_a_post_does_not_wait_for_a_round_of_the_blocked_receivers(sim):
+    await start(sim)
+    post = partial(insert, sim.store(STORE).execute, "'k' || n", 6000, sender="sql")
+    post(due="wall_clock() + 290000000")
+    post()
+    await trio.sleep(1.5)
+    assert max([await delay_of(sim, n, "k3x") for n in range(3)]) < 0.15
+
+
+@once
 async def test_an_older_store_gets_the_index_with_its_first_post_from_sql(sim):
     await start(sim)
     execute = sim.store(STORE).execute

@@ -20,6 +20,7 @@ from clusterkit.entities.durable.intents import STORED_INTENTS
 from clusterkit.entities.durable.tasks.statements import STEPS, TASK_RECORDS
 from clusterkit.errors import StoreDown, StoreError
 from clusterkit.logs import log
+from clusterkit.store import view_upgrade
 from clusterkit.store.batch import BatchQueue
 from clusterkit.store.clock_guard import ClockGuard
 from clusterkit.store.compare_and_set import Save, holds, stamp_for
@@ -190,10 +191,10 @@ class Tables:
             StoreError: The store is down, or this user cannot create or write the tables.
         """
         if not self._is_prepared:
-            database, missing = self.database, {}
+            database, missing, has_old_view = self.database, {}, False
             for addition in self._additions:
                 try:
-                    await database.transact(
+                    has_old_view |= await database.transact(
                         partial(_prepare, addition, str(database.location))
                     )
                 except StoreError as error:
@@ -210,6 +211,8 @@ class Tables:
                     log(logger, logging.WARNING, "outcomes_not_kept", **fields)
                 self._additions = [a for a in self._additions if a not in missing]
                 database.spawn(prune_regularly, database, self.clock, PRUNE_INTERVAL)
+                if has_old_view:
+                    database.spawn(view_upgrade.upgrade, database)
             self._is_prepared = True
 
     async def add_intents(self) -> None:
@@ -380,10 +383,12 @@ class Tables:
         return answers
 
 
-def _prepare(addition: Addition, store: str, transaction: Transaction) -> None:
+def _prepare(addition: Addition, store: str, transaction: Transaction) -> bool:
+    """Create or check an addition and its view; return whether that view is outdated."""
     prepare_addition(addition, transaction, store)
     if addition in {DURABLE, LOGS}:
         add_view(transaction, with_logs=addition is LOGS)
+    return addition is LOGS and view_upgrade.is_outdated(transaction)
 
 
 def _stamps(rng: Random, n: int) -> list[int]:

@@ -31,6 +31,8 @@ Change: TypeAlias = "Callable[[Schedule | None, int], Schedule | None]"
 OVERDUE: Final = 60
 """Seconds after its time at which a reminder that is not handled is overdue."""
 
+EARLIEST: Final = -(1 << 63)
+
 _KEY_COLUMNS: Final = ("kind", "key", "name")
 _COLUMNS: Final = ", ".join(Row._fields)
 _SELECT: Final = f"select {_COLUMNS} from ck_reminder"
@@ -109,22 +111,35 @@ def next_claims(
 
 
 def claim(
-    kind: str, most: int, transaction: Transaction, latest: float = inf
+    kind: str,
+    most: int,
+    transaction: Transaction,
+    latest: float = inf,
+    earliest: int = EARLIEST,
 ) -> dict[Id, Schedule]:
     """Take a lease on the reminders that have waited longest, and return them.
 
     Those with and those without a cron line count separately toward `most`. None is due
-    after `latest`, in case the clock has jumped since the last poll.
+    after `latest`, in case the clock has jumped since the last poll. It skips those that
+    could be claimed before `earliest`.
     """
     now = _now(transaction)
     lock = "" if _is_sqlite(transaction) else "for update skip locked"
-    due = "retry <= :now order by retry limit :most"
+    due = "retry between :earliest and :now order by retry limit :most"
     query = " union all ".join(
         f"select * from ({_SELECT} where kind = :{name} and {due} {lock}) of_{name}"
         for name in ("kind", "cron")
     )
     end = min(now, latest)
-    rows = _select(transaction, query, kind=kind, cron=kind + CRON, now=end, most=most)
+    rows = _select(
+        transaction,
+        query,
+        kind=kind,
+        cron=kind + CRON,
+        earliest=earliest,
+        now=end,
+        most=most,
+    )
     if edited := [row.id for row in rows if "\r" in row.key]:
         _repair(transaction, kind, edited)  # the next claim takes them
         rows = [row for row in rows if "\r" not in row.key]

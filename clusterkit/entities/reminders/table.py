@@ -27,6 +27,9 @@ if TYPE_CHECKING:
 MAX_CLOCK_AGE: Final = 2.0
 """Seconds for which a reading of the store's clock is used. Each poll makes a new one."""
 
+CLAIMS_PER_PASS: Final = 32
+"""Claims after which one begins at the start, where a reminder may have been added."""
+
 
 class ReminderTable:
     """Reads and changes reminders. Each async method may raise `StoreError`.
@@ -58,6 +61,7 @@ class ReminderTable:
         self._changes = BatchQueue(database, self.change_all)
         self._reads = BatchQueue(database, self._read_all)
         self._polls = polls
+        self._earliest, self._claims = sql.EARLIEST, 0
 
     def __repr__(self) -> str:
         return f"<ReminderTable {self._kind} waiting={self._changes.waiting}>"
@@ -125,12 +129,21 @@ class ReminderTable:
 
     async def next_claim(self) -> float:
         """Return the seconds until a reminder can be claimed."""
+        self._earliest = sql.EARLIEST
         asked_at = trio.current_time()
         first, now = await self._polls.read_for(sql.next_claims, self._kind, 2)
         self.set_clock(asked_at, now)
         return inf if first is None else (first - now) / SECOND
 
     async def claim(self, most: int) -> dict[Id, Schedule]:
-        """Claim due reminders. If the answer is lost, they wait for the lease to end."""
+        """Claim due reminders. If the answer is lost, they wait for the lease to end.
+
+        A claim goes on where a full one has begun, since beside an open transaction
+        PostgreSQL keeps the claimed rows in the index.
+        """
         work = partial(sql.claim, self._kind, most, latest=self.guard.now() + JUMP)
-        return await self._database.transact(work)
+        found = await self._database.transact(partial(work, earliest=self._earliest))
+        self._earliest, self._claims = sql.EARLIEST, self._claims + 1
+        if len(found) >= most and self._claims % CLAIMS_PER_PASS:
+            self._earliest = min(schedule.retry for schedule in found.values())
+        return found

@@ -64,7 +64,7 @@ async def test_a_host_adds_the_index_to_an_older_store(store_url):
 async def test_a_large_file_is_left_to_an_administrator(
     sqlite_url, monkeypatch, caplog
 ):
-    monkeypatch.setattr(expiry, "SQLITE_BUILD_ROWS", 5)
+    monkeypatch.setattr("clusterkit.store.index_build.SQLITE_BUILD_ROWS", 5)
     async with opened(sqlite_url) as (tables, database):
         await drop_index(database)
         await commit(tables, "a", rows={ANSWERED: ROWS})
@@ -109,7 +109,7 @@ def test_sqlite_reads_no_live_answer_to_find_the_expired():
         file.executemany(insert, [(n,) for n in range(1, 5_000)])
         file.set_progress_handler(lambda: steps.append(1), 100)
         transaction = Transaction(dialect, lambda *a: file.execute(*a).fetchall())
-        assert expiry._EXPIRED.remove_oldest(transaction) == 10
+        assert len(expiry._EXPIRED.remove_oldest(0, transaction)) == 10
     assert len(steps) < 50
 
 

@@ -142,7 +142,7 @@ async def test_a_read_is_bounded_over_all_its_receivers(url):
             await database.transact(
                 lambda t, key=key: insert(t.execute, key, 3, item="x" * 10_000)
             )
-        wanted = [("log", key) for key in ("none", "a", "b", "c")]
+        wanted = [reads.PageRequest("log", key) for key in ("none", "a", "b", "c")]
         pages = await database.read_in_background(partial(reads.pages, wanted, 45_000))
     assert [page.is_full for page in pages] == [False, False, True]
     assert [len(page.posts) for page in pages] in ([0, 3, 2], [0, 3, 3])

@@ -13,19 +13,15 @@ import trio
 
 from clusterkit.errors import StoreError
 from clusterkit.logs import log
-from clusterkit.store.index_build import build, warn_not_built
+from clusterkit.store.index_build import build_unless_blocking
 from clusterkit.store.schema import EXPIRES_INDEX
 from clusterkit.store.sweep import Garbage, sweep_table
 
 if TYPE_CHECKING:
     from clusterkit.store.clock_guard import ClockGuard
     from clusterkit.store.database import Database
-    from clusterkit.store.engine import Transaction
 
 logger = logging.getLogger("clusterkit.store")
-
-SQLITE_BUILD_ROWS: Final = 100_000
-"""Most answers that a host indexes on SQLite, where commits wait for a build."""
 
 _EXPIRED: Final = Garbage(
     "answer", {"kind": "", "key": "", "id": ""}, "expires <= (select {wall})"
@@ -60,19 +56,4 @@ async def prune(database: Database) -> bool:
 
 async def add_index(database: Database) -> None:
     """Build the index, or log what an administrator should run."""
-    try:
-        if not await database.read_in_background(_would_block):
-            await build(EXPIRES_INDEX, database)
-            return
-        reason = "commits would wait for the build"
-    except StoreError as error:
-        reason = str(error)
-    warn_not_built(EXPIRES_INDEX, database, "expired answers stay longer", reason)
-
-
-def _would_block(transaction: Transaction) -> bool:
-    """Return whether building the index would hold up commits for too long."""
-    beyond = "select 1 from ck_answer limit 1 offset :n"
-    return transaction.dialect.engine == "sqlite" and bool(
-        transaction.execute(beyond, n=SQLITE_BUILD_ROWS)
-    )
+    await build_unless_blocking(EXPIRES_INDEX, database, "expired answers stay longer")

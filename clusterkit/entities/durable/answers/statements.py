@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from clusterkit.store.statements import CommitStatement, LoadSubquery
+from clusterkit.store.statements import CommitStatement, LoadSubquery, given_ctids
 
 KNOWN_KEYS: Final = 256
 """Most idempotency keys that a load returns."""
@@ -51,6 +51,7 @@ ANSWERED: Final = CommitStatement(
 FORGOTTEN: Final = CommitStatement(
     "forgotten",
     {"id": str},
-    "delete from ck_answer where (kind, key, id) in (select kind, key, id from given)",
+    f"delete from ck_answer where {given_ctids('ck_answer', 'id')}",  # noqa: S608
+    sqlite="delete from ck_answer where (kind, key, id) in (select kind, key, id from given)",
 )
 """Removes a row of answers that the same commit does not write."""

@@ -23,13 +23,14 @@ from typing import TYPE_CHECKING, Final
 
 from clusterkit.entities.durable.posts.delivery import PostDelivery
 from clusterkit.entities.durable.posts.post import AT_ONCE, BEGUN, SECOND
+from clusterkit.entities.durable.posts.read_ahead import ReadAhead
 from clusterkit.entities.durable.posts.statements import POSTPONED_NEW
 from clusterkit.store.store_clock import StoreClock
 
 if TYPE_CHECKING:
     from clusterkit.entities.durable.activation import DurableActivation
     from clusterkit.entities.durable.posts.post import Post
-    from clusterkit.entities.durable.posts.reads import PostPage
+    from clusterkit.entities.durable.posts.reads import PageRequest, PostPage
     from clusterkit.entities.durable.turn import Turn
 
 OVERDUE: Final = 1.5 * SECOND
@@ -43,6 +44,7 @@ class Inbox:
         self._activation = activation
         self._poller = activation.durables.posts
         self._posts: deque[Post] = deque()
+        self._read_ahead = ReadAhead()
         self._queued_turns = 0
         self._has_read = False
         self._is_overdue = False  # until the posts are flagged as `BEGUN`
@@ -57,10 +59,12 @@ class Inbox:
         """Note that the store may have posts that the last read has missed."""
         self._may_have_more = True
 
-    def begin_read(self) -> tuple[str, str]:
-        """Return the kind and the key for a query that begins now."""
+    def begin_read(self) -> PageRequest:
+        """Return the request for a query that begins now."""
         self._may_have_more = False
-        return self._activation.kind.name, self._activation.key
+        return self._read_ahead.request(
+            self._activation.kind.name, self._activation.key
+        )
 
     def end(self) -> None:
         """Stop delivering. The activation creates a new inbox when it is woken again."""
@@ -75,6 +79,7 @@ class Inbox:
         if self._poller.contention.seconds_left(self._activation.name):
             self.end()
             return
+        page = self._read_ahead.accept(page)
         self._is_overdue = not self._has_read and any(
             page.now - post.posted > OVERDUE for post in page.posts
         )
@@ -133,6 +138,7 @@ class Inbox:
     def hold_back(self, sender: str) -> None:
         """Leave the later posts of a sender in the store, behind one that has failed."""
         self._posts = deque(post for post in self._posts if post.sender != sender)
+        self._read_ahead.reset()
 
     def _read_again_or_end(self) -> None:
         if self._may_have_more:

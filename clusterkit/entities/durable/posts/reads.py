@@ -12,9 +12,11 @@ not failed; `BEGUN` flags one that a host may have begun.
 
 from __future__ import annotations
 
+import re
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from clusterkit.entities.durable.posts.post import (
+    AT_ONCE,
     BEGUN,
     SECOND,
     SET_ASIDE,
@@ -45,7 +47,9 @@ _OF_KEY: Final = "from ck_post where kind = <kind> and key = <key>"
 HAS_FAILED: Final = f"due between 1 and {SET_ASIDE - 1}"
 _COLUMNS: Final = "id, due, sender, posted, tries, data, error"
 
-# Each read starts at the oldest post. Ids are not committed in order, so a cursor would skip.
+_FRESH: Final = f"""{_OF_KEY} and due = 0 and id >= <first>
+      and sender not in (select sender {_OF_KEY} and {HAS_FAILED}) order by id"""
+
 # Posts that have failed come first and have a limit of their own, so no backlog starves them.
 _HEAD: Final = f"""
 select id, due, sender, posted, tries, data,
@@ -55,33 +59,50 @@ select id, due, sender, posted, tries, data,
     select * from (select {_COLUMNS} {_OF_KEY} and {HAS_FAILED} and due {_IS_DUE}
       order by due, id limit {PAGE}) as failed
     union all
-    select * from (select {_COLUMNS} {_OF_KEY} and due = 0
-      and sender not in (select sender {_OF_KEY} and {HAS_FAILED})
-      order by id limit {PAGE}) as fresh
+    select * from (select {_COLUMNS} {_FRESH} limit {PAGE}) as fresh
   ) as head
 ) as sized where before < {PAGE_BYTES}"""  # noqa: S608
 
 
-def _head_of(kind: str, key: str) -> str:
-    return _HEAD.replace("<kind>", kind).replace("<key>", key)
+def _naming(prefix: str, template: str) -> str:
+    return re.sub(r"<(\w+)>", rf"{prefix}\1", template)
 
+
+_AHEAD: Final = _naming(":", f"select id {_FRESH} limit :ahead")
 
 _ONE_HEAD: Final = f"""
-select {{wall}}, head.* from ({_head_of(":kind", ":key")}) as head
+select {{wall}}, head.* from ({_naming(":", _HEAD)}) as head
 order by before, due, id"""  # noqa: S608
 
 _ALL_HEADS: Final = f"""
 select place, {{wall}}, id, due, sender, posted, tries, data, has_begun, before from (
   select place, head.*, sum(length(data) + {POST_OVERHEAD_BYTES}) over (order by place, before, due, id
     rows between unbounded preceding and 1 preceding) as total
-  from unnest(:kinds::text[], :keys::text[]) with ordinality as wanted (kind, key, place),
-    lateral ({_head_of("wanted.kind", "wanted.key")}) as head
+  from unnest(:kinds::text[], :keys::text[], :firsts::bigint[])
+    with ordinality as wanted (kind, key, first, place),
+    lateral ({_naming("wanted.", _HEAD)}) as head
 ) as heads where coalesce(total, 0) < (:size::bigint[])[1]
 order by place, before, due, id"""  # noqa: S608
 
 _NEXT_TRIES: Final = f"""
 select kind, key, max(due) - {{wall}} from ck_post where due < {SET_ASIDE}
 group by kind, key, sender"""  # noqa: S608
+
+
+class PageRequest(NamedTuple):
+    """What to read for a receiver; see `ReadAhead`.
+
+    Attributes:
+        kind: The receiver's kind.
+        key: Its key.
+        first: The lowest id of a post that has not failed.
+        ahead: How many ids of such posts to list.
+    """
+
+    kind: str
+    key: str
+    first: int = -(1 << 63)
+    ahead: int = 0
 
 
 class PostPage(NamedTuple):
@@ -91,15 +112,17 @@ class PostPage(NamedTuple):
         posts: Those posts.
         now: The store's time; 0 if there are no posts.
         is_full: Whether a limit may have left posts out.
+        ahead: The listed ids, if the page is full and no post in it has failed.
     """
 
     posts: list[Post]
     now: int
     is_full: bool
+    ahead: Sequence[int] = ()
 
 
 def pages(
-    receivers: Sequence[tuple[str, str]], size: int, transaction: Transaction
+    receivers: Sequence[PageRequest], size: int, transaction: Transaction
 ) -> list[PostPage]:
     """Return a page of posts for each receiver, until the pages total `size` bytes.
 
@@ -108,24 +131,28 @@ def pages(
     found: Iterable[list[Row]]
     if transaction.dialect.engine == "sqlite":
         found = (
-            transaction.execute(_ONE_HEAD, kind=kind, key=key)
-            for kind, key in receivers
+            transaction.execute(_ONE_HEAD, kind=kind, key=key, first=first)
+            for kind, key, first, _ in receivers
         )
     else:
-        kinds, keys = zip(*receivers, strict=True)
+        kinds, keys, firsts, _ = zip(*receivers, strict=True)
         heads: list[list[Row]] = [[] for _ in receivers]
         for row in transaction.execute_by_index(
-            _ALL_HEADS, kinds=kinds, keys=keys, size=(size,)
+            _ALL_HEADS, kinds=kinds, keys=keys, firsts=firsts, size=(size,)
         ):
             heads[row[0] - 1].append(row[1:])
         found = heads
     result = []
-    for rows in found:
+    for request, rows in zip(receivers, found, strict=True):
         posts = [Post(*row[1:-1]) for row in rows]
         data = sum(len(post.data) for post in posts)
         size -= data + POST_OVERHEAD_BYTES * len(posts)
         is_full = len(posts) >= PAGE or data >= PAGE_BYTES or size <= 0
-        result.append(PostPage(posts, rows[0][0] if rows else 0, is_full))
+        ahead = []
+        if request.ahead and is_full and posts[0].due == AT_ONCE:
+            listed = transaction.execute_by_index(_AHEAD, **request._asdict())
+            ahead = [row[0] for row in listed]
+        result.append(PostPage(posts, rows[0][0] if rows else 0, is_full, ahead))
         if size <= 0:
             break
     return result

@@ -3,9 +3,10 @@
 No wake-up follows such a post. So a host that has read one polls for further ones more
 often than the `PostPoller` does.
 
-A transaction may commit long after its insert. Its post then has a low id, and may lie
-anywhere among blocked posts. So these posts have an index of their own, in which a poll
-reads one entry for each receiver. An older store gets the index with its first such post.
+These polls read only new posts, with a `SqlCursor`. A post that it misses may lie anywhere
+among blocked posts. So while there are many, `poll` also pages through the receivers, and
+reads one entry for each. Both need an index, which an older store gets with its first such
+post.
 """
 
 from __future__ import annotations
@@ -17,10 +18,10 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from clusterkit.entities.durable.posts import scan
-from clusterkit.entities.durable.posts.reads import HAS_FAILED
+from clusterkit.entities.durable.posts.sql_cursor import IS_BLOCKED, SqlCursor
 from clusterkit.errors import StoreError
 from clusterkit.store.index_build import build_or_warn
-from clusterkit.store.schema import FROM_SQL, FROM_SQL_INDEX, SQL_SENDER
+from clusterkit.store.schema import FROM_SQL, FROM_SQL_INDEX, SQL_ID_INDEX
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -39,6 +40,9 @@ PAUSE_FACTOR: Final = 4
 DURATION: Final = 3600.0
 """Seconds for which the polls go on after a post."""
 
+CURSOR_LIFETIME: Final = 600.0
+"""Seconds after which the cursor begins anew, since a failover may set the ids back."""
+
 _FIRST: Final = f"from ck_post where {FROM_SQL} and (kind, key) >= <least> order by kind, key limit 1"
 # No key has a control character, so none lies between a key and this one.
 _NEXT: Final = _FIRST.replace("<least>", "(last.kind, last.key || {newline})")
@@ -48,10 +52,7 @@ with recursive receivers (kind, key, place) as (
   union all
   select (select kind {_NEXT}), (select key {_NEXT}), place + 1 from receivers as last
   where last.kind is not null and place < {scan.PAGE_SIZE})
-select kind, key, exists (
-  select 1 from ck_post
-  where kind = receivers.kind and key = receivers.key and {HAS_FAILED}
-  and sender = '{SQL_SENDER}' limit 1 offset 0)
+select kind, key, {IS_BLOCKED}
 from receivers where kind is not null order by place"""  # noqa: S608
 
 
@@ -72,7 +73,8 @@ class SqlPoller:
         self._host, self._wake, self._report = host, wake, report
         self._database = host.store.database()
         self._until = -inf
-        self._is_running = self._has_index = False
+        self._is_running = self._has_index = self._has_id_index = False
+        self._cursor, self._cursor_ends = SqlCursor(), -inf
         self._least = "", ""  # the kind and the key at which the next page begins
 
     def __repr__(self) -> str:
@@ -97,7 +99,9 @@ class SqlPoller:
             await trio.sleep(min(max(pause, SHORTEST_PAUSE), LONGEST_PAUSE))
             began = trio.current_time()
             try:
-                if self._has_index:
+                if self._has_id_index:
+                    await self._read_new()
+                elif self._has_index:
                     await self.poll()
                 else:
                     due, _ = await self._host.poll.read(scan.due, 1)
@@ -106,6 +110,15 @@ class SqlPoller:
                 self._report(error)
             pause = PAUSE_FACTOR * (trio.current_time() - began)
         self._is_running = False
+
+    async def _read_new(self) -> None:
+        if (now := trio.current_time()) >= self._cursor_ends:
+            self._cursor, self._cursor_ends = SqlCursor(), now + CURSOR_LIFETIME
+        while True:
+            names, self._cursor = await self._host.poll.read(self._cursor.read, 1)
+            self._wake(names)
+            if names or not self._cursor.has_more:  # blocked posts cause no pause
+                return
 
     async def poll(self) -> None:
         """Wake the next page of receivers, if the store has the index.
@@ -121,11 +134,14 @@ class SqlPoller:
             rows = await read(partial(_receivers, *self._least), 1)
             self._least = rows[-1][:2] if len(rows) == scan.PAGE_SIZE else ("", "")
             self._wake(f"{kind}/{key}" for kind, key, blocked in rows if not blocked)
+            if len(rows) == scan.PAGE_SIZE:  # one round takes several polls
+                self.note_post()
 
     async def _add_index(self) -> None:
         cost = "posts from SQL may come late while many posts are blocked"
         if await build_or_warn(FROM_SQL_INDEX, self._database, cost):
             self._has_index = True
+            self._has_id_index = await build_or_warn(SQL_ID_INDEX, self._database, cost)
 
 
 def _receivers(kind: str, key: str, transaction: Transaction) -> list[Row]:
