@@ -18,6 +18,7 @@ from clusterkit.entities.reminders import clock_watch
 from clusterkit.entities.saving import revalidation
 from clusterkit.errors import Rejected, Stale
 from clusterkit.inspection import pages
+from clusterkit.inspection.sender import ask
 from clusterkit.locks import queue_sql
 from clusterkit.locks.owner import Owner
 from clusterkit.locks.terms import LockOptions
@@ -344,6 +345,11 @@ async def _tasks(node, command):
         for of in ([], ["--of", "gone"], ["--of", "order/long"]):
             await command("tasks", *words, *of)
             await command("tasks", *words, *of, "--after", "gone/o7/1")
+    for words in (["--parent", "order/long"], ["--waits-for", "api"]):
+        await command("tasks", "list", *words)
+        await command("tasks", "list", *words, "--failed")
+    for which in ({"id": 1}, {"parent": ["order/long", 1, "a"]}):
+        await ask(node._runtime, "timeline", "parcel/job", which)
     crowded = node.entity(Order, "crowded")
     await crowded.call(Order.begin_many, 21)
     await command("show", "order/crowded")

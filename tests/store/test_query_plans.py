@@ -27,6 +27,9 @@ MAY_SCAN = {
     r"from ck_reminder .* \(stamp & 15\) <> 0": (
         "`reminders --failed` searches. It is no periodic work."
     ),
+    r"(substr\(task_key, 1,|w\.task = ck_task\.id).* order by": (
+        "`tasks --parent` and `--waits-for` search. An index would slow each task down."
+    ),
     r"from ck_limit_line where .* order by waiting desc": (
         "`limits show` sorts the keys of a limit. An index on their counts would slow "
         "each step down."
