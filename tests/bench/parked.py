@@ -77,6 +77,7 @@ async def idle(url, label, seconds):
     Database.request, Order.init = counted, lambda self: started.append(self.key)
     async with host(url):
         await asyncio.sleep(SETTLE)
+        at_start = len(requests)
         requests.clear()
         used = process_time()
         await asyncio.sleep(seconds)
@@ -84,7 +85,8 @@ async def idle(url, label, seconds):
         status = Path("/proc/self/status").read_text()  # `ru_maxrss` is inherited
         memory = int(re.search(r"VmHWM:\s*(\d+)", status)[1]) / 1024
         print(
-            f"{label}: {len(started)} entities started, {memory:.0f} MB; each second "
+            f"{label}: {at_start} requests at the start, "
+            f"{len(started)} entities started, {memory:.0f} MB; each second "
             f"{len(requests) / seconds:.2f} requests and {cpu:.1f} ms of CPU"
         )
 
