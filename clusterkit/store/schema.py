@@ -23,7 +23,12 @@ from clusterkit.store.dialect import (
     TASK_TABLES,
 )
 from clusterkit.store.indexes import TableIndex, partial_index
-from clusterkit.store.step_rows import ACTIVE_INDEX, FAILING_INDEX
+from clusterkit.store.step_rows import (
+    ACTIVE_INDEX,
+    ALARM_INDEX,
+    FAILING_INDEX,
+    PARKED_INDEX,
+)
 
 if TYPE_CHECKING:
     from clusterkit.store.dialect import Dialect
@@ -420,7 +425,7 @@ def script(dialect: Dialect) -> str:
         ),
         f"-- For posts from SQL; likewise.\n{indexed(FROM_SQL_INDEX, SQL_ID_INDEX)}",
         f"-- For the view of logs; likewise.\n{indexed(NUMBER_INDEX)}",
-        f"-- For parked tasks and failing steps; likewise.\n{indexed(ACTIVE_INDEX, FAILING_INDEX)}",
+        f"-- For parked tasks and failing steps; likewise.\n{indexed(ACTIVE_INDEX, FAILING_INDEX, PARKED_INDEX, ALARM_INDEX)}",
     )
     return "\n\n".join(parts)
 

@@ -54,6 +54,17 @@ FAILING_INDEX: Final = partial_index(
 """With these, a sweep skips the parked tasks, and a list reads only a page of the failing
 steps. A query must have the index's condition. A host builds them when it sees an alarm."""
 
+IS_PARKED: Final = f"state || '' = '{PARKED}'"
+IS_ALARM: Final = f"substr(kind, length(kind) - {len(ALARMS) - 1}) = '{ALARMS}'"
+PAUSE_END: Final = "(case when retry > due then retry else 0 end)"
+
+PARKED_INDEX: Final = partial_index("task", "task_parked", "kind, name", IS_PARKED)
+ALARM_INDEX: Final = partial_index(
+    "reminder", "reminder_alarm", f"kind, {PAUSE_END}, stamp", IS_ALARM
+)
+"""Likewise. With these, a host that starts need not read the parked tasks to find unknown
+names, nor their alarms to find those of a wrong clock."""
+
 DONE: Final = "done"
 REJECTED: Final = "rejected"
 FAILED: Final = "failed"

@@ -23,9 +23,11 @@ from tests.store.postgres import Postgres, find_programs
 
 STEPS = 1000
 SETTLE = 30
-"""Seconds in which a host starts and builds its indexes."""
+"""Seconds in which a host starts."""
 
 PARKED = "select count(*) from ck_task where state = 'parked'"
+LAST_INDEX = """select 1 from pg_index
+where indisvalid and indexrelid = to_regclass('ck_reminder_alarm')"""
 
 COPIED = {
     "state": "version, stamp, value",
@@ -63,6 +65,8 @@ async def park(url, steps):
         while not connection.execute(PARKED).fetchone()[0]:
             await asyncio.sleep(0.1)
         [(_, after)] = connection.execute(COUNTERS)
+        while not connection.execute(LAST_INDEX).fetchone():
+            await asyncio.sleep(0.1)
         connection.close()
     return (after - before) / steps
 

@@ -14,7 +14,9 @@ from clusterkit.entities.durable.once_ids import confirm_turn
 from clusterkit.entities.durable.posts import reads, scan
 from clusterkit.entities.durable.posts.interrupted import INTERRUPTED
 from clusterkit.entities.durable.posts.post import SET_ASIDE
+from clusterkit.entities.durable.tasks.unknown_tasks import _are_parked_known
 from clusterkit.entities.reminders import clock_watch
+from clusterkit.entities.reminders.sql import ahead
 from clusterkit.entities.saving import revalidation
 from clusterkit.errors import Rejected, Stale
 from clusterkit.inspection import pages
@@ -28,7 +30,7 @@ from clusterkit.store.compare_and_set import Save, find_saved
 from clusterkit.store.limits.rows import Numbers
 from clusterkit.store.pages import read_kinds
 from clusterkit.store.snapshots import read_subquery
-from clusterkit.store.step_rows import FAILING_INDEX, make_alarms_due
+from clusterkit.store.step_rows import ALARM_INDEX, make_alarms_due
 from clusterkit.store.sweep import sweep
 from clusterkit.web.dashboard.choices import Choices
 from clusterkit.web.dashboard.kind_page import details_of
@@ -340,7 +342,10 @@ async def _tasks(node, command):
         and not exists (select 1 from ck_task where kind = 'parcel' and key = 'woken')"""
     await _eventually(node.store.database().read, alarms)
     await node.store.database().transact(partial(make_alarms_due, "parcel", "parked"))
-    await _eventually(node.store.database().read_in_background, FAILING_INDEX.is_valid)
+    read = node.store.database().read_in_background
+    await _eventually(read, ALARM_INDEX.is_valid)  # it is built last
+    await read(partial(_are_parked_known, "parcel", set()))
+    await read(partial(ahead, "parcel/tasks", ("", ""), 1 << 55, 10))
     for words in ([], ["--failed"], ["--active"]):
         for of in ([], ["--of", "gone"], ["--of", "order/long"]):
             await command("tasks", *words, *of)

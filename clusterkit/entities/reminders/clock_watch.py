@@ -2,7 +2,7 @@
 
 Such reminders are due far too late. Finding them reads all reminders of a kind, a page
 at a time. So a host searches only after its start, and after it has seen the time jump.
-The alarms of parked tasks are reminders, too.
+The alarms of parked tasks are reminders, too; an index tells whether they need a search.
 """
 
 from __future__ import annotations

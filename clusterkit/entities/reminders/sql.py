@@ -18,6 +18,7 @@ from clusterkit.entities.reminders.schedule import SECOND
 from clusterkit.entities.retry_pause import LONGEST_PAUSE
 from clusterkit.entities.saving.revalidation import read_versions
 from clusterkit.store.schema import CRON, NEXT, SEPARATOR
+from clusterkit.store.step_rows import ALARM_INDEX, ALARMS, IS_ALARM, PAUSE_END
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -62,6 +63,13 @@ select * from (
   from ({_SELECT} where kind = :kind and (key, name) > (:key, :name)
     order by key, name limit :most) page
 ) marked where is_ahead or is_last"""
+_ALARMS: Final = f"select 1 from ck_reminder where kind = :kind and {IS_ALARM}"
+_ALARM_AHEAD: Final = (
+    f"{_ALARMS} and {PAUSE_END} = 0 and stamp < :stamp order by stamp limit 1",
+    f"""{_ALARMS} and {PAUSE_END} > 0 and (stamp < :stamp or {PAUSE_END} > :retry)
+    order by {PAUSE_END} limit 1""",
+)
+"""The first is one look-up. The second reads the alarms that are being delivered."""
 
 
 class ChangeRequest(NamedTuple):
@@ -210,6 +218,10 @@ def ahead(
     """
     page = {"kind": kind, "key": after[0], "name": after[1], "most": most}
     bounds = {"stamp": -latest * COUNTS, "retry": latest + LONGEST_PAUSE * SECOND}
+    if kind.endswith(ALARMS) and not any(after) and ALARM_INDEX.is_valid(transaction):
+        find = transaction.execute_by_index
+        if not any(find(query, kind=kind, **bounds) for query in _ALARM_AHEAD):
+            return [], None
     has_retry = not kind.endswith(NEXT)
     rows = transaction.execute_by_index(_AHEAD, **page, **bounds, has_retry=has_retry)
     ids = [Row(*row).id for *row, is_ahead, _ in rows if is_ahead]

@@ -49,7 +49,7 @@ def test_a_host_searches_once(cls, caplog, monkeypatch):
         reads.clear()
         await sim.start("new", entities=[cls], store="app.db")
         await trio.sleep(100)
-        assert len(reads) == 2
+        assert len(reads) == (1 if cls is Old else 2)
 
     simulate(main)
     found = ["entity=trial/c task=expire n=3" in text for text in warnings(caplog)]

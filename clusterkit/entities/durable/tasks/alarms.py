@@ -19,7 +19,13 @@ from clusterkit.entities.reminders.sql import next_claims
 from clusterkit.errors import StoreError
 from clusterkit.names import OWNER
 from clusterkit.store.index_build import build_or_warn
-from clusterkit.store.step_rows import ACTIVE_INDEX, ALARMS, FAILING_INDEX
+from clusterkit.store.step_rows import (
+    ACTIVE_INDEX,
+    ALARM_INDEX,
+    ALARMS,
+    FAILING_INDEX,
+    PARKED_INDEX,
+)
 
 if TYPE_CHECKING:
     from clusterkit.entities.host import EntityHost
@@ -73,5 +79,7 @@ class AlarmScheduler(Scheduler):
         for index, cost in (
             (ACTIVE_INDEX, "each search for lost tasks reads the parked ones"),
             (FAILING_INDEX, "each page of failing tasks reads all of them"),
+            (PARKED_INDEX, "each host reads all parked tasks at its start"),
+            (ALARM_INDEX, "each host reads all alarms at its start"),
         ):
             await build_or_warn(index, self._database, cost)

@@ -2,6 +2,7 @@
 
 Only a deploy causes those, so there is no periodic search. Each host searches at its start.
 An old host may store more until it stops, so one host searches again after a host has left.
+A search reads the parked tasks only if an index of their names has an unknown one.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from clusterkit.errors import StoreError
 from clusterkit.logs import log
 from clusterkit.runtime.faults import describe
 from clusterkit.store.schema import TASKS, may_write
-from clusterkit.store.step_rows import task_name
+from clusterkit.store.step_rows import IS_PARKED, NOT_PARKED, PARKED_INDEX, task_name
 
 if TYPE_CHECKING:
     from clusterkit.entities.host import EntityHost
@@ -34,7 +35,9 @@ RETRY: Final = 30.0
 """The records of a page, and the seconds after a page and after a failed search."""
 
 _PAGE: Final = """select key, id, name from ck_task where kind = :kind
-and (key, id) > (:key, :id) order by key, id limit :page"""
+and (key, id) > (:key, :id) and {wanted} order by key, id limit :page"""
+_NEXT_NAME: Final = f"""select name from ck_task where kind = :kind and {IS_PARKED}
+and name > :name order by name limit 1"""  # noqa: S608
 
 
 async def report_unknown_tasks(host: EntityHost, kind: Kind) -> None:
@@ -56,8 +59,10 @@ async def _search(host: EntityHost, kind: Kind) -> None:
     """Log each unknown task once, with the number of its records and one of their keys."""
     known = {name for name, spec in kind.cls._clusterkit_tasks.items() if spec.durable}  # noqa: SLF001
     counts, entities, key, id_ = Counter[str](), {}, "", -1
+    wanted = None
     while True:
-        page = await host.poll.read(partial(_page, kind.name, key, id_), PAGE)
+        read = partial(_page, kind.name, known, wanted, key, id_)
+        page, wanted = await host.poll.read(read, PAGE)
         for key, id_, name in page:  # noqa: B007 - the next page begins there
             if (task := task_name(name)) not in known:
                 counts[task] += 1
@@ -70,7 +75,29 @@ async def _search(host: EntityHost, kind: Kind) -> None:
         log(logger, logging.WARNING, "task_unknown", **fields)
 
 
-def _page(kind: str, key: str, id_: int, transaction: Transaction) -> list[Row]:
+def _page(
+    kind: str,
+    known: set[str],
+    wanted: str | None,
+    key: str,
+    id_: int,
+    transaction: Transaction,
+) -> tuple[list[Row], str | None]:
+    """Return a page, and the condition for its rows. The first page chooses that."""
     if not may_write(TASKS, transaction):
-        return []
-    return transaction.execute_by_index(_PAGE, kind=kind, key=key, id=id_, page=PAGE)
+        return [], None
+    if wanted is None:
+        wanted = NOT_PARKED if _are_parked_known(kind, known, transaction) else "true"
+    query = _PAGE.format(wanted=wanted)
+    page = transaction.execute_by_index(query, kind=kind, key=key, id=id_, page=PAGE)
+    return page, wanted
+
+
+def _are_parked_known(kind: str, known: set[str], transaction: Transaction) -> bool:
+    if not PARKED_INDEX.is_valid(transaction):
+        return False
+    name = ""
+    while rows := transaction.execute_by_index(_NEXT_NAME, kind=kind, name=name):
+        if task_name(name := rows[0][0]) not in known:
+            return False
+    return True
