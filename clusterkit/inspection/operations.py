@@ -73,6 +73,12 @@ OPERATIONS: Final = {
         is_for_clients=True,
         feature="`find` with bounds",
     ),
+    **{
+        name: Operation(
+            f"inspection.key_search:{name}", "kind", feature="`entity find`"
+        )
+        for name in ("find_keys", "query_words")
+    },
     "keys": Operation("inspection.search_operations:keys", "kind", is_for_clients=True),
     "read_log": Operation(
         "inspection.log_read:read_log",

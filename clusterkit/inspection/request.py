@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from contextlib import contextmanager
+from copy import copy
 from typing import TYPE_CHECKING, Any
 
 import trio
@@ -128,6 +129,18 @@ class InspectionRequest:
         if self.runtime.middleware.sees_all:
             for key in keys:
                 self._check_access(f"{self.kind_name}/{key}")
+
+    def admitted_as(self, action: str) -> InspectionRequest:
+        """Return this request for a kind as another action, whose guards apply to it too.
+
+        Raises:
+            Rejected: Middleware refuses that action for the kind.
+        """
+        other = copy(self)
+        other.event = f"{self.event.partition(':')[0]}:{action}"
+        for name in self.kind_name, self.name:
+            other._check_access(name)  # noqa: SLF001
+        return other
 
     def require_values(self) -> None:
         """Raise `Forbidden` unless this node lets operators see values."""

@@ -109,7 +109,7 @@ async def find(
         )
     if page.lacking is not None:
         request.admit([page.lacking])
-        raise _outdated(request, index, page.lacking)
+        raise outdated_row(request, index, page.lacking)
     sizes = (
         (len(row.key.encode()) + len(row.data), len(position))
         for row, position in zip(page.rows, page.positions, strict=True)
@@ -222,7 +222,8 @@ def class_differs(request: InspectionRequest, problem: str) -> EarlierRelease:
     )
 
 
-def _outdated(request: InspectionRequest, index: Index, key: str) -> StoreError:
+def outdated_row(request: InspectionRequest, index: Index, key: str) -> StoreError:
+    """Return the error for a row that lacks a field of an index."""
     return StoreError(
         f"the row of {request.name}{key} lacks a field of the index "
         f"{declaration(index.names, None)}, so a page could miss keys; run `cluster-cli "

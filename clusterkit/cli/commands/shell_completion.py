@@ -3,7 +3,7 @@
 They complete commands, options, fixed words and files without starting a program. Only
 for kinds and keys do they run `shell_names`, which asks the node. Each script finds the
 command, and the slot under the cursor: the option that awaits a value, or else the number
-of the argument.
+of the argument. All arguments of `entity find` share the slot of its kind.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ class _Script(Template):
 
 _BASH: Final = r"""# Made by `cluster-cli completion bash`.
 _cluster_cli() {
-  local cur=$2 cmd= slot= n=0 i word offers=
+  local cur=$2 cmd= action= slot= n=0 i word offers=
   COMPREPLY=()
   for ((i = 1; i < COMP_CWORD; i++)); do
     word=${COMP_WORDS[i]}
@@ -48,19 +48,20 @@ _cluster_cli() {
         §valued) slot=$word ;;
         *,-*) ;;
         ,*) cmd=$word ;;
-        *) n=$((n + 1)) ;;
+        *) n=$((n + 1)) action=${action:-$word} ;;
       esac
     fi
   done
   [[ -z $slot && ${COMP_WORDS[i]} =~ ^[=:@]+$ || $slot == rest ]] && slot=$((n - 1))
   [[ -z $slot && $cur == -* ]] && slot=-
+  [[ $cmd,$action == entity,find && $slot != -* ]] && slot=1
   case $cmd,${slot:-$n} in
     §files) compopt -o default; return ;;
     §names)
       while IFS= read -r word; do
         COMPREPLY+=("$cur$word")
       done < <(printf %s "${COMP_LINE:0:COMP_POINT}" | command cluster-cli --complete bash 2>/dev/null)
-      [[ ${COMPREPLY[0]} == */ ]] && compopt -o nospace
+      [[ ${COMPREPLY[0]} == *[/=] ]] && compopt -o nospace
       return 0 ;;
 §cases
   esac
@@ -72,7 +73,7 @@ complete -F _cluster_cli cluster-cli"""
 _ZSH: Final = r"""#compdef cluster-cli
 # Made by `cluster-cli completion zsh`.
 _cluster-cli() {
-  local cmd= slot= n=0 word
+  local cmd= action= slot= n=0 word
   local -a offers
   for word in "${(@)words[2,CURRENT-1]}"; do
     if [[ -n $slot ]]; then
@@ -82,7 +83,7 @@ _cluster-cli() {
         §valued) slot=$word ;;
         *,-*) ;;
         ,*) cmd=$word ;;
-        *) n=$((n + 1)) ;;
+        *) n=$((n + 1)) action=${action:-$word} ;;
       esac
     fi
   done
@@ -90,13 +91,14 @@ _cluster-cli() {
     slot=-
     compset -P 1 '*=' && slot=${IPREFIX%=}
   fi
+  [[ $cmd,$action == entity,find && $slot != -* ]] && slot=1
   case $cmd,${slot:-$n} in
     §files) _files; return ;;
     §names)
       word="${(j: :)words[1,CURRENT]}"
       offers=(${(f)"$(print -rn -- $word | command cluster-cli --complete zsh 2>/dev/null)"})
-      compadd -S '' -- ${(M)offers:#*/}
-      compadd -- ${offers:#*/}
+      compadd -S '' -- ${(M)offers:#*[/=]}
+      compadd -- ${offers:#*[/=]}
       return 0 ;;
 §cases
   esac
@@ -113,6 +115,7 @@ function __cluster_cli
   set -l cmd ''
   set -l slot ''
   set -l prefix ''
+  set -l action ''
   set -l n 0
   set -l cur (commandline -ct)
   for word in (commandline -opc)[2..-1]
@@ -127,6 +130,7 @@ function __cluster_cli
       case ',*'
         set cmd $word
       case '*'
+        test $n = 0; and set action $word
         set n (math $n + 1)
     end
   end
@@ -141,6 +145,7 @@ function __cluster_cli
         set slot -
       case '*'
         set slot $n
+        test "$cmd,$action" = entity,find; and set slot 1
     end
   end
   set -l offers

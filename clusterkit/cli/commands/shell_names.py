@@ -53,7 +53,7 @@ def complete(shell: str) -> None:
                 print(_quoted(name[len(typed) :], quote) if shell == "bash" else name)
 
 
-def _stored(options: Mapping[str, Any], typed: str, **which: bool) -> list[str]:
+def _stored(options: Mapping[str, Any], typed: str, **which: Any) -> list[str]:
     async def ask() -> list[str]:
         to = destination(options, lambda _: None)
         with trio.move_on_after(to.timeout):

@@ -21,6 +21,7 @@ if TYPE_CHECKING:
 
 _ACTIONS: Final[dict[str, Callable[[Invocation], Awaitable[None]]]] = {
     "list": reading.list_keys,
+    "find": reading.list_keys,
     "show": reading.show,
     "edit": edit.edit,
     "delete": removal.delete,

@@ -1,4 +1,4 @@
-"""`entity list` and `entity show`."""
+"""`entity list`, `entity find` and `entity show`."""
 
 from __future__ import annotations
 
@@ -28,10 +28,12 @@ class NotStored(ClusterError):
 async def list_keys(invocation: Invocation) -> None:
     """Print a page of keys."""
     values, output = invocation.values, invocation.output
-    given = {name: values[name] for name in ACTIONS["list"].takes if name in values}
-    page = await invocation.ask("list", **given)
+    names = "where", *ACTIONS[values["action"]].takes
+    given = {name: values[name] for name in names if name in values}
+    page = await invocation.ask(values["action"], **given)
     if output.as_json or not page["keys"]:
-        invocation.report(page, "no keys")
+        which = f" with {page['where']}" if "where" in page else ""
+        invocation.report(page, f"no keys{which}")
         return
     rows = [
         [escaped(row["key"]), str(row["revision"]), str(row["bytes"])]

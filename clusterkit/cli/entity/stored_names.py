@@ -18,11 +18,17 @@ MOST: Final = 50
 
 
 async def stored_names(
-    client: Client, typed: str, timeout: float, *, of_limits: bool = False
+    client: Client,
+    typed: str,
+    timeout: float,
+    *,
+    of_limits: bool = False,
+    query_of: str = "",
 ) -> list[str]:
     """Return the kinds that begin with `typed`, or after a slash the entities.
 
-    With `of_limits`, return the limits that are in use instead.
+    With `of_limits`, return the limits that are in use instead. With `query_of`, return the
+    conditions by which `entity find` searches that kind.
 
     If more than `MOST` keys fit, the result includes `typed`, so that Tab does not add
     letters that only the first keys share. After any error the result is empty.
@@ -35,6 +41,9 @@ async def stored_names(
             query = {"prefix": typed, "limit": MOST, "timeout": timeout}
             page = await client.call("limits", query, timeout)
             names = [row["name"] for row in page["limits"]]
+        elif query_of:
+            query = {**values, "action": "query_words", "name": query_of}
+            names = await client.call("entity", query, timeout)
         elif slash:
             query = {"action": "list", "prefix": prefix, "limit": MOST, **values}
             page = await client.call("entity", query, timeout)

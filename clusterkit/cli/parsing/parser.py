@@ -230,6 +230,9 @@ def _parse(
         return Request(command=command, values={}, view={}, options={}, page="help")
     own = () if command is None else command.options
     arguments = () if command is None else command.arguments
+    if command is not None and command.view is View.ENTITY:
+        # Only `find` takes more words, but the action is not known yet.
+        arguments = (*arguments, replace(ACTIONS["find"].arguments[-1], times="any"))
     if command is not None and command.where is Where.SHELL:
         common = OUTPUT_OPTIONS
     hint = _SEE_HELP if command is None else usage(command, program)
@@ -249,6 +252,7 @@ def _parse(
         _check_whole_address(arguments, found, _missing_hint(command, words))
         values = _given(arguments, [o for o in own if not o.for_view], found)
         if command is not None and command.view is View.ENTITY:
+            _join_conditions(values)
             check_entity_words(values)
         return Request(
             command=command,
@@ -455,6 +459,15 @@ class _Parser(argparse.ArgumentParser):
         if missing != message:
             message = f"missing{missing}{self._missing_hint}"
         raise UsageError(message, self._hint)
+
+
+def _join_conditions(values: dict[str, Any]) -> None:
+    """Make one text of the words after the kind of `entity find`."""
+    rest = " ".join(values.pop("where"))
+    if values["action"] == "find":
+        values["where"] = f"{values.pop('file', '')} {rest}"
+    elif rest:
+        raise UsageError(f"too many words: {rest}{_dash_hint(rest)}")
 
 
 def check_entity_words(values: Mapping[str, Any]) -> None:

@@ -158,6 +158,9 @@ def candidates(
 def _argument_words(
     command: Command, places: Sequence[str], typed: str, known: Snapshot
 ) -> Iterator[tuple[str, str]]:
+    if command.view is View.ENTITY and places[1:] and places[0] == "find":
+        yield from ((word, "") for word in known.stored(typed, query_of=places[1]))
+        return
     argument = _argument_at(command, len(places))
     if argument is None:
         return

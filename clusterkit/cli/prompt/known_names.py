@@ -44,15 +44,13 @@ class KnownNames:
         """Query again soon, because a command may have changed the names."""
         self._stale.set()
 
-    def stored(self, typed: str, *, of_limits: bool = False) -> list[str]:
+    def stored(self, typed: str, **which: Any) -> list[str]:
         """Ask the node for stored kinds, keys or limits; only the prompt's thread may."""
 
         async def ask() -> list[str]:
             if not self._kept.connected:
                 return []
-            return await stored_names(
-                self._kept.client, typed, PATIENCE, of_limits=of_limits
-            )
+            return await stored_names(self._kept.client, typed, PATIENCE, **which)
 
         try:
             return trio.from_thread.run(ask)

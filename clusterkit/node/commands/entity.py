@@ -61,6 +61,19 @@ async def _list(runtime: Runtime, who: Requester, values: Mapping[str, Any]) -> 
     return await _relay(runtime, who, values, "list_keys", **page)
 
 
+async def _find(runtime: Runtime, who: Requester, values: Mapping[str, Any]) -> Any:
+    page = {name: values.get(name) for name in ("where", "after")}
+    values = {**values, "name": f"{values['name']}/"}
+    return await _relay(
+        runtime, who, values, "find_keys", limit=limit_in(values), **page
+    )
+
+
+async def _words(runtime: Runtime, who: Requester, values: Mapping[str, Any]) -> Any:
+    values = {**values, "name": f"{values['name']}/", "action": "list"}
+    return await _relay(runtime, who, values, "query_words")
+
+
 async def _show(runtime: Runtime, who: Requester, values: Mapping[str, Any]) -> Any:
     if values.get("is_for_edit"):  # a guard refuses it before the editor opens
         values = {**values, "action": "edit"}
@@ -97,6 +110,8 @@ async def _relay(
 
 _HANDLERS: Final[dict[str, Handler]] = {
     "list": _list,
+    "find": _find,
+    "query_words": _words,
     "show": _show,
     "edit": _edit,
     "delete": _as_it_is,

@@ -32,6 +32,23 @@ ACTIONS: Final = {
         takes=("prefix", "after", "limit"),
         only_reads=True,
     ),
+    "find": Action(
+        "List the keys whose stored states have certain values.",
+        "order status=stuck",
+        "Name the first fields of one index of the kind. It searches no secrets, and leaves "
+        "out the keys for which middleware refuses `find`, `list` or `show`.",
+        (
+            _KIND,
+            Argument(
+                name="where",
+                kind=Kind.CONDITION,
+                help="A field and its value. Text needs no quotes.",
+                times="some",
+            ),
+        ),
+        takes=("after", "limit"),
+        only_reads=True,
+    ),
     "show": Action(
         "Print a stored state, also one that cannot be loaded.",
         "order/17",
@@ -108,7 +125,8 @@ ENTITY: Final = Command(
     name="entity",
     help="Look at stored entities and repair them, one or all of a kind.",
     data='for `list` `{"kind", "keys", "after"}`, where `after` is the `--after` of the '
-    'next page, or `null`, and each key is `{"key", "revision", "bytes"}`; for `show` '
+    'next page, or `null`, and each key is `{"key", "revision", "bytes"}`; `find` adds '
+    "`where`, the query as it was understood; for `show` "
     '`{"entity", "node", "revision", "bytes", "version", "class_version", "is_cut", '
     '"error", "state"}`, where `error` says why it cannot be loaded; for `edit` '
     '`{"entity", "outcome", "revision"}`, where `outcome` is `created`, `replaced` or '
@@ -132,7 +150,7 @@ ENTITY: Final = Command(
         Argument(
             name="file",
             kind=Kind.PATH,
-            help="The file of `edit`, `export` or `import`, or the class of `check`.",
+            help="The file of `edit`, `export` or `import`, the class of `check`, or the conditions of `find`.",
             times="perhaps",
         ),
     ),
@@ -146,13 +164,13 @@ ENTITY: Final = Command(
         Option(
             flags=("--after",),
             name="after",
-            help="list: only keys after this one: the next page.",
+            help="list: only keys after this one. find: the word that the page before names.",
             kind=Kind.KEY,
         ),
         Option(
             flags=("--limit",),
             name="limit",
-            help=f"list: how many keys, up to {MAX_ROWS}.",
+            help=f"list, find: how many keys, up to {MAX_ROWS}.",
             kind=Kind.COUNT,
             default=PAGE,
         ),
@@ -170,7 +188,7 @@ ENTITY: Final = Command(
         ),
     ),
     actions=ACTIONS,
-    details="A host with `show_values` off refuses `show`, `edit`, `export` and `check`. "
+    details="A host with `show_values` off refuses `find`, `show`, `edit`, `export` and `check`. "
     "`export`, `import`, `check` and `rewrite` go on after a key has failed, and then exit "
     "with 1. It is safe to interrupt and repeat them. Each action "
     "passes incoming middleware at the owner, which logs each change.",

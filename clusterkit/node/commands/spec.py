@@ -47,6 +47,7 @@ class Kind(StrEnum):
     RECEIVER = "kind[/key]"
     ENTITY = "kind/key"
     LIMIT = "limit"
+    CONDITION = "field=value"
     ENTITY_CLASS = "[kind=]module:Class"
     PLACE = "module:Class"
     LOG_FORMAT = "text|json"

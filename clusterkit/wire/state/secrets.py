@@ -83,6 +83,12 @@ def has_secrets(schema: Schema) -> bool:
     )
 
 
+def hidden_fields(schema: Schema) -> set[str]:
+    """Return the names of the top fields that any class of a state hides."""
+    classes = (each._cls for each in schema.choices() if isinstance(each, Object))
+    return {name for cls in classes for name in unshown_fields(cls)}
+
+
 def schemas_in(schema: Schema) -> list[Schema]:
     """Return a schema and all schemas in it, except in what other code converts."""
     schemas = [schema.resolved()]
