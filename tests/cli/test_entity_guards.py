@@ -77,6 +77,7 @@ async def test_a_guard_of_call_refuses_what_reads_or_changes_state(at_foo, guard
         "show payments",
         "show payments/ann",
         "entity list payments",
+        "entity find payments url=a",
         f"entity export payments {home}/rows.jsonl",
         "entity delete payments/ann --yes",
         "reminders drop --of payments",

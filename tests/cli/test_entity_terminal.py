@@ -32,6 +32,7 @@ def port(process, home, monkeypatch):
     )
     monkeypatch.chdir(home)
     options = ("--port", 0, "--store", home / "app.db", "--entity", "shop:Order")
+    options += ("--entity", "tests.cli.test_entity_find:Parcel")
     with process("run", "foo", *options) as node:
         node.read_line()
         yield node.port
@@ -109,6 +110,8 @@ def test_the_shells_complete_kinds_and_keys(port, home, monkeypatch):
     monkeypatch.setenv("LC_ALL", "C.UTF-8")
     program = f"cluster-cli -p {port} --timeout 30"
     completed = {
+        "entity find parcel u\tann": "user=ann",
+        "entity find parcel at=null status=s\t": "status=stuck",
         "entity show or\tc:d@\t": "order/c:d@e.f",
         "entity edit order/g\t": f"order/{KEYS[2]}",
         'entity edit "order/g\t': f"order/{KEYS[2]}",
@@ -127,8 +130,9 @@ def test_the_shells_complete_kinds_and_keys(port, home, monkeypatch):
                 assert tty.match[1] == word, shell
     install("fish", home)
     ask = f"source _cluster-cli; complete -C '{program} entity end order/'"
+    ask += f"; complete -C '{program} entity find parcel paid=true u'"
     done = subprocess.run(
         ["fish", "-c", ask], capture_output=True, text=True, check=True
     )
-    assert done.stdout.splitlines() == [f"order/{key}" for key in KEYS]
+    assert done.stdout.splitlines() == [*(f"order/{key}" for key in KEYS), "user="]
     assert not (home / "made").exists()

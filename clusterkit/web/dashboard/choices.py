@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from clusterkit.errors import ConfigError
 from clusterkit.frozen import frozen
+from clusterkit.inspection.cursor import MAX_CURSOR
 from clusterkit.names import check_name
 
 if TYPE_CHECKING:
@@ -33,7 +34,8 @@ class Choices:
         sort: One of `SORTS`.
         entities: The kind whose page is shown in place of the cluster.
         prefix: That page lists the keys that begin with this.
-        after: It lists those after this key.
+        where: It lists the keys that this query of an index finds instead.
+        after: It lists those after this key or cursor.
         group: A group of that kind's tasks to list, after the task `after_id` of `after`.
         task: The id of a task of `key`, to draw its steps from `first` to `last`.
         parent: If given, `task` belongs to this entity, and the child of its `step` is drawn.
@@ -46,6 +48,7 @@ class Choices:
     sort: str = SORTS[0]
     entities: str = ""
     prefix: str = ""
+    where: str = ""
     after: str = ""
     group: str = ""
     after_id: str = ""
@@ -64,8 +67,9 @@ class Choices:
         """
         given = {name: query[name] for name in cls.__annotations__ if query.get(name)}
         for name, value in given.items():
-            if len(value) > MAX_TEXT:
-                raise ValueError(f"{name} has more than {MAX_TEXT} characters")
+            most = MAX_CURSOR if name == "after" else MAX_TEXT
+            if len(value) > most:
+                raise ValueError(f"{name} has more than {most} characters")
             if name in _NUMBERS and not re.fullmatch("[0-9]{1,18}", value):
                 raise ValueError(f"{name} must be a number of at most 18 digits")
         choices = cls(**given)

@@ -39,6 +39,8 @@ _BACKLOG: Final = {
 }
 """The lists of a durable kind, each with the action that middleware sees."""
 
+_ACTIONS: Final = _BACKLOG | {"find_keys": "find"}
+
 
 @dataclass(slots=True)
 class Answer:
@@ -69,7 +71,8 @@ class Details:
     """The answers for one page. Each fails by itself, and the page shows the others.
 
     Attributes:
-        keys: Of the operation `list_keys`.
+        keys: Of the operation `list_keys`, or of `find_keys` for a query.
+        query_words: Of `query_words`, for a durable kind.
         posts: Of `failed_posts`.
         report: Of `show`.
         stored: Of `show_stored`, with the state decoded, for an entity that does not run.
@@ -77,6 +80,7 @@ class Details:
     """
 
     keys: Answer = field(default_factory=Answer)
+    query_words: Answer = field(default_factory=Answer)
     posts: Answer = field(default_factory=Answer)
     report: Answer = field(default_factory=Answer)
     stored: Answer = field(default_factory=Answer)
@@ -120,7 +124,7 @@ async def details_of(
                 name,
                 arguments,
                 requester=REQUESTER,
-                action=_BACKLOG.get(operation, "list" if name == kind else "show"),
+                action=_ACTIONS.get(operation, "list" if name == kind else "show"),
                 timeout=TIMEOUT,
             )
         except ClusterError as error:
@@ -136,11 +140,16 @@ async def details_of(
             stored.value["state"] = plain_of(stored.value["state"])
 
     async def fill_keys() -> None:
-        page = {"prefix": choices.prefix, "after": choices.after or None, "limit": KEYS}
-        await fill(details.keys, "list_keys", kind, **page)
+        page = {"after": choices.after or None, "limit": KEYS}
+        if choices.where:
+            await fill(details.keys, "find_keys", kind, where=choices.where, **page)
+        else:
+            await fill(details.keys, "list_keys", kind, prefix=choices.prefix, **page)
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(fill_keys)
+        if runtime_of(node).durable.is_durable(kind):
+            nursery.start_soon(fill, details.query_words, "query_words", kind)
         for operation, answer in details.backlog.items():
             nursery.start_soon(fill, answer, operation, kind)
         if not why_no_key(choices):
