@@ -7,7 +7,6 @@ order and a cursor could each give a hidden value away.
 from __future__ import annotations
 
 from contextlib import suppress
-from datetime import datetime, time
 from hashlib import blake2b
 from typing import TYPE_CHECKING, Any, Final
 
@@ -23,7 +22,12 @@ from clusterkit.errors import (
 )
 from clusterkit.inspection.cursor import cursor_of, position_in
 from clusterkit.inspection.query import Query, checked_limit, fitting
-from clusterkit.inspection.query_text import conditions_in, constants_of, value_of
+from clusterkit.inspection.query_text import (
+    caveat,
+    conditions_in,
+    constants_of,
+    value_of,
+)
 from clusterkit.inspection.request import Forbidden
 from clusterkit.inspection.search_operations import outdated_row, store_timeout
 from clusterkit.runtime.redaction import redact
@@ -130,9 +134,7 @@ class _Search:
     def description(self) -> str:
         """Return the query as it was understood."""
         return " and ".join(
-            f"{name} = {self._query.texts[name].decode()}"
-            + " (without a time zone)"
-            * (isinstance(v, datetime | time) and not v.tzinfo)
+            f"{name} = {self._query.texts[name].decode()}{caveat(v)}"
             for name, v in self._values.items()
         )
 

@@ -8,7 +8,9 @@ from __future__ import annotations
 
 import json
 import re
+import unicodedata
 from contextlib import suppress
+from datetime import datetime, time
 from enum import Enum
 from typing import TYPE_CHECKING, Any, Final
 
@@ -86,6 +88,17 @@ def value_of(field: IndexField, word: str) -> Any:
     elif int in field.schema.json_types:
         why = "write a whole number, in digits only"
     raise ConfigError(f"{field.name} cannot be {word:.100}: {why}")
+
+
+def caveat(value: object) -> str:
+    """Return a remark if a value looks like others that it does not match, else ""."""
+    if isinstance(value, datetime | time) and value.tzinfo is None:
+        return " (without a time zone)"
+    if isinstance(value, str) and not unicodedata.is_normalized("NFC", value):
+        return " (with decomposed letters, not NFC)"
+    if isinstance(value, str) and (odd := odd_letter(value)):
+        return f" ({odd.partition(';')[0]})"
+    return ""
 
 
 def constants_of(field: IndexField) -> dict[str, Any]:

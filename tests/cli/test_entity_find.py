@@ -167,6 +167,8 @@ async def test_it_finds_keys_in_pages(foo, find):
     ran = await find("parcel status=open at=2026-07-01 12:00", terminal=True)
     assert ran.out.startswith('no keys with status = "open" and at = "2026-07-01T12')
     assert "without a time zone" in ran.out
+    for name, remark in ("Zoe\u0308", "decomposed"), ("A\xa0B", "no-break space"):
+        assert remark in (await find(f"""parcel 'user="{name}"'""")).data["where"]
 
     by_time = (await find("parcel status=stuck --limit 1", terminal=True)).out.split()
     by_text = (await find("parcel paid=false --limit 1")).data["after"]
