@@ -56,7 +56,7 @@ def with_groups(tasks: Iterable[dict[str, Any]]) -> list[dict[str, Any]]:
 
 
 def _group_id(task: Mapping[str, Any]) -> str:
-    facts = _facts(task) | _patterns(task)
+    facts: dict[str, Any] = _facts(task) | _patterns(task)
     digest = blake2s(ascii(facts).encode(), digest_size=4).hexdigest()
     if _step(task).get("state") in FAILING_STATES:
         return FAILING + digest

@@ -13,12 +13,9 @@ from clusterkit.errors import ClusterError
 from clusterkit.node.commands.spec import View
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
-
     from clusterkit.cli.output.printer import Output
+    from clusterkit.cli.tasks.listing import Ask
     from clusterkit.node.commands.spec import Command
-
-    Ask = Callable[[dict[str, Any]], Awaitable[Any]]
 
 
 async def ask_until_done(

@@ -19,8 +19,8 @@ from clusterkit.inspection import task_groups as lists
 from clusterkit.inspection.task_repair import BATCH
 
 if TYPE_CHECKING:
-    from clusterkit.cli.commands.repairs import Ask
     from clusterkit.cli.output.printer import Output
+    from clusterkit.cli.tasks.listing import Ask
 
 PATIENCE: Final = 60.0
 PAUSE: Final = 0.5

@@ -12,8 +12,8 @@ from clusterkit.errors import Rejected
 from clusterkit.inspection.sender import EarlierRelease
 
 if TYPE_CHECKING:
-    from clusterkit.cli.commands.repairs import Ask
     from clusterkit.cli.output.printer import Output
+    from clusterkit.cli.tasks.listing import Ask
 
 FEW: Final = 10
 """Up to this many tasks are listed below their groups."""

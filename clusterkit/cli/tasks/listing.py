@@ -12,9 +12,9 @@ from clusterkit.inspection.sender import EarlierRelease
 from clusterkit.node.commands.paging import cursor, limit_in
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Awaitable, Callable
 
-    from clusterkit.cli.commands.repairs import Ask
+    Ask = Callable[[dict[str, Any]], Awaitable[Any]]
 
 
 class Listing:

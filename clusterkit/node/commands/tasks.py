@@ -216,7 +216,7 @@ class TasksCommand:
         while True:
             found = await self._select(last, BATCH + 1)
             done = await self._change(found[:BATCH])
-            count += done["changed"]
+            count += int(done["changed"])
             errors += [each["error"] for each in done["failures"]]
             if not found[BATCH:] or self._left() < self._values["timeout"] / 2:
                 break
