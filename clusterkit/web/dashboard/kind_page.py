@@ -8,6 +8,7 @@ a key exists.
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 import trio
@@ -139,15 +140,11 @@ async def details_of(
         if stored.value:
             stored.value["state"] = plain_of(stored.value["state"])
 
-    async def fill_keys() -> None:
-        page = {"after": choices.after or None, "limit": KEYS}
-        if choices.where:
-            await fill(details.keys, "find_keys", kind, where=choices.where, **page)
-        else:
-            await fill(details.keys, "list_keys", kind, prefix=choices.prefix, **page)
-
+    listing = "find_keys" if choices.where else "list_keys"
+    page: dict[str, Any] = {"after": choices.after or None, "limit": KEYS}
+    page |= {"where": choices.where} if choices.where else {"prefix": choices.prefix}
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(fill_keys)
+        nursery.start_soon(partial(fill, details.keys, listing, kind, **page))
         if runtime_of(node).durable.is_durable(kind):
             nursery.start_soon(fill, details.query_words, "query_words", kind)
         for operation, answer in details.backlog.items():
