@@ -225,8 +225,9 @@ class NodeThread:
         """Log that the node has not ended within `end_timeout`."""
         fields: dict[str, Any] = {"seconds": f"{self.end_timeout:g}"}
         remedy = "it is still stopping: raise drain_timeout, or keep fewer entities in memory"
-        if self._thread is not None and hasattr(self, "runtime"):
-            fields |= culprit(self.runtime.registry, self._thread.ident or 0)
+        ident = self._thread.ident if self._thread else None
+        if ident and ident != threading.get_ident() and hasattr(self, "runtime"):
+            fields |= culprit(self.runtime.registry, ident)
             remedy = f"if the line is yours, do not block there; otherwise {remedy}"
         if "actor" in fields:
             remedy = (

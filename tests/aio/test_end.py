@@ -87,6 +87,7 @@ async def test_a_slow_end_blames_no_handler(caplog):
         a._bridge.thread.log_not_ended()
     assert "raise drain_timeout" in caplog.text
     assert "handler holds" not in caplog.text
+    assert "introspection.py" not in caplog.text
 
 
 @in_thread
