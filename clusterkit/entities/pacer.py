@@ -15,13 +15,13 @@ from typing import TYPE_CHECKING, Final, Literal, TypeAlias
 import trio
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Hashable
+    from collections.abc import Callable
 
     from clusterkit.actors.runner import Event
     from clusterkit.runtime.runtime import Runtime
 
 Lane: TypeAlias = Literal["deadline", "retry", "start", "post", "child", "idle"]
-_Work: TypeAlias = "tuple[Callable[..., object], tuple[Hashable, ...]]"
+_Work: TypeAlias = "tuple[Callable[..., object], tuple[object, ...]]"
 
 PORTION: Final = 64
 """Pieces of work that begin together."""
@@ -62,7 +62,7 @@ class Pacer:
         return len(self._lanes.get(lane, ()))
 
     def submit(
-        self, lane: Lane, function: Callable[..., object], *args: Hashable
+        self, lane: Lane, function: Callable[..., object], *args: object
     ) -> None:
         """Call a function now or in a later portion, unless the same call waits already.
 

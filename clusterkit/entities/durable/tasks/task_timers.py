@@ -11,7 +11,7 @@ from math import inf
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Hashable
+    from collections.abc import Callable
 
     from clusterkit.entities.host import EntityHost
     from clusterkit.runtime.process.timers import Timer
@@ -24,7 +24,7 @@ class TaskTimers:
     def __init__(self, host: EntityHost) -> None:
         self._runtime = host.runtime
         self._pacer = host.pacer
-        self._pending: dict[Hashable, tuple[float, Timer, Callable[[], None]]] = {}
+        self._pending: dict[object, tuple[float, Timer, Callable[[], None]]] = {}
         host.store.database().add_clock_user(self)
 
     def __repr__(self) -> str:
@@ -32,7 +32,7 @@ class TaskTimers:
 
     def start(
         self,
-        key: Hashable,
+        key: object,
         pause: float,
         callback: Callable[[], None],
         recheck: float = inf,
@@ -48,12 +48,12 @@ class TaskTimers:
             timer = self._runtime.timers.call_after(min(pause, recheck), fire)
         self._pending[key] = due, timer, callback
 
-    def cancel(self, key: Hashable) -> None:
+    def cancel(self, key: object) -> None:
         """Cancel a timer, unless it has fired."""
         if key in self._pending:
             self._pending.pop(key)[1].cancel()
 
-    def _fire(self, key: Hashable) -> None:
+    def _fire(self, key: object) -> None:
         self._pending.pop(key)[2]()
 
     def until_due(self, transaction: Transaction) -> float:
