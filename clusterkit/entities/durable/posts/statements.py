@@ -49,7 +49,7 @@ _POSTPONED_COLUMNS: Final = {
 POSTPONED_NEW: Final = CommitStatement(
     "postponed_new",
     _POSTPONED_COLUMNS,
-    f"{_POSTPONE} and post.{given_ctids('ck_post', 'due', 'id')}",
+    f"{_POSTPONE} and post.due = given.due and post.{given_ctids('ck_post', 'due', 'id')}",
     sqlite=f"{_POSTPONE} and post.due = given.due",
 )
 """Sets the time of the next try of a post that has not failed before, or sets it aside.
