@@ -18,7 +18,7 @@ from clusterkit import TaskRun, aio, call, saga
 from tests.bench.parked import COPIED
 from tests.store.postgres import Postgres, find_programs
 
-LEAD = 0.002
+LEAD = 0.003
 """Seconds for each saga to resume before the deadline."""
 
 TRIES = 3
@@ -74,11 +74,13 @@ class Order(aio.DurableEntity[int], kind="order"):
 
 
 async def measure(node, label, is_over):
-    collected, waits, began = 0.0, [], monotonic()
+    collected, since, waits, began = 0.0, process_time(), [], monotonic()
 
     def note(phase, _):
-        nonlocal collected
-        collected += process_time() * (1 if phase == "stop" else -1)
+        nonlocal collected, since
+        if phase == "stop":
+            collected += process_time() - since
+        since = process_time()
 
     gc.callbacks.append(note)
     while not (waits and is_over()):
