@@ -47,7 +47,7 @@ class TaskTurn:
         self._require_possible()
         self.task = tasks.process.runtime.thread.task()
         run.turns[self] = None
-        tasks.process.queue_callback(self._take_turn, run.name)
+        self._queue()
         try:
             await tasks.wait(self._decided)
         except BaseException:
@@ -69,6 +69,9 @@ class TaskTurn:
             self._error = self._as_crash(error)
             self.failed(self._error)
         self._release()
+
+    def _queue(self) -> None:
+        self.run.tasks.process.queue_callback(self._take_turn, self.run.name)
 
     def _require_possible(self) -> None:
         run = self.run

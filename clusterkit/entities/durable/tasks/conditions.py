@@ -1,7 +1,8 @@
 """`Conditions`: finds the waits of `run.until` that a change may have ended.
 
 One turn calls all conditions of an entity. It is undone, and the store never hears of it. Only
-a condition that holds or raises there is woken, and gets a `StepTurn` that decides.
+a condition that holds or raises there is woken, and gets a `StepTurn` that decides. That turn
+comes next, so that no later message or deadline overtakes the change.
 
 A condition may change the state, and so mislead those after it. So false values count only
 if the state is unchanged after them.
@@ -22,7 +23,7 @@ from clusterkit.errors import ENDS_PROGRAM, Rejected
 from clusterkit.runtime.process.loop import CALLBACK
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Awaitable, Callable
 
     from clusterkit.actors.runner import Event
     from clusterkit.entities.durable.activation import DurableActivation
@@ -38,6 +39,28 @@ def is_missing_fact(error: BaseException) -> bool:
     return isinstance(error, LookupError) and not isinstance(error, Rejected)
 
 
+class Reservation:
+    """A place in the mailbox for a turn that a woken task is about to request."""
+
+    def __init__(self) -> None:
+        self.decided = trio.Event()
+        self._turn: Callable[[], Awaitable[None]] | None = None
+
+    def __repr__(self) -> str:
+        return f"<Reservation decided={self.decided.is_set()}>"
+
+    def fill(self, turn: Callable[[], Awaitable[None]]) -> None:
+        """Give the place to a turn."""
+        self._turn = turn
+        self.decided.set()
+
+    async def run(self) -> None:
+        """Run the turn, unless its verb ends first."""
+        await self.decided.wait()
+        if self._turn is not None:
+            await self._turn()
+
+
 class Condition:
     """The function of one `run.until`, with the context variables of its caller.
 
@@ -45,11 +68,18 @@ class Condition:
         new_event: Makes an event that the caller's loop can await.
         woken: Ends the wait after its last try.
         false_try: That try, if it was false. Otherwise each change wakes it.
+        resumes_at_once: Returns whether the entity can afford to wait for its task.
+        reservation: The place of its next turn.
     """
 
     def __init__(
-        self, function: Callable[[], object], new_event: Callable[[], Event]
+        self,
+        function: Callable[[], object],
+        new_event: Callable[[], Event],
+        resumes_at_once: Callable[[], bool],
     ) -> None:
+        self.resumes_at_once = resumes_at_once
+        self.reservation: Reservation | None = None
         self.new_event = new_event
         self.woken = new_event()
         self.false_try: StepTry | None = None
@@ -102,6 +132,9 @@ class Conditions:
 
     def discard(self, condition: Condition) -> None:
         """Forget a condition that has had its turn, or has ended. Others may wait for that."""
+        if condition.reservation is not None:
+            condition.reservation.decided.set()
+            condition.reservation = None
         self._waiting.pop(condition, None)
         self.unchecked.pop(condition, None)
         self._queue_check()
@@ -120,13 +153,18 @@ class Conditions:
         activation, rest, size = self._activation, list(self.unchecked), PORTION
         self._is_queued = False
         turn = activation.begin([CALLBACK, None, "until"])
+        following: list[Callable[[], Awaitable[None]]] = []
         while portion := rest[:size]:
             n = call_method(activation.server, self._count_false, turn, portion)
             has_changed = _undo(turn)
             if n < len(portion):
-                self._wake(portion[n])
-                if has_changed:
-                    break  # it consumes a fact, so the others wait for its turn
+                if reservation := self._wake(portion[n]):
+                    following.append(reservation.run)
+                if has_changed:  # it consumes a fact, so the others wait for its turn
+                    if reservation:
+                        self._is_queued = True
+                        following.append(self._check)
+                    break
             if has_changed and n > 1:
                 size = n // 2
             else:
@@ -137,6 +175,8 @@ class Conditions:
             if rest:
                 await trio.lowlevel.checkpoint()
         activation.leave(turn)
+        for callback in reversed(following):
+            activation.mailbox.put_first([CALLBACK, callback, "until"])
 
     def _count_false(self, turn: Turn, portion: list[Condition]) -> int:
         """Return how many conditions come before the first that needs its own turn."""
@@ -145,9 +185,12 @@ class Conditions:
                 return n
         return len(portion)
 
-    def _wake(self, condition: Condition) -> None:
+    def _wake(self, condition: Condition) -> Reservation | None:
         del self._waiting[condition], self.unchecked[condition]
         condition.woken.set()
+        if condition.resumes_at_once():
+            condition.reservation = Reservation()
+        return condition.reservation
 
 
 def _undo(turn: Turn) -> bool:

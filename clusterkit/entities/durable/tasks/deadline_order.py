@@ -23,6 +23,11 @@ class DeadlineOrder:
     def __repr__(self) -> str:
         return f"<DeadlineOrder queued={len(self._queue)}>"
 
+    @property
+    def is_empty(self) -> bool:
+        """Whether no verb has to wait."""
+        return not self._queue
+
     def add(self, name: str) -> None:
         """Note that the deadline of a verb has passed."""
         self._queue[name] = None

@@ -224,7 +224,8 @@ class StepRunner:
         name = await self._admit(name, condition)
         with self._verb(name):
             await self._begin(name, "until")
-            watched = Condition(condition, self.commits.new_event)
+            is_prompt = partial(self.waits.resumes_at_once, name)
+            watched = Condition(condition, self.commits.new_event, is_prompt)
             try:
                 while name not in self.record.steps:
                     step = self.waits.current(name, "until", expiry)
@@ -506,9 +507,9 @@ class StepRunner:
                     false_try = StepTry(self, name, step) if outcome is None else None
                     self.tasks.parking.conditions.add(condition, false_try)
 
-        await StepTurn(self, conclude).call(
-            partial(self._call, name, step, function, args)
-        )
+        await StepTurn(
+            self, conclude, condition.reservation if condition else None
+        ).call(partial(self._call, name, step, function, args))
 
     async def _call(
         self, name: str, step: Step, function: Callable[..., Any], args: Sequence[Any]

@@ -15,6 +15,7 @@ from clusterkit.runtime.process.task_turn import TaskTurn
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
+    from clusterkit.entities.durable.tasks.conditions import Reservation
     from clusterkit.entities.durable.tasks.step_runner import StepRunner
     from clusterkit.entities.durable.turn import Turn
 
@@ -25,6 +26,7 @@ class StepTurn(TaskTurn):
     Args:
         conclude: Stores the outcome in the same turn, after any undo. It gets the encoded
             result, the error, or None for a condition that does not hold.
+        reservation: Its place in the mailbox, if it has one already.
     """
 
     _turn: Turn
@@ -33,10 +35,12 @@ class StepTurn(TaskTurn):
         self,
         runner: StepRunner,
         conclude: Callable[[Turn, bytes | BaseException | None], None],
+        reservation: Reservation | None,
     ) -> None:
         super().__init__(runner.run)
         self._runner = runner
         self._conclude = conclude
+        self._reservation = reservation
         self._outcome: bytes | BaseException | None = None
         self._has_outcome = False
         self._is_gated = True
@@ -60,6 +64,13 @@ class StepTurn(TaskTurn):
         await self._runner.commits.wait_for(self._settled)
         if self._is_gated:
             self._runner.commits.note_current()
+
+    def _queue(self) -> None:
+        if self._reservation is None:
+            super()._queue()
+        else:
+            self._reservation.fill(self._take_turn)
+            self._reservation = None
 
     async def run_block(self) -> None:
         """Let the function run, and queue its turn for the commit."""

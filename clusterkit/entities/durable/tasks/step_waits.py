@@ -206,6 +206,10 @@ class StepWaits:
         finally:
             self._staying.pop(name, None)
 
+    def resumes_at_once(self, name: str) -> bool:
+        """Return whether a verb that is woken waits neither for the store nor for the pacer."""
+        return name in self._blocked and self.deadlines.is_empty
+
     def wake_step(self, name: str) -> None:
         """Let one wait read its step again."""
         if name in self._blocked:
