@@ -255,17 +255,20 @@ class Runtime:
         self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
     ) -> None:
         """Run all actors until cancelled."""
-        async with trio.open_nursery() as nursery:
-            self._nursery = nursery
-            if self.kernel.me.role != "client":  # a client has no actors
-                nursery.start_soon(self.stuck.run)
-            task_status.started()
-            try:
-                await self.calls.reap()
-            finally:
-                self._ended = True  # the nursery is about to take no more tasks
-                self.drop_counts.publish()
-                self.throttled_log.flush()
+        try:
+            async with trio.open_nursery() as nursery:
+                self._nursery = nursery
+                if self.kernel.me.role != "client":  # a client has no actors
+                    nursery.start_soon(self.stuck.run)
+                task_status.started()
+                try:
+                    await self.calls.reap()
+                finally:
+                    self._ended = True  # the nursery is about to take no more tasks
+                    self.drop_counts.publish()
+                    self.throttled_log.flush()  # a task may refuse to end
+        finally:
+            self.throttled_log.flush()
 
     @property
     def nursery(self) -> trio.Nursery | None:

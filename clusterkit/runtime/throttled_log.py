@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 from clusterkit.actors.time_limits import raising_line
 from clusterkit.logs import Confidential, LogThrottle, log
+from clusterkit.runtime.crash_barrier import leaves
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping
@@ -52,10 +53,11 @@ class ThrottledLog:
         Events from different lines of code (the field `at`) are not the same.
         """
         key = event, str(fields.get("at")), *kind
-        timer, _ = self._last.pop(key, (None, None))
+        timer, _ = self._last.get(key, (None, None))
         if (counts := self._throttle.due(*key, burst=burst)) is not None:
             if timer is not None:
                 timer.cancel()
+                del self._last[key]
             log(logger, level, event, raised, **fields, **counts)
         elif n := self._throttle.left_out(*key):
             timer = timer or self._timers.call_after(SILENCE, partial(self._write, key))
@@ -75,8 +77,8 @@ class ThrottledLog:
             log(_actors, level, event, raised, **fields)
             return
         error = raised.error if isinstance(raised, Confidential) else raised
-        line = None if error is None else raising_line(error)
-        cause = kind, type(error), line, fields.get("event"), fields.get("task")
+        origins = () if error is None else _origins(error)
+        cause = kind, *origins, fields.get("event"), fields.get("task")
         self.log(_actors, level, event, map(str, cause), fields, raised, CRASH_BURST)
 
     def flush(self) -> None:
@@ -89,3 +91,9 @@ class ThrottledLog:
         timer.cancel()
         self._throttle.restart_count(*key)
         line()
+
+
+def _origins(error: BaseException) -> list[str]:
+    """Return the class and the line of each error in a group, and of their causes."""
+    errors = [e for leaf in leaves(error) for e in (leaf, leaf.__cause__)]
+    return sorted({f"{type(e)} {raising_line(e)}" for e in errors if e is not None})

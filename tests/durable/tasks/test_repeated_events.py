@@ -1,9 +1,12 @@
 """An event that hits many entities takes a few lines, and those count each."""
 
+import logging
+
 import pytest
 import trio
 
 from clusterkit.errors import RemoteFault
+from clusterkit.logs import LogThrottle
 from clusterkit.runtime.throttled_log import CRASH_BURST, SILENCE
 from tests.durable.tasks.sagas import Saga, events, once
 
@@ -74,3 +77,58 @@ async def test_a_node_that_ends_tells_its_counts(sim, caplog):
             await saga.call("crash", key=str(key))
     await sim.stop("a")
     assert counts(caplog, "actor_crashed") == [1] * CRASH_BURST + [MANY - CRASH_BURST]
+
+
+@pytest.mark.parametrize("place", ["group", "cause", "step", "saga"])
+@once
+async def test_a_flood_hides_no_other_error_of_its_line(sim, caplog, place):
+    async def script(order, run):
+        async def fail() -> None:
+            kind = KeyError if order.key == str(MANY - 2) else OSError
+            raise kind
+
+        try:
+            if place == "group":
+                await saga.together(fail, fail)
+            await (run.step("fail", fail) if place == "step" else fail())
+        except Exception as error:
+            if place == "cause":
+                raise RuntimeError from error
+            raise
+
+    await (saga := Saga(script, is_saga=place == "saga")).start(sim, begins=False)
+    for key in range(MANY):
+        await saga.call("begin", key=str(key))
+    await trio.sleep(1)
+    assert "KeyError" in caplog.text
+
+
+def fail_entity(runtime, name):
+    runtime.throttled_log.log_actor(logging.ERROR, "task_abandoned", {"actor": name})
+
+
+@once
+async def test_the_events_of_the_end_itself_are_counted(sim, caplog):
+    async def fail_at_the_end():
+        try:
+            await trio.sleep_forever()
+        finally:
+            for key in range(MANY):
+                await trio.lowlevel.cancel_shielded_checkpoint()
+                fail_entity(runtime, f"order/{key}")
+
+    runtime = (await sim.start("a"))._runtime
+    runtime.spawn(fail_at_the_end)
+    await sim.stop("a")
+    assert sum(counts(caplog, "task_abandoned")) == MANY
+
+
+@once
+async def test_a_count_outlasts_its_place_in_a_full_throttle(sim, caplog):
+    runtime = (await sim.start("a"))._runtime
+    runtime.throttled_log._throttle = LogThrottle(runtime.now, silence=SILENCE, most=1)
+    for kinds in ("a" * CRASH_BURST, "aa", "ba"):
+        for kind in kinds:
+            fail_entity(runtime, f"{kind}/k")
+        await trio.sleep(0.6 * SILENCE)
+    assert counts(caplog, "task_abandoned")[CRASH_BURST:] == [1, 2]

@@ -49,6 +49,7 @@ def report_step(
     runner.tasks.recovery.report(
         event,
         runner.record.spec.name,
+        step.error_type,
         level=level,
         entity=runner.tasks.activation.name,
         task=runner.record.label,

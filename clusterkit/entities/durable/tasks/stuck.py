@@ -130,6 +130,7 @@ def stick(
         tasks.recovery.report,
         "task_stuck",
         name,
+        step.error_type,
         level=logging.ERROR,
         # The log of a crash has the traceback already.
         raised=as_logged(error, cls, name) if turn.crash is None else None,
