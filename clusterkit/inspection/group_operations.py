@@ -25,7 +25,7 @@ _MOST: Final = 20_000
 
 async def task_groups(request: InspectionRequest) -> dict[str, Any]:
     """Return the groups as `rows`, and whether there are `more` tasks than they count."""
-    groups, more = lists.Groups(), False
+    groups, cut = lists.Groups(), set()
     deadline = request.runtime.now() + wait_budget() / 2
     for source in lists.SOURCES:
         after = None
@@ -35,8 +35,9 @@ async def task_groups(request: InspectionRequest) -> dict[str, Any]:
             groups.add(tasks)
             if after is None or request.runtime.now() > deadline:
                 break
-        more |= after is not None
-    return {"rows": groups.rows(), "more": more}
+        if after is not None:
+            cut.add(source)
+    return {"rows": groups.rows(cut), "more": bool(cut)}
 
 
 async def group_tasks(

@@ -15,7 +15,7 @@ from clusterkit.errors import ConfigError
 from clusterkit.text.task_states import FAILING_STATES, current_step
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
+    from collections.abc import Container, Iterable, Mapping
 
 FAILING: Final = "f"
 ACTIVE: Final = "a"
@@ -100,9 +100,10 @@ class Groups:
                     self._groups[task["group"]] = _Group(task)
                 self._groups[task["group"]].add(task)
 
-    def rows(self) -> list[dict[str, Any]]:
-        """Return the groups, in the order of `urgency`."""
-        return sorted((group.row() for group in self._groups.values()), key=urgency)
+    def rows(self, cut: Container[str]) -> list[dict[str, Any]]:
+        """Return the groups by `urgency`; those of the `cut` lists may have `more` tasks."""
+        rows = (g.row() | {"more": id_[0] in cut} for id_, g in self._groups.items())
+        return sorted(rows, key=urgency)
 
 
 def urgency(row: Mapping[str, Any]) -> tuple[int, float, int]:

@@ -122,6 +122,9 @@ def select(
     for record, found in zip(records, _open_steps(records, transaction), strict=True):
         steps = sorted(_parsed(found), key=lambda s: (-s.urgency, s.order))
         task = _task(record, steps)
+        if task["parked"] and not steps and len(found) < MAX_ROWS:
+            # It has woken since its record was read: the two reads share no snapshot.
+            task |= {"state": "running", "parked": False}
         task["step"] = _step(steps[0], show_error) if steps else None
         if others := [_step(s, show_error) for s in steps[1:MAX_FAILING] if s.urgency]:
             task["also_failing"] = others

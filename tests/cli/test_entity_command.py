@@ -293,6 +293,7 @@ async def test_an_entity_that_hangs_is_ended(entity, foo, order, monkeypatch):
         await Order.is_hanging.wait()
         ended = await entity("end", "order/1", "--timeout", 30, terminal=True)
     assert ended.out.startswith("order/1 is ended in hang on foo")
+    assert "durable tasks go on by themselves" in ended.out
     assert (await order())[1] == 5
     assert (
         await entity("end", "order/2", terminal=True)

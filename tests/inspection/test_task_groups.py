@@ -17,7 +17,7 @@ from clusterkit.cli.tasks import bulk_change
 from clusterkit.cli.tasks.dispatch import carry_out_tasks
 from clusterkit.entities.durable.tasks import step_outcomes
 from clusterkit.errors import ClusterError, ConfigError
-from clusterkit.inspection import group_operations, task_groups
+from clusterkit.inspection import group_operations, task_groups, task_list
 from clusterkit.inspection.sender import EarlierRelease
 from clusterkit.node.commands.tasks import TasksCommand
 from clusterkit.testing import simulated
@@ -61,6 +61,8 @@ class Batch(DurableEntity[None], kind="payments"):
 
     @saga(public=True, grace=0.1)
     async def work(self, run, how: str, number: int) -> None:
+        if self.key in BROKEN:
+            raise NameError
         await run.step(f"parse {number}", parse, how, number)
         await run.sleep("rest", 86_400)
 
@@ -187,6 +189,17 @@ async def test_groups_name_each_cause_and_lead_to_their_tasks(sim):
     text = tasks_text(data, Style())
     assert "payments/c (4), payments/b (1)" in text
     assert "1 running (slow)  payments work: parse 0" in text
+    listing, cancel = "`tasks --group ID`", "`tasks cancel --group ID`"
+    for group, commands in (
+        (orders, f"{listing}, `tasks retry --group ID`, {cancel}"),
+        (hung, f"{listing}, `show ENTITY`, `entity end ENTITY`, {cancel}"),
+        (found[3], listing),
+        (found[4], f"{listing}, `show ENTITY`, {cancel}"),
+        (found[5], f"{listing}, {cancel}"),
+    ):
+        assert tasks_text(data | {"groups": [group]}, Style()).endswith(
+            f"next: {commands}"
+        )
     for group in found:
         listed, page = [], {}
         while page.get("after", True):
@@ -228,6 +241,26 @@ async def test_an_overview_reads_only_some_parked_tasks(sim, monkeypatch):
         (3, True),
     ]
     assert counts(await groups(web, all=True)) == [("retrying", 4), ("waiting", 8)]
+    rows = (await request(web, "task_groups", "payments/"))["rows"]
+    assert [(g["count"], g["more"]) for g in rows] == [(4, False), (3, True)]
+
+
+@once
+async def test_a_task_that_wakes_between_two_reads_does_not_wait(sim, monkeypatch):
+    def first_records(which, *rest):  # as read committed may return them
+        return earlier.setdefault(which, records(which, *rest))
+
+    web, earlier, records = await cluster(sim), {}, task_list._records
+    BROKEN.add("bug")
+    await begin(web, "bug", "hang", 1)
+    await trio.sleep(30)
+    with monkeypatch.context() as patch:
+        patch.setattr(task_list, "_records", first_records)
+        assert counts(await groups(web)) == [("stuck", 1)]
+        BROKEN.clear()
+        await tasks(web, "retry", of="payments/bug")
+        [group] = await groups(web)
+    assert (group["state"], group["step"]) == ("running", "parse 0")
 
 
 @pytest.mark.long

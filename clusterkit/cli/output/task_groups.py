@@ -14,10 +14,11 @@ from clusterkit.cli.output.store_lists import (
     unanswered_hosts,
 )
 from clusterkit.cli.output.tables import Style, time_cell
+from clusterkit.inspection.task_groups import ACTIVE, ENDED, FAILING, list_of
 from clusterkit.text.units import long_age
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Mapping, Sequence
 
 MOST_ALIKE: Final = 10
 """Groups that are shown of one task and state, so that they push no other off the screen."""
@@ -45,9 +46,7 @@ def _groups(data: Mapping[str, Any], style: Style) -> str:
             "not all parked or ended tasks are counted; `tasks groups --all` does that"
         )
     if parts:
-        notes.append(
-            "next: `tasks --group ID`, `tasks retry --group ID`, `tasks cancel --group ID`"
-        )
+        notes.append(_next_commands(data["groups"]))
     few = data.get("list")
     rest = (
         task_list(few, style)
@@ -55,6 +54,18 @@ def _groups(data: Mapping[str, Any], style: Style) -> str:
         else f"{refusals(data)}\n{unanswered_hosts(data)}".strip()
     )
     return "\n\n".join(filter(None, [*parts, rest, "\n".join(notes)])) or "no tasks"
+
+
+def _next_commands(groups: Sequence[Mapping[str, Any]]) -> str:
+    lists = {list_of(group["group"]) for group in groups}
+    applies = {
+        "tasks --group ID": True,
+        "tasks retry --group ID": FAILING in lists,
+        "show ENTITY": ACTIVE in lists,
+        "entity end ENTITY": any(group["slow"] for group in groups),
+        "tasks cancel --group ID": lists != {ENDED},
+    }
+    return "next: " + ", ".join(f"`{name}`" for name in applies if applies[name])
 
 
 def _paragraph(group: Mapping[str, Any], style: Style) -> str:

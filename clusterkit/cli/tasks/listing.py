@@ -43,10 +43,9 @@ class Listing:
             most = inf if values.get("all") else lists.SAMPLE.get(source, inf)
             if await self.read(source, groups.add, most):
                 cut.add(source)
-        rows = [row | {"more": row["group"][0] in cut} for row in groups.rows()]
         return {
             "action": "groups",
-            "groups": rows,
+            "groups": groups.rows(cut),
             "more": bool(cut),
             "all": "all" in values,
             **self._gaps(),
