@@ -42,10 +42,14 @@ if TYPE_CHECKING:
 
     from clusterkit.inspection.request import InspectionRequest
     from clusterkit.store.pages import Found
-    from clusterkit.wire.state.index import Index
+    from clusterkit.wire.state.index import Index, IndexField
 
 LEAST_ROWS: Final = 50
 """The fewest rows that one read asks for, since middleware may refuse most of them."""
+
+_BY_POSITION: Final = "p"
+_BY_KEY: Final = "k"
+"""The first letter of a cursor. It also keeps a command line from reading it as an option."""
 
 
 async def find_keys(
@@ -113,6 +117,15 @@ def _index_for(request: InspectionRequest, names: Collection[str]) -> Index:
     raise ConfigError(f"{problem if names else 'a query needs field=value'}; {advice}")
 
 
+def _is_free_text(field: IndexField, code: bytes) -> bool:
+    """Return whether a code, without its NUL, has text that is no time, UUID or constant."""
+    if code[:1] == b"t" and STR not in field.schema.choices():
+        with suppress(Mismatch):
+            field.schema.read(code[1:].decode(errors="replace"), ReadContext())
+            return False
+    return code[:1] == b"t"
+
+
 class _Search:
     """One query of an operator."""
 
@@ -122,14 +135,13 @@ class _Search:
         self._guards = request, request.admitted_as("list"), request.admitted_as("show")
         words = conditions_in(text)
         self._index = index = _index_for(request, words)
-        equal, later = index.fields[: len(words)], index.fields[len(words) :]
+        equal, self._later = index.fields[: len(words)], index.fields[len(words) :]
         self._values = {f.name: value_of(f, words[f.name]) for f in equal}
         if redact(request.runtime, self._values) != self._values:
             raise Forbidden("a value with a password cannot be searched")
         self._codes = [f.code(self._values[f.name]) for f in equal]
         self._query = Query(self._cls, self._values, None)
         self._identity = self._query.identity + ascii(index.names).encode()
-        self._sorts_by_text = any(STR in f.schema.choices() for f in later)
 
     def description(self) -> str:
         """Return the query as it was understood."""
@@ -164,12 +176,18 @@ class _Search:
         such a cursor has only the key, and a hash that tells whether its row has moved.
         """
         *codes, key = position.split(b"\0")[len(self._codes) :]
-        if self._sorts_by_text:
-            texts = [code[1:].decode(errors="replace") for code in codes]
+        letter = _BY_POSITION
+        if any(map(_is_free_text, self._later, codes)):
+            # Text in a field of another type may be cut where `redact` sees no password.
+            texts = [
+                code[1:].decode(errors="replace")
+                for field, code in zip(self._later, codes, strict=False)
+                if STR in field.schema.choices() or not _is_free_text(field, code)
+            ]
             visible = ascii(redact(self._request.runtime, texts)).encode()
+            letter = _BY_KEY
             codes = [blake2b(visible, digest_size=4).hexdigest().encode()]
-        # The letter keeps a command line from reading it as an option.
-        return "p" + cursor_of(self._identity, b"\0".join([*codes, key]))
+        return letter + cursor_of(self._identity, b"\0".join([*codes, key]))
 
     async def position(self, cursor: object) -> bytes | None:
         """Return the position that `cursor` has encoded; None for the first page."""
@@ -177,7 +195,7 @@ class _Search:
             return None
         with suppress(BadCursor):
             rest = position_in(self._identity, str(cursor)[1:]) or b""
-            if self._sorts_by_text:
+            if str(cursor).startswith(_BY_KEY):
                 rest = await self._stored_position(rest.rpartition(b"\0")[2])
             position = b"".join(self._codes) + rest
             if rest and self.cursor(position) == cursor:
@@ -193,8 +211,11 @@ class _Search:
         if not (key and self._admits(name)):
             return b""
         _, data = await request.store.load_encoded(request.kind_name, name)
-        values, later = self._shown(data), self._index.fields[len(self._codes) :]
-        codes = (f.code(values[f.name]) if f.name in values else LACKING for f in later)
+        state = self._state(data)
+        codes = (
+            f.stored_code(state[f.name]) if f.name in state else LACKING
+            for f in self._later
+        )
         return b"".join(codes) + key
 
     def _admits(self, key: str) -> bool:
@@ -210,12 +231,17 @@ class _Search:
         values = self._shown(data)
         return values.keys() >= self._values.keys() and self._query.matches(values)
 
-    def _shown(self, data: bytes | None) -> dict[str, Any]:
-        """Return the indexed values that `entity show` has, even if the row does not load."""
-        values, state = {}, None
+    def _state(self, data: bytes | None) -> dict[str, Any]:
+        """Return the JSON of each field in a row; none if it is damaged."""
         with suppress(DecodeError):
-            codec = self._request.runtime.kernel.codec
-            state = data and masked(self._cls, parse_row(data, codec)[1])
+            state = data and parse_row(data, self._request.runtime.kernel.codec)[1]
+            if type(state) is dict:
+                return state
+        return {}
+
+    def _shown(self, data: bytes) -> dict[str, Any]:
+        """Return the indexed values that `entity show` has, even if the row does not load."""
+        values, state = {}, masked(self._cls, self._state(data))
         for name, schema, _ in self._index.fields:
             if type(state) is dict and name in state:
                 with suppress(Mismatch):

@@ -178,6 +178,14 @@ async def test_it_finds_keys_in_pages(foo, find):
         assert "the first page" in (await find(f"parcel {query} --after {by_text}")).err
 
 
+@pytest.mark.long
+async def test_a_value_of_another_type_is_in_no_cursor_and_ends_no_search(foo, find):
+    for key in "ab":
+        await put(foo, key, at=URL, user=7)
+    assert await pages(find, "status=stuck") == [*"cdab"]
+    assert await pages(find, "paid=false") == [*"abcde"]
+
+
 async def test_it_says_why_it_cannot_search(foo, find, monkeypatch):
     for line, cause in {
         "parcel": "needs field=value; search by status, or by status and at, or by",

@@ -70,11 +70,16 @@ class IndexField(NamedTuple):
         Raises:
             Mismatch: The field cannot have this value.
         """
-        plain = json.loads(bytes_of(self.schema.write(value, 1, {})))
+        return self.stored_code(json.loads(bytes_of(self.schema.write(value, 1, {}))))
+
+    def stored_code(self, plain: Any) -> bytes:
+        """Return the code of the JSON in a row, which may have another type than the field."""
         if plain is None or type(plain) is bool:
             return {None: b"a\0", False: b"b\0", True: b"c\0"}[plain]
         if type(plain) is str:
             return b"t%b\0" % plain.encode()[: self.width]
+        if type(plain) is not int:
+            return LACKING
         if not -_LIMIT <= plain < _LIMIT:
             return b"d\0" if plain < 0 else b"g\0"
         return b"e%019d\0" % (plain + _LIMIT) if plain < 0 else b"f%019d\0" % plain
