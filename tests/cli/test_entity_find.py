@@ -18,6 +18,7 @@ from clusterkit.errors import ConfigError
 from clusterkit.inspection import key_search
 from clusterkit.inspection.operations import OPERATIONS
 from clusterkit.inspection.query_text import conditions_in, value_of
+from tests.integration.nodes import PATIENT
 
 URL = "postgresql://shop:sesame@db/shop"
 NOON = "2026-07-01T12:00:00.000000Z"
@@ -114,7 +115,7 @@ def guard():
 
 @pytest.fixture
 def config():
-    return Config()
+    return Config(**PATIENT)
 
 
 async def put(node, key, **values):
@@ -203,7 +204,7 @@ async def test_it_says_why_it_cannot_search(foo, find, monkeypatch):
     assert "has no `find` for parcel; upgrade it" in (await find("parcel size=0")).err
 
 
-@pytest.mark.parametrize("config", [Config(show_values=False)])
+@pytest.mark.parametrize("config", [Config(show_values=False, **PATIENT)])
 async def test_a_host_forbids_values(find):
     assert "show_values is off" in (await find("parcel status=stuck")).err
 

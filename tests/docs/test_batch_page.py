@@ -168,9 +168,9 @@ def test_a_browser_follows_two_batches_and_cancels_one(server, folder):
         context.on("weberror", lambda event: errors.append(event.error))
         large, small = context.new_page(), context.new_page()
 
-        # The rate keeps this batch running for over 40 seconds.
-        upload(large, "acme", {str(n): f"<b>{n}</b>" for n in range(200)})
-        expect(large.locator("#note")).to_contain_text("of 200, running")
+        # The rate keeps this batch running for over 100 seconds.
+        upload(large, "acme", {str(n): f"<b>{n}</b>" for n in range(500)})
+        expect(large.locator("#note")).to_contain_text("of 500, running")
         expect(large.locator("#bar")).not_to_have_attribute("value", "0")
 
         upload(small, "tiny", {"good": "<p>Grüße</p>", "empty": ""})
@@ -180,9 +180,9 @@ def test_a_browser_follows_two_batches_and_cancels_one(server, folder):
         large.get_by_role("button", name="Cancel").click()
         expect(large.locator("#note")).to_contain_text("cancelled")
         rows = summaries(large)
-        assert 0 < len(rows) < 200
+        assert 0 < len(rows) < 500
         assert all(name == text for name, text in rows)
-        expect(large.locator("#note")).to_have_text(f"{len(rows)} of 200, cancelled")
+        expect(large.locator("#note")).to_have_text(f"{len(rows)} of 500, cancelled")
         assert errors == []
 
         os.killpg(process.pid, signal.SIGINT)  # as Ctrl-C does

@@ -13,7 +13,7 @@ from tests.waiting import until
 
 OLD_HOST = """
 import sys, trio
-from clusterkit import DurableEntity, Log, call, create_cluster
+from clusterkit import Config, DurableEntity, Log, call, create_cluster
 
 class Chat(DurableEntity[int], kind="chat"):
     history = Log(str)
@@ -24,7 +24,7 @@ class Chat(DurableEntity[int], kind="chat"):
 
 async def main():
     options = {"port": 0, "cookie": "monster", "store": sys.argv[1], "entities": [Chat]}
-    async with create_cluster("old", **options) as node:
+    async with create_cluster("old", config=Config(store_timeout=60), **options) as node:
         await node.entity(Chat, "k").within(60).call(Chat.say)
 
 trio.run(main)"""

@@ -12,6 +12,9 @@ import trio
 
 from clusterkit import Config, GenServer, call, cast, create_cluster
 
+PATIENT = {"store_timeout": 60, "call_timeout": 60}
+"""Settings with time limits that a busy machine does not reach."""
+
 COOKIE = os.environ.setdefault("TEST_COOKIE", f"test-{os.getpid()}")
 """The cookie of this process and its children. Tests run at the same time, and a port
 may pass from one to another. With one cookie for all, their nodes would meet there."""

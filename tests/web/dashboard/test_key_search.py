@@ -8,17 +8,15 @@ from playwright.sync_api import expect
 
 from clusterkit import web
 from tests.cli.test_entity_find import Parcel, put
-from tests.integration.nodes import running
+from tests.integration.nodes import PATIENT, running
 from tests.web.dashboard.clusters import MARKUP, SECRET, in_thread, serving
 from tests.web.dashboard.test_browser import browser, fits, page, unlock  # noqa: F401
-
-SLOW = {"timeout": 60_000}
 
 
 @asynccontextmanager
 async def parcels(store):
     async with (
-        running("a", entities=[Parcel], store=store) as host,
+        running("a", entities=[Parcel], store=store, config=PATIENT) as host,
         running("b", seeds=[host.address]) as front,
         serving(web.app(front, operator_secret=SECRET)) as url,
     ):
@@ -32,11 +30,11 @@ def test_an_operator_types_a_query_and_turns_its_pages(page, tmp_path):  # noqa:
     with in_thread(parcels(tmp_path / "app.db")) as (url, _):
         page.goto(f"{url}/ui?entities=parcel&where=status%3Dopen")
         card, rows = page.locator("#keys"), page.locator("#keys tbody tr")
-        expect(card).to_contain_text("Only operators", **SLOW)
+        expect(card).to_contain_text("Only operators")
         assert "private" not in page.content()
         unlock(page)
-        expect(rows).to_have_count(2, **SLOW)
-        expect(page.locator("option[value='status=stuck']")).to_have_count(1, **SLOW)
+        expect(rows).to_have_count(2)
+        expect(page.locator("option[value='status=stuck']")).to_have_count(1)
 
         for query, text in {
             "state=stuck": "no index for state; search by status",
@@ -45,14 +43,14 @@ def test_an_operator_types_a_query_and_turns_its_pages(page, tmp_path):  # noqa:
             'status = "stuck"': "private-21",
         }.items():
             page.fill("#where", query)
-            expect(card).to_contain_text(text, **SLOW)
-            expect(page.locator("#where")).to_be_focused(**SLOW)
+            expect(card).to_contain_text(text)
+            expect(page.locator("#where")).to_be_focused()
             assert page.locator(".injected").count() == 0
         page.click("#keys [rel=next]")
         page.click("#keys >> text=private-24")
-        expect(page.locator("#state")).to_contain_text("stuck", **SLOW)
-        expect(rows).to_have_count(3, **SLOW)
+        expect(page.locator("#state")).to_contain_text("stuck")
+        expect(rows).to_have_count(3)
         assert page.input_value("#where") == 'status = "stuck"'
         assert fits(page, 400)
         page.fill("#where", "")
-        expect(rows.first).to_contain_text("private-00", **SLOW)
+        expect(rows.first).to_contain_text("private-00")
