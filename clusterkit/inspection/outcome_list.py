@@ -6,16 +6,16 @@ from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.entities.durable.tasks.task_outcome import LAST_STEPS
 from clusterkit.inspection.activity import MAX_NAME, MAX_ROWS
-from clusterkit.inspection.task_list import ended_steps, rows_after
+from clusterkit.inspection.task_list import ended_steps, rows_after, shown_parent
 from clusterkit.locks.schedule import as_text
 from clusterkit.runtime.faults import error_line, text_of
 from clusterkit.store.schema import HAS_FAILED, OUTCOMES, may_write
-from clusterkit.store.step_rows import Parent
 
 if TYPE_CHECKING:
     from clusterkit.inspection.activity import Rows
     from clusterkit.inspection.task_list import ShowError, TaskFilter
     from clusterkit.store.engine import Row, Transaction
+    from clusterkit.store.step_rows import Parent
 
 _COLUMNS: Final = (
     "kind, key, id, name, task_key, outcome, at, error_type, error_message"
@@ -59,13 +59,18 @@ def outcomes_of(
 
 
 def ended_timeline(
-    which: TaskFilter, show_error: ShowError, transaction: Transaction
+    which: TaskFilter,
+    parent: Parent | None,
+    show_error: ShowError,
+    transaction: Transaction,
 ) -> dict[str, Any] | None:
     """Return the outcome of one task, in the form of `timeline_of`."""
     if may_write(OUTCOMES, transaction):
         where, values = rows_after(which, ("", "", 0), "id")
         query = f"select {_COLUMNS}, steps {_KEPT} and {where}"
         for row in transaction.execute(query, **values):
+            if parent and shown_parent(row[4]) != parent:
+                continue
             steps = ended_steps(row[-1], show_error, is_timed=True)
             more = len(steps) == LAST_STEPS
             return _outcome(row[:-1], show_error) | {"steps": steps, "more": more}
@@ -74,13 +79,13 @@ def ended_timeline(
 
 def _outcome(row: Row, show_error: ShowError) -> dict[str, Any]:
     kind, key, id_, name, task_key, outcome, at, error_type, message = row
-    parent = Parent.parse(task_key)
+    parent = shown_parent(task_key)
     return {
         "kind": kind,
         "key": key,
         "id": id_,
         "name": name,
-        "task_key": text_of(task_key, MAX_NAME),
+        "task_key": text_of(parent.key if parent else task_key, MAX_NAME),
         "outcome": outcome,
         "at": as_text(at),
         "error": error_line(error_type, message and show_error(message)) or None,

@@ -12,9 +12,12 @@ import trio
 from clusterkit.actors.entity import Entity
 from clusterkit.actors.metadata import received
 from clusterkit.actors.middleware import Message
+from clusterkit.actors.secrecy import is_secret
 from clusterkit.actors.server import GenServer
 from clusterkit.errors import BadArguments, NodeDown, NoSuchActor, Rejected, StoreDown
 from clusterkit.logs import log
+from clusterkit.runtime.redaction import redact
+from clusterkit.text.passwords import HIDDEN
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -146,6 +149,11 @@ class InspectionRequest:
         """Raise `Forbidden` unless this node lets operators see values."""
         if not self.runtime.config.show_values:
             raise Forbidden(f"{self.runtime.name} shows no values: show_values is off")
+
+    def show_error(self, text: str) -> str:
+        """Return what operators may see of the text of a task's error."""
+        hides = is_secret(self._class(), None)
+        return HIDDEN if hides else str(redact(self.runtime, text))
 
     def log_change(
         self, event: str, level: int = logging.WARNING, /, **fields: object

@@ -82,7 +82,7 @@ class TaskFilter(NamedTuple):
         id: The id of their record; None for any.
         only_failed: Whether they must have a step that is retried.
         only_active: Whether to leave out those that are parked.
-        parent: `Parent.key` or `Parent.prefix` of their parent; None for any.
+        parent: How the `Parent.key` of their parent begins; None for any.
         waits_for: The limit for which one of their steps waits; None for any.
     """
 
@@ -190,14 +190,23 @@ def steps_of(
     return tasks, count
 
 
+def shown_parent(task_key: str) -> rows.Parent | None:
+    """Return the parent that a task key names, with its step as operators see that."""
+    parent = rows.Parent.parse(task_key)
+    return parent and parent._replace(step=without_passwords(parent.step))
+
+
 def timeline_of(
     which: TaskFilter,
+    parent: rows.Parent | None,
     runs: Mapping[int, LiveRun],
     show_error: ShowError,
     transaction: Transaction,
 ) -> dict[str, Any] | None:
     """Return one task with up to `MAX_STEPS` timed `steps`, and whether there are `more`."""
-    for record in _records(which, ("", "", 0), 1, transaction):
+    for record in _records(which, ("", "", 0), MAX_STEPS, transaction):
+        if parent and shown_parent(record[4]) != parent:
+            continue
         (low, high), run = rows.id_range(record[2]), runs.get(record[2])
         values = {"kind": which.kind, "key": which.key, "low": low, "high": high}
         found = transaction.execute(_STEPS, **values, limit=2 * MAX_STEPS)
@@ -367,13 +376,13 @@ def _task(
         state = max(urgent, key=_URGENCY.__getitem__)
     else:
         state = "waiting" if is_parked or "waiting" in states else "running"
-    parent = rows.Parent.parse(task_key) if rows.is_child(name) else None
+    parent = shown_parent(task_key) if rows.is_child(name) else None
     return {
         "kind": kind,
         "key": key,
         "id": id_,
         "name": rows.task_name(name),
-        "task_key": text_of(task_key, MAX_NAME),
+        "task_key": text_of(parent.key if parent else task_key, MAX_NAME),
         "state": state,
         "parked": is_parked,
         "attempt": attempt,

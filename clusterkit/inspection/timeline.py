@@ -5,13 +5,11 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from clusterkit.actors.secrecy import is_secret
 from clusterkit.entities.reminders.schedule import SECOND
 from clusterkit.errors import BadArguments
 from clusterkit.inspection.live_tasks import runs_of
 from clusterkit.inspection.outcome_list import ended_timeline
 from clusterkit.inspection.task_list import TaskFilter, timeline_of
-from clusterkit.runtime.redaction import redact
 from clusterkit.store.step_rows import Parent
 from clusterkit.text.passwords import HIDDEN
 
@@ -28,31 +26,30 @@ async def timeline(
 
     A parent knows no `id` of its child, so the fields of a `Parent` name that.
     """
-    which = TaskFilter(request.kind_name, request.key)
+    which, shown = TaskFilter(request.hosted_kind().name, request.key), None
     match id, parent:
         case int(number), None if 0 < number < 1 << 63:
             which = which._replace(id=int(number))
         case None, [str(entity), int(task), str(step)]:
-            which = which._replace(parent=Parent(entity, task, step).key)
+            shown = Parent(entity, task, step)
+            # The stored key has the password that the step's name hides.
+            which = which._replace(parent=shown.key.partition(HIDDEN)[0])
         case _:
             raise BadArguments("the id of a task or its parent is needed")
-    hides = is_secret(request.hosted_kind().cls, None)
     work = partial(
-        _read,
-        which,
-        runs_of(request, request.key),
-        lambda text: HIDDEN if hides else redact(request.runtime, text),
+        _read, which, shown, runs_of(request, request.key), request.show_error
     )
     return await request.store.database().read_in_background(work)
 
 
 def _read(
     which: TaskFilter,
+    parent: Parent | None,
     runs: dict[int, LiveRun],
     show_error: ShowError,
     transaction: Transaction,
 ) -> dict[str, Any] | None:
-    task = timeline_of(which, runs, show_error, transaction)
-    task = task or ended_timeline(which, show_error, transaction)
+    task = timeline_of(which, parent, runs, show_error, transaction)
+    task = task or ended_timeline(which, parent, show_error, transaction)
     [(now,)] = transaction.execute("select {wall}")
     return task and task | {"now": now / SECOND}

@@ -53,7 +53,8 @@ class Batches:
                 async def read(n):
                     document = self.node.entity(Document, f"private {n:02} {MARKUP}")
                     with suppress(StepFailed):
-                        await run.child(f"read {n}", document, Document.read)
+                        name = f"read ftp://ann:sesame@files/{n}"
+                        await run.child(name, document, Document.read)
 
                 async with trio.open_nursery() as nursery:
                     for n in range(count):
