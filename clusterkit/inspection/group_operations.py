@@ -1,7 +1,4 @@
-"""The operations on the groups of a kind's tasks, for the dashboard.
-
-An error has only its class, so the groups may be wider than those of the command line.
-"""
+"""The operations on the groups of a kind's tasks, for the dashboard."""
 
 from __future__ import annotations
 
@@ -14,7 +11,12 @@ from clusterkit.inspection.exclusion import wait_budget
 from clusterkit.inspection.live_tasks import with_live
 from clusterkit.inspection.outcome_list import select_failed
 from clusterkit.inspection.task_list import TaskFilter, select
-from clusterkit.inspection.task_repair import BATCH, repair_tasks
+from clusterkit.inspection.task_repair import (
+    BATCH,
+    batch_in,
+    repair_tasks,
+    select_named,
+)
 
 if TYPE_CHECKING:
     from clusterkit.inspection.request import InspectionRequest
@@ -57,15 +59,20 @@ async def group_tasks(
 
 
 async def repair_group(
-    request: InspectionRequest, action: Any, group: object, after: object = None
+    request: InspectionRequest, action: Any, group: object, tasks: object
 ) -> dict[str, Any]:
-    """Retry or cancel the tasks of `group_tasks`; add its `after` to what `repair_tasks` says."""
+    """Run `repair_tasks` for those of the named tasks that are still in a group."""
     lists.check_action(action, group)
-    page = await group_tasks(request, group, after)
-    done = await repair_tasks(
-        request.runtime, request.requester, action, page["rows"], wait_budget()
+    named = batch_in(tasks, TaskFilter(request.hosted_kind().name, None))
+    request.admit({str(one.key) for one in named})
+    work = partial(select_named, named, request.show_error)
+    found = await request.store.database().read_in_background(work)
+    if lists.list_of(group) != lists.FAILING:  # which keeps a step during a new try
+        found = await with_live(request, found)
+    rows = [task for task in lists.with_groups(found) if task["group"] == group]
+    return await repair_tasks(
+        request.runtime, request.requester, action, rows, wait_budget()
     )
-    return done | {"after": page["after"]}
 
 
 async def _page(
@@ -81,12 +88,11 @@ async def _page(
         kind, None, None, source == lists.FAILING, source == lists.ACTIVE
     )
     read = select_failed if source == lists.ENDED else select
-    work = partial(read, which, last, lists.PAGE, lambda _: "")
+    work = partial(read, which, last, lists.PAGE, request.show_error)
     tasks = await with_live(
         request, await request.store.database().read_in_background(work)
     )
-    is_full = len(tasks) == lists.PAGE
-    return lists.with_groups(tasks), [
-        tasks[-1]["key"],
-        tasks[-1]["id"],
-    ] if is_full else None
+    following = (
+        [tasks[-1]["key"], tasks[-1]["id"]] if len(tasks) == lists.PAGE else None
+    )
+    return lists.with_groups(tasks), following

@@ -8,17 +8,27 @@ from typing import TYPE_CHECKING, Any, Final
 import trio
 
 from clusterkit.entities.durable.tasks import repairs
-from clusterkit.errors import BadArguments, CallError, ClusterError, Rejected
+from clusterkit.errors import (
+    BadArguments,
+    CallError,
+    ClusterError,
+    ConfigError,
+    Rejected,
+)
 from clusterkit.inspection.exclusion import wait_budget
 from clusterkit.inspection.sender import ask, cause_of
+from clusterkit.inspection.task_list import TaskFilter, select
 from clusterkit.runtime.send.entity_router import has_not_run
+from clusterkit.store.rows import check_text
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
     from clusterkit.inspection.request import InspectionRequest
     from clusterkit.inspection.requester import Requester
+    from clusterkit.inspection.task_list import ShowError
     from clusterkit.runtime.runtime import Runtime
+    from clusterkit.store.engine import Transaction
 
 BATCH: Final = 50
 """Tasks that are changed at once. Each may start an entity."""
@@ -42,6 +52,44 @@ async def repair_task(request: InspectionRequest, action: Any, id: object) -> bo
     if is_done:
         request.log_change(_LOGGED[action], task_id=id)
     return is_done
+
+
+def batch_in(tasks: object, among: TaskFilter) -> list[TaskFilter]:
+    """Return a filter for each task that a request names.
+
+    Raises:
+        ConfigError: They are no keys and ids, too many, or not `among` these.
+    """
+    filters = []
+    for task in tasks if isinstance(tasks, list) and not tasks[BATCH:] else [None]:
+        match task:
+            case [str(key), int(id_)] if among.key in (None, key) and 0 < id_ < 1 << 63:
+                filters.append(TaskFilter(among.kind, check_text(key, "a key"), id_))
+            case _:
+                raise ConfigError(
+                    f"`tasks` must be up to {BATCH} keys and ids of the chosen entities"
+                )
+    return filters
+
+
+def select_named(
+    named: list[TaskFilter], show_error: ShowError, transaction: Transaction
+) -> list[dict[str, Any]]:
+    """Return those tasks of a batch that still exist."""
+    # Most are neighbours, so one page saves a query for each task.
+    near = {}
+    for kind, key, id_, *_ in named[:1]:
+        before = kind or "", key or "", (id_ or 0) - 1
+        page = select(
+            TaskFilter(kind, None), before, len(named), show_error, transaction
+        )
+        near = {TaskFilter(kind, task["key"], task["id"]): [task] for task in page}
+    return [
+        task
+        for one in named
+        for task in near.get(one)
+        or select(one, ("", "", 0), 1, show_error, transaction)
+    ]
 
 
 async def ask_repair(

@@ -4,6 +4,7 @@ import io
 import random
 import sys
 from functools import partial
+from types import SimpleNamespace
 from uuid import UUID
 
 import pytest
@@ -328,26 +329,34 @@ async def test_refused_entities_are_neither_counted_nor_changed(sim):
 
 
 @once
-async def test_the_operations_go_through_a_group(sim):
+async def test_the_operations_have_the_same_groups_and_change_only_named_tasks(sim):
     web = await cluster(sim)
-    await begin(web, "a", "order", 7)
-    await begin(web, "b", "fine", 1)
-    orders, _ = (await request(web, "task_groups", "payments/"))["rows"]
-    assert (orders["count"], orders["example"]) == (7, "LookupError")
-    cancel = partial(
-        request,
-        web,
-        "repair_group",
-        "payments/",
-        action="cancel",
-        group=orders["group"],
-    )
-    done = await cancel()
-    assert (done["changed"], done["failures"]) == (2, [])
-    while done["after"]:
-        done = await cancel(after=done["after"])
+    for key, how, count in ("a", "order", 7), ("b", "user", 2), ("c", "fine", 1):
+        await begin(web, key, how, count)
+    orders, users, _ = rows = (await request(web, "task_groups", "payments/"))["rows"]
+    assert rows == await groups(web)
+
+    async def listed(group, after=None):
+        page = await request(web, "group_tasks", "payments/", group=group, after=after)
+        rest = await listed(group, page["after"]) if page["after"] else []
+        return [[row["key"], row["id"]] for row in page["rows"]] + rest
+
+    named = await listed(orders["group"]) + await listed(users["group"])
+    await begin(web, "late", "order", 1)
+    order = {"action": "cancel", "group": orders["group"], "tasks": named}
+    done = await request(web, "repair_group", "payments/", **order)
+    assert done == {"changed": 7, "failures": []}
     await trio.sleep(1)
     assert ENDS == [("a", "cancelled")] * 7
+
+
+@once
+async def test_the_suggested_cancel_keeps_the_filters_of_the_groups(sim):
+    web = await cluster(sim)
+    await begin(web, "a b", "order", 1)
+    values, output = {"of": "payments/a b"}, SimpleNamespace(as_json=False)
+    data = await carry_out_tasks(partial(send, web), values, output)
+    assert "`tasks cancel --group ID --of 'payments/a b'`" in tasks_text(data, Style())
 
 
 async def test_a_node_without_groups_gets_no_change_of_a_group():

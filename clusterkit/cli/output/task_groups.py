@@ -46,7 +46,7 @@ def _groups(data: Mapping[str, Any], style: Style) -> str:
             "not all parked or ended tasks are counted; `tasks groups --all` does that"
         )
     if parts:
-        notes.append(_next_commands(data["groups"]))
+        notes.append(_next_commands(data["groups"], data.get("filters", "")))
     few = data.get("list")
     rest = (
         task_list(few, style)
@@ -56,14 +56,14 @@ def _groups(data: Mapping[str, Any], style: Style) -> str:
     return "\n\n".join(filter(None, [*parts, rest, "\n".join(notes)])) or "no tasks"
 
 
-def _next_commands(groups: Sequence[Mapping[str, Any]]) -> str:
+def _next_commands(groups: Sequence[Mapping[str, Any]], filters: str) -> str:
     lists = {list_of(group["group"]) for group in groups}
     applies = {
-        "tasks --group ID": True,
-        "tasks retry --group ID": FAILING in lists,
+        f"tasks --group ID{filters}": True,
+        f"tasks retry --group ID{filters}": FAILING in lists,
         "show ENTITY": ACTIVE in lists,
         "entity end ENTITY": any(group["slow"] for group in groups),
-        "tasks cancel --group ID": lists != {ENDED},
+        f"tasks cancel --group ID{filters}": lists != {ENDED},
     }
     return "next: " + ", ".join(f"`{name}`" for name in applies if applies[name])
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
@@ -28,7 +29,7 @@ async def carry_out_tasks(ask: Ask, values: dict[str, Any], output: Output) -> A
         return await _change(ask, values, output)
     if action == "groups":
         _refuse(values, "limit", "after", "group")
-        return await Listing(ask, values).groups()
+        return await _groups(ask, values, output)
     if "group" in given:
         return await Listing(ask, values).page_of_group()
     data = await ask(values)
@@ -39,10 +40,21 @@ async def carry_out_tasks(ask: Ask, values: dict[str, Any], output: Output) -> A
         )
     if not (action or output.as_json or given & {"id", "limit", "after"}):
         with suppress(EarlierRelease):
-            groups = await Listing(ask, values).groups()
+            groups = await _groups(ask, values, output)
             is_short = len(data["tasks"] + data.get("outcomes", [])) <= FEW
             return groups | {"list": data} if is_short else groups
     return data
+
+
+async def _groups(ask: Ask, values: dict[str, Any], output: Output) -> dict[str, Any]:
+    """For text, add the `filters`: without them a change reaches more than is shown."""
+    groups = await Listing(ask, values).groups()
+    filters = "".join(
+        f" --{name.replace('_', '-')} {shlex.quote(str(values[name]))}"
+        for name in ("of", "id", *sorted(_RELATIONS))
+        if name in values
+    ) + " --active" * ("active" in values)
+    return groups if output.as_json else groups | {"filters": filters}
 
 
 async def _change(ask: Ask, values: dict[str, Any], output: Output) -> Any:

@@ -17,10 +17,16 @@ from clusterkit.inspection.task_groups import (
     with_groups,
 )
 from clusterkit.inspection.task_list import TaskFilter, select
-from clusterkit.inspection.task_repair import BATCH, ask_repair, failure, repair_tasks
+from clusterkit.inspection.task_repair import (
+    BATCH,
+    ask_repair,
+    batch_in,
+    failure,
+    repair_tasks,
+    select_named,
+)
 from clusterkit.node.commands.admission import Admission
 from clusterkit.node.commands.paging import (
-    MAX_ROWS,
     bad_after,
     cursor,
     cursor_in,
@@ -36,10 +42,8 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from clusterkit.inspection.requester import Requester
-    from clusterkit.inspection.task_list import ShowError
     from clusterkit.node.node import ClusterNode
     from clusterkit.runtime.runtime import Runtime
-    from clusterkit.store.engine import Transaction
 
 _MAX_ID: Final = (1 << 63) - 1
 
@@ -161,8 +165,8 @@ class TasksCommand:
 
     async def _change_batch(self) -> dict[str, Any]:
         """Change those of the named tasks that still exist, and are still in their group."""
-        named = _batch_in(self._values, self._which)
-        work = partial(_select_named, named, partial(redact, self._runtime))
+        named = batch_in(self._values.get("tasks"), self._which)
+        work = partial(select_named, named, partial(redact, self._runtime))
         found = await self._database.read_in_background(work)
         if (group := self._values.get("group")) is None:
             return await self._change(found)
@@ -282,40 +286,6 @@ def _selection(action: str, values: Mapping[str, Any]) -> TaskFilter:
         if values.get(name):
             raise ConfigError(f"--{name} does not apply to this {action}; leave it out")
     return TaskFilter(kind, key, number, only_failed=not is_one)
-
-
-def _select_named(
-    named: list[TaskFilter], show_error: ShowError, transaction: Transaction
-) -> list[dict[str, Any]]:
-    """Most batches are neighbours, so one page saves a query for each task."""
-    near = {}
-    for kind, key, id_, *_ in named[:1]:
-        before = kind or "", key or "", (id_ or 0) - 1
-        page = select(
-            TaskFilter(kind, None), before, len(named), show_error, transaction
-        )
-        near = {TaskFilter(*_position(task)): [task] for task in page}
-    return [
-        task
-        for one in named
-        for task in near.get(one)
-        or select(one, ("", "", 0), 1, show_error, transaction)
-    ]
-
-
-def _batch_in(values: Mapping[str, Any], among: TaskFilter) -> list[TaskFilter]:
-    tasks, filters = values.get("tasks"), []
-    for task in tasks if isinstance(tasks, list) and not tasks[MAX_ROWS:] else [None]:
-        match task:
-            case [str(key), int(id_)] if (
-                among.key in (None, key) and 0 < id_ <= _MAX_ID
-            ):
-                filters.append(TaskFilter(among.kind, check_text(key, "a key"), id_))
-            case _:
-                raise ConfigError(
-                    "`tasks` must be the keys and ids of tasks in `among`"
-                )
-    return filters
 
 
 def _relations(values: Mapping[str, Any]) -> tuple[str | None, str | None]:

@@ -41,6 +41,9 @@ if TYPE_CHECKING:
     from clusterkit.node.node import ClusterNode
     from clusterkit.web.bearer_auth import BearerAuth
 
+MAX_BATCH: Final = 1 << 19
+"""Bytes of a request that names a batch of tasks, whose keys may be long."""
+
 MAX_ACTION: Final = 4096
 """Largest body of an action, in bytes."""
 
@@ -141,24 +144,31 @@ class Dashboard:
         return answer({"ok": True})
 
     async def _repair(self, request: Request) -> Response:
-        """Retry or cancel a group's next tasks. The page repeats this until `after` is null."""
+        """List the next tasks of a group, or retry or cancel listed ones."""
         if not self._auth.admits_request(request, "/ui/tasks"):
             return refused(request)
-        order = await read_object(request, MAX_ACTION) or {}
-        kind, action = order.pop("kind", None), order.get("action")
-        is_whole = isinstance(kind, str) and {*order} == {"action", "group", "after"}
-        if not is_whole or action not in ("retry", "cancel"):
-            expected = "action (retry, cancel), kind, group and after"
-            return answer({"error": f"the body must be an object of {expected}"}, 400)
-        what = runtime_of(self._node), "repair_group", f"{kind}/", order
+        order = await read_object(request, MAX_BATCH) or {}
+        kind, action = order.pop("kind", None), order.pop("action", None)
+        match kind, action, sorted(order):
+            case str(), "list", ["after", "group"]:
+                operation, event = "group_tasks", "tasks"
+            case str(), "retry" | "cancel", ["group", "tasks"]:
+                operation, event = "repair_group", f"{action}_tasks"
+                order["action"] = action
+            case _:
+                expected = (
+                    "action, kind, group, and after (list) or tasks (retry, cancel)"
+                )
+                return answer(
+                    {"error": f"the body must be an object of {expected}"}, 400
+                )
+        what = runtime_of(self._node), operation, f"{kind}/", order
         who = REQUESTER._replace(metadata={USER: _operator(request)})
         try:
-            done = await ask(
-                *what, requester=who, action=f"{action}_tasks", timeout=TIMEOUT
-            )
+            done = await ask(*what, requester=who, action=event, timeout=TIMEOUT)
         except ClusterError as error:
             return answer({"error": str(error)}, 409)
-        if done["after"] is None:
+        if done.get("changed"):
             self.renderer.tasks.expire()
         return answer(done)
 

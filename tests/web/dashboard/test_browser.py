@@ -15,7 +15,7 @@ from clusterkit import Limit, web
 from clusterkit.node.overview.snapshot import Crash
 from clusterkit.web.dashboard import stream
 from tests.durable.limits.queues import enqueue, queue
-from tests.integration.nodes import running
+from tests.integration.nodes import PATIENT, running
 from tests.waiting import until
 from tests.web.dashboard.batch import BATCH, STEP, Batches
 from tests.web.dashboard.chromium import PROGRAM, chromium
@@ -46,6 +46,7 @@ def page(browser):
     """A page on which no script fails and nothing violates the security policy."""
     errors, lines = [], []
     with closing(browser.new_context()) as context:
+        context.set_default_timeout(100_000)
         page = context.new_page()
         page.on("pageerror", lambda error: errors.append(error))
         page.on("console", lambda message: lines.append(message.text))
@@ -392,7 +393,9 @@ def test_by_keyboard_from_a_group_to_timelines_and_to_its_repair(page, tmp_path)
     @asynccontextmanager
     async def cluster():
         async with (
-            running("a", entities=batches.classes, store=tmp_path / "app.db") as node,
+            running(
+                "a", entities=batches.classes, config=PATIENT, store=tmp_path / "app.db"
+            ) as node,
             serving(web.app(node, operator_secret=SECRET)) as url,
         ):
             await batches.submit(node, 60)
@@ -405,7 +408,9 @@ def test_by_keyboard_from_a_group_to_timelines_and_to_its_repair(page, tmp_path)
         rows = page.locator("#task_groups tr", has_text="60 tasks")
         return rows.filter(has_text=re.compile(".*".join(texts), re.DOTALL))
 
-    page.set_default_timeout(100_000)
+    def is_second_batch(request):
+        return len(request.post_data_json.get("tasks", ())) == 10
+
     bars, timeline = page.locator(".bars tr"), page.locator("#timeline")
     with in_thread(cluster()) as (url, _):
         page.goto(f"{url}/ui")
@@ -432,9 +437,7 @@ def test_by_keyboard_from_a_group_to_timelines_and_to_its_repair(page, tmp_path)
         choose("Retry all", group("retrying"))
         page.route(
             "**/ui/tasks",
-            lambda r: (
-                held.append(r) if r.request.post_data_json["after"] else r.fallback()
-            ),
+            lambda r: held.append(r) if is_second_batch(r.request) else r.fallback(),
         )
         page.press("#yes", "Enter")
         expect(page.locator("progress")).to_have_attribute("value", "50")
@@ -443,7 +446,10 @@ def test_by_keyboard_from_a_group_to_timelines_and_to_its_repair(page, tmp_path)
         held.pop().fallback()
         expect(page.locator("#done")).to_contain_text("60 retried")
 
-        choose("Cancel all", group("waiting", "rest"))
+        cancel = group("waiting", "rest").locator("[data-action=cancel]")
+        cancel.evaluate("button => { button.dataset.count = 59; button.click(); }")
+        page.press("#yes", "Enter")
+        expect(page.locator("#confirm")).to_contain_text("now has 60 tasks")
         page.press("#yes", "Enter")
         while not held:
             page.evaluate("0")
@@ -468,7 +474,9 @@ def test_a_node_without_a_store_shows_the_limits_of_a_host(page, tmp_path, monke
     @asynccontextmanager
     async def cluster():
         async with (
-            running("a", entities=[saga.cls], store=tmp_path / "app.db") as host,
+            running(
+                "a", entities=[saga.cls], config=PATIENT, store=tmp_path / "app.db"
+            ) as host,
             running("b", seeds=[host.address]) as front,
             serving(web.app(front)) as url,
         ):

@@ -42,8 +42,14 @@ async def failing(sim, **options):
 
 
 async def cancel(page, choices, headers=OPERATOR, **changes):
-    order = {"action": "cancel", "kind": "document", "group": choices["group"]}
-    order |= {"after": None} | changes
+    order = {"kind": "document", "group": choices["group"]}
+    listing = order | {"action": "list", "after": changes.pop("after", None)}
+    found = await page.client.post("/ui/tasks", json=listing, headers=headers)
+    if found.is_error:
+        return found
+    assert "sesame" not in found.text
+    tasks = [[row["key"], row["id"]] for row in found.json()["rows"]]
+    order |= {"action": "cancel", "tasks": tasks} | changes
     return await page.client.post("/ui/tasks", json=order, headers=headers)
 
 
@@ -60,6 +66,7 @@ async def test_parent_and_child_link_to_each_other_also_after_their_end(sim, cap
         assert STEP in text
         assert f"private error {MARKUP}" in text
         assert "a result" not in text
+        assert "sesame" not in await page.html(**back)
         assert (await cancel(page, group)).json()["failures"] == []
         await trio.sleep(5)
     assert len(events(caplog, "task_cancelled")) == 3
@@ -97,7 +104,7 @@ async def test_hidden_values_stay_hidden_and_bad_input_changes_nothing(sim, capl
     page, group, child = await failing(sim, config=Config(show_values=False))
     for choices in (group, child):
         assert "private error" not in await page.html(**choices)
-    for name in ("action", "kind", "group", "after", "other"):
+    for name in ("action", "kind", "group", "after", "tasks", "other"):
         for value in (7, "a/b", ["k", 1 << 70], {"a": 1}):
             assert (await cancel(page, group, **{name: value})).status_code in (
                 400,

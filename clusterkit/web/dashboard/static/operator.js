@@ -48,27 +48,40 @@ async function post(path, body) {
   }
 }
 
-// Goes through a group in portions, until its end or until its dialog closes. Returns what it has done.
+// Lists a group, and changes the listed tasks in batches until its dialog closes. Returns what it has done.
 async function repairGroup(own) {
-  const { action, kind, group, count } = own;
+  const { action, kind, group } = own;
   const [bar, text] = $("progress").children;
-  const failures = [];
+  const [batches, failures] = [[], []];
   let [after, changed] = [null, 0];
   const result = () => `${changed} ${action === "retry" ? "retried" : "cancelled"}`;
-  const showProgress = () => {
+  const isClosed = () => order !== own || !$("confirm").open;
+  const stopped = () => `stopped, ${result()}, ${failures.length} failed`;
+  $("progress").hidden = false;
+  bar.removeAttribute("value");
+  text.textContent = "Listing the tasks…";
+  do {
+    const page = await post("ui/tasks", { action: "list", kind, group, after });
+    if (isClosed()) return stopped();
+    batches.push(page.rows.map(({ key, id }) => [key, id]));
+    after = page.after;
+  } while (after);
+  const count = batches.flat().length;
+  if (action === "cancel" && count > own.count) {
+    own.count = count;
+    $("progress").hidden = true;
+    throw new Error(`the group now has ${count} tasks; confirm again to cancel them all`);
+  }
+  for (const tasks of batches) {
     Object.assign(bar, { max: count, value: changed + failures.length });
     text.textContent = `${result()}. Closing this dialog stops it.`;
-  };
-  $("progress").hidden = false;
-  showProgress();
-  do {
-    const portion = await post("ui/tasks", { action, kind, group, after });
-    after = portion.after;
-    changed += portion.changed;
-    failures.push(...portion.failures);
-    if (order !== own || !$("confirm").open) return `stopped, ${result()}, ${failures.length} failed`;
-    showProgress();
-  } while (after);
+    const done = await post("ui/tasks", { action, kind, group, tasks });
+    changed += done.changed;
+    own.count -= done.changed;
+    failures.push(...done.failures);
+    if (isClosed()) return stopped();
+  }
+  bar.value = count;
   text.textContent = `${result()}.`;
   if (failures.length) throw new Error(`${failures.length} of them, first ${failures[0].key}: ${failures[0].error}`);
   return result();
