@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.cli.errors import UsageError
 from clusterkit.cli.tasks.bulk_change import BulkChange
-from clusterkit.cli.tasks.listing import Listing
+from clusterkit.cli.tasks.listing import Listing, require_upgraded
 from clusterkit.errors import Rejected
 from clusterkit.inspection.sender import EarlierRelease
 
@@ -33,11 +33,8 @@ async def carry_out_tasks(ask: Ask, values: dict[str, Any], output: Output) -> A
     if "group" in given:
         return await Listing(ask, values).page_of_group()
     data = await ask(values)
-    if given & _RELATIONS and "unanswered" not in data:
-        raise EarlierRelease(
-            "this node runs an earlier release of clusterkit, which has neither --parent "
-            "nor --waits-for; connect to an upgraded node"
-        )
+    if given & _RELATIONS:
+        require_upgraded(data, "neither --parent nor --waits-for")
     if not (action or output.as_json or given & {"id", "limit", "after"}):
         with suppress(EarlierRelease):
             groups = await _groups(ask, values, output)

@@ -17,6 +17,15 @@ if TYPE_CHECKING:
     Ask = Callable[[dict[str, Any]], Awaitable[Any]]
 
 
+def require_upgraded(page: dict[str, Any], lack: str) -> None:
+    """Raise `EarlierRelease` if a page is from 0.3.0, which ignores unknown options."""
+    if "unanswered" not in page:
+        raise EarlierRelease(
+            f"this node runs an earlier release of clusterkit, which has {lack}; "
+            "connect to an upgraded node"
+        )
+
+
 class Listing:
     """The tasks that the options of one command choose.
 
@@ -90,11 +99,7 @@ class Listing:
         with closing(StatusLine()) as line:
             while count < most:
                 page = await self._ask(request)
-                if "unanswered" not in page:
-                    raise EarlierRelease(
-                        "this node runs an earlier release of clusterkit, which has no "
-                        "groups of tasks; connect to an upgraded node"
-                    )
+                require_upgraded(page, "no groups of tasks")
                 self.refused += [r for r in page["refused"] if r not in self.refused]
                 self.unanswered.update(page["unanswered"])
                 rows = page["outcomes" if is_ended else "tasks"]

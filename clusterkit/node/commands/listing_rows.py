@@ -160,21 +160,14 @@ TASKS: Final = Command(
             "It needs `--group` or `--of`. With `--id` it also ends a pause between attempts. It "
             "waits a minute for a host that does not answer, and exits with 1 if tasks are left. A held step runs again. "
             "A saga that has diverged takes its new path, but only if `--of` names its entity.",
-            takes=(
-                "group",
-                "after",
-            ),
+            takes=("group", "parent", "waits_for", "after"),
         ),
         "cancel": Action(
             "Cancel tasks. Their hooks run, and no step is undone.",
             "--of order/17",
             "It needs `--of` with an entity, and `--id` if that has several tasks. "
             "With `--group`, or `--of` and `--all`, it cancels many, and waits as `retry` does.",
-            takes=(
-                "group",
-                "all",
-                "yes",
-            ),
+            takes=("group", "parent", "waits_for", "all", "yes"),
             question="Cancel the task of {}?",
         ),
     },
