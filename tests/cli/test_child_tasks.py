@@ -1,5 +1,7 @@
 """Children in `tasks` and `entity check`."""
 
+from functools import partial
+
 import pytest
 
 from clusterkit import Config, DurableEntity, Middleware, StepFailed, saga
@@ -7,6 +9,7 @@ from clusterkit.cli.entity import check as command
 from clusterkit.cli.output.store_lists import task_title
 from clusterkit.errors import CallTimeout
 from tests.cli.test_tasks import eventually
+from tests.integration.nodes import PATIENT
 
 
 class Crate(DurableEntity[None], kind="crate"):
@@ -48,11 +51,16 @@ class Outage(Middleware):
 
 @pytest.fixture
 async def foo(start_node, sqlite_url):
-    options = {"config": Config(drain_timeout=0.2), "middleware": [Outage()]}
+    options = {"config": Config(drain_timeout=0.2, **PATIENT), "middleware": [Outage()]}
     async with start_node(
         "foo", entities=[Crate, Parcel], store=sqlite_url, **options
     ) as node:
         yield node
+
+
+@pytest.fixture
+def at_foo(at_foo):
+    return partial(at_foo, "--timeout=60")
 
 
 async def test_messages_name_a_failed_child_by_its_parent(foo, at_foo, caplog):

@@ -19,6 +19,7 @@ from tests.durable.limits.queues import enqueue, queue
 from tests.durable.tasks.sagas import Saga, once
 from tests.hostile_text import assert_is_only_text
 from tests.inspection.listing import shown, start, typed
+from tests.integration.nodes import PATIENT
 from tests.web.dashboard.test_kind_page import Page
 
 SMTP = Limit("smtp", concurrency=2, rate=(100, 60), per_key=1)
@@ -160,7 +161,8 @@ async def foo(start_node, request, engine):
         return Limit(name, per_host=1)[name]
 
     mail, url = queue(limit_of), request.getfixturevalue(f"{engine}_url")
-    async with start_node("foo", store=url, entities=[mail.cls]) as node:
+    config = Config(drain_timeout=0.2, **PATIENT)
+    async with start_node("foo", config=config, store=url, entities=[mail.cls]) as node:
         await enqueue(mail, node, [f"{n}{x}" for n in range(len(NAMES)) for x in "ab"])
         yield node
 

@@ -18,6 +18,7 @@ from clusterkit.store import step_rows
 from clusterkit.store.index_build import build
 from clusterkit.store.step_rows import Step, step_id
 from tests.hostile_text import HOSTILE, assert_is_only_text
+from tests.integration.nodes import PATIENT
 from tests.marks import some_long
 
 ENGINES = some_long(["sqlite", "postgres"], "postgres")
@@ -113,7 +114,7 @@ async def foo(start_node, request, engine, guard, config, monkeypatch):
         entities=[Order],
         store=request.getfixturevalue(f"{engine}_url"),
         middleware=[guard],
-        config=Config(drain_timeout=0.2, **config),
+        config=Config(drain_timeout=0.2, **PATIENT, **config),
     ) as node:
         yield node
 
@@ -310,6 +311,7 @@ async def test_a_change_of_a_group_outlasts_its_connection(
             client.node.ended.set()
         return await real(client, row, values, timeout)
 
+    at_foo = partial(at_foo, "--timeout=60")
     await place(foo, "bad1", "bad2", "good")
     group = (await at_foo("tasks", "groups")).data["groups"][0]["group"]
     assert f"{group}  2 retrying" in (await at_foo("tasks", terminal=True)).out

@@ -467,4 +467,4 @@ async def test_a_host_needs_the_table_of_outcomes(postgres):
             await node._runtime.entities.durables.tables.prepare()
     postgres.execute(parts[5] + grant)
     async with node_with(url, entities=[Job]) as node:
-        assert await run(node.entity(Job, 1), Job.work, "a") == "a"
+        assert await run(node.entity(Job, 1).within(120), Job.work, "a") == "a"

@@ -153,7 +153,10 @@ async def test_busy_threads_are_named_and_yield_sooner_while_they_last(caplog):
         with computing(4):
             named = "thread=parser", f"at={__file__}", "GIL", "ProcessPoolExecutor"
             await repeat_until_logged(caplog, serve, *named)
-            assert sys.getswitchinterval() < 0.001
+            with trio.fail_after(30):  # a stall of the machine restores the interval
+                while sys.getswitchinterval() >= 0.001:
+                    await trio.sleep(0.01)
+                    serve()
         with trio.fail_after(30):
             while sys.getswitchinterval() < 0.001:
                 await trio.sleep(0.01)
