@@ -25,10 +25,10 @@ class QueuedSteps:
 
     def __init__(self, waits: StepWaits) -> None:
         self.failures = 0
-        self._siblings: WeakSet[Any] = WeakSet()
+        self._siblings: WeakSet[Any] | None = None
         self._waits = waits
         self._steps: OrderedDict[str, int] = OrderedDict()  # each with `failures`
-        self._blocked: list[str] = []
+        self._blocked: dict[str, None] = {}
         self._watched: dict[Any, None] = {}
 
     def __repr__(self) -> str:
@@ -60,11 +60,12 @@ class QueuedSteps:
     def add_sibling(self, branch: object) -> None:
         """Note a branch that was in a verb at a failure, so it does not compensate."""
         if branch is not None:  # Python may be closing an abandoned coroutine
+            self._siblings = self._siblings or WeakSet()
             self._siblings.add(branch)
 
     def blocks(self, branch: object, failures: int) -> bool:
         """Return whether a verb that has begun after so many failures must `wait`."""
-        return self._has_earlier(failures) and branch not in self._siblings
+        return self._has_earlier(failures) and branch not in (self._siblings or ())
 
     def _has_earlier(self, failures: int) -> bool:
         return next(iter(self._steps.values()), failures) < failures
@@ -72,13 +73,13 @@ class QueuedSteps:
     async def wait(self, name: str, failures: int) -> None:
         """Hold a verb back while a step is left from before the last of its failures."""
         while self._has_earlier(failures):
-            self._blocked.append(name)
+            self._blocked[name] = None
             await self._waits.wait_for_wake(name, may_park=False)
         self._waits.resume(name)
 
     def discard(self, name: str) -> None:
         """Note that a try or a verb has ended."""
         if name in self._steps and not self._has_earlier(self._steps.pop(name) + 1):
-            blocked, self._blocked = self._blocked, []
+            blocked, self._blocked = self._blocked, {}
             for other in blocked:
                 self._waits.wake_step(other)

@@ -26,8 +26,8 @@ class Replay:
 
     def __init__(self, record: TaskRecord, attempt: int) -> None:
         self._record = record
-        self._names: set[str] = set()
-        self.unreached = set(record.all_steps())
+        self._names: dict[str, None] = {}
+        self.unreached = dict.fromkeys(record.all_steps())
         self.reached_at: dict[str, int] = {}
         self._last_end = record.id if attempt > 1 else NEVER  # of the steps so far
 
@@ -46,8 +46,8 @@ class Replay:
                 f"{record.label_of(name)} is used twice; give each step a name of its own. In a loop, put "
                 "the item or its number into the name"
             )
-        self._names.add(name)
-        self.unreached.discard(name)
+        self._names[name] = None
+        self.unreached.pop(name, None)
         self.reached_at[name] = self._last_end
 
     def leave(self, name: str) -> None:

@@ -28,9 +28,9 @@ class RunningTries:
     def __init__(self, tasks: DurableTasks, record: TaskRecord) -> None:
         self._tasks = tasks
         self._record = record
-        self._latest: set[str] = set()  # those that came after the last barrier
-        self._groups: dict[str, set[str]] = {}
-        self._barriers: deque[tuple[set[str], trio.Event]] = deque()
+        self._latest: dict[str, None] = {}  # those that came after the last barrier
+        self._groups: dict[str, dict[str, None]] = {}
+        self._barriers: deque[tuple[dict[str, None], trio.Event]] = deque()
 
     def __repr__(self) -> str:
         return f"<RunningTries {sorted(self._groups)}>"
@@ -44,7 +44,7 @@ class RunningTries:
         """Separate the tries that run now from later ones."""
         if self._latest:
             self._barriers.append((self._latest, trio.Event()))
-            self._latest = set()
+            self._latest = {}
 
     async def wait(self, barrier: trio.Event) -> None:
         """Wait on trio for the tries before a barrier."""
@@ -69,11 +69,11 @@ class RunningTries:
 
     def add(self, name: str) -> None:
         """Note that a try of a step is due."""
-        self._groups.setdefault(name, self._latest).add(name)
+        self._groups.setdefault(name, self._latest)[name] = None
 
     def discard(self, name: str) -> None:
         """Note that a step pauses or has ended."""
         if group := self._groups.pop(name, None):
-            group.remove(name)
+            del group[name]
             while self._barriers and not self._barriers[0][0]:
                 self._barriers.popleft()[1].set()

@@ -8,7 +8,6 @@ Only steps that the run has reached are in the queue, so a removed one holds up 
 from __future__ import annotations
 
 from heapq import heappop, heappush
-from itertools import count
 from math import inf
 from typing import TYPE_CHECKING, Final
 
@@ -45,7 +44,7 @@ class StepOrder:
         self.queued: dict[str, int] = {}
         self._wakeups: dict[str, Event] = {}
         self._heap: list[tuple[float, int, str]] = []  # order, ticket, name
-        self._tickets = count()
+        self._tickets = 0
         self._passes = PASSES  # since the task last had something to react to
         self._last = -inf  # the order of the last outcome
         self._last_of_burst = -1
@@ -102,7 +101,7 @@ class StepOrder:
             self._last, self._passes = order, 0
 
     async def _wait(self, name: str, order: float, *, follows: bool = False) -> None:
-        ticket = self.queued[name] = next(self._tickets)
+        ticket = self.queued[name] = self._tickets = self._tickets + 1
         heappush(self._heap, (order, ticket, name))
         await self._loop.checkpoint()  # the other outcomes of its commit join the queue
         while True:

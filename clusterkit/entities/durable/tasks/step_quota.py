@@ -43,7 +43,7 @@ class StepQuota:
         children = sum(step.verb == "child" for step in steps)
         self._counts = [len(steps) - children, children]
         self.was_refused = False
-        self.reserved: set[str] = set()
+        self.reserved: dict[str, None] = {}
 
     def __repr__(self) -> str:
         return f"<StepQuota of {self._record.label} steps={sum(self._counts)}>"
@@ -66,7 +66,7 @@ class StepQuota:
                 )
             self._counts[is_child] += 1
         if self.was_refused:
-            self.reserved.add(name)
+            self.reserved[name] = None
 
     def _has_room(self, count: int) -> bool:
         if self.was_refused:

@@ -188,17 +188,21 @@ class StepRunner:
                     self._trying.pop(name, None)
                     if name in self.slots:
                         self.slots.pop(name).close()
-                await self.waits.deadlines.wait(name)
-                await self.commits.commit(
-                    partial(
-                        step_outcomes.conclude,
-                        self,
-                        name,
-                        with_function(step, function, self.tasks.server),
-                        outcome,
-                        is_final=is_final,
+                try:
+                    await self.waits.deadlines.wait(name)
+                    step = with_function(step, function, self.tasks.server)
+                    await self.commits.commit(
+                        partial(
+                            step_outcomes.conclude,
+                            self,
+                            name,
+                            step,
+                            outcome,
+                            is_final=is_final,
+                        )
                     )
-                )
+                finally:
+                    del outcome, step  # an error's traceback holds this frame
                 self._queued.discard(name)
             return await self._result(name, "step", function, codec)
 
@@ -584,7 +588,10 @@ class StepRunner:
             self.quota.was_refused |= "full" in self.record.steps[name].notes
             self._tries.add_barrier()
             self._queued.watch(self._loop.current_task())
-            raise error
+            try:
+                raise error
+            finally:
+                del error  # its traceback holds this frame
         return value
 
 

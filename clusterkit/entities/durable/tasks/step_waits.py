@@ -90,7 +90,7 @@ class StepWaits:
         self.has_deferred = False
         self.deadlines = DeadlineOrder(commits.new_event)
         self.children = 0
-        self._waiting: set[str] = set()  # those of them that pause, sleep or watch
+        self._waiting: dict[str, None] = {}  # those that pause, sleep or watch
         self._blocked: dict[str, Event] = {}  # those that are blocked in `wait`
         self._staying: dict[str, Event] = {}  # those that keep the task in memory
         self._deferral: trio.Event | None = None  # wakes those in `defer`
@@ -107,13 +107,13 @@ class StepWaits:
 
     def resume(self, name: str) -> None:
         """Note that a verb no longer waits."""
-        self._waiting.discard(name)
+        self._waiting.pop(name, None)
 
     def leave(self, name: str) -> None:
         """Note that a verb has ended."""
         del self.open[name]
         self._volatile.leave(name)
-        self._waiting.discard(name)
+        self._waiting.pop(name, None)
         if self.open:
             self._note_change()
 
@@ -218,7 +218,7 @@ class StepWaits:
     async def _wait(self, name: str, woken: Event) -> None:
         self._blocked[name] = woken
         if name not in self._waiting:
-            self._waiting.add(name)
+            self._waiting[name] = None
             self._note_change()
         try:
             await woken.wait()
@@ -239,7 +239,7 @@ class StepWaits:
             Only the end of the run ends the wait. Otherwise a deploy would make a timeout
             around the step expire.
         """
-        self._waiting.add(name)
+        self._waiting[name] = None
         self._note_change()
         self.has_deferred = True
         try:
@@ -285,7 +285,7 @@ class StepWaits:
 
         self._commits.require_alive()
         self._staying[name] = woken
-        self._waiting.add(name)
+        self._waiting[name] = None
         self._tasks.note_activity()
         try:
             await self._ask(block)

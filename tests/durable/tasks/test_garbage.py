@@ -1,0 +1,61 @@
+"""What sagas cost the garbage collector, whose pauses grow with the objects that it tracks."""
+
+import gc
+import logging
+import weakref
+from contextlib import suppress
+
+import pytest
+import trio
+
+from clusterkit import StepFailed
+
+from .sagas import Saga, on_both_loops, once
+
+
+class Request:
+    """A local value, which lives as long as its frame."""
+
+
+@pytest.fixture(autouse=True)
+def _without_collector_and_log():
+    gc.disable()
+    logging.disable()  # a captured record holds its error
+    yield
+    logging.disable(logging.NOTSET)
+    gc.enable()
+
+
+@on_both_loops
+@pytest.mark.parametrize("verb", ["step", "update"])
+@once
+async def test_a_pause_keeps_no_frame_of_the_failed_try(sim, loop, verb):
+    requests = []
+
+    async def refuse() -> None:
+        requests.append(weakref.ref(request := Request()))
+        raise ConnectionError(id(request))
+
+    saga = Saga(lambda _, run: getattr(run, verb)("charge", refuse), loop, is_saga=True)
+    await saga.start(sim)
+    while not any(step.tries == 2 for step in saga.steps().values()):
+        await trio.sleep(0.05)
+    await trio.sleep(0.05)
+    assert [request() for request in requests] == [None, None]
+
+
+@on_both_loops
+@once
+async def test_a_task_that_has_caught_a_failure_ends_without_a_cycle(sim, loop):
+    async def refuse() -> None:
+        raise ConnectionError
+
+    async def script(_, run):
+        with suppress(StepFailed):
+            await run.step("charge", refuse, tries=1)
+
+    saga = Saga(script, loop)
+    await saga.start(sim)
+    run = weakref.ref(await saga.end())
+    await saga.call("show")
+    assert run() is None
