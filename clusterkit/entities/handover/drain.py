@@ -62,6 +62,14 @@ batch would reach the collector's oldest generation, and set off full collection
 CLOSE_SECONDS: Final = 0.005
 """How long the next batch waits for them. Slow entities stop at 20,000 a second."""
 
+SAGA_BATCH: Final = 20
+SAGA_PASSES: Final = 16
+"""Entities with waiting steps that stop together, and the passes of the loop that this takes.
+Batches that overlap set off full collections, which cost as much as the stops."""
+
+SAGA_SHARE: Final = 0.75
+"""Share of the time left for such batches. A busy loop makes them slow."""
+
 
 class Drain:
     """Empties one host."""
@@ -182,9 +190,25 @@ class Drain:
             while busy := await self._select(_is_busy):
                 await _wait_while(busy, _is_busy)
         staying = await self._select(lambda a: a.is_running and not a.is_foreign())
-        await self._close(staying)
+        await self._close_sagas_last(staying, deadline)
         await _wait_while(staying, _is_closing)
         await _wait_while(await self._select(_has_last_save), _has_last_save)
+
+    async def _close_sagas_last(self, left: list[Activation], deadline: float) -> None:
+        """Stop entities; those with waiting steps in small batches, while there is time."""
+        sagas = [a for a in left if _has_waiting_steps(a)]
+        if len(sagas) > SAGA_BATCH:
+            await self._close([a for a in left if not _has_waiting_steps(a)])
+            left = sagas
+            with trio.move_on_after(
+                max(0.0, deadline - self._runtime.now()) * SAGA_SHARE
+            ):
+                while left:
+                    for _ in range(min(SAGA_BATCH, len(left))):
+                        left.pop().close("shutdown")
+                    for _ in range(SAGA_PASSES):
+                        await trio.lowlevel.checkpoint()
+        await self._close(left)
 
     async def _close(self, activations: list[Activation]) -> None:
         """Stop entities in batches, so that the store and the event loop keep up."""
@@ -237,6 +261,11 @@ async def _wait_while(
 def _is_busy(activation: Activation) -> bool:
     is_done = activation.state == "saving" and not activation.mailbox.queue
     return not (is_done or activation.is_waiting() or activation.is_foreign())
+
+
+def _has_waiting_steps(activation: Activation) -> bool:
+    tasks = activation.tasks
+    return tasks is not None and any(run.is_waiting for run in tasks.runs)
 
 
 def _has_last_save(activation: Activation) -> bool:

@@ -4,11 +4,13 @@ import gc
 import logging
 import weakref
 from contextlib import suppress
+from functools import partial
 
 import pytest
 import trio
 
 from clusterkit import StepFailed
+from clusterkit.entities.handover import drain
 
 from .sagas import Saga, on_both_loops, once
 
@@ -59,3 +61,32 @@ async def test_a_task_that_has_caught_a_failure_ends_without_a_cycle(sim, loop):
     run = weakref.ref(await saga.end())
     await saga.call("show")
     assert run() is None
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("has_time", [True, False])
+@once
+async def test_a_shutdown_stops_few_sagas_at_once_while_it_has_time(
+    sim, monkeypatch, has_time
+):
+    closing = []
+
+    async def script(_, run):
+        try:
+            await run.sleep("rest", 3600)
+        finally:
+            activations = run.tasks.activation.host.activations()
+            closing.append(sum(one.state == "closing" for one in activations))
+
+    if not has_time:
+        monkeypatch.setattr(drain, "SAGA_SHARE", 0)
+    saga = Saga(script, is_saga=True)
+    await saga.start(sim, begins=False)
+    await saga.together(*(partial(saga.call, "begin", key=str(n)) for n in range(90)))
+    await trio.sleep(1)
+    await saga.node.shutdown()
+    assert len(closing) == 90
+    assert (max(closing) <= drain.SAGA_BATCH) == has_time
+    assert saga.store.execute("select count(*), max(unfinished) from ck_task") == [
+        (90, 0)
+    ]
