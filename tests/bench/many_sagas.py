@@ -1,6 +1,6 @@
 """The longest wait of a call, while many sagas of its host are due together on PostgreSQL.
 
-    python -m tests.bench.many_sagas [--sagas 10000] [deadline] [retry] [children]
+    python -m tests.bench.many_sagas [--sagas 10000] [--threshold 20000] [deadline] [retry] [children]
 
 A wait is the CPU time that the host spends during one call to another entity. The table has the
 longest one, the garbage collector's part of it, and the longest one without such parts.
@@ -131,8 +131,11 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
     parser.add_argument("--sagas", type=int, default=10_000)
     parser.add_argument("--lead", type=float, default=LEAD)
+    parser.add_argument("--threshold", type=int, help="of the garbage collector")
     parser.add_argument("cases", nargs="*", default=["deadline", "retry"])
     options = parser.parse_args()
+    if options.threshold:
+        gc.set_threshold(options.threshold)
     logging.disable(logging.WARNING)
     print("| | seconds | longest wait, ms | collector's part | longest without it |")
     print("|---|---|---|---|---|")
