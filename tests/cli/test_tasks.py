@@ -9,7 +9,7 @@ import trio
 
 from clusterkit import Config, DurableEntity, Middleware, call, task
 from clusterkit.cli.client import Client
-from clusterkit.cli.entity import check
+from clusterkit.cli.entity import check, question
 from clusterkit.entities.durable.tasks import step_outcomes
 from clusterkit.errors import Rejected
 from clusterkit.inspection import task_list
@@ -217,6 +217,28 @@ async def test_retry_and_cancel_reach_running_tasks(foo, at_foo, caplog):
         3,
         1,
     )
+
+
+async def test_a_cancel_of_many_reaches_the_tasks_that_it_has_counted(
+    foo, at_foo, monkeypatch
+):
+    async def agrees(text):
+        asked.append(text)
+        await trio.to_thread.run_sync(on_node, place, foo, f"late{len(asked)}")
+        return len(asked) == 2
+
+    on_node = partial(
+        trio.from_thread.run, trio_token=trio.lowlevel.current_trio_token()
+    )
+    asked, words = [], ("tasks", "cancel", "--of", "order", "--all")
+    monkeypatch.setattr(question, "has_terminal", lambda: True)
+    monkeypatch.setattr(question, "agrees", agrees)
+    await place(foo, "a")
+    assert (await at_foo(*words)).code == "declined"
+    assert (await at_foo(*words)).data["changed"] == 2
+    await eventually(partial(stored_tasks, foo), lambda found: len(found) == 1)
+    assert (await at_foo(*words, "--yes")).data["changed"] == 1
+    assert asked == ["Cancel 1 task of order?", "Cancel 2 tasks of order?"]
 
 
 @pytest.mark.long

@@ -36,16 +36,13 @@ async def confirm(command: Command, values: Mapping[str, Any]) -> None:
     action = command.actions.get(values.get("action", ""))
     if action is None or not action.question or values.get("yes") or not has_terminal():
         return
+    if command.name == "tasks" and values.keys() & {"group", "all"}:
+        return  # `BulkChange` asks when it has counted them
     target = values.get("name") or values.get("of") or values.get("to")
-    if "group" in values:
-        target = f"group {values['group']}" + (f" in {target}" if target else "")
-    question = action.question
-    if values.keys() & {"group", "all"}:
-        question = question.replace("the task ", "all tasks ")
     if not (target or values.get("all") or "id" in values):
         return  # the node refuses it
     which = f", only id {values['id']}" if "id" in values else ""
-    if not await agrees(question.format(f"{target or 'all kinds'}{which}")):
+    if not await agrees(action.question.format(f"{target or 'all kinds'}{which}")):
         is_entity = values["action"] == "delete"
         raise Declined(
             f"{target} is not deleted" if is_entity else "nothing is changed"

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
+from clusterkit.cli.entity import question
 from clusterkit.cli.output.printer import Failure
 from clusterkit.cli.output.status_line import StatusLine
 from clusterkit.cli.tasks.listing import Listing
@@ -63,6 +64,20 @@ class BulkChange:
             source = lists.list_of(group)
         await self._listing.read(source, self._add)
         return bool(self._left)
+
+    async def confirm(self) -> None:
+        """Ask before a cancel of the listed tasks, since a group can grow after it was shown.
+
+        Raises:
+            Declined: The user does not agree.
+        """
+        values, count = self._values, len(self._left)
+        must_ask = values["action"] == "cancel" and count and not values.get("yes")
+        if must_ask and question.has_terminal():
+            tasks = "1 task" if count == 1 else f"{count:,} tasks"
+            text = f"Cancel {tasks} of {values.get('of') or self._kind}?"
+            if not await question.agrees(text):
+                raise question.Declined("nothing is changed")
 
     async def run(self) -> dict[str, Any]:
         """Change the tasks that `find` has listed, and return the command's result.

@@ -61,6 +61,7 @@ async def _change(ask: Ask, values: dict[str, Any], output: Output) -> Any:
         if not given & {"group", "of"}:
             raise UsageError("--all needs --of, with a kind or an entity")
         await change.find()
+        await change.confirm()
         return await change.run()
     if given & _RELATIONS:
         raise UsageError("a change with --parent or --waits-for needs --group or --all")
