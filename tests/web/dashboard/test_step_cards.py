@@ -17,7 +17,7 @@ async def test_a_stuck_task_has_its_error_file_and_line(sim):
     await sim.skip(1000)
     for key in ({}, {"key": "k"}):
         text = " ".join((await Page(saga.node).cards(entities="order", **key)).values())
-        assert ("NameError: typo, at " if key else "NameError, at ") in text
+        assert "NameError: typo, at " in text
         assert "test_stuck_tasks.py:" in text
 
 
