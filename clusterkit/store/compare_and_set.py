@@ -56,16 +56,36 @@ class Save(NamedTuple):
     rows: Mapping[CommitStatement, Sequence[Row]] | None = None
 
 
+_COLUMNS: Final = (
+    ":kinds::text[]",
+    ":keys::text[]",
+    ":versions::bigint[]",
+    ":stamps::bigint[]",
+    ":values::bytea[]",
+    ":nulls::boolean[]",
+    ":keeps::boolean[]",
+)
+
+# How the statement finds its saves, and the one that meets a row. A lone save needs no
+# table and no search, which take a fifth of the server's time.
+_IN_BATCH: Final = {
+    "<saves>": f"materialized (select * from unnest({', '.join(_COLUMNS)}))",  # noqa: S608
+    "<keeps>": "excluded.stamp in (select stamp from saves where keeps)",
+    "<is_expected>": "(excluded.stamp, kept.version) in (select stamp, version from saves)",
+}
+_ALONE: Final = {
+    "<saves>": f"(select {', '.join(f'({column})[1]' for column in _COLUMNS)})",
+    "<keeps>": "(:keeps::boolean[])[1]",
+    "<is_expected>": "kept.version = (:versions::bigint[])[1]",
+}
+
 # One pass locks the rows in the order of their keys, so two batches do not deadlock. It
 # also locks the row of a retry: only a commit that has written waits for the standby.
 _POSTGRES_SAVE: Final = f"""
-with saves as materialized (
-  select * from unnest(:kinds::text[], :keys::text[], :versions::bigint[],
-    :stamps::bigint[], :values::bytea[], :nulls::boolean[], :keeps::boolean[])
-    n (kind, key, version, stamp, data, is_null, keeps)),
+with saves (kind, key, version, stamp, data, is_null, keeps) as <saves>,
 won as (
   insert into ck_state as kept (kind, key, version, stamp, value)
-  select kind, key, greatest(version + 1, {{wall}}), stamp,
+  select kind, key, greatest(version, {{wall}} - 1) + 1, stamp,
     case when not is_null then data end
   from saves where coalesce(
     (select found.version = saves.version or found.stamp = saves.stamp
@@ -73,9 +93,8 @@ won as (
     version = 0 or (version < 0 and {{wall}} + version < {KEPT_US}))
   order by kind, key, saves.version
   on conflict (kind, key) do update set version = excluded.version, stamp = excluded.stamp,
-    value = case when excluded.stamp in (select stamp from saves where keeps)
-      then kept.value else excluded.value end
-  where (excluded.stamp, kept.version) in (select stamp, version from saves)
+    value = case when <keeps> then kept.value else excluded.value end
+  where <is_expected>
   returning kind, key, stamp, version)"""  # noqa: S608
 
 _POSTGRES_STAMPS: Final = """
@@ -122,37 +141,51 @@ def holds(expected: int, found: int | None, now: int) -> bool:
     return expected == 0 or (expected < 0 and now + expected < KEPT_US)
 
 
-def save_all(saves: Sequence[Save], transaction: Transaction) -> dict[int, int]:
-    """Return the new versions of the saves that took effect now, by their stamps.
+class SaveBatch:
+    """Saves that share a statement, which is built once however often it runs.
 
     Of the saves with one kind and key, no two may have the same version, and only one a
-    version below 1. `find_saved` finds those that an earlier attempt has written.
+    version below 1.
     """
-    if transaction.dialect.engine == "sqlite":
-        return _save_in_sqlite(saves, transaction)
-    kinds, keys, versions, stamps, values, keeps, _ = zip(*saves, strict=True)
-    statements = _rows_by_statement((save, (save.stamp,)) for save in saves)
-    arrays = {
-        k: v for one, rows in statements.items() for k, v in one.arrays(rows).items()
-    }
-    saved = transaction.execute(
-        _postgres_save(tuple(statements)),
-        kinds=kinds,
-        keys=keys,
-        versions=versions,
-        stamps=stamps,
-        values=tuple([value or b"" for value in values]),
-        nulls=tuple([value is None for value in values]),
-        keeps=keeps,
-        **arrays,
-    )
-    return dict(saved)
+
+    __slots__ = ("_saves", "_statement")
+
+    def __init__(self, saves: Sequence[Save]) -> None:
+        self._saves = saves
+        self._statement: tuple[str, dict[str, Row]] | None = None
+
+    def run(self, transaction: Transaction) -> dict[int, int]:
+        """Return the new versions of the saves that took effect now, by their stamps.
+
+        `find_saved` finds those that an earlier attempt has written.
+        """
+        if transaction.dialect.engine == "sqlite":
+            return _save_in_sqlite(self._saves, transaction)
+        template, columns = self._statement = self._statement or self._build()
+        return dict(transaction.execute(template, **columns))
+
+    def _build(self) -> tuple[str, dict[str, Row]]:
+        saves = self._saves
+        kinds, keys, versions, stamps, values, keeps, _ = zip(*saves, strict=True)
+        columns = {
+            "kinds": kinds,
+            "keys": keys,
+            "versions": versions,
+            "stamps": stamps,
+            "values": tuple([value or b"" for value in values]),
+            "nulls": tuple([value is None for value in values]),
+            "keeps": keeps,
+        }
+        statements = _rows_by_statement([(save, (save.stamp,)) for save in saves])
+        for statement, rows in statements.items():
+            columns.update(statement.arrays(rows))
+        return _postgres_save(tuple(statements), is_alone=len(saves) == 1), columns
 
 
 def find_saved(saves: Sequence[Save], transaction: Transaction) -> dict[int, int]:
     """Return the versions of the rows that have the stamps of these saves, by stamp."""
     if transaction.dialect.engine == "sqlite":
-        return {}  # `save_all` has read the stamps, and counts these saves as its own
+        return {}  # `SaveBatch` has read the stamps, and counts these saves as its own
     kinds, keys, _, stamps, *_ = zip(*saves, strict=True)
     found = transaction.execute(_POSTGRES_STAMPS, kinds=kinds, keys=keys, stamps=stamps)
     return dict(found)
@@ -165,7 +198,7 @@ def save_with(
     kind, key, stamp = save.kind, save.key, save.stamp
     if earlier := transaction.execute(_SAVED, kind=kind, key=key, stamp=stamp):
         return int(earlier[0][0])
-    version = save_all([save], transaction).get(stamp)
+    version = SaveBatch([save]).run(transaction).get(stamp)
     if version is None:  # an earlier attempt may have committed meanwhile
         return find_saved([save], transaction).get(stamp)
     also(transaction)
@@ -183,19 +216,24 @@ def _rows_by_statement(
                 listed = found.setdefault(statement, [])
                 for row in statement.distinct(rows):
                     listed.append(owner + row)
+    if len(found) <= 1:
+        return found
     return dict(sorted(found.items(), key=lambda item: item[0].name))
 
 
 @lru_cache(maxsize=256)
-def _postgres_save(statements: tuple[CommitStatement, ...]) -> str:
+def _postgres_save(statements: tuple[CommitStatement, ...], *, is_alone: bool) -> str:
     """Return the SQL. The server runs its final query first, and then the statements."""
+    save = _POSTGRES_SAVE
+    for placeholder, text in (_ALONE if is_alone else _IN_BATCH).items():
+        save = save.replace(placeholder, text)
     locks = sorted({statement.lock for statement in statements if statement.lock})
     clauses = [f"locked_{n} as materialized ({lock})" for n, lock in enumerate(locks)]
     clauses += [f"part_{one.name} as ({one.postgres})" for one in statements]
     waits = [f"(select count(*) from locked_{n}) >= 0" for n in range(len(locks))]  # noqa: S608
     where = f" where {' and '.join(waits)}" if waits else ""
     query = f"select stamp, version from won{where}"  # noqa: S608
-    return ",\n".join([_POSTGRES_SAVE, *clauses]) + f"\n{query}"
+    return ",\n".join([save, *clauses]) + f"\n{query}"
 
 
 def _save_in_sqlite(saves: Sequence[Save], transaction: Transaction) -> dict[int, int]:

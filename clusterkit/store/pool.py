@@ -109,7 +109,8 @@ class Pool:
         self._busy: dict[Attempt, Connection] = {}
         self._last_used: dict[Mode, Connection] = {}
         self._exchanges: dict[Attempt, Exchange] = {}  # those that the loop waits for
-        self._changed = threading.Condition()
+        self._lock = threading.RLock()
+        self._changed = threading.Condition(self._lock)
         self._reaper: threading.Thread | None = None
         self._closing = threading.Event()
         self._process = os.getpid()
@@ -161,12 +162,12 @@ class Pool:
             )
 
     def _sever(self, attempt: Attempt) -> None:
-        with self._changed:
+        with self._lock:
             if attempt in self._busy:
                 self._busy[attempt].sever()
 
     def _take(self, attempt: Attempt, mode: Mode) -> Connection:
-        with self._changed:
+        with self._lock:
             self._start_reaper()
             now, place = time.monotonic(), -1
             if self._busy:
@@ -238,13 +239,14 @@ class Pool:
             self._give_back(attempt, has_failed=has_failed)
 
     def _give_back(self, attempt: Attempt, *, has_failed: bool) -> None:
-        with self._changed:
+        with self._lock:
             # If the server is full, the retry has to get a connection that is open.
             place = 0 if has_failed else len(self._idle)
             if has_failed:
                 self._last_used.clear()
             self._idle.insert(place, (self._busy.pop(attempt), time.monotonic()))
-            self._changed.notify()
+            if self._closing.is_set():
+                self._changed.notify()
 
     def _start_reaper(self) -> None:
         if self._reaper is None and self._linger is not None:
@@ -262,7 +264,7 @@ class Pool:
         while not self._closing.wait(SPARE / 4):
             for exchange in self._exchanges.copy().values():
                 exchange.stop_if_slow()
-            with self._changed:
+            with self._lock:
                 if not self._idle and not self._busy:
                     self._reaper = None
                     return
@@ -281,7 +283,7 @@ class Pool:
 
     def _close(self) -> None:
         self._closing.set()
-        with self._changed:
+        with self._lock:
             self._changed.wait_for(lambda: not self._busy)
             idle, self._idle, reaper = self._idle, [], self._reaper
         for connection, _ in idle:

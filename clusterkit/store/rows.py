@@ -23,8 +23,8 @@ from clusterkit.names import key_text
 from clusterkit.store.batch import BatchQueue
 from clusterkit.store.compare_and_set import (
     Save,
+    SaveBatch,
     find_saved,
-    save_all,
     save_with,
     stamp_for,
 )
@@ -147,7 +147,7 @@ class Rows:
             first.setdefault((save.kind, save.key, max(save.version, 0)), save)
         tried = list(first.values())
         saved, in_doubt = await self._database.request(
-            OneStatement(save_all, tried), "save"
+            OneStatement(SaveBatch(tried).run), "save"
         )
         doubtful = [save for save in tried if in_doubt and save.stamp not in saved]
         if doubtful:

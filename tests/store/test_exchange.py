@@ -8,7 +8,7 @@ import trio
 
 from clusterkit.errors import StoreDown, StoreError
 from clusterkit.store.engine import OneStatement
-from clusterkit.store.postgres import exchange
+from clusterkit.store.postgres import exchange, plans
 from tests.store.nodes import node_with
 
 LOCKED = "select nextval('{}') from pg_advisory_xact_lock(31)"
@@ -126,3 +126,56 @@ async def test_a_kept_plan_returns_the_rows_of_its_columns(database, size):
     for word in ("first", "", "NULL"):
         rows = await database.read(query, a=(word,) * size, b=(b"\0",) * size)
         assert rows == [(word, b"\0", n + 1, size) for n in range(size)]
+
+
+async def test_rows_do_not_hide_an_error_of_the_commit(database, postgres):
+    name = postgres.fresh_name()
+    postgres.execute(f"create table {name} (n bigint unique initially deferred)")
+    insert = f"insert into {name} select * from unnest(:n::bigint[]) returning n"
+    for _ in range(2):
+        with pytest.raises(StoreError, match="duplicate key"):
+            await database.request(OneStatement(run, insert, n=(1, 1)), "save")
+
+
+async def test_prepared_statements_are_bounded_and_outlast_a_rollback(
+    database, monkeypatch
+):
+    monkeypatch.setattr(plans, "MAX_PREPARED", 3)
+    monkeypatch.setattr(plans, "MAX_AGE", 600)
+    query = "select (:n::bigint[])[1] % {}, count(*) from pg_prepared_statements"
+    for n in [2, 2, 2, 3, 4, 5, 6, 2]:
+        [(rest, prepared)] = await database.read(query.format(n), n=(7,))
+        assert (rest, prepared <= 3) == (7 % n, True)
+        with pytest.raises(StoreError, match="nowhere"):
+            await database.transact(partial(run, "select nowhere(:n::text[])", n=("",)))
+    assert database.retries == 0
+
+
+async def test_columns_by_index_leave_the_session_as_it_was(database):
+    query = "select 1 / (:n::bigint[])[1], current_setting('enable_seqscan')"
+
+    def by_index(n):
+        return database.request(lambda t: t.execute_by_index(query, n=(n,)), "read")
+
+    for _ in range(2):
+        assert (await by_index(1))[0] == [(1, "off")]
+        with pytest.raises(StoreError, match="division by zero"):
+            await by_index(0)
+        assert await database.read(query, n=(1,)) == [(1, "on")]
+    assert database.retries == 0
+
+
+async def test_a_read_by_index_whose_connection_ends_is_repeated(database, sequence):
+    query = f"""select case when nextval('{sequence}') = (:n::bigint[])[1]
+        then pg_terminate_backend(pg_backend_pid()) end"""
+    rows, _ = await database.request(
+        lambda t: t.execute_by_index(query, n=(1,)), "read"
+    )
+    assert (rows, database.retries) == ([(None,)], 1)
+
+
+async def test_a_value_larger_than_the_buffers_goes_there_and_back(database):
+    value = bytes(range(256)) * 30_000
+    work = OneStatement(run, "select (:a::bytea[])[1]", a=(value,))
+    for _ in range(2):
+        assert (await database.request(work, "read"))[0][0] == [(value,)]

@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from clusterkit.errors import StoreDown, StoreFull
-from clusterkit.store.compare_and_set import Save, find_saved, save_all
+from clusterkit.store.compare_and_set import Save, SaveBatch, find_saved
 from tests.store.nodes import ROUNDS, node_with, together
 from tests.waiting import until
 
@@ -85,7 +85,7 @@ async def test_a_repeated_batch_gets_the_same_versions(store_url):
         saves = [Save("k", "old", version, 1, None), Save("k", "new", 0, 2, b"\1")]
         run = partial(
             node.store.database().transact,
-            lambda t: save_all(saves, t) | find_saved(saves, t),
+            lambda t: SaveBatch(saves).run(t) | find_saved(saves, t),
         )
         first = await run()
         assert (len(first), await run()) == (2, first)

@@ -18,6 +18,7 @@ import trio
 from clusterkit.entities.durable.tables import KEEP, Commit
 from clusterkit.errors import StoreDown, StoreError, StoreReadOnly
 from clusterkit.store.batch import BATCH, BATCH_BYTES, BatchLimit
+from clusterkit.trio_internals import park, unpark
 
 if TYPE_CHECKING:
     from clusterkit.entities.durable.output_gate import CommitGroup, OutputGate
@@ -30,18 +31,19 @@ class _GateQueue:
     def __init__(self) -> None:
         self.gates: dict[OutputGate, None] = {}
         self.taken = 0  # by the batch that is under way
-        self._idle = trio.lowlevel.ParkingLot()
+        self._task: trio.lowlevel.Task | None = None
 
     def add(self, gate: OutputGate) -> None:
         self.gates[gate] = None
-        if self._idle:
-            self._idle.unpark()
+        if self._task is not None:
+            unpark(self._task, self)
 
     async def next_gates(self, most: int) -> list[OutputGate]:
         """Wait for gates, and return those that fit into a batch; they stay queued."""
         self.taken = 0
         while not self.gates:
-            await self._idle.park()
+            self._task = trio.lowlevel.current_task()
+            await park(self._task, self)
         self.taken = min(len(self.gates), most)
         return list(islice(self.gates, most))
 

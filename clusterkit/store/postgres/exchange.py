@@ -17,7 +17,6 @@ from psycopg.waiting import Ready, Wait
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from psycopg import Cursor
     from psycopg.abc import PQGen
 
     from clusterkit.store.engine import Row
@@ -32,15 +31,12 @@ class Exchange:
 
     Args:
         session: Returns this statement's rows for the next one that it is given.
-        cursor: Gets the result.
-        steps: psycopg's generator, which has not begun.
+        steps: The generator of `Plans.run`, which has not begun.
     """
 
-    def __init__(
-        self, session: Session, cursor: Cursor[Row], steps: PQGen[Any]
-    ) -> None:
+    def __init__(self, session: Session, steps: PQGen[list[Row]]) -> None:
         self._session = session
-        self._cursor = cursor
+        self._rows: list[Row] = []
         self._steps = steps
         self._wanted: Wait | None = None
         self._error: Exception | None = None
@@ -78,11 +74,11 @@ class Exchange:
             else:
                 self._step(self._steps.send, ready)
 
-    def result(self) -> Cursor[Row]:
-        """Return the cursor, or raise the statement's error."""
+    def result(self) -> list[Row]:
+        """Return the rows, or raise the statement's error."""
         if self._error is not None:
             raise self._error
-        return self._cursor
+        return self._rows
 
     def close(self) -> None:
         """Let the session run statements again."""
@@ -96,7 +92,7 @@ class Exchange:
         self._wanted, self._since = None, time.monotonic()
         try:
             self._wanted = resume(value)
-        except StopIteration:  # the cursor has the result
-            pass
+        except StopIteration as end:
+            self._rows = end.value
         except Exception as error:  # noqa: BLE001 - `result` raises it
             self._error = error

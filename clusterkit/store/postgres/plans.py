@@ -1,21 +1,32 @@
-"""`Plans`: lets the server keep its plans for the statements of small batches.
+"""`Plans`: runs the statements of batches through libpq, and keeps the plans of small ones.
 
-Planning takes most of the server's time for such a batch. But a plan that was made for a
+Planning takes most of the server's time for a small batch. But a plan that was made for a
 small table is slow for a large one, so a plan is kept only for a moment.
 
 This saves two thirds of the server's time for a single save. It is off behind a pooler.
+psycopg must prepare nothing in the same session: after a rollback it would deallocate all.
 """
 
 from __future__ import annotations
 
-import re
 import time
-from functools import lru_cache
+from itertools import count
 from math import inf
 from typing import TYPE_CHECKING, Any, Final
 
+import psycopg
+from psycopg.adapt import Transformer
+from psycopg.errors import error_from_result
+from psycopg.pq import ConnStatus, ExecStatus, Format
+from psycopg.waiting import Ready, Wait
+
+from clusterkit.store.postgres.columns import statement_for
+
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from psycopg.abc import PQGen
+    from psycopg.pq.abc import PGresult
+
+    from clusterkit.store.engine import Row
 
 MAX_AGE: Final = 1.0
 """Seconds for which a plan is used."""
@@ -23,51 +34,107 @@ MAX_AGE: Final = 1.0
 MAX_ROWS: Final = 64
 """Most rows of a small batch. The server plans for about ten."""
 
-_COLUMN: Final = re.compile(r"%\(\w+\)b::\w+\[\]")
-_UNNEST: Final = re.compile(
-    rf"unnest\(((?:{_COLUMN.pattern},?\s*)+)\)(\s+with ordinality)?(?=\s+(as )?\w+ \()"
-)
+MAX_PREPARED: Final = 100
+"""Most prepared statements of a session."""
+
+_BINARY: Final = Format.BINARY.value
+_SUCCESS: Final = (ExecStatus.TUPLES_OK.value, ExecStatus.COMMAND_OK.value)
 
 
 class Plans:
-    """The plans of one session that has a backend to itself.
+    """The plans of one session that has a backend to itself."""
 
-    Args:
-        execute: Runs a statement in that session.
-    """
-
-    def __init__(self, execute: Callable[[str], object]) -> None:
-        self._execute = execute
+    def __init__(self, session: psycopg.Connection[Row]) -> None:
+        self._pgconn = session.pgconn
+        self._loader = Transformer(session)
+        self._names: dict[bytes, bytes] = {}
+        self._numbers = count()
         self._used = self._renewed = -inf
 
-    def to_prepare(self, text: str, parameters: dict[str, Any]) -> str | None:
-        """Return the text to run as a prepared statement; None if it is not worth it."""
-        columns = parameters.values()
-        if {*map(type, columns)} != {tuple} or (
-            rows := max(map(len, columns))
-        ) > MAX_ROWS:
-            return None
-        before, self._used = self._used, time.monotonic()
-        if self._used - before > MAX_AGE:  # the plan would serve only once
-            return None
-        if self._used - self._renewed > MAX_AGE:
-            self._execute("discard plans")
-            self._renewed = self._used
-        return _for_one_row(text) if rows == 1 else _without_sizes(text)
+    def run(
+        self, text: str, columns: dict[str, Any], first: bytes = b""
+    ) -> PQGen[list[Row]]:
+        """Run a statement and return its rows. It never blocks, but yields what it needs.
+
+        The query `first` runs before it, in the same round trip and transaction.
+        """
+        pgconn, is_kept, name = self._pgconn, False, None
+        size = max(map(len, columns.values()), default=0)
+        if size <= MAX_ROWS:
+            before, self._used = self._used, time.monotonic()
+            is_kept = self._used - before <= MAX_AGE  # or it would serve only once
+        statement = statement_for(text, is_one_row=size == 1, is_kept=is_kept)
+        sql, _, formats = statement
+        values = statement.values(columns)
+        if is_kept:
+            if self._used - self._renewed > MAX_AGE:
+                yield from self._command(b"discard plans")
+                self._renewed = self._used
+            name = self._names.get(sql) or (yield from self._prepare(sql))
+        if first:
+            pgconn.enter_pipeline_mode()
+            pgconn.send_query_params(first, None)
+        if name is None:
+            pgconn.send_query_params(sql, values, None, formats, _BINARY)
+        else:
+            pgconn.send_query_prepared(name, values, formats, _BINARY)
+        result = _last((yield from self._end_pipeline() if first else self._results()))
+        self._loader.set_pgresult(result)
+        rows = self._loader.load_rows(0, result.ntuples, tuple)
+        result.clear()
+        return rows
+
+    def _command(self, sql: bytes) -> PQGen[None]:
+        self._pgconn.send_query(sql)
+        _last((yield from self._results()))
+
+    def _prepare(self, sql: bytes) -> PQGen[bytes]:
+        if len(self._names) >= MAX_PREPARED:
+            self._names.clear()
+            yield from self._command(b"deallocate all")
+        name = b"clusterkit_%d" % next(self._numbers)
+        self._pgconn.send_prepare(name, sql)
+        _last((yield from self._results()))
+        self._names[sql] = name
+        return name
+
+    def _end_pipeline(self) -> PQGen[list[PGresult]]:
+        self._pgconn.pipeline_sync()
+        results: list[PGresult] = []
+        while self._pgconn.status == ConnStatus.OK:
+            results += yield from self._results()
+            if results[-1].status == ExecStatus.PIPELINE_SYNC:
+                self._pgconn.exit_pipeline_mode()
+                return results[:-1]
+        raise psycopg.OperationalError("the connection has ended")
+
+    def _results(self) -> PQGen[list[PGresult]]:
+        """Send the rest of a command, and read all of its answer.
+
+        The commit comes after the rows, so an error or a warning may follow them.
+        """
+        pgconn = self._pgconn
+        results: list[PGresult] = []
+        while pgconn.flush():
+            if (yield Wait.RW) & Ready.R:
+                pgconn.consume_input()
+        try:
+            while True:
+                while pgconn.is_busy():
+                    yield Wait.R
+                    pgconn.consume_input()
+                if (result := pgconn.get_result()) is None:
+                    return results
+                results.append(result)
+        except psycopg.OperationalError:
+            if results:  # the server may have said why it ends the connection
+                _last(results)
+            raise
 
 
-@lru_cache(maxsize=256)
-def _for_one_row(text: str) -> str:
-    """Select the one item of each column, since `unnest` sets up a table for each."""
-
-    def row(found: re.Match[str]) -> str:
-        items = _COLUMN.sub(r"(\g<0>)[1]", found[1])
-        return f"(select {items}{', 1::bigint' if found[2] else ''} offset 0)"
-
-    return _without_sizes(_UNNEST.sub(row, text))
-
-
-@lru_cache(maxsize=256)
-def _without_sizes(text: str) -> str:
-    """Hide the columns from the planner, which would otherwise plan for each batch."""
-    return re.sub(rf"{_COLUMN.pattern}(?!\)\[1\])", r"(select \g<0>)", text)
+def _last(results: list[PGresult]) -> PGresult:
+    """Return the last result, or raise the first error."""
+    for result in results:
+        if result.status not in _SUCCESS:
+            raise error_from_result(result)
+    return results[-1]

@@ -10,19 +10,15 @@ import os
 import secrets
 import select
 import socket
-import sys
 import threading
 import time
 from contextlib import suppress
 from functools import partial
-from struct import Struct, pack
-from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import psycopg
 import trio
-from psycopg.adapt import Dumper
-from psycopg.postgres import types
-from psycopg.pq import Format, TransactionStatus
+from psycopg.pq import TransactionStatus
 from psycopg.types.numeric import (
     Int8BinaryDumper,
     Int8Dumper,
@@ -40,13 +36,13 @@ from clusterkit.store.engine import (
     Unavailable,
     unfit_psycopg,
 )
+from clusterkit.store.postgres.columns import ColumnDumper, are_columns
 from clusterkit.store.postgres.exchange import Exchange
 from clusterkit.store.postgres.plans import Plans
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from psycopg import Cursor
     from psycopg.abc import Buffer, PQGen
 
     from clusterkit.store.dialect import Dialect
@@ -92,58 +88,6 @@ class _Held(Exception):
 
 def _hold(text: str, parameters: dict[str, Any]) -> list[Row]:
     raise _Held(text, parameters)
-
-
-def _in_sequence(statements: list[PQGen[Any]]) -> PQGen[None]:
-    """`Plans` may put a statement of its own first."""
-    for steps in statements:
-        yield from steps
-
-
-# An array's dimensions, whether it has nulls, its items' type and number, its first index.
-_HEADER: Final = Struct(">iiIii")
-_LENGTH: Final = Struct(">i").pack
-_NAMES: Final = {bool: "bool", int: "int8", str: "text", bytes: "bytea"}
-_OIDS: Final = {cls: types[name].oid for cls, name in _NAMES.items()}
-_FIXED: Final = {bool: ("i?", 1), int: ("iq", 8)}
-_ONE: Final = {cls: _HEADER.pack(1, 0, oid, 1, 1) for cls, oid in _OIDS.items()}
-_AS_BYTES: Final[dict[type, Any]] = {
-    bool: Struct("?").pack,
-    int: Struct(">q").pack,
-    str: str.encode,
-    bytes: bytes,
-}
-
-
-class _ColumnDumper(Dumper):
-    """Writes a tuple whose items all have one type: `bool`, `int`, `str` or `bytes`.
-
-    psycopg's own dumper of arrays allows for any nesting, type and null. In a batch of
-    saves that took most of the node's time. The parameter has no type of its own, so the
-    statement must cast it.
-    """
-
-    format = Format.BINARY
-
-    def dump(self, obj: tuple[Any, ...]) -> bytes:
-        """Return the array in PostgreSQL's binary form."""
-        size, cls = len(obj), type(obj[0])
-        if size == 1 and cls in _ONE:
-            item: bytes = _AS_BYTES[cls](obj[0])
-            return _ONE[cls] + _LENGTH(len(item)) + item
-        if cls not in _OIDS:
-            cls = next(base for base in _OIDS if issubclass(cls, base))
-        header = _HEADER.pack(1, 0, _OIDS[cls], size, 1)
-        if cls in _FIXED:
-            code, length = _FIXED[cls]
-            fields: list[Any] = [length] * (2 * size)
-            fields[1::2] = obj
-            return header + pack(f">{code * size}", *fields)
-        items = list(map(str.encode, obj)) if cls is str else obj
-        fields = [header] * (2 * size + 1)
-        fields[1::2] = map(_LENGTH, map(len, items))
-        fields[2::2] = items
-        return b"".join(fields)
 
 
 class _WholeNumber(NumericBinaryLoader):
@@ -199,9 +143,9 @@ class Session(psycopg.Connection["Row"]):
         self.is_pooled = False
         self.attempt = Attempt()
         self.begun: Exchange | None = None
-        self._held: list[PQGen[Any]] | None = None
         self.silent_since: float | None = None
         self._socket: socket.socket | None = None
+        self._poll = select.poll()
         self._socket_lock = threading.Lock()
         self._is_unreplicated = False
         self._has_waited = False
@@ -222,11 +166,7 @@ class Session(psycopg.Connection["Row"]):
     def is_readable(self) -> bool:
         """Whether bytes or the end of the connection have arrived."""
         with self._socket_lock:
-            if self._socket is None:
-                return True
-            poll = select.poll()
-            poll.register(self._socket, select.POLLIN)
-            return bool(poll.poll(0))
+            return self._socket is None or bool(self._poll.poll(0))
 
     async def wait_readable(self) -> None:
         """Wait in the node's thread until `is_readable`."""
@@ -244,8 +184,12 @@ class Session(psycopg.Connection["Row"]):
 
     def rows(self, text: str, parameters: dict[str, Any] | None = None) -> list[Row]:
         """Run statements, and return the rows of the first."""
-        begun = self.begun
-        cursor = self._start(text, parameters) if begun is None else begun.result()
+        if self.begun is not None:
+            return self.begun.result()
+        if self._plans and parameters and are_columns(parameters):
+            return self.wait(self._plans.run(text, parameters))
+        # As text a value has twice its bytes. Only a single statement can be binary.
+        cursor = self.execute(text, parameters, binary=bool(parameters))
         return [] if cursor.rownumber is None else cursor.fetchall()
 
     def exchange(
@@ -264,21 +208,22 @@ class Session(psycopg.Connection["Row"]):
             text, parameters = held.args
         else:
             return None
-        steps = self._held = []
-        try:
-            cursor = self._start(text, parameters)
-        finally:
-            self._held = None
+        if not are_columns(parameters):
+            return None
         if mode == "save":
             attempt.before_commit()
-        self.attempt, self.begun = attempt, Exchange(self, cursor, _in_sequence(steps))
+        self.attempt = attempt
+        self.begun = Exchange(self, self._plans.run(text, parameters))
         return self.begun
 
     def rows_by_index(self, text: str, parameters: dict[str, Any]) -> list[Row]:
         """Run a statement, with other scans off for the rest of its transaction."""
+        first = f"select {BY_INDEX}"
+        if self._plans and parameters and are_columns(parameters):
+            return self.wait(self._plans.run(text, parameters, first.encode()))
         with self.pipeline():  # one round trip, and without `begin` one transaction
-            self.execute(f"select {BY_INDEX}")
-            cursor = self._start(text, parameters)
+            self.execute(first)
+            cursor = self.execute(text, parameters, binary=bool(parameters))
         return [] if cursor.rownumber is None else cursor.fetchall()
 
     def begin(self) -> None:
@@ -324,9 +269,6 @@ class Session(psycopg.Connection["Row"]):
 
         psycopg does all its waiting here, but does not document that; `_greet` checks it.
         """
-        if self._held is not None:
-            self._held.append(gen)
-            return cast("R", None)
         self._has_waited = True
         try:
             wanted = next(gen)
@@ -355,24 +297,17 @@ class Session(psycopg.Connection["Row"]):
                 self._socket.close()
             self._socket = None
 
-    def _start(self, text: str, parameters: dict[str, Any] | None) -> Cursor[Row]:
-        plans = self._plans
-        if plans and parameters and (prepared := plans.to_prepare(text, parameters)):
-            # A cursor keeps its converters for as long as its statement stays the same.
-            return self._repeater.execute(prepared, parameters, prepare=True)
-        # As text a value has twice its bytes. Only a single statement can be binary.
-        return self.execute(text, parameters, binary=bool(parameters))
-
     def _greet(self, timeout: float) -> None:
         # A duplicate, because libpq may close its descriptor at any time.
         self._socket = socket.socket(fileno=os.dup(self.fileno()))
+        self._poll.register(self._socket, select.POLLIN)
         self._descriptor = Descriptor(self.fileno())
         keep_from_children(self._socket)
         keep_from_children(self._descriptor)
         # Integers as in SQLite: parameters have 64 bits, and a sum is an `int`.
         self.adapters.register_dumper(int, Int8Dumper)
         self.adapters.register_dumper(int, Int8BinaryDumper)
-        self.adapters.register_dumper(tuple, _ColumnDumper)
+        self.adapters.register_dumper(tuple, ColumnDumper)
         self.adapters.register_loader("numeric", IntLoader)
         self.adapters.register_loader("numeric", _WholeNumber)
         self.add_notice_handler(self._note_warning)
@@ -393,9 +328,7 @@ class Session(psycopg.Connection["Row"]):
         self._check_state(is_standby=is_standby, is_read_only=is_read_only)
         self._read_timeline()
         if not self.is_pooled:
-            self.prepare_threshold = sys.maxsize  # only on request
-            self._plans = Plans(self.execute)
-            self._repeater = self.cursor(binary=True)
+            self._plans = Plans(self)
 
     def _read_timeline(self) -> None:
         try:
