@@ -25,7 +25,7 @@ from clusterkit.aio.client import AioClient
 from clusterkit.aio.node import AioNode
 from clusterkit.aio.web.statuses import refuse
 from clusterkit.errors import ConfigError
-from clusterkit.names import entity_name, key_text
+from clusterkit.names import key_text
 from clusterkit.runtime.addressing import kind_and_key
 
 if TYPE_CHECKING:
@@ -96,27 +96,25 @@ def entity(
     Raises:
         ConfigError: The class is not an `Entity` with a kind, or `key` is no dependency.
     """
-    kind, _ = kind_and_key(cls, "")
+    kind_and_key(cls, "")
     if key is not None and param != "key":
         raise ConfigError(f"give {cls.__name__} either param= or key=, not both")
 
     async def find(connection: HTTPConnection, **solved: object) -> ActorRef[K]:
-        node = await _node(connection)
+        node: AioNode | AioClient = await _node(connection)
         if key is not None:
             text = _result_of("key", solved)
-        elif param in connection.path_params:
-            text = str(connection.path_params[param])
+        elif param in (path := connection.path_params):
+            text = str(path[param])
         else:
             raise ConfigError(
                 f"the route has no {{{param}}} for the key of {cls.__name__}; add it to "
                 f"the path, or give web.entity({cls.__name__}) a param= or key="
             )
         try:
-            entity_name(kind, text)
+            return node.entity(cls, text)
         except ConfigError as error:
             await refuse(connection, str(error))
-        ref: ActorRef[K] = node.entity(cls, text)
-        return ref
 
     _declare(find, param, {"key": key})
     return find

@@ -95,7 +95,8 @@ def digests_of(
             f"a call with an idempotency key needs arguments that can be sent: {error}"
         ) from None
     what = _joined(b"l", (b"v", pack(header.event), b"v", pack(header.is_post)))
-    return Digests(_hash(what + whole), _hash(what + given))
+    digest = _hash(what + whole)
+    return Digests(digest, digest if given == whole else _hash(what + given))
 
 
 def _hash(form: bytes) -> bytes:
