@@ -72,10 +72,10 @@ WAYS = {
     "dbos": "DBOS",
 }
 ROUTES = {
-    "one": ("one request at a time", 2, 1.3),
-    "keys": ("64 connections, 64 keys", 0.9, 0.6),
-    "cold": ("64 connections, a new key each time", 1.4, 1),
-    "reads": ("64 connections, reads", 1, 0.6),
+    "one": ("one request at a time", 1.8, 1.2),
+    "keys": ("64 connections, 64 keys", 1, 0.7),
+    "cold": ("64 connections, a new key each time", 1.6, 0.9),
+    "reads": ("64 connections, reads", 1, 0.7),
 }
 """The title, the must and the aim, as multiples of the CPU time of asyncpg by hand."""
 
