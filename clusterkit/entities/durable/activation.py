@@ -9,6 +9,8 @@ entity stops. It stops only after all its turns are confirmed or have failed.
 
 from __future__ import annotations
 
+import weakref
+from copy import copy
 from functools import partial
 from typing import TYPE_CHECKING, Any, ClassVar, TypeVar, cast as typed
 
@@ -86,6 +88,7 @@ class DurableActivation(Activation):
     """
 
     __slots__ = (
+        "__weakref__",
         "answers",
         "deleting",
         "durables",
@@ -569,6 +572,9 @@ class DurableActivation(Activation):
             del self.kept
         if self.is_loaded:
             del self.answers
+        if self.state == "gone":  # leave no cycle; a holder of the old gate keeps both
+            self.gate = copy(self.gate)
+            self.gate.activation = weakref.proxy(self)
 
 
 class _GatedCaller(Caller):

@@ -12,7 +12,7 @@ import trio
 from clusterkit import StepFailed
 from clusterkit.entities.handover import drain
 
-from .sagas import Saga, on_both_loops, once
+from .sagas import IDLE, Saga, on_both_loops, once
 
 
 class Request:
@@ -90,3 +90,17 @@ async def test_a_shutdown_stops_few_sagas_at_once_while_it_has_time(
     assert saga.store.execute("select count(*), max(unfinished) from ck_task") == [
         (90, 0)
     ]
+
+
+@on_both_loops
+@pytest.mark.parametrize("rest", [None, 0.1, 3600], ids=["no saga", "ended", "parked"])
+@once
+async def test_an_entity_that_has_stopped_leaves_no_cycle(sim, loop, rest):
+    saga = Saga(lambda _, run: run.sleep("rest", rest), loop, is_saga=True)
+    await saga.start(sim, begins=rest is not None)
+    await saga.call("add", 1)
+    activation = weakref.ref(saga.node._runtime.registry.get("order/k"))
+    await trio.sleep(3 * IDLE)
+    saga.ends.clear()
+    await saga.call("add", 1, key="other")  # loops may keep their latest item
+    assert activation() is None
