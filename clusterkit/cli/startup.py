@@ -23,10 +23,6 @@ from clusterkit.node import early_signals
 INTERRUPTED: Final = 130
 """Exit status after Ctrl-C: 128 + SIGINT, as in shells."""
 
-YOUNG_OBJECTS: Final = 20_000
-"""New objects after which a node collects garbage. Python's 700 or 2,000 let the objects
-of messages under way grow old, and these set off full collections."""
-
 
 def is_the_program() -> bool:
     """Whether this process is `cluster-cli` or `python -m clusterkit`.
@@ -57,12 +53,6 @@ def loaded() -> None:
         gc.enable()
     if signal.getsignal(signal.SIGINT) is _end:
         signal.signal(signal.SIGINT, signal.default_int_handler)
-
-
-def collect_seldom() -> None:
-    """Raise the collector's threshold for a node, before the user's modules may set it."""
-    if PROGRAM and 0 < gc.get_threshold()[0] < YOUNG_OBJECTS:
-        gc.set_threshold(YOUNG_OBJECTS)
 
 
 PROGRAM: Final = is_the_program()

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import errno
-import gc
 from contextlib import asynccontextmanager, contextmanager, nullcontext
 from functools import partial
 from typing import TYPE_CHECKING, Any, NoReturn
@@ -21,11 +20,12 @@ from clusterkit.cli.run.actors import (
     load_middleware,
 )
 from clusterkit.cli.run.factories import Factories
+from clusterkit.cli.run.garbage import Freezer
 from clusterkit.cli.run.http import import_server, operator_secret, served
 from clusterkit.cli.run.log_lines import log_to_stderr
 from clusterkit.cli.run.settings import default_state, made_folder
 from clusterkit.cli.run.worker_settings import port_range_hint
-from clusterkit.cli.startup import collect_seldom
+from clusterkit.cli.startup import PROGRAM
 from clusterkit.cluster.joining.listen_address import chosen_host
 from clusterkit.errors import ClusterError, ConfigError, StateInUse
 from clusterkit.names import Address
@@ -72,7 +72,7 @@ async def run_node(
 async def _run(
     settings: Settings, key: str | None, output: Output, supervision: Supervision | None
 ) -> int:
-    collect_seldom()
+    freezer = Freezer()
     name = require_name(settings)
     worker = None if supervision is None else name
     try:
@@ -91,7 +91,7 @@ async def _run(
         try:
             with collapsed_groups():
                 async with (
-                    _running(options, settings["actors"]) as node,
+                    _running(options, settings["actors"], freezer) as node,
                     served(
                         node,
                         settings["http"],
@@ -115,12 +115,15 @@ async def _run(
 
 @asynccontextmanager
 async def _running(
-    options: dict[str, Any], actors: Mapping[str, str]
+    options: dict[str, Any], actors: Mapping[str, str], freezer: Freezer
 ) -> AsyncIterator[ClusterNode]:
     """Run the node for the length of the block, while its factories are open."""
     async with Factories() as factories:
         given = await factories.options(options, actors)
+        freezer.thaw()  # before the node starts, since a large application takes long
         async with create_cluster(**with_loop_on_demand(given, factories.loop)) as node:
+            if PROGRAM:  # as a system task, it goes on during the shutdown
+                trio.lowlevel.spawn_system_task(freezer.run, node)
             yield node
 
 
@@ -230,12 +233,6 @@ async def _serve(
         # Signals are handled before `ready` is printed, so that a script may send one
         # as soon as it reads the line.
         await nursery.start(node.serve_forever)
-        # Most objects that exist now live until the end. Excluding them from garbage
-        # collections saves a receiver under load a fifth of its time. Objects frozen
-        # at start-up are unfrozen first, so that garbage among them is collected.
-        gc.unfreeze()
-        gc.collect()
-        gc.freeze()
         http = "" if url is None else f" http={url}"
         line = f"ready {node.address} ring={ring}{http}"
         if supervision is None:
