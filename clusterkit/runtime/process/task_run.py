@@ -231,9 +231,9 @@ class Run(TaskRun):
                         raise rest from None
         finally:
             del self.tasks.by_task[self.task]
-            # Both refer to this frame. That cycle would keep the actor in memory until
+            # All refer to this frame. That cycle would keep the actor in memory until
             # the garbage collector runs.
-            rest = self.task = None
+            crash = rest = self.task = None
             if self._cancel_timer is not None:
                 self._cancel_timer.cancel()
         self.outcome = self.outcome or "cancelled"

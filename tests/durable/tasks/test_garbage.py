@@ -104,3 +104,25 @@ async def test_an_entity_that_has_stopped_leaves_no_cycle(sim, loop, rest):
     saga.ends.clear()
     await saga.call("add", 1, key="other")  # loops may keep their latest item
     assert activation() is None
+
+
+@on_both_loops
+@once
+async def test_a_task_that_is_refused_a_step_ends_without_a_cycle(sim, loop):
+    async def script(_, run):
+        try:
+            await saga.sleep(3600)
+        finally:
+            await run.step("late", saga.effect, "late")
+
+    saga = Saga(script, loop)
+    await saga.start(sim)
+    await trio.sleep(1)
+    [run] = map(
+        weakref.ref, saga.node._runtime.registry.get("order/k").tasks.by_task.values()
+    )
+    await saga.call("cancel")
+    await trio.sleep(1)
+    saga.ends.clear()
+    await saga.call("show")
+    assert run() is None

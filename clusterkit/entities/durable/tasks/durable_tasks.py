@@ -347,6 +347,8 @@ class DurableTasks(Tasks):
         """Forget a run, and let the next task of its queue begin."""
         super().finish(run)
         runner, run.steps = runner_of(run), None  # breaks a reference cycle
+        if runner is not None:
+            runner.volatile.timers.clear()  # each cancelled one is in a cycle, too
         if (record := self.records_of_runs.pop(run, None)) is not None:
             is_due = runner and runner.restarts and runner.restarts.is_due
             if restarts := is_due and not self.is_closing:
