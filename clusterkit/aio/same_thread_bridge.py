@@ -2,11 +2,11 @@
 
 No request is queued for another thread: the calling task begins it directly. A call
 that need not wait for room in a mailbox or outbox takes the same fast path as on trio
-(`runtime.fastpath.send`), and its reply resolves a future.
+(`runtime.fastpath.send`), and its reply resolves a future. A call to a durable entity of
+this node has a fast path for its first try (`runtime.fastpath.durable`).
 
-Any other call, such as a durable one, becomes a `bridge.requests.Call`, as it does from
-another thread. That class sends a call and retries it from callbacks, so that no trio
-task has to wait for the reply.
+Any other call becomes a `bridge.requests.Call`, as it does from another thread. That class
+sends a call and retries it from callbacks, so that no trio task has to wait for the reply.
 
 A `Copier` copies arguments and results, so that the program and an actor share no
 objects. A `Pending` is the entry of a call that waits for its reply. An `Envelope` is a
@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 import trio
 
-from clusterkit.actors.call_options import checked_timeout
+from clusterkit.actors.call_options import CallOptions, checked_timeout
 from clusterkit.actors.turn import current_turn
 from clusterkit.aio.awaited_tasks import waiter_of
 from clusterkit.aio.bridge import IN_HANDLER, AsyncioReferences, Bridge
@@ -32,6 +32,7 @@ from clusterkit.bridge.thread import STOPPED_LOOP
 from clusterkit.errors import ClusterError, ConfigError, NodeDown
 from clusterkit.names import OWNER
 from clusterkit.runtime.addressing import parse_target
+from clusterkit.runtime.send.durable_call import DurableCall
 from clusterkit.runtime.send.pending_calls import Pending
 from clusterkit.wire.bulk import MAX_WHOLE
 from clusterkit.wire.messages import CALL, CAST
@@ -39,6 +40,7 @@ from clusterkit.wire.values.encoded import are_immutable
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
+    from contextvars import Context
 
     from clusterkit.aio.callback_queue import CallbackQueue, Waiter
     from clusterkit.bridge.requests import Target
@@ -76,6 +78,7 @@ class SameThreadBridge(Bridge):
         self._is_open = self._is_alone = True
         self.run_trio_now: Callable[[], None] = lambda: None
         self._fast_call = runtime.call_for(self)
+        self._durable_sender = runtime.durable_sender()
         thread.nursery.start_soon(self._watch_end)
 
     async def _watch_end(self) -> None:
@@ -132,9 +135,9 @@ class SameThreadBridge(Bridge):
             ancestor = nursery.parent_task
         return task
 
-    def _nursery(self) -> trio.Nursery:
-        """Return the nursery for the trio tasks of the current task's request."""
-        nursery, owner = self._thread.nursery, self._owner()
+    def _nursery(self, owner: trio.lowlevel.Task) -> trio.Nursery:
+        """Return the nursery for the trio tasks of a request in the name of `owner`."""
+        nursery = self._thread.nursery
         if owner is self._root_task:
             return nursery
         return cast("trio.Nursery", _AttributingNursery(nursery, self._senders, owner))
@@ -171,7 +174,7 @@ class SameThreadBridge(Bridge):
         """Begin a request without waiting for its outcome."""
         if self._is_direct:
             request.on_done = lambda: None
-            request.advance(self._nursery())
+            request.advance(self._nursery(self._owner()))
         else:
             super().submit(request)
 
@@ -196,14 +199,75 @@ class SameThreadBridge(Bridge):
         event: str,
         args: Sequence[Any],
         kwargs: Mapping[str, Any],
-        timeout: float | None,
+        timeout: float | CallOptions | None,
     ) -> Coroutine[Any, Any, Any]:
         """Call an actor for an `ActorRef`, which has checked that no trio task calls."""
         if asyncio._get_running_loop() is None:  # noqa: SLF001 - for authors of loops
             self.callbacks()  # raises
+        if isinstance(timeout, CallOptions):
+            return self._call_durable(node, actor, event, args, kwargs, timeout)
         if kwargs or not are_immutable(args):
             return self._call_copying((node, actor), event, args, kwargs, timeout)
         return self._fast_call(node, actor, event, args, kwargs, timeout)
+
+    async def _call_durable(
+        self,
+        node: str,
+        actor: str,
+        event: str,
+        args: Sequence[Any],
+        kwargs: Mapping[str, Any],
+        options: CallOptions,
+    ) -> Any:
+        """Call a handler that is known to be durable."""
+        runtime, loop = self._runtime, asyncio.get_running_loop()
+        first: _FirstTry | None = None
+        if (
+            (sender := self._durable_sender) is not None
+            and node == OWNER
+            and loop is self._thread.loop
+            and not (options.is_post or options.is_probe)
+            and sender.is_durable_here(actor)
+            and (owner := self.ready_task()) is not None
+        ):
+            if options.timeout is not None:
+                options = cast("CallOptions", checked_timeout(options))
+            if copies := not are_immutable(
+                (*args, *kwargs.values()) if kwargs else args
+            ):
+                args, kwargs = self.copier.arguments(event, args, kwargs)
+            call = DurableCall(runtime, actor, event, runtime.now(), options)
+            first = sender.queue_first_try(
+                owner, call, args, kwargs, _FirstTry, copies=copies
+            )
+            if first is None:
+                call.close()
+            else:
+                first.bridge, first.owner, first.call = self, owner, call
+        if first is None:
+            return await self.call_generally(node, actor, event, args, kwargs, options)
+        first.args, first.kwargs, first.context = args, kwargs, copy_context()
+        first.request = None
+        first.future = loop.create_future()
+        try:
+            await first.future
+        except asyncio.CancelledError:
+            if first.request is not None:
+                self._withdraw(first.request)
+            elif first.id in runtime.calls.pending:
+                runtime.calls.give_up(first)
+                first.over()
+            raise
+        return first.value if first.request is None else first.request.outcome()
+
+    def continue_generally(self, first: _FirstTry) -> None:
+        """Let a request repeat or end a durable call whose first try has failed."""
+        message = (OWNER, first.actor), first.event, first.args, first.kwargs
+        request = first.request = _Call(self._runtime, *message, None, self.copier)
+        request.owner, request.sent = first.owner, (first, first.call.began)
+        request.on_done = partial(_resolve, first.future)
+        request.advance(self._nursery(first.owner))
+        request.sent = first.error = None  # breaks reference cycles
 
     async def _call_copying(
         self,
@@ -278,7 +342,7 @@ class SameThreadBridge(Bridge):
         event: str,
         args: Sequence[Any],
         kwargs: Mapping[str, Any],
-        timeout: float | None,
+        timeout: float | CallOptions | None,
         sent: tuple[Pending, float] | None = None,
     ) -> Any:
         """Make a call that the fast path has declined, or finish one that failed there.
@@ -292,7 +356,8 @@ class SameThreadBridge(Bridge):
             return await super().call((node, actor), event, args, kwargs, timeout)
         runtime, copier = self._runtime, self.copier
         seconds = None if timeout is None else checked_timeout(timeout)
-        is_copied = sent is None and self._is_local(node, actor)
+        is_durable = isinstance(timeout, CallOptions)
+        is_copied = sent is None and not is_durable and self._is_local(node, actor)
         values = (args, kwargs) if is_copied else copier.message(event, args, kwargs)
         call = _Call(runtime, (node, actor), event, *values, seconds, copier)
         call.owner, call.sent = self._owner(), sent
@@ -330,6 +395,10 @@ class SameThreadBridge(Bridge):
         return envelope
 
 
+# The name in Python's warning, if the program does not await the call.
+SameThreadBridge._call_durable.__qualname__ = "ActorRef.call"  # noqa: SLF001
+
+
 class SameThreadReferences(AsyncioReferences):
     """Implements the methods of `ActorRef` for asyncio code in the node's own thread."""
 
@@ -361,12 +430,44 @@ class _AwaitedCall(Pending):
                 self.value = self.copier.value(self.value)
             except ClusterError as error:
                 self.error = error
-        future = self.future
-        if future is not None and not future.done():
-            try:  # noqa: SIM105 - faster than `suppress`
-                future.set_result(None)
-            except RuntimeError:  # the loop is closed, and its tasks with it
-                pass
+        if self.future is not None:
+            _resolve(self.future)
+
+
+class _FirstTry(Pending):
+    """The try of a durable call that has taken the fast path.
+
+    Attributes:
+        context: The caller's context variables.
+        request: What continues the call after this try has failed; otherwise None.
+    """
+
+    __slots__ = ("args", "bridge", "call", "context", "future", "kwargs", "request")
+
+    args: Sequence[Any]
+    bridge: SameThreadBridge
+    call: DurableCall
+    context: Context
+    future: asyncio.Future[None]
+    kwargs: Mapping[str, Any]
+    request: _Call | None
+
+    def over(self) -> None:
+        """End the call, or pass it on at once, so that repeats keep their order."""
+        if self.error is None:
+            self.peer.dependents -= 1
+            self.call.close()
+            _resolve(self.future)
+        else:
+            self.context.run(self.bridge.continue_generally, self)
+
+
+def _resolve(future: asyncio.Future[None]) -> None:
+    if not future.done():
+        try:  # noqa: SIM105 - faster than `suppress`
+            future.set_result(None)
+        except RuntimeError:  # the loop is closed, and its tasks with it
+            pass
 
 
 class _Call(Call):
@@ -391,6 +492,8 @@ class _Call(Call):
         envelope = self._address(CALL, self._timeout)
         envelope.make = self._make
         pending, envelope.began = self.sent
+        if isinstance(pending, _FirstTry):
+            envelope.make_durable(pending.call)
         envelope.pending, envelope.node = pending, pending.peer.name
         pending.peer.dependents -= 1
         self.answered(pending)

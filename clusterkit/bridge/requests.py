@@ -256,9 +256,10 @@ class Call(_Message):
             self._failed(pending.error)
             return
         self._envelope.end(None)
+        durable = self._envelope.durable
         del self._envelope  # breaks a reference cycle
-        if pending.peer is not self._runtime.here:
-            self.end(pending.value)  # nobody else has it
+        if pending.peer is not self._runtime.here or (durable and not durable.is_plain):
+            self.end(pending.value)  # it was decoded, so nobody else has it
             return
         try:  # now, before the actor's next message can change it
             self.end(self._copier.value(pending.value))

@@ -26,6 +26,7 @@ from clusterkit.actors.typecheck.handlers import check_arguments
 from clusterkit.errors import ConfigError, NodeDown, NoSuchActor
 from clusterkit.runtime.django_connections import in_node
 from clusterkit.runtime.drop_counts import DropCounts, DroppedCasts
+from clusterkit.runtime.fastpath.durable import DurableSender
 from clusterkit.runtime.fastpath.send import QuickSender, TurnSender
 from clusterkit.runtime.local_peer import LocalPeer
 from clusterkit.runtime.middleware.chain import MiddlewareChain
@@ -250,6 +251,10 @@ class Runtime:
         if shortcuts.is_on("call"):
             return QuickSender.call_for(self, callers)
         return callers.call_generally
+
+    def durable_sender(self) -> DurableSender | None:
+        """Return the shortcut for the durable calls of such code; None if it is off."""
+        return DurableSender(self) if shortcuts.is_on("durable_call") else None
 
     async def run(
         self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED

@@ -13,7 +13,7 @@ import asyncio  # noqa: TID251
 import random
 from collections import Counter
 from dataclasses import dataclass, field
-from functools import cache
+from functools import cache, partial
 from math import inf
 
 import trio
@@ -298,7 +298,7 @@ class Bank:
         self._keyed = []
         self._lengths = Counter()  # of the latest journals, by account
 
-    async def operate(self, node, caller, rng):
+    async def operate(self, node, caller, rng, *, on_asyncio=False):
         """Make one random request through a node or client; return its `Request`."""
         if self._keyed and rng.random() < 0.12:  # as a browser repeats its request
             operation, arguments = rng.choice(self._keyed[-8:])
@@ -312,9 +312,10 @@ class Bank:
         request = Request(caller, trio.current_time())
         operation.requests.append(request)
         patience = rng.choice([0.003, 0.1, *[inf] * 38])
+        send = partial(aio.run, self._send) if on_asyncio else self._send
         with trio.move_on_after(inf if self.is_patient else patience):
             try:
-                await self._send(ref, operation, arguments, request)
+                await send(ref, operation, arguments, request)
             except Refused as error:
                 request.outcome, request.view = REJECTED, View.of(error.args[0])
             except ClusterError as error:

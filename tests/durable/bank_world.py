@@ -107,7 +107,10 @@ class Teller(GenServer):
     async def work(self):
         await trio.sleep(self.rng.choice([0, 0.5, 1]))
         if not self.world.is_over and self.node.name not in self.world.stopping:
-            await self.world.bank.operate(self.node, self.name_in_bank, self.rng)
+            on_asyncio = self.world.schedule.on_asyncio
+            await self.world.bank.operate(
+                self.node, self.name_in_bank, self.rng, on_asyncio=on_asyncio
+            )
             await self.node.cast("teller", "work")
 
 

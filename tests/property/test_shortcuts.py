@@ -61,7 +61,12 @@ def test_a_program_has_the_same_outcome_both_ways(sim_seed, group):
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    "name", [name for name in shortcuts.NAMES if name not in ("sleep", "guest")]
+    "name",
+    [
+        name
+        for name in shortcuts.NAMES
+        if name not in ("sleep", "guest", "durable_call")
+    ],
 )
 def test_the_other_shortcuts_work_without_one(sim_seed, name):
     expect_agreement(f"{name} {sim_seed}", off=name)
@@ -90,6 +95,7 @@ def test_with_the_switch_off_no_shortcut_handles_a_message():
         f"{name.removeprefix(f'{fastpath.__name__}.')}.py" for name in builds.compiled()
     }
     modules = {path.name for path in FASTPATH.glob("[!_]*.py")}
+    modules.remove("durable.py")  # only for asyncio: `aio/test_durable_shortcut.py`
     assert modules_that_run("") == modules - compiled  # a profile has no compiled code
     assert modules_that_run("all") == set()
 

@@ -5,6 +5,7 @@ drops one, and raises no error. `clusterkit.shortcuts` has the names.
 
 - `send` has `call`, `cast`, `burst` and `ref_burst`. They are off on a node whose
   middleware has an outgoing side.
+- `durable` has `durable_call`, which is off there, too.
 - `receive` has `deliver_casts`. It also chooses the records for `take_now` and
   `handle_burst`, whose handlers `inline` runs.
 - The shortcut `loop` is a part of `Loop.handle_messages`.

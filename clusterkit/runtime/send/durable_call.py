@@ -57,10 +57,11 @@ _TRANSIENT_START_ERRORS: Final = frozenset(
 class DurableCall:
     """Decides how the tries of a call are sent, and when it ends.
 
-    Args:
-        envelope: The call. Its deadline is replaced by that of a durable call.
-
     Attributes:
+        actor: The entity.
+        event: The event of its handler.
+        began: When the call began.
+        seconds: The time for all its tries.
         is_plain: Whether the present try is a plain call, because its host runs the kind as
             a plain `Entity` and so does not know the event `_turn`.
         in_doubt: Whether an earlier try may have run.
@@ -74,26 +75,31 @@ class DurableCall:
     _cycle = ""
 
     def __init__(
-        self, runtime: Runtime, envelope: Envelope, options: CallOptions
+        self,
+        runtime: Runtime,
+        actor: str,
+        event: str,
+        began: float,
+        options: CallOptions,
     ) -> None:
         self._runtime = runtime
         self._calls = calls = runtime.durable
         self._options = options
-        self._actor, self._event = envelope.actor, envelope.event
-        self._kind = envelope.actor.partition("/")[0]
+        self.actor, self.event, self.began = actor, event, began
+        self._kind = actor.partition("/")[0]
         seconds = options.timeout
         seconds = runtime.config.durable_timeout if seconds is None else seconds
-        self._seconds = envelope.total_timeout = min(seconds, LONGEST_CALL)
-        self._deadline = envelope.deadline
+        self.seconds = min(seconds, LONGEST_CALL)
+        self._deadline = began + self.seconds
         self._expiry = self._new_expiry()
-        self._number = calls.open(self._actor)
+        self._number = calls.open(self.actor)
 
     def __repr__(self) -> str:
-        return f"<DurableCall {self._number} {self._actor} in_doubt={self.in_doubt}>"
+        return f"<DurableCall {self._number} {self.actor} in_doubt={self.in_doubt}>"
 
     def close(self) -> None:
         """Stop awaiting the answer. The next call tells the entity to drop it."""
-        self._calls.close(self._actor, self._number)
+        self._calls.close(self.actor, self._number)
 
     # Preparing a try
 
@@ -108,7 +114,7 @@ class DurableCall:
         return True
 
     def _not_durable(self, node: str) -> NodeDown:
-        text = f"{self._actor} is not a DurableEntity on its host {node}"
+        text = f"{self.actor} is not a DurableEntity on its host {node}"
         return NodeDown(f"{text}; deploy the durable class there", "not sent")
 
     def _may_fall_back(self) -> bool:
@@ -124,10 +130,10 @@ class DurableCall:
         """Return the fields of `wire.turn.CallHeader` for a try."""
         calls, options = self._calls, self._options
         fields = [
-            self._event,
+            self.event,
             calls.caller,
             self._number,
-            calls.low_water_mark(self._actor),
+            calls.low_water_mark(self.actor),
             self._expiry,
             self._may_have_committed,
             options.key,
@@ -159,7 +165,7 @@ class DurableCall:
         self._cycle = getattr(envelope.pending, "cycle", self._cycle)
         if was_tried and self._is_unreadable_answer(error):
             return DecodeError(
-                f"{self._actor} {self._event}: its turn has ended, and may have taken "
+                f"{self.actor} {self.event}: its turn has ended, and may have taken "
                 f"effect, but the answer cannot be decoded: {error.args[0]}"
             )
         if was_tried and self.is_plain and _may_have_run(error):
@@ -222,16 +228,16 @@ class DurableCall:
     def _has_time(self) -> bool:
         runtime = self._runtime
         is_ending = runtime.ending is not None
-        is_hopeless = is_ending and not runtime.router.owner(self._actor)
+        is_hopeless = is_ending and not runtime.router.owner(self.actor)
         return runtime.now() < self._deadline and not is_hopeless
 
     def _outcome(self, error: BaseException) -> BaseException:
         """Return the error that ends the call without the answer of a turn."""
-        name = f"{self._actor} {self._event}"
+        name = f"{self.actor} {self.event}"
         if isinstance(error, CallTimeout):
             if self.in_doubt or _may_have_run(error):
                 return self._timed_out(error)
-            why = f"its host was not reached within {self._seconds:g} s"
+            why = f"its host was not reached within {self.seconds:g} s"
             return NodeDown(f"{name} has not run: {why}", "not sent")
         if not self.in_doubt:
             if isinstance(error, (Moved, NoSuchActor, NodeUnknown, WrongTime)):
@@ -250,7 +256,7 @@ class DurableCall:
         return NodeDown(text, "unknown")
 
     def _timed_out(self, last: BaseException) -> CallTimeout:
-        text = f"no answer within {self._seconds:g} s"
+        text = f"no answer within {self.seconds:g} s"
         if not self.is_plain or self.in_doubt:
             text += ", so it has taken effect once or never"
         if self._cycle:
@@ -258,7 +264,7 @@ class DurableCall:
         elif not isinstance(last, CallTimeout):
             text += f"; last, {_cause(last)}"
         number = getattr(last, "call_id", 0) or self._number
-        return CallTimeout(text, call_id=number, to=self._actor, event=self._event)
+        return CallTimeout(text, call_id=number, to=self.actor, event=self.event)
 
 
 def _may_have_run(error: ClusterError) -> bool:

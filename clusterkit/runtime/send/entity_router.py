@@ -167,7 +167,8 @@ class Router:
             and not envelope.event.startswith("_")
         ):
             options = CallOptions(envelope.given_timeout)
-            envelope.durable = DurableCall(self._runtime, envelope, options)
+            call = envelope.actor, envelope.event, envelope.began, options
+            envelope.make_durable(DurableCall(self._runtime, *call))
 
     def _prepare(self, envelope: Envelope, host: str) -> bool:
         """Prepare a try for a host; return whether it may be sent there."""

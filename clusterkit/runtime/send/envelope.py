@@ -132,6 +132,10 @@ class Envelope:
         """When the sender stops waiting."""
         return self.began + self.total_timeout
 
+    def make_durable(self, call: DurableCall) -> None:
+        """Let a durable call decide on the tries; its deadline replaces this one's."""
+        self.durable, self.began, self.total_timeout = call, call.began, call.seconds
+
     def decode(self) -> None:
         """Put the values into `args` and `kwargs`, if they are still encoded.
 

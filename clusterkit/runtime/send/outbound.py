@@ -97,7 +97,8 @@ class Outbound:
             made.given_timeout = timeout
             if options is not None:
                 made.is_post, made.is_probe = options.is_post, options.is_probe
-                made.durable = DurableCall(runtime, made, options)
+                call = DurableCall(runtime, actor, event, made.began, options)
+                made.make_durable(call)
         return made
 
     def try_send(self, envelope: Envelope) -> Wait | None:  # noqa: C901 - as most messages pass
