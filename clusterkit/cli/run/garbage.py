@@ -28,8 +28,9 @@ INTERVAL: Final = 0.1
 """Seconds between two counts of the objects. Python's own count subtracts those that are
 freed, so it starts no collection while new actors replace frozen ones."""
 
-ACTOR_BLOCKS: Final = 1000
-"""The most blocks of memory that one more actor explains."""
+ACTOR_BLOCKS: Final = 300
+"""The most blocks of memory that one more actor explains. One with tasks counts twice.
+A small durable entity has about 50, and 330 with a saga."""
 
 
 class Freezer:
