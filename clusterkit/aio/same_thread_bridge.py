@@ -204,7 +204,7 @@ class SameThreadBridge(Bridge):
         """Call an actor for an `ActorRef`, which has checked that no trio task calls."""
         if asyncio._get_running_loop() is None:  # noqa: SLF001 - for authors of loops
             self.callbacks()  # raises
-        if isinstance(timeout, CallOptions):
+        if timeout is not None and isinstance(timeout, CallOptions):
             return self._call_durable(node, actor, event, args, kwargs, timeout)
         if kwargs or not are_immutable(args):
             return self._call_copying((node, actor), event, args, kwargs, timeout)
@@ -232,9 +232,8 @@ class SameThreadBridge(Bridge):
         ):
             if options.timeout is not None:
                 options = cast("CallOptions", checked_timeout(options))
-            if copies := not are_immutable(
-                (*args, *kwargs.values()) if kwargs else args
-            ):
+            values = (*args, *kwargs.values()) if kwargs else args
+            if copies := not are_immutable(values):
                 args, kwargs = self.copier.arguments(event, args, kwargs)
             call = DurableCall(runtime, actor, event, runtime.now(), options)
             first = sender.queue_first_try(
@@ -244,10 +243,10 @@ class SameThreadBridge(Bridge):
                 call.close()
             else:
                 first.bridge, first.owner, first.call = self, owner, call
+                first.request = None
         if first is None:
             return await self.call_generally(node, actor, event, args, kwargs, options)
         first.args, first.kwargs, first.context = args, kwargs, copy_context()
-        first.request = None
         first.future = loop.create_future()
         try:
             await first.future

@@ -64,6 +64,17 @@ class CallHeader(NamedTuple):
 _FIELDS: Final = CallHeader._fields.index("is_from_task")
 """The number of fields that each header has."""
 
+_IS_REPEAT: Final = CallHeader._fields.index("is_repeat")
+_IS_POST: Final = CallHeader._fields.index("is_post")
+
+
+def may_be_post_or_repeat(args: list[Any]) -> bool:
+    """Return False if `unwrap` would find neither. This is faster, as it validates nothing."""
+    fields = args[-1] if args else None
+    if type(fields) is list and len(fields) >= _FIELDS:
+        return fields[_IS_REPEAT] is True or fields[_IS_POST] is True
+    return False
+
 
 def unwrap(args: list[Any]) -> tuple[CallHeader, list[Any]]:
     """Split the arguments of a received `_turn` into its header and those of the handler.

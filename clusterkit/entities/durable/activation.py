@@ -54,7 +54,6 @@ if TYPE_CHECKING:
     from clusterkit.actors.durable import DurableBackend, DurableEntity
     from clusterkit.actors.entity import Entity, Reminder
     from clusterkit.entities.activation import RowEdit
-    from clusterkit.entities.durable.answers.call_attempt import CallAttempt
     from clusterkit.entities.durable.host import DurableHost
     from clusterkit.entities.durable.late_restart import LateRestart
     from clusterkit.entities.durable.tables import Loaded
@@ -243,8 +242,11 @@ class DurableActivation(Activation):
             turn.is_call, turn.is_cast = is_call, not is_call
             if attempt is None:
                 await outcome.run_turn(turn)
-            else:
-                await self._run_once(turn, attempt)
+            else:  # it runs unless its answer is cached
+                turn.message_id = partial(attempt.message_id, self.name)
+                recall = partial(self.answers.recall, turn, attempt)
+                await outcome.run_turn(turn, recall)
+                self.answers.record(turn, attempt)
             self.end(turn)
         if self.gate.is_full:
             await self.wait_for_room()
@@ -254,12 +256,6 @@ class DurableActivation(Activation):
             repairs.handle(self, record, origin)
         else:
             self.runtime.inbound_calls.reply_now(origin, record, self.wake_for_posts())
-
-    async def _run_once(self, turn: Turn, attempt: CallAttempt) -> None:
-        """Run an attempt of a call unless its answer is cached, and cache the answer."""
-        turn.message_id = partial(attempt.message_id, self.name)
-        await outcome.run_turn(turn, partial(self.answers.recall, turn, attempt))
-        self.answers.record(turn, attempt)
 
     def handle_call(self, event: str, args: list[Any], kwargs: dict[str, Any]) -> Any:
         """Answer the calls that every entity has, or pass a call to the entity."""

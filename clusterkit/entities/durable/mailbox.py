@@ -11,6 +11,8 @@ from typing import TYPE_CHECKING
 
 from clusterkit.entities.durable.answers.call_attempt import header_of
 from clusterkit.runtime.process.mailbox import Mailbox
+from clusterkit.wire.messages import ARGS, CALL, KIND
+from clusterkit.wire.turn import may_be_post_or_repeat
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -40,11 +42,14 @@ class DurableMailbox(Mailbox):
         if not self.queue:
             self.posts = self._repeats = None
         super().put(item)
-        if (header := header_of(item[0])) is None:
+        record = item[0]
+        if record[KIND] != CALL or not may_be_post_or_repeat(record[ARGS]):
+            return
+        if (header := header_of(record)) is None:
             return
         if header.is_post:
             self.posts = self.posts or {}
-            self.posts[id(item[0])] = item
+            self.posts[id(record)] = item
             if self.on_post is not None:
                 self.on_post()
         elif header.is_repeat:

@@ -1,8 +1,8 @@
 """The shortcut `durable_call`: the first try of a call to a durable entity of this node.
 
 It serves asyncio tasks in the node's thread, and needs no `Envelope` and no request of the
-bridge. A call gets those only if this try fails. Without it a FastAPI route that calls an
-entity takes 1.15 times the CPU time.
+bridge. A call gets those only if this try fails. Without it a FastAPI route that reads an
+entity takes 1.15 times the CPU time, with 64 connections.
 
 The turn still runs in the entity's task. Turns that run in a row there are faster than turns
 that alternate with their callers' code.
@@ -13,7 +13,6 @@ from __future__ import annotations
 from math import inf
 from typing import TYPE_CHECKING, Any, Protocol
 
-from clusterkit.runtime.process.mailbox import Mailbox
 from clusterkit.wire.messages import CALL
 from clusterkit.wire.turn import TURN
 
@@ -93,6 +92,5 @@ class DurableSender:
         )
         here.dependents += 1
         here.open_calls[number] = record
-        # The entity's own mailbox would parse the header, only to find posts and repeats.
-        Mailbox.put(process.mailbox, (record, here, 0, inf))
+        process.mailbox.put((record, here, 0, inf))
         return pending
