@@ -111,7 +111,9 @@ def read_subquery(
 
 def _rows(subquery: LoadSubquery, found: str | list[list[Any]] | None) -> list[Row]:
     """PostgreSQL returns the JSON of a subquery as text, and null without rows."""
-    return subquery.rows(json.loads(found) if isinstance(found, str) else found or [])
+    if not found:
+        return []
+    return subquery.rows(json.loads(found) if isinstance(found, str) else found)
 
 
 def read_versions(

@@ -53,6 +53,8 @@ def load_logs(activation: DurableActivation, loaded: Loaded) -> Logs | None:
         DecodeError: A log seems to be renamed.
     """
     cls, rows = type(activation.entity), loaded.rows.get(HEADS, [])
+    if not (rows or logs_of(cls)):
+        return None
     refuse_renamed(cls, rows)
     declared, heads = logs_of(cls), {row[0]: Head(*row[1:4]) for row in rows}
     for name in sorted(heads.keys() - declared.keys()):

@@ -20,8 +20,9 @@ if TYPE_CHECKING:
 UNSET: Final = "\t"
 """The field is not in the `model_fields_set` of its model."""
 
-_FLAGS: Final = re.compile(rb'"(\t):')  # JSON escapes a tab inside a string
 _SEPARATOR: Final = f"~{uuid4().hex}"  # no name contains it
+_IN_ROW: Final = f'"{UNSET}:'.encode()  # JSON escapes a tab inside a string
+_IN_NAME: Final = f'{_SEPARATOR}":'.encode()
 
 
 class _Name(str):  # noqa: SLOT000 - a `str` can have no further slot
@@ -51,9 +52,7 @@ def flagged_plain_of(data: bytes) -> Any:
     """Return what `plain_of` does, with the flags on the names."""
     if not has_flags(data):
         return plain_of(data)
-    ending = _SEPARATOR.encode() + b'%s":'
-    data = _FLAGS.sub(lambda found: ending % found[1].hex().encode(), data)
-    return _renamed(plain_of(data), _split)
+    return plain_of(data.replace(_IN_ROW, _IN_NAME), _parse_flagged)
 
 
 def without_flags(plain: Any) -> Any:
@@ -61,9 +60,16 @@ def without_flags(plain: Any) -> Any:
     return _renamed(plain, lambda name: str(name) if flags_of(name) else name)
 
 
-def _split(text: str) -> str:
-    name, _, flags = text.partition(_SEPARATOR)
-    return flagged(name, bytes.fromhex(flags).decode())
+def _flagged_object(members: list[tuple[str, Any]]) -> dict[str, Any]:
+    return {
+        flagged(name.removesuffix(_SEPARATOR), UNSET)
+        if _SEPARATOR in name
+        else name: item
+        for name, item in members
+    }
+
+
+_parse_flagged: Final = json.JSONDecoder(object_pairs_hook=_flagged_object).decode
 
 
 def _renamed(plain: Any, rename: Any) -> Any:

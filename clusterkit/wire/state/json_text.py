@@ -9,7 +9,10 @@ from __future__ import annotations
 
 import json
 import re
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
 
 _ESCAPE: Final = "\ufffd"
 _DIGITS: Final = "0000|d[89a-f][0-9a-f]{2}|fffd"
@@ -29,14 +32,14 @@ def bytes_of(text: str) -> bytes:
     return _TO_ESCAPE.sub(_escape, text).encode()
 
 
-def plain_of(data: bytes) -> Any:
+def plain_of(data: bytes, parse: Callable[[str], Any] = json.loads) -> Any:
     """Return the plain data in what `bytes_of` has returned.
 
     Raises:
         ValueError: The data is not JSON.
     """
     text = data.decode()
-    return json.loads(_ESCAPED.sub(_unescape, text) if _ESCAPE in text else text)
+    return parse(_ESCAPED.sub(_unescape, text) if _ESCAPE in text else text)
 
 
 def _escape(found: re.Match[str]) -> str:

@@ -5,7 +5,6 @@
 
 from __future__ import annotations
 
-from collections import deque
 from math import inf
 from typing import TYPE_CHECKING, Final
 
@@ -30,7 +29,7 @@ class RunningTries:
         self._record = record
         self._latest: dict[str, None] = {}  # those that came after the last barrier
         self._groups: dict[str, dict[str, None]] = {}
-        self._barriers: deque[tuple[dict[str, None], trio.Event]] = deque()
+        self._barriers: list[tuple[dict[str, None], trio.Event]] = []
 
     def __repr__(self) -> str:
         return f"<RunningTries {sorted(self._groups)}>"
@@ -76,4 +75,4 @@ class RunningTries:
         if group := self._groups.pop(name, None):
             del group[name]
             while self._barriers and not self._barriers[0][0]:
-                self._barriers.popleft()[1].set()
+                self._barriers.pop(0)[1].set()

@@ -350,7 +350,7 @@ class StepRunner:
             self.order.leave(name)
             self.replay.leave(name)
             self.waits.leave(name)
-            if self.commits.is_alive and name not in self.record.steps:
+            if name not in self.record.steps and self.commits.is_alive:
                 self.commits.queue(
                     partial(step_outcomes.leave, self, name), trio.Event()
                 )

@@ -70,22 +70,21 @@ class StoredSteps:
     def save(self, turn: Turn, record: TaskRecord, name: str, step: Step) -> None:
         """Let the commit of a turn write a step. The turn must end next, without an undo."""
         tasks = tasks_of(turn.activation)
-        rows = self._unwritten.setdefault(record, {})
-        rows[step_id(record.id, name, is_open=step.is_open)] = step
+        rows, is_open = self._unwritten.setdefault(record, {}), step.is_open
+        rows[step_id(record.id, name, is_open=is_open)] = step
         turn.size += len(step.result)
         turn.add_source(tasks)
         if not record.has_steps:
             tasks.rewrite(turn, record)  # its row gets another name
             self._store_state(turn)
-        if step.is_open:
+        if is_open:
             record.open_steps[name] = step
         else:
             record.result_bytes += 0 if name in record.steps else len(step.result)
             record.steps[name] = step
             if record.open_steps.pop(name, None) is not None:
                 rows[step_id(record.id, name, is_open=True)] = None
-        # An open step is no progress: each start may store it again.
-        if not step.is_open:
+            # An open step is no progress: each start may store it again.
             attempts.note_progress(tasks, turn, record)
 
     def note(
@@ -124,11 +123,11 @@ class StoredSteps:
     ) -> dict[CommitStatement, list[Row]]:
         """Return the rows for the commit that begins, which removes some task records."""
         unwritten, self._unwritten = self._unwritten, {}
-        rows: dict[CommitStatement, list[Row]] = {ANSWERED: [], FORGOTTEN: []}
+        rows: dict[CommitStatement, list[Row]] = {ANSWERED: []}
         for record, steps in unwritten.items():
             for row_id, step in () if record in removed else steps.items():
                 if step is None:
-                    rows[FORGOTTEN].append((row_id,))
+                    rows.setdefault(FORGOTTEN, []).append((row_id,))
                 else:
                     rows[ANSWERED].append((row_id, step.expires, step.encode()))
         return rows
