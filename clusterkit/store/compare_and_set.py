@@ -66,8 +66,8 @@ _COLUMNS: Final = (
     ":keeps::boolean[]",
 )
 
-# How the statement finds its saves, and the one that meets a row. A lone save needs no
-# table and no search, which take a fifth of the server's time.
+# The texts for the placeholders of `_POSTGRES_SAVE`. A batch searches a table of its saves
+# for each row. A lone save does not, which spares a fifth of the server's time.
 _IN_BATCH: Final = {
     "<saves>": f"materialized (select * from unnest({', '.join(_COLUMNS)}))",  # noqa: S608
     "<keeps>": "excluded.stamp in (select stamp from saves where keeps)",
@@ -81,6 +81,7 @@ _ALONE: Final = {
 
 # One pass locks the rows in the order of their keys, so two batches do not deadlock. It
 # also locks the row of a retry: only a commit that has written waits for the standby.
+# The planner would compute `version + 1` even for a stale save, and that can overflow.
 _POSTGRES_SAVE: Final = f"""
 with saves (kind, key, version, stamp, data, is_null, keeps) as <saves>,
 won as (

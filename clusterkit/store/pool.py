@@ -110,7 +110,7 @@ class Pool:
         self._last_used: dict[Mode, Connection] = {}
         self._exchanges: dict[Attempt, Exchange] = {}  # those that the loop waits for
         self._lock = threading.RLock()
-        self._changed = threading.Condition(self._lock)
+        self._returned = threading.Condition(self._lock)  # only `_close` waits
         self._reaper: threading.Thread | None = None
         self._closing = threading.Event()
         self._process = os.getpid()
@@ -246,7 +246,7 @@ class Pool:
                 self._last_used.clear()
             self._idle.insert(place, (self._busy.pop(attempt), time.monotonic()))
             if self._closing.is_set():
-                self._changed.notify()
+                self._returned.notify()
 
     def _start_reaper(self) -> None:
         if self._reaper is None and self._linger is not None:
@@ -284,7 +284,7 @@ class Pool:
     def _close(self) -> None:
         self._closing.set()
         with self._lock:
-            self._changed.wait_for(lambda: not self._busy)
+            self._returned.wait_for(lambda: not self._busy)
             idle, self._idle, reaper = self._idle, [], self._reaper
         for connection, _ in idle:
             connection.close()

@@ -44,8 +44,8 @@ class Statement(NamedTuple):
 
     Attributes:
         sql: Its text.
-        sources: The name of each parameter's column. If the parameter is only the first
-            item, the dumper of that follows.
+        sources: For each parameter, the name of its column and the dumper of the first
+            item. The dumper is None if the parameter is the whole column.
         formats: The format of each parameter.
     """
 
@@ -62,14 +62,14 @@ class Statement(NamedTuple):
 
 
 @lru_cache(maxsize=512)
-def statement_for(text: str, *, is_one_row: bool, is_kept: bool) -> Statement:
+def statement_for(text: str, *, is_one_row: bool, is_prepared: bool) -> Statement:
     """Return the statement for the text of a `Dialect`.
 
     Args:
-        text: For `(:name::text[])[1]`, only that item is sent.
+        text: The SQL. Where it has `(:name::text[])[1]`, only that item is sent.
         is_one_row: Whether each column has one item. A plain row then replaces `unnest`,
             which sets up a table for each column.
-        is_kept: Whether the server shall keep its plan. The planner then does not see the
+        is_prepared: Whether the server keeps its plan. The planner then does not see the
             arrays, or it would plan anew for each batch.
     """
     numbers: dict[tuple[str, Callable[[Any], bytes] | None], int] = {}
@@ -84,7 +84,7 @@ def statement_for(text: str, *, is_one_row: bool, is_kept: bool) -> Statement:
         typed = f"${numbers.setdefault(source, len(numbers) + 1)}::{cast}"
         if is_item:
             return f"{typed})"
-        return f"(select {typed}[])" if is_kept else f"{typed}[]"
+        return f"(select {typed}[])" if is_prepared else f"{typed}[]"
 
     text = _COLUMN_OR_ITEM.sub(
         parameter, _UNNEST.sub(row, text) if is_one_row else text

@@ -3,8 +3,10 @@
 Planning takes most of the server's time for a small batch. But a plan that was made for a
 small table is slow for a large one, so a plan is kept only for a moment.
 
-This saves two thirds of the server's time for a single save. It is off behind a pooler.
-psycopg must prepare nothing in the same session: after a rollback it would deallocate all.
+A kept plan saves two thirds of the server's time for a single save. A session behind a
+pooler has no `Plans`: psycopg runs all its statements.
+
+psycopg must prepare no statement itself, or it would deallocate ours after a rollback.
 """
 
 from __future__ import annotations
@@ -42,7 +44,7 @@ _SUCCESS: Final = (ExecStatus.TUPLES_OK.value, ExecStatus.COMMAND_OK.value)
 
 
 class Plans:
-    """The plans of one session that has a backend to itself."""
+    """Runs and prepares the statements of a session that has a backend to itself."""
 
     def __init__(self, session: psycopg.Connection[Row]) -> None:
         self._pgconn = session.pgconn
@@ -52,33 +54,33 @@ class Plans:
         self._used = self._renewed = -inf
 
     def run(
-        self, text: str, columns: dict[str, Any], first: bytes = b""
+        self, text: str, columns: dict[str, Any], setup: bytes = b""
     ) -> PQGen[list[Row]]:
-        """Run a statement and return its rows. It never blocks, but yields what it needs.
+        """Run a statement and return its rows; yield each wait for the socket.
 
-        The query `first` runs before it, in the same round trip and transaction.
+        The query `setup` runs before it, in the same round trip and transaction.
         """
-        pgconn, is_kept, name = self._pgconn, False, None
+        pgconn, is_prepared, name = self._pgconn, False, None
         size = max(map(len, columns.values()), default=0)
         if size <= MAX_ROWS:
             before, self._used = self._used, time.monotonic()
-            is_kept = self._used - before <= MAX_AGE  # or it would serve only once
-        statement = statement_for(text, is_one_row=size == 1, is_kept=is_kept)
+            is_prepared = self._used - before <= MAX_AGE  # else it serves only once
+        statement = statement_for(text, is_one_row=size == 1, is_prepared=is_prepared)
         sql, _, formats = statement
         values = statement.values(columns)
-        if is_kept:
+        if is_prepared:
             if self._used - self._renewed > MAX_AGE:
                 yield from self._command(b"discard plans")
                 self._renewed = self._used
             name = self._names.get(sql) or (yield from self._prepare(sql))
-        if first:
+        if setup:
             pgconn.enter_pipeline_mode()
-            pgconn.send_query_params(first, None)
+            pgconn.send_query_params(setup, None)
         if name is None:
             pgconn.send_query_params(sql, values, None, formats, _BINARY)
         else:
             pgconn.send_query_prepared(name, values, formats, _BINARY)
-        result = _last((yield from self._end_pipeline() if first else self._results()))
+        result = _last((yield from self._end_pipeline() if setup else self._results()))
         self._loader.set_pgresult(result)
         rows = self._loader.load_rows(0, result.ntuples, tuple)
         result.clear()

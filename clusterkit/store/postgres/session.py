@@ -218,11 +218,11 @@ class Session(psycopg.Connection["Row"]):
 
     def rows_by_index(self, text: str, parameters: dict[str, Any]) -> list[Row]:
         """Run a statement, with other scans off for the rest of its transaction."""
-        first = f"select {BY_INDEX}"
+        setup = f"select {BY_INDEX}"
         if self._plans and parameters and are_columns(parameters):
-            return self.wait(self._plans.run(text, parameters, first.encode()))
+            return self.wait(self._plans.run(text, parameters, setup.encode()))
         with self.pipeline():  # one round trip, and without `begin` one transaction
-            self.execute(first)
+            self.execute(setup)
             cursor = self.execute(text, parameters, binary=bool(parameters))
         return [] if cursor.rownumber is None else cursor.fetchall()
 
