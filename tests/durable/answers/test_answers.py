@@ -351,6 +351,14 @@ async def test_few_keys_need_no_read_and_many_share_one(sim, reads, monkeypatch)
 
 
 @once
+async def test_random_keys_need_no_read(sim, reads):
+    shop, rng = await Shop.open(sim), Random(0)
+    keyed = [shop.ref.idempotent(rng.randbytes(16).hex()) for _ in range(500)]
+    await together(*(ref.call(shop.Till.add) for ref in keyed))
+    assert (len(shop.runs), reads) == (500, [])
+
+
+@once
 async def test_a_key_whose_commit_is_under_way_is_not_looked_up(sim, monkeypatch):
     monkeypatch.setattr(idempotency_keys, "MAX_KNOWN", 1)
     shop = await Shop.open(sim)

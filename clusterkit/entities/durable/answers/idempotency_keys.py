@@ -1,15 +1,14 @@
 """`IdempotencyKeys`: finds and stores the idempotency keys of one entity.
 
 Each key has a row, with the digests and the answer of its first call. While the keys are
-few, a Bloom filter of their ids stays in memory, so a new key seldom needs a read. With
+few, short hashes of their ids stay in memory, so a new key seldom needs a read. With
 many keys, one read serves all calls that wait in the mailbox.
 """
 
 from __future__ import annotations
 
-from functools import partial, reduce
+from functools import partial
 from itertools import islice
-from operator import or_
 from typing import TYPE_CHECKING, Final
 from zlib import crc32
 
@@ -28,10 +27,10 @@ if TYPE_CHECKING:
     from clusterkit.entities.durable.turn import Turn
 
 MAX_KNOWN: Final = 1024
-"""With so many keys an entity drops its filter, and asks the store for each key."""
+"""With so many keys an entity drops their hashes, and asks the store for each key."""
 
-FILTER_BITS: Final = 4096
-"""With 256 keys the filter causes a needless read for 1 new key in 70; with 1,024, in 6."""
+HASH_BYTES: Final = 3
+"""Among `MAX_KNOWN` hashes, about 1 new key in 5,000 finds its own, and needs a read."""
 
 LOOK_AHEAD: Final = 1000
 """Messages in the mailbox whose keys one read looks up."""
@@ -45,19 +44,18 @@ _PACKED_DIGEST: Final = len(pack(bytes(DIGEST_BYTES)))
 class IdempotencyKeys:
     """The idempotency keys of one running entity; `loaded` has the ids from its load."""
 
-    __slots__ = ("_activation", "_count", "_known", "_read", "_unconfirmed")
+    __slots__ = ("_activation", "_known", "_read", "_unconfirmed")
 
     def __init__(self, activation: DurableActivation, loaded: Sequence[str]) -> None:
         self._activation = activation
-        self._count = len(loaded)
-        self._known: int | None = None  # the filter, if it has all ids
-        if self._count < KNOWN_KEYS:  # the load has returned all ids
-            self._known = reduce(or_, map(_bits, loaded), 0)
+        self._known: bytes | None = None  # the hashes, if it has those of all ids
+        if len(loaded) < KNOWN_KEYS:  # the load has returned all ids
+            self._known = b"".join(map(_hash, loaded))
         self._read: dict[str, bytes | None] = {}  # the result of the last read
         self._unconfirmed: dict[str, bytes] = {}  # keys that are not committed yet
 
     def __repr__(self) -> str:
-        return f"<IdempotencyKeys known={'no' if self._known is None else self._count}>"
+        return f"<IdempotencyKeys known={self._known is not None}>"
 
     async def find(self, key: str) -> bytes | None:
         """Return the data of a key; None if it is new.
@@ -91,13 +89,12 @@ class IdempotencyKeys:
         turn.after_commit(partial(self._unconfirmed.pop, row_id, None))
         self._read.pop(row_id, None)
         if self._known is not None:
-            self._count += 1
-            is_full = self._count >= MAX_KNOWN
-            self._known = None if is_full else self._known | _bits(row_id)
+            known = self._known + _hash(row_id)
+            self._known = known if len(known) < MAX_KNOWN * HASH_BYTES else None
 
     def _needs_read(self, row_id: str) -> bool:
         """Return whether to ask the store. It would miss a key whose commit is under way."""
-        may_exist = self._known is None or not _bits(row_id) & ~self._known
+        may_exist = self._known is None or _hash(row_id) in self._known
         return may_exist and row_id not in self._unconfirmed
 
     def _waiting(self) -> Iterator[str]:
@@ -141,10 +138,8 @@ def read_key_row(data: bytes) -> tuple[Digests, tuple[bytes, int], bytes]:
     return Digests(whole, given), (caller, number), answer
 
 
-def _bits(row_id: str) -> int:
-    """Return the two bits of an id in the filter."""
-    high, low = divmod(crc32(row_id.encode()), FILTER_BITS)
-    return 1 << low | 1 << high % FILTER_BITS
+def _hash(row_id: str) -> bytes:
+    return crc32(row_id.encode()).to_bytes(4)[:HASH_BYTES]
 
 
 def _id(key: str) -> str:
