@@ -8,7 +8,6 @@ is a `str` subclass that holds its flags, so they follow their member through `m
 from __future__ import annotations
 
 import json
-import re
 from typing import TYPE_CHECKING, Any, Final
 from uuid import uuid4
 
@@ -20,9 +19,9 @@ if TYPE_CHECKING:
 UNSET: Final = "\t"
 """The field is not in the `model_fields_set` of its model."""
 
-_SEPARATOR: Final = f"~{uuid4().hex}"  # no name contains it
+_SUFFIX: Final = f"~{uuid4().hex}"  # carries the flag through `json`; no name has it
 _IN_ROW: Final = f'"{UNSET}:'.encode()  # JSON escapes a tab inside a string
-_IN_NAME: Final = f'{_SEPARATOR}":'.encode()
+_IN_NAME: Final = f'{_SUFFIX}":'.encode()
 
 
 class _Name(str):  # noqa: SLOT000 - a `str` can have no further slot
@@ -62,9 +61,7 @@ def without_flags(plain: Any) -> Any:
 
 def _flagged_object(members: list[tuple[str, Any]]) -> dict[str, Any]:
     return {
-        flagged(name.removesuffix(_SEPARATOR), UNSET)
-        if _SEPARATOR in name
-        else name: item
+        flagged(name.removesuffix(_SUFFIX), UNSET) if _SUFFIX in name else name: item
         for name, item in members
     }
 
@@ -139,15 +136,13 @@ def flagged_bytes_of(plain: Any) -> bytes:
         ValueError: A number is not finite.
     """
 
-    def joined(name: str) -> str:
-        flags = flags_of(name)
-        return f"{name}{_SEPARATOR}{flags.encode().hex()}" if flags else name
+    def suffixed(name: str) -> str:
+        return name + _SUFFIX if flags_of(name) else name
 
     text = json.dumps(
-        _renamed(plain, joined),
+        _renamed(plain, suffixed),
         ensure_ascii=False,
         allow_nan=False,
         separators=(",", ":"),
     )
-    ending = f'{_SEPARATOR}(\\w+)"'
-    return bytes_of(re.sub(ending, lambda m: f'"{bytes.fromhex(m[1]).decode()}', text))
+    return bytes_of(text).replace(_IN_NAME, _IN_ROW)
