@@ -219,33 +219,33 @@ class SameThreadBridge(Bridge):
         kwargs: Mapping[str, Any],
         options: CallOptions,
     ) -> Any:
-        """Call a handler that is known to be durable."""
+        """Call a durable entity; the first try takes the fast path if it can."""
         runtime, loop = self._runtime, asyncio.get_running_loop()
-        first: _FirstTry | None = None
         if (
-            (sender := self._durable_sender) is not None
-            and node == OWNER
-            and loop is self._thread.loop
-            and not (options.is_post or options.is_probe)
-            and sender.is_durable_here(actor)
-            and (owner := self.ready_task()) is not None
+            (sender := self._durable_sender) is None
+            or node != OWNER
+            or loop is not self._thread.loop
+            or options.is_post
+            or options.is_probe
+            or not sender.is_durable_here(actor)
+            or (owner := self.ready_task()) is None
         ):
-            if options.timeout is not None:
-                options = cast("CallOptions", checked_timeout(options))
-            values = (*args, *kwargs.values()) if kwargs else args
-            if copies := not are_immutable(values):
-                args, kwargs = self.copier.arguments(event, args, kwargs)
-            call = DurableCall(runtime, actor, event, runtime.now(), options)
-            first = sender.queue_first_try(
-                owner, call, args, kwargs, _FirstTry, copies=copies
-            )
-            if first is None:
-                call.close()
-            else:
-                first.bridge, first.owner, first.call = self, owner, call
-                first.request = None
-        if first is None:
             return await self.call_generally(node, actor, event, args, kwargs, options)
+        if options.timeout is not None:
+            options = cast("CallOptions", checked_timeout(options))
+        values = (*args, *kwargs.values()) if kwargs else args
+        if is_mutable := not are_immutable(values):
+            args, kwargs = self.copier.arguments(event, args, kwargs)
+        call = DurableCall(runtime, actor, event, runtime.now(), options)
+        queued = sender.queue_first_try(
+            owner, call, args, kwargs, _FirstTry, is_mutable=is_mutable
+        )
+        if queued is None:
+            call.close()
+            return await self.call_generally(node, actor, event, args, kwargs, options)
+        queued.request = None  # `over` may set it during the wait
+        first: _FirstTry = queued
+        first.bridge, first.owner, first.call = self, owner, call
         first.args, first.kwargs, first.context = args, kwargs, copy_context()
         first.future = loop.create_future()
         try:

@@ -253,7 +253,7 @@ class Runtime:
         return callers.call_generally
 
     def durable_sender(self) -> DurableSender | None:
-        """Return the shortcut for the durable calls of such code; None if it is off."""
+        """Return the shortcut for durable calls from asyncio; None if it is off."""
         return DurableSender(self) if shortcuts.is_on("durable_call") else None
 
     async def run(

@@ -69,7 +69,7 @@ _IS_POST: Final = CallHeader._fields.index("is_post")
 
 
 def may_be_post_or_repeat(args: list[Any]) -> bool:
-    """Return False if `unwrap` would find neither. This is faster, as it validates nothing."""
+    """Return whether a header marks a post or a repeat, without validating it."""
     fields = args[-1] if args else None
     if type(fields) is list and len(fields) >= _FIELDS:
         return fields[_IS_REPEAT] is True or fields[_IS_POST] is True

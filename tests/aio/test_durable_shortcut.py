@@ -107,8 +107,8 @@ def taken(monkeypatch):
     return events
 
 
-def host(store, **options):
-    return aio.create_cluster("a", **HERE, entities=[Box], store=store, **options)
+def host(store, name="a", **options):
+    return aio.create_cluster(name, **HERE, entities=[Box], store=store, **options)
 
 
 def expect_no_open_call(node):
@@ -242,6 +242,37 @@ async def test_calls_keep_their_order_with_those_of_the_general_path(sqlite_url,
         assert [*map(type, answers[8:])] == [MailboxFull] * 2
         expect_no_open_call(node)
     assert len(taken) == 4
+
+
+@on_asyncio
+async def test_only_the_owner_of_a_key_takes_the_shortcut(sqlite_url, taken):
+    async with host(sqlite_url) as a, host(sqlite_url, "b", seeds=[a.address]) as b:
+        for node in (a, b):
+            await until(
+                lambda n=node: len(n._target._runtime.router.placement.hosts) == 2
+            )
+        for node in (a, b):
+            await node.entity(Box, "k").call(Box.add, 1)
+        assert taken == ["add"]
+
+
+@on_asyncio
+async def test_an_entity_cannot_call_itself_outside_a_turn(sqlite_url, taken):
+    errors = []
+
+    class Brief(Box, kind="brief"):
+        idle = 0.01
+
+        async def terminate(self, reason):
+            try:
+                await self.ref.within(1).call(Box.look)
+            except ClusterError as error:
+                errors.append(type(error))
+
+    async with aio.create_cluster("a", **HERE, entities=[Brief], store=sqlite_url) as a:
+        await a.entity(Brief, "k").call(Box.add, 1)
+        await until(lambda: errors)
+        assert (errors, taken) == ([CallingSelf], ["add"])
 
 
 @on_asyncio

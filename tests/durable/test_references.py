@@ -17,7 +17,7 @@ from clusterkit.errors import (
 )
 from clusterkit.runtime.faults import from_fault
 from clusterkit.testing import simulated
-from clusterkit.wire.turn import CallHeader, unwrap
+from clusterkit.wire.turn import CallHeader, may_be_post_or_repeat, unwrap
 
 from .tills import STORE, Money, PlainTill, Seen, Till, cluster, script
 
@@ -183,6 +183,14 @@ async def test_each_run_of_a_node_is_another_caller(sim):
     web = await sim.restart("web")
     assert await web.entity(Till, "k").call(Till.add, 1) == 2
     assert heads[0].number == heads[-1].number
+
+
+@pytest.mark.parametrize("mark", ["is_post", "is_repeat", "is_from_task"])
+def test_posts_and_repeats_are_found_without_validation(mark):
+    head = CallHeader("add", bytes(12), 2, 1, 5, **{mark: True})
+    for fields in ([*head], [*head][:8], [*head, "later"]):
+        assert may_be_post_or_repeat([7, fields]) == (head.is_post or head.is_repeat)
+    assert not any(map(may_be_post_or_repeat, ([], [7], [[*head][:7]])))
 
 
 def test_a_head_may_grow_but_must_be_valid():

@@ -96,7 +96,7 @@ def entity(
     Raises:
         ConfigError: The class is not an `Entity` with a kind, or `key` is no dependency.
     """
-    kind_and_key(cls, "")
+    kind_and_key(cls, "")  # refuses a wrong class now, not with a 422
     if key is not None and param != "key":
         raise ConfigError(f"give {cls.__name__} either param= or key=, not both")
 

@@ -29,8 +29,8 @@ INTERVAL: Final = 0.1
 freed, so it starts no collection while new actors replace frozen ones."""
 
 ACTOR_BLOCKS: Final = 300
-"""The most blocks of memory that one more actor explains. One with tasks counts twice.
-A small durable entity has about 50, and 330 with a saga."""
+"""The most blocks of memory that are expected for a new actor. An actor with tasks counts
+twice. A small durable entity has about 50, and 330 with a saga."""
 
 
 class Freezer:
@@ -40,19 +40,19 @@ class Freezer:
         if PROGRAM and 0 < gc.get_threshold()[0] < YOUNG_OBJECTS:
             gc.set_threshold(YOUNG_OBJECTS)
         self._thresholds = (YOUNG_OBJECTS, *gc.get_threshold()[1:])
-        self._most_actors = self._explained_blocks = 0
+        self._most_actors = self._expected_blocks = 0
 
     def thaw(self, actors: int = 0) -> None:
         """Collect all garbage, and freeze the other objects."""
         gc.unfreeze()
         gc.collect()
         gc.freeze()
-        self._most_actors, self._explained_blocks = actors, sys.getallocatedblocks()
+        self._most_actors, self._expected_blocks = actors, sys.getallocatedblocks()
 
     async def run(self, node: ClusterNode) -> None:
         """Call `collect` regularly while the process is busy."""
         registry = node._runtime.registry  # noqa: SLF001
-        while self._explained_blocks:  # with `PYTHONMALLOC=malloc`, no thaw would come
+        while self._expected_blocks:  # with `PYTHONMALLOC=malloc`, no thaw would come
             due = process_time() + INTERVAL / 2
             while process_time() < due:  # noqa: ASYNC110 - no event tells of CPU time
                 await trio.sleep(INTERVAL)
@@ -68,13 +68,14 @@ class Freezer:
             return
         gc.freeze()
         blocks = sys.getallocatedblocks()
-        if (more := actors - self._most_actors) > 0 and blocks > self._explained_blocks:
-            most = self._explained_blocks + more * ACTOR_BLOCKS
-            self._most_actors, self._explained_blocks = actors, min(blocks, most)
-        if blocks > 2 * self._explained_blocks:
+        if (more := actors - self._most_actors) > 0 and blocks > self._expected_blocks:
+            most = self._expected_blocks + more * ACTOR_BLOCKS
+            self._most_actors, self._expected_blocks = actors, min(blocks, most)
+        if blocks > 2 * self._expected_blocks:
             self.thaw(actors)
 
 
 def _count_unfrozen() -> int:
-    # In one call, so that no other thread runs: it could not resize a tuple in the list.
+    # `len(gc.get_objects())` would let another thread run while the list exists. That
+    # thread would fail to resize a new tuple, since the list also refers to it.
     return next(map(len, iter(gc.get_objects, None)))

@@ -568,7 +568,9 @@ class DurableActivation(Activation):
             del self.kept
         if self.is_loaded:
             del self.answers
-        if self.state == "gone":  # leave no cycle; a holder of the old gate keeps both
+        if self.state == "gone":
+            # Break the cycle with the gate. Only a copy gets the weak reference, since
+            # code that still holds the gate needs its activation.
             self.gate = copy(self.gate)
             self.gate.activation = weakref.proxy(self)
 

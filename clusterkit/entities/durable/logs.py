@@ -53,10 +53,11 @@ def load_logs(activation: DurableActivation, loaded: Loaded) -> Logs | None:
         DecodeError: A log seems to be renamed.
     """
     cls, rows = type(activation.entity), loaded.rows.get(HEADS, [])
-    if not (rows or logs_of(cls)):
+    declared = logs_of(cls)
+    if not (rows or declared):
         return None
     refuse_renamed(cls, rows)
-    declared, heads = logs_of(cls), {row[0]: Head(*row[1:4]) for row in rows}
+    heads = {row[0]: Head(*row[1:4]) for row in rows}
     for name in sorted(heads.keys() - declared.keys()):
         due = partial(activation.durables.throttle.due, activation.kind.name, name)
         if heads[name].length and (more := due()) is not None:

@@ -1,10 +1,10 @@
 """The shortcut `durable_call`: the first try of a call to a durable entity of this node.
 
 It serves asyncio tasks in the node's thread, and needs no `Envelope` and no request of the
-bridge. A call gets those only if this try fails. Without it a FastAPI route that reads an
-entity takes 1.15 times the CPU time, with 64 connections.
+bridge. A call gets those only if this try fails. Without the shortcut, a FastAPI route that
+reads an entity takes 1.15 times the CPU time, with 64 connections.
 
-The turn still runs in the entity's task. Turns that run in a row there are faster than turns
+The turn runs in the entity's task. Turns that run in a row there are faster than turns
 that alternate with their callers' code.
 """
 
@@ -64,18 +64,19 @@ class DurableSender:
         kwargs: Mapping[str, Any],
         make: Callable[[], Any],
         *,
-        copies: bool,
+        is_mutable: bool,
     ) -> Any:
-        """Queue a call that is no post; return its entry from `make`, or None to decline.
+        """Queue a call; return its entry from `make`, or None to decline.
 
-        `copies` says that the handler could change the arguments, which a repeat must not see.
+        The call must not be a post. If an argument `is_mutable`, the handler gets a copy,
+        so that a repeat does not see its changes.
         """
         runtime = self._runtime
         actor, calls, here = call.actor, runtime.calls, runtime.here
         calls.last_id = number = calls.last_id + 1
         record = [CALL, actor, TURN, [*args, call.header()], kwargs or None, number, 0]
         try:
-            if copies or runtime.copies:
+            if is_mutable or runtime.copies:
                 record = runtime.copy_of(record)
             process = runtime.registry.get(actor) or runtime.entities.activate(actor)
         except Exception:  # noqa: BLE001 - `Outbound` meets it again, and raises

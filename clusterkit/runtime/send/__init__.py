@@ -10,8 +10,8 @@ docs/explanation/architecture.md follows a remote call. Other messages differ li
 - For an entity, the resolver `entity_router` names the owner of the key. Middleware
   sees each try.
 - A call to a durable entity has a `DurableCall`, which decides whether the router
-  repeats it. It takes no shortcut. A post from outside is such a call; a post from a
-  turn joins that turn's commit (`turn_posts`).
+  repeats it. Only its first try can take a shortcut (`fastpath.durable`). A post from
+  outside is such a call; a post from a turn joins that turn's commit (`turn_posts`).
 - A client's resolver (`client.runtime`) also fills in the connected node, and waits for
   one if necessary.
 - Another thread encodes the arguments itself (`wire.values.encoded`), and `bridge.requests`

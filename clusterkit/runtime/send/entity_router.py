@@ -122,7 +122,7 @@ class Router:
         if node != OWNER or self.is_starting:
             return None
         if self._durable.kinds and self._durable.is_durable(actor):
-            return None  # its calls need an envelope
+            return None  # its calls need a `DurableCall`
         owner = self._owners.get(actor) or self.owner(actor)
         if owner is None or owner == self._runtime.name or self._is_connected(owner):
             return owner
