@@ -179,3 +179,22 @@ async def test_a_value_larger_than_the_buffers_goes_there_and_back(database):
     work = OneStatement(run, "select (:a::bytea[])[1]", a=(value,))
     for _ in range(2):
         assert (await database.request(work, "read"))[0][0] == [(value,)]
+
+
+@pytest.mark.parametrize("mode", ["read", "save", "transaction"])
+@pytest.mark.parametrize(
+    "change", ["deallocate all", "alter table {} alter n type int8"]
+)
+async def test_a_prepared_statement_that_has_become_invalid_fails_no_request(
+    database, postgres, monkeypatch, mode, change
+):
+    monkeypatch.setattr(plans, "MAX_AGE", 600)
+    name = postgres.fresh_name()
+    postgres.execute(f"create table {name} as select 0 as n")
+    add = f"update {name} set n = n + (:n::bigint[])[1] returning n"
+    kind = partial if mode == "transaction" else OneStatement
+    for n in range(1, 6):
+        if n == 4:
+            await database.request(partial(run, change.format(name)), mode)
+        (rows, _), in_doubt = await database.request(kind(run, add, n=(1,)), mode)
+        assert (rows, in_doubt) == ([(n,)], False)

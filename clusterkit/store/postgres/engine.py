@@ -53,6 +53,8 @@ _LONGEST: Final = 86_400.0  # seconds; the server takes no infinite limits
 _DISK_FULL: Final = "53100"
 _READ_ONLY: Final = "25006"
 _NO_PRIVILEGE: Final = "42501"
+_NOT_PREPARED: Final = "26000"
+_RESULT_CHANGED: Final = "RevalidateCachedQuery"  # by a migration; it has no own code
 _OVER_LIMIT: Final = "54"
 _TIMED_OUT: Final = ("57014", "55P03", "25P04")  # a statement, a lock, a transaction
 
@@ -213,6 +215,8 @@ class _Connection:
         is_refusal = error.diag.severity_nonlocalized == "ERROR"
         if is_refusal and not state.startswith(("08", "40003")):
             session.attempt.in_doubt = False
+        if state == _NOT_PREPARED or error.diag.source_function == _RESULT_CHANGED:
+            session.close()  # the next one prepares its statements anew
         if state == _DISK_FULL:
             return StoreFull(f"{store} is full: {reason}; make room on its disk")
         if state == _READ_ONLY:
@@ -222,7 +226,8 @@ class _Connection:
                 f"{store} is read-only: {reason}; connect as a user who may write to "
                 "the tables that `cluster-cli store sql` prints"
             )
-        if isinstance(error, psycopg.OperationalError) and state[:2] != _OVER_LIMIT:
+        is_operational = isinstance(error, psycopg.OperationalError)
+        if session.closed or (is_operational and state[:2] != _OVER_LIMIT):
             return Unavailable(reason)
         return StoreError(f"{store}: {reason}")
 
