@@ -205,6 +205,8 @@ class EntityHost:
             self.last_misrouted_at = runtime.now()
         if not self.make_room():
             raise self.no_room(name)
+        # Messages start entities without the pacer, so the ends must outrun them.
+        self.pacer.expedite("idle", 2)
         return self.add(kind, name)
 
     def activate_for_cast(self, name: str) -> Activation | None:

@@ -85,6 +85,15 @@ class Pacer:
         if not admitted.is_set():
             await admitted.wait()
 
+    def expedite(self, lane: Lane, most: int) -> None:
+        """Do the oldest work of a lane now, beside the portions."""
+        while most and (queue := self._lanes.get(lane)):
+            (function, args), _ = queue.popitem(last=False)
+            if not queue:
+                del self._lanes[lane]
+            most -= 1
+            self._context.copy().run(function, *args)
+
     async def _run(self) -> None:
         while self._lanes:
             await self._catch_up()

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from clusterkit import RetryAfter
+from clusterkit import Entity, RetryAfter, call, cast
 from clusterkit.entities import pacer
 from clusterkit.entities.durable.posts import sending
 from clusterkit.entities.durable.tasks import durable_tasks
@@ -187,3 +187,27 @@ async def test_many_children_start_and_are_cancelled_in_portions(sim, loop):
     await saga.end()
     assert_paced(begun)
     assert_paced(cancelled)
+
+
+@pytest.mark.parametrize("caller", ["a", "b"])
+@pytest.mark.parametrize("verb", ["call", "cast"])
+@once
+async def test_idle_entities_end_as_fast_as_new_ones_start(sim, caller, verb):
+    class Visit(Entity, kind="visit"):
+        idle = TICK
+
+        @call
+        def by_call(self) -> None: ...
+
+        @cast
+        def by_cast(self) -> None: ...
+
+    nodes = {"a": await sim.start("a", entities=[Visit])}
+    nodes["b"] = await sim.start("b", seeds=["a@a:7022"])
+    await nodes[caller].entity(Visit, "first").call(Visit.by_call)
+    async with trio.open_nursery() as nursery:
+        for key in range(10 * MANY):
+            send = getattr(nodes[caller].entity(Visit, key), verb)
+            nursery.start_soon(send, getattr(Visit, f"by_{verb}"))
+            await trio.sleep(TICK / MANY)
+    assert 0 < len([*nodes["a"]._runtime.entities.activations()]) < 2 * MANY
