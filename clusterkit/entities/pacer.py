@@ -3,6 +3,9 @@
 A call waits for all tasks that are ready in a pass of the loop, and for all entities in its
 commit. So the next portion begins when the loop and the store have caught up. The pacer
 does not wait for the work's end, so work that is slow or hangs holds up no other.
+
+Under many callers the store never catches up, while their calls cause more work. So recent
+calls earn *credit*, with which each new piece of work lets the oldest of its lane begin.
 """
 
 from __future__ import annotations
@@ -25,6 +28,9 @@ _Work: TypeAlias = "tuple[Callable[..., object], tuple[object, ...]]"
 
 PORTION: Final = 64
 """Pieces of work that begin together."""
+
+CALL_CREDIT: Final = 4
+"""Pieces of work for which a durable call pays. Each portion halves the unused credit."""
 
 WINDOW: Final = 0.1
 """Seconds after which a portion that has not become full is forgotten."""
@@ -50,6 +56,7 @@ class Pacer:
         self._backlog = backlog
         self._lanes: dict[Lane, OrderedDict[_Work, None]] = {}
         self._room = PORTION
+        self._credit = 0
         self._began = -inf  # of the present portion
         self._is_running = False
         self._context = copy_context()  # not that of the first work to wait
@@ -75,9 +82,16 @@ class Pacer:
                 self._room -= 1
                 function(*args)
                 return
-            self._is_running = True
+            self._is_running, self._credit = True, 0
             self._context.copy().run(self._runtime.spawn, self._run)
         self._lanes.setdefault(lane, OrderedDict())[function, args] = None
+        if self._credit and lane != "idle":  # the starts of entities pay for that lane
+            self._credit -= 1
+            self.expedite(lane, 1)
+
+    def note_call(self) -> None:
+        """Add the credit for a call."""
+        self._credit += CALL_CREDIT
 
     async def wait(self, lane: Lane, admitted: Event) -> None:
         """Wait for a place in a portion, with a new event of the caller's loop."""
@@ -97,6 +111,7 @@ class Pacer:
     async def _run(self) -> None:
         while self._lanes:
             await self._catch_up()
+            self._credit //= 2
             self._began, self._room = self._runtime.now(), PORTION
             while self._lanes and self._room:
                 lane = next(iter(self._lanes))

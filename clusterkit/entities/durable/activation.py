@@ -234,6 +234,8 @@ class DurableActivation(Activation):
             self.runtime.inbound_calls.fail(origin, record, error)
             origin.wake()
             return
+        if attempt is not None and not attempt.header.is_from_task:
+            self.host.pacer.note_call()
         if attempt is not None and attempt.header.is_post:
             (self.mailbox.posts or {}).pop(id(record), None)
             await store_post(self, record, origin, attempt)

@@ -211,3 +211,20 @@ async def test_idle_entities_end_as_fast_as_new_ones_start(sim, caller, verb):
             nursery.start_soon(send, getattr(Visit, f"by_{verb}"))
             await trio.sleep(TICK / MANY)
     assert 0 < len([*nodes["a"]._runtime.entities.activations()]) < 2 * MANY
+
+
+@on_both_loops
+@once
+async def test_work_keeps_up_with_the_steady_calls_that_cause_it(sim, loop):
+    woken = []
+
+    async def script(order, run):
+        await run.sleep("wait", TICK)
+        woken.append(order.key)
+
+    await (saga := Saga(script, loop)).start(sim, begins=False)
+    async with trio.open_nursery() as nursery:
+        for key in range(6 * MANY):
+            nursery.start_soon(partial(saga.call, "begin", key=str(key)))
+            await trio.sleep(TICK / MANY)
+    assert len(woken) > 4 * MANY
