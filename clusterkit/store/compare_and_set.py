@@ -17,11 +17,13 @@ import json
 from functools import lru_cache
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
+from clusterkit.store.engine import Query
 from clusterkit.store.statements import to_json
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence
 
+    from clusterkit.store.dialect import Dialect
     from clusterkit.store.engine import Row, Transaction
     from clusterkit.store.statements import CommitStatement
 
@@ -142,28 +144,36 @@ def holds(expected: int, found: int | None, now: int) -> bool:
     return expected == 0 or (expected < 0 and now + expected < KEPT_US)
 
 
-class SaveBatch:
-    """Saves that share a statement, which is built once however often it runs.
+class SaveBatch(Query[dict[int, int]]):
+    """Saves that share a statement.
 
     Of the saves with one kind and key, no two may have the same version, and only one a
     version below 1.
     """
 
-    __slots__ = ("_saves", "_statement")
+    __slots__ = ("_saves",)
 
     def __init__(self, saves: Sequence[Save]) -> None:
         self._saves = saves
-        self._statement: tuple[str, dict[str, Row]] | None = None
 
-    def run(self, transaction: Transaction) -> dict[int, int]:
+    def __call__(self, transaction: Transaction) -> dict[int, int]:
         """Return the new versions of the saves that took effect now, by their stamps.
 
         `find_saved` finds those that an earlier attempt has written.
         """
         if transaction.dialect.engine == "sqlite":
             return _save_in_sqlite(self._saves, transaction)
-        template, columns = self._statement = self._statement or self._build()
+        template, columns = self._build()
         return dict(transaction.execute(template, **columns))
+
+    def statement(self, dialect: Dialect) -> tuple[str, dict[str, Row]]:
+        """Return the text and the columns for PostgreSQL."""
+        template, columns = self._build()
+        return dialect.render(template), columns
+
+    def result(self, _: Dialect, rows: list[Row], /) -> dict[int, int]:
+        """Return the new versions by their stamps."""
+        return dict(rows)
 
     def _build(self) -> tuple[str, dict[str, Row]]:
         saves = self._saves
@@ -199,7 +209,7 @@ def save_with(
     kind, key, stamp = save.kind, save.key, save.stamp
     if earlier := transaction.execute(_SAVED, kind=kind, key=key, stamp=stamp):
         return int(earlier[0][0])
-    version = SaveBatch([save]).run(transaction).get(stamp)
+    version = SaveBatch([save])(transaction).get(stamp)
     if version is None:  # an earlier attempt may have committed meanwhile
         return find_saved([save], transaction).get(stamp)
     also(transaction)

@@ -33,6 +33,7 @@ from clusterkit.logs import LogThrottle, log
 from clusterkit.stalls import AwakeTimeout
 from clusterkit.store.engine import READS, Attempt, Mode, ReadOnly, Unavailable
 from clusterkit.store.schema import prepare
+from clusterkit.store.time_limit import TimeLimit
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -103,7 +104,8 @@ class Database:
         self.path: str | None = getattr(engine, "path", None)
         self._nursery: trio.Nursery | None = None
         self._early: list[Callable[[], Awaitable[object]]] = []
-        self._requests: dict[trio.CancelScope, None] = {}
+        self._requests: dict[TimeLimit, None] = {}
+        self._stop_exchanges = getattr(engine, "stop_exchanges", None)
         self._awaited = 0
         self._drained = trio.lowlevel.ParkingLot()
         self._listeners: dict[str, list[Callable[[str], object]]] = {}
@@ -181,15 +183,16 @@ class Database:
             await trio.lowlevel.checkpoint()
             raise self.closed_error(in_doubt=False)
         seconds = self.timeout if timeout is None else max(0.0, timeout)
-        backoff = Backoff(0.01, 0.25, inf, 0.25)
+        backoff: Backoff | None = None
+        failure: Unavailable | None = None
         attempt = Attempt()
-        failure = silence = Unavailable("no answer")
         in_doubt = False
         is_guarded = needs_standby and self.id and self._epoch is not None
+        is_lazy = self._stop_exchanges is not None
         while True:
             began = trio.current_time()
-            with AwakeTimeout(seconds) as scope:
-                self._requests[scope] = None
+            with TimeLimit(seconds, began, is_lazy=is_lazy) as limit:
+                self._requests[limit], attempt.limit = None, limit
                 try:
                     while True:
                         run = self._run_replicated if is_guarded else self._engine.run
@@ -200,6 +203,8 @@ class Database:
                         else:
                             self._note_answer()
                             return result, in_doubt
+                        limit.arm()
+                        backoff = backoff or Backoff(0.01, 0.25, inf, 0.25)
                         self.retries += 1
                         in_doubt = in_doubt or attempt.in_doubt
                         attempt = Attempt(follows_doubt=in_doubt)
@@ -211,7 +216,7 @@ class Database:
                         ) from error
                     raise
                 finally:
-                    del self._requests[scope]
+                    del self._requests[limit]
                     self.durations[mode].add(trio.current_time() - began)
             if (
                 timeout is not None
@@ -222,10 +227,11 @@ class Database:
             in_doubt = in_doubt or attempt.in_doubt
             attempt = Attempt(follows_doubt=in_doubt)
         failure = attempt.delay or failure
-        if mode == "background" and failure is silence and await self._is_up(began):
+        if mode == "background" and failure is None and await self._is_up(began):
             text = f"a read in the store {self.location} took over {seconds:g} s"
             raise StoreDown(text, "not done")
         self._begin_probes("read" if mode in READS else mode)
+        failure = failure or Unavailable("no answer")
         raise self._given_up(seconds, failure, in_doubt=in_doubt or attempt.in_doubt)
 
     async def run_alone(self, work: Callable[[Transaction], object]) -> None:
@@ -330,8 +336,10 @@ class Database:
         """Cancel all tasks, and fail all present and future requests."""
         self.is_closed = True
         self._drained.unpark_all()
-        for scope in self._requests:
-            scope.cancel()
+        for limit in self._requests:
+            limit.cancel()
+        if self._stop_exchanges is not None:
+            self._stop_exchanges()
         if self._nursery is not None:
             self._nursery.cancel_scope.cancel()
 
@@ -354,6 +362,7 @@ class Database:
         result = await self._engine.run(work, mode, attempt)
         if mode in READS and epoch is self._epoch is not self._replicated_epoch:
             attempt.delay = Unavailable(_NO_STANDBY)
+            attempt.before_wait()
             await self._await_standby()
         if epoch is not self._epoch:
             if mode in READS:  # the rows may be those of a former primary

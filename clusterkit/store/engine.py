@@ -6,8 +6,18 @@ An engine makes one attempt at a piece of work. Time limits and retries are in
 
 from __future__ import annotations
 
+from abc import abstractmethod
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, Literal, Protocol, TypeAlias, TypeVar
+from typing import (
+    TYPE_CHECKING,
+    Any,
+    Final,
+    Generic,
+    Literal,
+    Protocol,
+    TypeAlias,
+    TypeVar,
+)
 
 from clusterkit.errors import ConfigError, not_installed
 from clusterkit.store.dialect import Dialect
@@ -16,6 +26,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from clusterkit.store.location import StoreLocation
+    from clusterkit.store.time_limit import TimeLimit
 
 R = TypeVar("R")
 
@@ -42,14 +53,44 @@ class ReadOnly(Unavailable):
     """The server is set to take no writes, as it may be during a switchover."""
 
 
-class OneStatement(partial[R]):
-    """A read or a save that calls `execute` once on PostgreSQL, and has no other effect.
+class Query(Generic[R]):
+    """A read or a save that is one statement on PostgreSQL, and has no other effect.
 
-    The engine may run it in the node's thread, twice: up to its statement, and again
-    when the rows have come. So it must not block.
+    The engine may use `statement` and `result` in place of a call. They run in the node's
+    thread, so they must not block.
     """
 
     __slots__ = ()
+
+    @abstractmethod
+    def __call__(self, transaction: Transaction, /) -> R:
+        """Run it on any engine."""
+
+    def statement(self, dialect: Dialect) -> tuple[str, dict[str, Any]] | None:
+        """Return the text and the parameters; None if it needs no statement."""
+        try:
+            self(Transaction(dialect, _hold))
+        except _Held as held:
+            return held.args[0], held.args[1]
+        return None
+
+    def result(self, dialect: Dialect, rows: list[Row], /) -> R:
+        """Return the result for the rows of the statement."""
+        return self(Transaction(dialect, lambda _text, _parameters: rows))
+
+
+class OneStatement(partial[R], Query[R]):
+    """A function as a `Query`. It may run twice: up to its `execute`, and with the rows."""
+
+    __slots__ = ()
+
+
+class _Held(Exception):
+    """Stops work at its statement; the arguments are the text and the parameters."""
+
+
+def _hold(text: str, parameters: dict[str, Any]) -> list[Row]:
+    raise _Held(text, parameters)
 
 
 class GivenUp(Unavailable):
@@ -66,9 +107,17 @@ class Attempt:
             then waits for the standby, even if it writes nothing.
         replicated_epoch: If it is not None, a transaction also does so in any other epoch.
         delay: What the attempt waits for, if that is known.
+        limit: The time limit of its request, if that may not be armed yet.
     """
 
-    __slots__ = ("delay", "follows_doubt", "given_up", "in_doubt", "replicated_epoch")
+    __slots__ = (
+        "delay",
+        "follows_doubt",
+        "given_up",
+        "in_doubt",
+        "limit",
+        "replicated_epoch",
+    )
 
     def __init__(self, *, follows_doubt: bool = False) -> None:
         self.follows_doubt = follows_doubt
@@ -76,6 +125,12 @@ class Attempt:
         self.in_doubt = False
         self.replicated_epoch: object = None
         self.delay: Unavailable | None = None
+        self.limit: TimeLimit | None = None
+
+    def before_wait(self) -> None:
+        """Arm the time limit. An engine with exchanges calls it before any other wait."""
+        if self.limit is not None:
+            self.limit.arm()
 
     def check(self) -> None:
         """Raise `Unavailable` if the attempt was given up."""

@@ -1,6 +1,6 @@
 """`Pool`: runs work on blocking connections, in threads.
 
-On PostgreSQL without a pooler, a `OneStatement` that is answered soon needs no thread; see
+On PostgreSQL without a pooler, a `Query` that is answered soon needs no thread; see
 `Exchange`.
 
 A thread that is given up keeps its connection and its place until it ends. So a
@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 
 import trio
 
-from clusterkit.store.engine import OneStatement, Unavailable
+from clusterkit.store.engine import Query, Unavailable
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -45,10 +45,14 @@ that it had just closed."""
 
 
 class Exchange(Protocol):
-    """The statement of a `OneStatement`. Its connection's next `run` gets its rows."""
+    """The statement of a `Query`. Its connection's next `run` gets its rows."""
 
     async def run(self) -> bool:
         """Send it without blocking; return whether its answer has come soon."""
+        ...
+
+    def stop(self) -> None:
+        """Let `run` return now."""
         ...
 
     def stop_if_slow(self) -> None:
@@ -101,8 +105,7 @@ class Pool:
         linger: Callable[[], float] | None = None,
     ) -> None:
         sizes = {"read": 1, "background": 1, "save": 1, "transaction": transactions}
-        # trio before 0.32 has no limiter of size 0.
-        self._limiters = {m: trio.CapacityLimiter(n) for m, n in sizes.items() if n}
+        self._places = {mode: trio.Semaphore(n) for mode, n in sizes.items()}
         self._new = connection
         self._linger = linger
         self._idle: list[tuple[Connection, float]] = []  # each with its last use
@@ -123,17 +126,18 @@ class Pool:
         self, work: Callable[[Transaction], R], mode: Mode, attempt: Attempt
     ) -> R:
         """Make one attempt; see `Engine.run`."""
-        limiter = self._limiters[mode]
+        places = self._places[mode]
         await trio.lowlevel.checkpoint_if_cancelled()
         try:
-            limiter.acquire_on_behalf_of_nowait(attempt)
+            places.acquire_nowait()
         except trio.WouldBlock:
-            await limiter.acquire_on_behalf_of(attempt)
+            attempt.before_wait()
+            await places.acquire()
         exchange, thread = None, None
         try:
             connection = self._take(attempt, mode)
             try:
-                if isinstance(work, OneStatement) and hasattr(connection, "begin"):
+                if isinstance(work, Query) and hasattr(connection, "begin"):
                     exchange = connection.begin(work, mode, attempt)
                 if exchange is not None:
                     self._exchanges[attempt] = exchange
@@ -144,13 +148,14 @@ class Pool:
                 if attempt in self._busy and self._process == os.getpid():
                     thread = self._start_thread(work, mode, attempt, exchange)
             assert thread is not None  # noqa: S101 - only `_use` ends an attempt
+            attempt.before_wait()
             result: R = await thread()
             return result
         finally:
             attempt.given_up = True
             if self._process == os.getpid():
                 if thread is None:
-                    limiter.release_on_behalf_of(attempt)
+                    places.release()
                 elif attempt in self._busy:
                     self._sever(attempt)
 
@@ -194,7 +199,7 @@ class Pool:
         outcomes: list[Outcome[R]] = []
 
         def end() -> None:
-            self._limiters[mode].release_on_behalf_of(attempt)
+            self._places[mode].release()
             ended.set()
 
         def deliver(outcome: Outcome[R]) -> None:

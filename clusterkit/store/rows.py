@@ -141,22 +141,20 @@ class Rows:
 
     async def save_batch(self, saves: list[Save]) -> list[int | StoreError]:
         """Run saves as one transaction; return the new version or the refusal of each."""
-        # Of several saves with one key and version, all but the first are stale.
-        first: dict[tuple[str, str, int], Save] = {}
-        for save in saves:
-            first.setdefault((save.kind, save.key, max(save.version, 0)), save)
-        tried = list(first.values())
-        saved, in_doubt = await self._database.request(
-            OneStatement(SaveBatch(tried).run), "save"
-        )
-        doubtful = [save for save in tried if in_doubt and save.stamp not in saved]
+        tried = saves
+        if len(saves) > 1:  # of those with one key and version, only the first can win
+            first: dict[tuple[str, str, int], Save] = {}
+            for save in saves:
+                first.setdefault((save.kind, save.key, max(save.version, 0)), save)
+            tried = list(first.values())
+        saved, in_doubt = await self._database.request(SaveBatch(tried), "save")
+        doubtful = {s.stamp: s for s in tried if in_doubt and s.stamp not in saved}
         if doubtful:
             with suppress(StoreError):  # they stay in doubt
-                work = partial(find_saved, doubtful)
+                work = partial(find_saved, list(doubtful.values()))
                 saved |= (await self._database.request(work, "read"))[0]
-        stamps = {save.stamp for save in doubtful}
         return [
-            saved.get(save.stamp) or _refusal(save, in_doubt=save.stamp in stamps)
+            saved.get(save.stamp) or _refusal(save, in_doubt=save.stamp in doubtful)
             for save in saves
         ]
 

@@ -12,7 +12,8 @@ import threading
 from pathlib import Path
 
 import clusterkit
-from clusterkit.store.engine import Transaction
+from clusterkit.store.compare_and_set import SaveBatch
+from clusterkit.store.engine import Query, Transaction
 
 MAX_ROWS = 5_000
 """Rows that one scan may visit. A page has 1,000, and each filled group 20,000 or more."""
@@ -105,6 +106,8 @@ class Recorder:
         for name in ("execute", "execute_by_index"):
             method = self._recording(getattr(Transaction, name))
             monkeypatch.setattr(Transaction, name, method)
+        # So that the statement of a batch passes through `execute`, too.
+        monkeypatch.setattr(SaveBatch, "result", Query.result)
 
     def never_run(self):
         """Return the place and text of each statement in the source that has not run."""

@@ -109,7 +109,7 @@ async def test_a_batch_that_has_timed_out_comes_again_smaller(
 
     async def slow_link(work, mode, *args, **kwargs):
         if mode == "save":
-            sizes.append(len(work.args[0]))
+            sizes.append(len(work._saves))
             if sizes[-1] > 50:
                 await trio.sleep(node.store.database().timeout)
                 raise StoreDown("no answer", "not done")

@@ -33,7 +33,7 @@ def play(transaction, seed, kind, company):
         save = Save(kind, key, expected, stamp, data, keeps, rows)
         if last and rng.random() < 0.2:
             save = last  # a retry
-        saved = SaveBatch([save, *company]).run(transaction)
+        saved = SaveBatch([save, *company])(transaction)
         if saved:
             assert saved[save.stamp] > max(version, now)
             history[key] = saved[save.stamp], save

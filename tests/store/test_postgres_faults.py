@@ -85,7 +85,7 @@ async def test_a_repeated_batch_gets_the_same_versions(store_url):
         saves = [Save("k", "old", version, 1, None), Save("k", "new", 0, 2, b"\1")]
         run = partial(
             node.store.database().transact,
-            lambda t: SaveBatch(saves).run(t) | find_saved(saves, t),
+            lambda t: SaveBatch(saves)(t) | find_saved(saves, t),
         )
         first = await run()
         assert (len(first), await run()) == (2, first)

@@ -17,6 +17,7 @@ from clusterkit.store.engine import (
     READS,
     Attempt,
     GivenUp,
+    Query,
     ReadOnly,
     Transaction,
     Unavailable,
@@ -120,6 +121,12 @@ class PostgresEngine(Pool):
             self._primary.close()
         await super().aclose()
 
+    def stop_exchanges(self) -> None:
+        """End the waits that no time limit interrupts; see `Attempt.before_wait`."""
+        if self._process == os.getpid():
+            for exchange in self._exchanges.values():
+                exchange.stop()
+
     def _idle_limit(self) -> float:
         return POOLED_LINGER if self.is_pooled else LINGER
 
@@ -136,19 +143,12 @@ class _Connection:
     def run(self, work: Callable[[Transaction], R], mode: Mode, attempt: Attempt) -> R:
         session = self._connected()
         session.attempt, was_sent = attempt, attempt.in_doubt  # by an exchange
-        if attempt.replicated_epoch not in {None, self._primary.epoch}:
-            attempt.follows_doubt = True
-        transaction = Transaction(
-            self._dialect, partial(_execute, session), partial(_by_index, session)
-        )
         try:
-            # Only a transaction has its limits and its checked server behind a pooler.
-            if mode == "transaction" or session.is_pooled:
-                result = _transact(session, transaction, work, mode)
+            if session.begun is not None and isinstance(work, Query):
+                attempt.check()
+                result: R = work.result(self._dialect, session.begun.result())
             else:
-                if mode == "save":
-                    attempt.before_commit()
-                result = work(transaction)
+                result = self._run_blocking(session, work, mode)
             session.check_answer()
         except psycopg.Error as error:
             failure = self._translated(error, session)
@@ -163,9 +163,7 @@ class _Connection:
             self.close()  # the address may lead to a new primary
         raise failure
 
-    def begin(
-        self, work: Callable[[Transaction], object], mode: Mode, attempt: Attempt
-    ) -> Exchange | None:
+    def begin(self, work: Query[Any], mode: Mode, attempt: Attempt) -> Exchange | None:
         """Prepare the one statement of some work for the loop; see `Pool.run`."""
         if self._open is None:
             return None
@@ -198,8 +196,25 @@ class _Connection:
             self._open.close()
         self._open = None
 
+    def _run_blocking(
+        self, session: Session, work: Callable[[Transaction], R], mode: Mode
+    ) -> R:
+        attempt = session.attempt
+        if attempt.replicated_epoch not in {None, self._primary.epoch}:
+            attempt.follows_doubt = True
+        transaction = Transaction(
+            self._dialect, partial(_execute, session), partial(_by_index, session)
+        )
+        # Only a transaction has its limits and its checked server behind a pooler.
+        if mode == "transaction" or session.is_pooled:
+            return _transact(session, transaction, work, mode)
+        if mode == "save":
+            attempt.before_commit()
+        return work(transaction)
+
     def _connected(self) -> Session:
-        if self._open is not None and not self._open.is_idle:
+        # The statement of an exchange must not be sent again.
+        if self._open is not None and not (self._open.begun or self._open.is_idle):
             self._primary.next_epoch()  # a crash of any backend ends all sessions
             self.close()
         if self._open is None:
@@ -215,7 +230,10 @@ class _Connection:
         is_refusal = error.diag.severity_nonlocalized == "ERROR"
         if is_refusal and not state.startswith(("08", "40003")):
             session.attempt.in_doubt = False
-        if state == _NOT_PREPARED or error.diag.source_function == _RESULT_CHANGED:
+        is_stale = (
+            state == _NOT_PREPARED or error.diag.source_function == _RESULT_CHANGED
+        )
+        if is_stale:
             session.close()  # the next one prepares its statements anew
         if state == _DISK_FULL:
             return StoreFull(f"{store} is full: {reason}; make room on its disk")
@@ -227,7 +245,7 @@ class _Connection:
                 "the tables that `cluster-cli store sql` prints"
             )
         is_operational = isinstance(error, psycopg.OperationalError)
-        if session.closed or (is_operational and state[:2] != _OVER_LIMIT):
+        if is_stale or (is_operational and state[:2] != _OVER_LIMIT):
             return Unavailable(reason)
         return StoreError(f"{store}: {reason}")
 

@@ -30,7 +30,7 @@ class Exchange:
     """See `pool.Exchange`; `Session.exchange` makes it.
 
     Args:
-        session: Returns this statement's rows for the next one that it is given.
+        session: Runs no other statement until `close`.
         steps: The generator of `Plans.run`, which has not begun.
     """
 
@@ -52,7 +52,9 @@ class Exchange:
             while self._wanted == Wait.R:
                 await self._session.wait_readable()
                 self._step(self._steps.send, Ready.R)
-        except trio.ClosedResourceError:  # from `stop_if_slow`
+                if self._wanted is not None:  # an answer that trickles is never silent
+                    self._session.attempt.before_wait()
+        except trio.ClosedResourceError:  # from `stop`
             return False
         finally:
             self._is_awaited = False
@@ -62,7 +64,7 @@ class Exchange:
         """Let `run` return if the server is silent. A deadline would wake the loop anew."""
         if time.monotonic() - self._since > PATIENCE:
             with suppress(trio.RunFinishedError):
-                self._token.run_sync_soon(self._stop)
+                self._token.run_sync_soon(self.stop)
 
     def finish(self) -> None:
         """Block until the answer has come, or the session has ended."""
@@ -84,7 +86,8 @@ class Exchange:
         """Let the session run statements again."""
         self._session.begun = self._error = None
 
-    def _stop(self) -> None:
+    def stop(self) -> None:
+        """Let `run` return now."""
         if self._is_awaited:
             self._session.stop_waiting()
 

@@ -29,13 +29,7 @@ from psycopg.waiting import Ready, Wait
 
 from clusterkit.net.fork_safety import Descriptor, keep_from_children
 from clusterkit.store.dialect import BY_INDEX
-from clusterkit.store.engine import (
-    Attempt,
-    ReadOnly,
-    Transaction,
-    Unavailable,
-    unfit_psycopg,
-)
+from clusterkit.store.engine import Attempt, ReadOnly, Unavailable, unfit_psycopg
 from clusterkit.store.postgres.columns import ColumnDumper, are_columns
 from clusterkit.store.postgres.exchange import Exchange
 from clusterkit.store.postgres.plans import Plans
@@ -46,7 +40,7 @@ if TYPE_CHECKING:
     from psycopg.abc import Buffer, PQGen
 
     from clusterkit.store.dialect import Dialect
-    from clusterkit.store.engine import Mode, Row
+    from clusterkit.store.engine import Mode, Query, Row
 
 R = TypeVar("R")
 
@@ -82,14 +76,6 @@ def reason_of(error: psycopg.Error) -> str:
     return " ".join((error.diag.message_primary or str(error)).split())
 
 
-class _Held(Exception):
-    """Stops work at its statement; the arguments are the text and the parameters."""
-
-
-def _hold(text: str, parameters: dict[str, Any]) -> list[Row]:
-    raise _Held(text, parameters)
-
-
 class _WholeNumber(NumericBinaryLoader):
     def load(self, data: Buffer) -> Any:
         return int(super().load(data))
@@ -105,7 +91,7 @@ class Session(psycopg.Connection["Row"]):
         timeline: A number that rises with each promotion in that system.
         is_pooled: Whether its transactions may run in different backends.
         attempt: The latest attempt that it has served.
-        begun: The exchange whose result is that of the next statement.
+        begun: The exchange that is under way.
         silent_since: Since when it waits without a byte moving; None if it does not.
         on_silence: Gets the seconds of silence, ten times a second, in the waiting thread.
     """
@@ -157,8 +143,6 @@ class Session(psycopg.Connection["Row"]):
 
         A save that is sent over a closed connection would be in doubt for no reason.
         """
-        if self.begun is not None:  # it was, and the statement must not be sent again
-            return True
         status = self.pgconn.transaction_status
         return status == TransactionStatus.IDLE and not self.is_readable
 
@@ -184,8 +168,6 @@ class Session(psycopg.Connection["Row"]):
 
     def rows(self, text: str, parameters: dict[str, Any] | None = None) -> list[Row]:
         """Run statements, and return the rows of the first."""
-        if self.begun is not None:
-            return self.begun.result()
         if self._plans and parameters and are_columns(parameters):
             return self.wait(self._plans.run(text, parameters))
         # As text a value has twice its bytes. Only a single statement can be binary.
@@ -193,27 +175,18 @@ class Session(psycopg.Connection["Row"]):
         return [] if cursor.rownumber is None else cursor.fetchall()
 
     def exchange(
-        self,
-        dialect: Dialect,
-        work: Callable[[Transaction], object],
-        mode: Mode,
-        attempt: Attempt,
+        self, dialect: Dialect, query: Query[Any], mode: Mode, attempt: Attempt
     ) -> Exchange | None:
-        """Return the exchange for a `OneStatement`; None if it needs more than that."""
+        """Return the exchange for a query; None if it needs more than that."""
         if self._plans is None or not self.is_idle:  # a pooler needs a transaction
             return None
-        try:
-            work(Transaction(dialect, _hold))
-        except _Held as held:
-            text, parameters = held.args
-        else:
-            return None
-        if not are_columns(parameters):
+        statement = query.statement(dialect)
+        if statement is None or not are_columns(statement[1]):
             return None
         if mode == "save":
             attempt.before_commit()
         self.attempt = attempt
-        self.begun = Exchange(self, self._plans.run(text, parameters))
+        self.begun = Exchange(self, self._plans.run(*statement))
         return self.begun
 
     def rows_by_index(self, text: str, parameters: dict[str, Any]) -> list[Row]:
