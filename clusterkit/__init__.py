@@ -42,7 +42,11 @@ from clusterkit.actors.entity import Entity as Entity, Reminder as Reminder
 from clusterkit.actors.feeds import WatchersChanged as WatchersChanged, feed as feed
 from clusterkit.actors.handlers import call as call, cast as cast, later as later
 from clusterkit.actors.limits import Limit as Limit
-from clusterkit.actors.log import BoundLog as BoundLog, Log as Log, LogEntry as LogEntry
+from clusterkit.actors.logs import (
+    BoundLog as BoundLog,
+    Log as Log,
+    LogEntry as LogEntry,
+)
 from clusterkit.actors.middleware import Message as Message, Middleware as Middleware
 from clusterkit.actors.page import Found as Found, Page as Page
 from clusterkit.actors.ref import ActorRef as ActorRef, IdempotentRef as IdempotentRef
@@ -58,8 +62,8 @@ from clusterkit.actors.subscription import (
     Update as Update,
 )
 from clusterkit.actors.supervisor import Supervisor as Supervisor
-from clusterkit.actors.task_run import TaskRun as TaskRun
-from clusterkit.actors.tasks import saga as saga, task as task
+from clusterkit.actors.tasks.methods import saga as saga, task as task
+from clusterkit.actors.tasks.run import TaskRun as TaskRun
 from clusterkit.client.client import ClusterClient as ClusterClient
 from clusterkit.client.creation import create_client as create_client
 from clusterkit.clock import now as now

@@ -8,7 +8,7 @@ import logging
 from math import isfinite
 from typing import Final
 
-from clusterkit.logs import field_text, message_of, trace_fields
+from clusterkit.structured_logging import field_text, message_of, trace_fields
 from clusterkit.text.tracebacks import shortened
 
 MAX_DEPTH: Final = 4

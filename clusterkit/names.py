@@ -16,7 +16,7 @@ from math import inf
 from typing import Any, NamedTuple, TypeAlias, TypeVar
 
 from clusterkit.errors import ConfigError
-from clusterkit.errors.limits import out_of_range, past_limit
+from clusterkit.errors.refused_input import out_of_range, past_limit
 from clusterkit.frozen import frozen
 
 T = TypeVar("T")

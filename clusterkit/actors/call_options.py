@@ -6,10 +6,15 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from clusterkit.actors.handler_errors import WrongMark, not_a_handler
 from clusterkit.actors.handlers import CallHandler, CastHandler, DecoratedMethod
-from clusterkit.actors.tasks import PublicTask, TaskMethod, TaskSpec, current_run
+from clusterkit.actors.tasks.methods import (
+    PublicTask,
+    TaskMethod,
+    TaskSpec,
+    current_run,
+)
 from clusterkit.actors.turn import current_turn
 from clusterkit.errors import ConfigError
-from clusterkit.errors.limits import past_limit
+from clusterkit.errors.refused_input import past_limit
 from clusterkit.names import OWNER, check_timeout, key_text
 from clusterkit.wire.turn import why_no_key
 

@@ -30,7 +30,7 @@ from clusterkit.actors.class_keywords import (
 )
 from clusterkit.actors.entity import Entity
 from clusterkit.actors.handlers import DecoratedMethod
-from clusterkit.actors.log import checked_version, declare_logs, entry_codec, logs_of
+from clusterkit.actors.logs import checked_version, declare_logs, entry_codec, logs_of
 from clusterkit.actors.secrecy import is_secret
 from clusterkit.actors.server import NoProcess, reserve
 from clusterkit.errors import ConfigError, NoSuchEntity
@@ -38,7 +38,7 @@ from clusterkit.errors import ConfigError, NoSuchEntity
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
-    from clusterkit.actors.log import Log
+    from clusterkit.actors.logs import Log
     from clusterkit.wire.state.entry import EntryCodec
     from clusterkit.wire.state.index import Index
     from clusterkit.wire.state.row import StateCodec

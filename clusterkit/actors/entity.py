@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final, Protocol, cast as typed
 from clusterkit.actors.callables import is_async
 from clusterkit.actors.class_keywords import take_kind
 from clusterkit.actors.server import GenServer, NoProcess, reserve
-from clusterkit.actors.tasks import check_durable_tasks
+from clusterkit.actors.tasks.methods import check_durable_tasks
 from clusterkit.errors import ConfigError
 from clusterkit.frozen import frozen
 from clusterkit.names import Duration, check_seconds

@@ -10,7 +10,7 @@ from inspect import getattr_static, iscoroutine, isfunction
 from typing import TYPE_CHECKING, Final
 
 from clusterkit.actors.handlers import DecoratedMethod
-from clusterkit.actors.tasks import PublicTask
+from clusterkit.actors.tasks.methods import PublicTask
 from clusterkit.errors import NoSuchHandler
 from clusterkit.text.spelling import did_you_mean
 

@@ -10,7 +10,7 @@ from copy import copy
 from typing import TYPE_CHECKING, Final, Self
 
 from clusterkit.errors import ConfigError
-from clusterkit.errors.limits import out_of_range, past_limit
+from clusterkit.errors.refused_input import out_of_range, past_limit
 from clusterkit.names import MAX_KEY, check_seconds, is_key, key_text
 
 if TYPE_CHECKING:

@@ -9,7 +9,7 @@ from math import inf
 from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.errors import EncodeError
-from clusterkit.errors.limits import past_limit
+from clusterkit.errors.refused_input import past_limit
 from clusterkit.wire import messages as m
 
 if TYPE_CHECKING:

@@ -23,7 +23,7 @@ from clusterkit.actors.handlers import CallHandler, CastHandler
 from clusterkit.actors.proxy import Proxy
 from clusterkit.actors.stream_handlers import StreamHandler
 from clusterkit.actors.subscription import subscribe_options
-from clusterkit.actors.tasks import PublicTask
+from clusterkit.actors.tasks.methods import PublicTask
 from clusterkit.actors.turn import current_turn
 from clusterkit.names import OWNER, Duration, to_seconds
 
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
     from clusterkit.actors.durable import DurableEntity
     from clusterkit.actors.feeds import Feed
-    from clusterkit.actors.log import Log, LogEntry
+    from clusterkit.actors.logs import Log, LogEntry
     from clusterkit.actors.server import GenServer
     from clusterkit.actors.stream import OpenStream
     from clusterkit.actors.subscription import Subscription

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from clusterkit.logs import Confidential
+from clusterkit.structured_logging import Confidential
 
 if TYPE_CHECKING:
     from clusterkit.actors.server import GenServer

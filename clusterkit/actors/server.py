@@ -25,7 +25,7 @@ from clusterkit.actors.handlers import (
 )
 from clusterkit.actors.metadata import metadata_of
 from clusterkit.actors.runner import ON_TRIO, Runner
-from clusterkit.actors.tasks import TaskMethod, TaskSpec, current_run, specs_of
+from clusterkit.actors.tasks.methods import TaskMethod, TaskSpec, current_run, specs_of
 from clusterkit.errors import ConfigError
 from clusterkit.frozen import frozen
 from clusterkit.wire import messages as m

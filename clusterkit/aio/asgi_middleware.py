@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar
 
 from clusterkit.aio.creation import create_cluster
 from clusterkit.bridge.creation import wait_for_cluster
-from clusterkit.logs import log
+from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable

@@ -19,7 +19,7 @@ import trio
 
 from clusterkit.actors.turn import current_turn
 from clusterkit.entities.durable.once_ids import check_id, confirm_turn, overdue_work
-from clusterkit.entities.durable.tasks.step_try import StepTry, current_try
+from clusterkit.entities.durable.tasks.steps.step_try import StepTry, current_try
 from clusterkit.errors import ConfigError
 from clusterkit.names import Duration, to_seconds
 from clusterkit.store.rows import check_text

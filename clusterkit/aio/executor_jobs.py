@@ -9,7 +9,7 @@ from __future__ import annotations
 from concurrent.futures import Executor, Future
 from typing import TYPE_CHECKING, Any
 
-from clusterkit.entities.durable.tasks.step_try import current_try
+from clusterkit.entities.durable.tasks.steps.step_try import current_try
 
 if TYPE_CHECKING:
     from collections.abc import Callable

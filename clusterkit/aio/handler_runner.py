@@ -41,11 +41,11 @@ from clusterkit.aio.awaited_tasks import waiter_of
 from clusterkit.aio.handler_stream import HandlerStream
 from clusterkit.aio.inner_loop import start_loop
 from clusterkit.aio.loop_binding import binding_of
-from clusterkit.aio.task_timers import watch_executors, watch_timers
+from clusterkit.aio.tasks import watch_executors, watch_timers
 from clusterkit.errors import ConfigError
 from clusterkit.runtime.crash_barrier import leaves
 from clusterkit.runtime.process.handler_code import waiting_task
-from clusterkit.runtime.process.task_run import is_no_turn
+from clusterkit.runtime.process.tasks.run import is_no_turn
 from clusterkit.trio_internals import (
     Interrupted,
     can_hide_task,

@@ -23,7 +23,7 @@ from clusterkit.locks.grant import TTL, Grant, JobRun, lease_of, locate
 from clusterkit.locks.jobs.registry import check_task
 from clusterkit.locks.jobs.time_limit import coroutine_probe
 from clusterkit.node.lock_and_job_methods import locks_of
-from clusterkit.runtime.process.task_lock import TaskLock
+from clusterkit.runtime.process.tasks.lock import TaskLock
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable

@@ -19,8 +19,8 @@ from clusterkit.blocking.setups import Setups
 from clusterkit.bridge.creation import wait_for_cluster
 from clusterkit.bridge.thread import GRACE
 from clusterkit.errors import ClusterError, NodeDown
-from clusterkit.logs import log
 from clusterkit.names import check_timeout
+from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
     from collections.abc import Callable

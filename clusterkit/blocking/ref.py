@@ -42,10 +42,10 @@ if TYPE_CHECKING:
 
     from clusterkit.actors.durable import DurableEntity
     from clusterkit.actors.feeds import Feed
-    from clusterkit.actors.log import Log, LogEntry
+    from clusterkit.actors.logs import Log, LogEntry
     from clusterkit.actors.ref import ActorRef
     from clusterkit.actors.server import GenServer
-    from clusterkit.actors.tasks import PublicTask
+    from clusterkit.actors.tasks.methods import PublicTask
     from clusterkit.blocking.bridge import Bridge
 
 P = ParamSpec("P")

@@ -14,7 +14,7 @@ from functools import partial, wraps
 from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar, cast
 
 from clusterkit.introspection import signature_of
-from clusterkit.logs import log
+from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -22,9 +22,9 @@ from typing import TYPE_CHECKING, Any, Final
 from clusterkit.actors.turn import current_turn
 from clusterkit.bridge.requests import BridgeRequest
 from clusterkit.errors import ClusterError, MailboxFull, NodeDown, NoSuchActor
-from clusterkit.logs import log
 from clusterkit.names import OWNER, NodeInfo, split_target
 from clusterkit.runtime.send.link_room import looks_large
+from clusterkit.structured_logging import log
 from clusterkit.wire.bulk import MAX_WHOLE
 from clusterkit.wire.messages import CAST
 from clusterkit.wire.values.encoded import EncodedArguments

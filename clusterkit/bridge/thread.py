@@ -20,10 +20,10 @@ from clusterkit.bridge.copies import Copier
 from clusterkit.bridge.requests import ENDED, BridgeRequest, RunSync
 from clusterkit.config import Config
 from clusterkit.errors import ClusterError, NodeDown
-from clusterkit.logs import log
 from clusterkit.node.exception_groups import collapsed_groups
 from clusterkit.node.messaging import runtime_of
 from clusterkit.node.watchdog import culprit
+from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
     from collections.abc import Callable

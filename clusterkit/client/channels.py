@@ -20,7 +20,7 @@ from clusterkit.cluster.services.subscriptions import (
 )
 from clusterkit.core.channel_pattern import check_pattern
 from clusterkit.errors import ConfigError
-from clusterkit.logs import LogThrottle, log
+from clusterkit.structured_logging import LogThrottle, log
 from clusterkit.wire.validation import Undecodable
 from clusterkit.wire.values.stream_values import decode_value, encode_value
 

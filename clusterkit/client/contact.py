@@ -23,8 +23,8 @@ from clusterkit.cluster.reserved_names import CLIENTS, COMMAND
 from clusterkit.core.backoff import Backoff
 from clusterkit.errors import ClusterError, NodeDown, NoSuchActor, ProtocolError
 from clusterkit.inspection.sender import EarlierRelease
-from clusterkit.logs import log
 from clusterkit.stalls import AwakeTimeout
+from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence

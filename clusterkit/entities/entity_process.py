@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Any, Final, cast as typed
 
 from clusterkit.actors.entity import Entity
 from clusterkit.actors.runner import call_method, factory_for, run_method
-from clusterkit.actors.tasks import is_beside_turns
+from clusterkit.actors.tasks.methods import is_beside_turns
 from clusterkit.actors.typecheck.handlers import check_arguments
 from clusterkit.entities.saving.last_save import LastSave
 from clusterkit.entities.saving.stored_value import StoredValue

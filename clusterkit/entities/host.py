@@ -35,9 +35,9 @@ from clusterkit.entities.store_watch import StoreWatch
 from clusterkit.entities.waiting_list import WaitingList
 from clusterkit.errors import MailboxFull, StoreDown
 from clusterkit.events import EntityLost
-from clusterkit.logs import LogThrottle, log
 from clusterkit.names import is_key
 from clusterkit.runtime.faults import describe
+from clusterkit.structured_logging import LogThrottle, log
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping

@@ -31,9 +31,9 @@ from clusterkit.cluster.services.announcements import GONE
 from clusterkit.core.key_placement import DIGEST_BYTES, Host, Placement
 from clusterkit.entities.kind import MAX_KINDS
 from clusterkit.events import HostsChanged
-from clusterkit.logs import log
 from clusterkit.names import NodeInfo
 from clusterkit.runtime.send.durable_calls import DurableKinds
+from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping

@@ -12,7 +12,7 @@ from clusterkit.actors.durable import DurableEntity, state_codec
 from clusterkit.actors.entity import Entity
 from clusterkit.actors.runner import class_of
 from clusterkit.actors.server import GenServer
-from clusterkit.actors.tasks import check_durable_tasks
+from clusterkit.actors.tasks.methods import check_durable_tasks
 from clusterkit.entities.saving.dumper import Dumper
 from clusterkit.errors import ConfigError
 from clusterkit.frozen import frozen

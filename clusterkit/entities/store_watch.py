@@ -21,7 +21,7 @@ import trio
 
 from clusterkit.cluster.reserved_names import ENTITIES
 from clusterkit.errors import ClusterError, MessageTooLarge
-from clusterkit.logs import LogThrottle, log
+from clusterkit.structured_logging import LogThrottle, log
 
 if TYPE_CHECKING:
     from clusterkit.entities.host import EntityHost

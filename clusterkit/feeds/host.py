@@ -26,9 +26,9 @@ from clusterkit.errors import BadArguments, CallError, Moved, NoSuchActor
 from clusterkit.feeds.feed_source import FeedSource
 from clusterkit.feeds.snapshot import feed_of
 from clusterkit.feeds.topic import EpochBuffer, Topic
-from clusterkit.logs import LogThrottle, log
 from clusterkit.runtime.faults import describe
 from clusterkit.runtime.send.outbound import no_actor
+from clusterkit.structured_logging import LogThrottle, log
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

@@ -18,8 +18,8 @@ import trio
 from clusterkit.errors import ClusterError
 from clusterkit.httpcluster.client import OwnAnswer
 from clusterkit.httpcluster.peer_selection import Candidate, farewell_urls, select_peers
-from clusterkit.logs import LogThrottle, log
 from clusterkit.stalls import fail_after_awake, overslept
+from clusterkit.structured_logging import LogThrottle, log
 
 if TYPE_CHECKING:
     from collections import Counter

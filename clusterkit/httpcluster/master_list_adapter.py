@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Any, Final
 import trio
 
 from clusterkit.httpcluster.node_url import HttpNodeInfo, read_node
-from clusterkit.logs import LogThrottle, log
 from clusterkit.names import Duration, to_seconds
+from clusterkit.structured_logging import LogThrottle, log
 
 if TYPE_CHECKING:
     from collections import Counter

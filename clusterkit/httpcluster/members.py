@@ -17,7 +17,7 @@ from clusterkit.events import MemberBack, MemberDown, MemberLeft, MemberUp
 from clusterkit.frozen import frozen
 from clusterkit.httpcluster.node_url import read_url
 from clusterkit.httpcluster.transport import WITHIN
-from clusterkit.logs import LogThrottle, log
+from clusterkit.structured_logging import LogThrottle, log
 
 if TYPE_CHECKING:
     from collections import Counter

@@ -14,7 +14,7 @@ from clusterkit.core.heartbeats import plain_beats, read_beats
 from clusterkit.errors import ClusterError
 from clusterkit.httpcluster.members import MAX_NODES
 from clusterkit.httpcluster.transport import MAX_GOSSIP, Response
-from clusterkit.logs import LogThrottle, log
+from clusterkit.structured_logging import LogThrottle, log
 from clusterkit.wire.http_message import Answer
 from clusterkit.wire.http_verifier import Accepted
 from clusterkit.wire.values.stream_values import decode_value, encode_value

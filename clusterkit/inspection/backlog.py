@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Any
 from clusterkit.entities.durable.posts import scan
 from clusterkit.entities.reminders import sql
 from clusterkit.inspection.activity import MAX_ROWS
-from clusterkit.inspection.live_tasks import with_live
-from clusterkit.inspection.task_list import TaskFilter, select
+from clusterkit.inspection.tasks.listing import TaskFilter, select
+from clusterkit.inspection.tasks.live import with_live
 from clusterkit.locks.schedule import as_text
 
 if TYPE_CHECKING:

@@ -58,9 +58,11 @@ OPERATIONS: Final = {
         for name in ("waiting_posts", "stored_tasks", "overdue_reminders")
     },
     "live_tasks": Operation(
-        "inspection.live_tasks:live_tasks", "kind", feature="list of running steps"
+        "inspection.tasks.live:live_tasks", "kind", feature="list of running steps"
     ),
-    "timeline": Operation("inspection.timeline:timeline", "entity", feature="timeline"),
+    "timeline": Operation(
+        "inspection.tasks.timeline:timeline", "entity", feature="timeline"
+    ),
     "show_stored": Operation("inspection.stored_state:show_stored", "entity"),
     "edit_stored": Operation(
         "inspection.stored_state:edit_stored", "entity", changes=True
@@ -81,7 +83,7 @@ OPERATIONS: Final = {
     },
     "keys": Operation("inspection.search_operations:keys", "kind", is_for_clients=True),
     "read_log": Operation(
-        "inspection.log_read:read_log",
+        "inspection.logs.read:read_log",
         "entity",
         is_for_clients=True,
         needs_owner=False,
@@ -89,7 +91,7 @@ OPERATIONS: Final = {
     ),
     **{
         name: Operation(
-            "inspection.result_read:result",
+            "inspection.tasks.results:result",
             "entity",
             is_for_clients=True,
             needs_owner=name == "result",
@@ -106,23 +108,26 @@ OPERATIONS: Final = {
     "page_with_logs": Operation("inspection.pages:page", "kind"),
     "outdated_with_logs": Operation("inspection.pages:outdated", "kind"),
     "rewrite_entries": Operation(
-        "inspection.log_pages:rewrite_entries", "kind", changes=True, feature="logs"
+        "inspection.logs.pages:rewrite_entries", "kind", changes=True, feature="logs"
     ),
     "take_entries": Operation(
-        "inspection.log_import:take_entries", "entity", changes=True, feature="logs"
+        "inspection.logs.import_:take_entries", "entity", changes=True, feature="logs"
     ),
     "write_with_logs": Operation(
-        "inspection.log_import:write_with_logs", "entity", changes=True, feature="logs"
+        "inspection.logs.import_:write_with_logs",
+        "entity",
+        changes=True,
+        feature="logs",
     ),
     "delete": Operation(
         "inspection.deletion:delete", "entity", is_for_clients=True, changes=True
     ),
     "repair_task": Operation(
-        "inspection.task_repair:repair_task", "entity", changes=True, feature="steps"
+        "inspection.tasks.repair:repair_task", "entity", changes=True, feature="steps"
     ),
     **{
         name: Operation(
-            f"inspection.group_operations:{name}",
+            f"inspection.tasks.operations:{name}",
             "kind",
             changes=name == "repair_group",
             feature="groups of tasks",

@@ -14,7 +14,7 @@ from clusterkit.actors.durable import DurableEntity, state_codec
 from clusterkit.entities.durable.field_history import read_history
 from clusterkit.entities.durable.posts.post import SET_ASIDE
 from clusterkit.errors import BadArguments, ConfigError, DecodeError, NewerState
-from clusterkit.inspection.log_pages import (
+from clusterkit.inspection.logs.pages import (
     TimeSlice,
     entry_page,
     heads_column,

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 from clusterkit.actors.class_keywords import kind_of
 from clusterkit.actors.durable import DurableEntity, indexes_of, state_codec
 from clusterkit.errors import ConfigError
-from clusterkit.errors.limits import out_of_range
+from clusterkit.errors.refused_input import out_of_range
 from clusterkit.wire.state.index import MAX_FIELDS, index_field
 from clusterkit.wire.state.json_text import bytes_of, plain_of
 from clusterkit.wire.state.schema import Mismatch, ReadContext

@@ -29,10 +29,10 @@ from clusterkit.inspection.operations import EVENT, OPERATIONS, RUNS
 from clusterkit.inspection.request import Forbidden, InspectionRequest, logger
 from clusterkit.inspection.requester import Requester
 from clusterkit.introspection import signature_of
-from clusterkit.logs import log
 from clusterkit.names import check_name, entity_name
 from clusterkit.runtime.crash_barrier import is_crash
 from clusterkit.runtime.faults import text_of
+from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable

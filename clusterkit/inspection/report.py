@@ -17,7 +17,7 @@ from clusterkit.actors.display.objects import package_of
 from clusterkit.actors.display.stored import masked, masked_entry
 from clusterkit.actors.display.values import FORBIDDEN, SIZE, public_attributes, shown
 from clusterkit.actors.durable import DurableEntity
-from clusterkit.actors.log import entry_codec, logs_of
+from clusterkit.actors.logs import entry_codec, logs_of
 from clusterkit.actors.secrecy import is_secret
 from clusterkit.actors.server import GenServer
 from clusterkit.cluster.reserved_names import COMMAND
@@ -27,15 +27,15 @@ from clusterkit.entities.reminders.schedule import SECOND
 from clusterkit.errors import NoSuchActor, StoreError
 from clusterkit.inspection.activity import MAX_ROWS, activity_of
 from clusterkit.inspection.failed_posts import failed_posts
-from clusterkit.inspection.live_tasks import runs_of
-from clusterkit.inspection.outcome_list import outcomes_of
 from clusterkit.inspection.stored_state import show_stored
-from clusterkit.inspection.task_list import steps_of
+from clusterkit.inspection.tasks.listing import steps_of
+from clusterkit.inspection.tasks.live import runs_of
+from clusterkit.inspection.tasks.outcomes import outcomes_of
 from clusterkit.locks.schedule import as_text
 from clusterkit.runtime.process.loop import BETWEEN
 from clusterkit.runtime.redaction import redact
 from clusterkit.stalls import AwakeTimeout
-from clusterkit.store.log_rows import Head, PageRequest, read_heads, read_pages
+from clusterkit.store.logs.rows import Head, PageRequest, read_heads, read_pages
 from clusterkit.text.passwords import HIDDEN
 from clusterkit.wire.state.json_text import plain_of
 

@@ -15,8 +15,8 @@ from clusterkit.actors.middleware import Message
 from clusterkit.actors.secrecy import is_secret
 from clusterkit.actors.server import GenServer
 from clusterkit.errors import BadArguments, NodeDown, NoSuchActor, Rejected, StoreDown
-from clusterkit.logs import log
 from clusterkit.runtime.redaction import redact
+from clusterkit.structured_logging import log
 from clusterkit.text.passwords import HIDDEN
 
 if TYPE_CHECKING:

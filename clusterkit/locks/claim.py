@@ -12,7 +12,7 @@ from clusterkit.errors import LockTimeout, StoreDown, StoreError
 from clusterkit.locks import queue_sql
 from clusterkit.locks.lease import Lease
 from clusterkit.locks.owner import Owner
-from clusterkit.logs import log
+from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence

@@ -9,7 +9,7 @@ import trio
 
 from clusterkit.locks.blocks import OpenBlocks
 from clusterkit.locks.grant import Grant
-from clusterkit.runtime.process.task_lock import TaskLock
+from clusterkit.runtime.process.tasks.lock import TaskLock
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator

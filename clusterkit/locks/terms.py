@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from clusterkit.errors import ConfigError
-from clusterkit.errors.limits import out_of_range
+from clusterkit.errors.refused_input import out_of_range
 from clusterkit.frozen import frozen
 from clusterkit.names import check_timeout, to_seconds
 from clusterkit.store.rows import check_text

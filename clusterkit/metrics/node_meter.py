@@ -14,7 +14,7 @@ from clusterkit.metrics.handler_meter import HandlerMeter
 from clusterkit.metrics.link_meter import LinkMeter
 from clusterkit.metrics.series import OTHER
 from clusterkit.node.commands.ring_shares import shares
-from clusterkit.text.task_states import OUTCOMES, STEP_OUTCOMES
+from clusterkit.text.tasks import OUTCOMES, STEP_OUTCOMES
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator

@@ -18,10 +18,10 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from clusterkit.errors import ProtocolError
-from clusterkit.logs import log
 from clusterkit.net.timer import new_timer
 from clusterkit.net.transport import StreamBroken
 from clusterkit.stalls import TICK, AwakeTimeout, overslept
+from clusterkit.structured_logging import log
 from clusterkit.trio_internals import park, unpark
 
 if TYPE_CHECKING:

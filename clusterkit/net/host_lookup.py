@@ -18,8 +18,8 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from clusterkit.frozen import frozen
-from clusterkit.logs import LogThrottle, log
 from clusterkit.stalls import fail_after_awake
+from clusterkit.structured_logging import LogThrottle, log
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

@@ -18,7 +18,6 @@ from clusterkit.errors import (
     NodeDown,
     NodeUnknown,
 )
-from clusterkit.logs import log
 from clusterkit.names import Address, NodeInfo, node_info
 from clusterkit.net.acceptor import Acceptor
 from clusterkit.net.addresses import Addresses
@@ -29,6 +28,7 @@ from clusterkit.net.node_identity import identify_node
 from clusterkit.net.refusal import Refusals
 from clusterkit.net.tcp import is_unspecified
 from clusterkit.net.transport import StreamBroken
+from clusterkit.structured_logging import log
 from clusterkit.wire.handshake import Identity
 from clusterkit.wire.handshake_messages import COUNTER_LIMIT, NONCE_BYTES
 from clusterkit.wire.reassembly import Room

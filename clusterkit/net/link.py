@@ -16,12 +16,12 @@ import trio
 
 from clusterkit.errors import ClusterError, NodeDown, ProtocolError
 from clusterkit.events import LinkDown, LinkGivenUp, LinkUp
-from clusterkit.logs import log
 from clusterkit.net.connection import Connection
 from clusterkit.net.dial import Dial
 from clusterkit.net.peer import LinkStatistics, Peer
 from clusterkit.net.reconnect import Reconnect
 from clusterkit.net.retry_policy import RetryPolicy
+from clusterkit.structured_logging import log
 from clusterkit.wire import messages as m
 from clusterkit.wire.outbox import CONTROL, SENT_AFTER_RESTART
 from clusterkit.wire.peer_ending import LEAVE

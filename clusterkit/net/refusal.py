@@ -20,7 +20,7 @@ from clusterkit.errors import (
     WrongCookie,
     WrongRing,
 )
-from clusterkit.logs import LogThrottle, log
+from clusterkit.structured_logging import LogThrottle, log
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -32,7 +32,6 @@ from clusterkit.frozen import frozen
 from clusterkit.inspection.receiver import Receiver
 from clusterkit.locks.claim_registry import Locks
 from clusterkit.locks.jobs.registry import Jobs
-from clusterkit.logs import log
 from clusterkit.names import FEEDS, Address, NodeInfo
 from clusterkit.net.kernel import Kernel
 from clusterkit.node.client_server import ClientServer
@@ -57,6 +56,7 @@ from clusterkit.runtime.django_connections import close_connections, in_node
 from clusterkit.runtime.runtime import Runtime
 from clusterkit.store.database import Database
 from clusterkit.store.store import Store
+from clusterkit.structured_logging import log
 from clusterkit.wire.codec import Codec
 from clusterkit.wire.handshake import Identity
 from clusterkit.wire.seal import stretch

@@ -12,13 +12,13 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from clusterkit.logs import log
+from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from clusterkit.node.service_assembly import Features
-    from clusterkit.runtime.process.tasks import Tasks
+    from clusterkit.runtime.process.tasks.actor_tasks import Tasks
     from clusterkit.runtime.runtime import Runtime
 
 logger = logging.getLogger("clusterkit.cluster")

@@ -15,13 +15,13 @@ from clusterkit.actors.server import GenServer
 from clusterkit.cluster.reserved_names import IN_BACKGROUND, OWN
 from clusterkit.errors import ConfigError, RingError
 from clusterkit.events import Event
-from clusterkit.logs import log
 from clusterkit.names import Duration, NodeInfo, check_timeout, key_text
 from clusterkit.node.grace import Grace
 from clusterkit.node.lock_and_job_methods import Coordination
 from clusterkit.node.messaging import Messaging
 from clusterkit.node.node_statistics import NodeStatistics
 from clusterkit.node.shutdown import in_foreground, log_unsent, shut_down
+from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable

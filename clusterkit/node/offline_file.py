@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from clusterkit.errors import StateError
-from clusterkit.logs import log
+from clusterkit.structured_logging import log
 from clusterkit.text.lines import lines_of
 from clusterkit.text.quotes import unquoted
 

@@ -295,7 +295,7 @@ class Search(FindAll):
         self, name: str, spec: Any, key: object, timeout: Duration
     ) -> Any:
         """Carry out `ActorRef.result`, whose own module cannot import the code for it."""
-        from clusterkit.inspection import result_read  # noqa: PLC0415
+        from clusterkit.inspection.tasks import results as result_read  # noqa: PLC0415
 
         return await result_read.wait(self._runtime, name, spec, key, timeout)
 
@@ -303,6 +303,6 @@ class Search(FindAll):
         self, name: str, log: object, page: dict[str, Any], timeout: Duration | None
     ) -> list[Any]:
         """Carry out `ActorRef.read`, whose own module cannot import the code for it."""
-        from clusterkit.inspection import log_read  # noqa: PLC0415
+        from clusterkit.inspection.logs import read as log_read  # noqa: PLC0415
 
         return await log_read.read(self._runtime, name, log, page, timeout)

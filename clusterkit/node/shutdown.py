@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from clusterkit.errors import ClusterError
-from clusterkit.logs import log
 from clusterkit.node import early_signals
 from clusterkit.node.early_signals import REPEAT_TIME, Hangups, restored_in_children
+from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable

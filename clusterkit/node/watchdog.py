@@ -21,12 +21,12 @@ from typing import TYPE_CHECKING, Any, Final
 import trio
 
 from clusterkit.introspection import has_gil, stack_of
-from clusterkit.logs import log
 from clusterkit.node.interpreter_load import (
     CollectionTimes,
     SwitchInterval,
     busiest_thread,
 )
+from clusterkit.structured_logging import log
 from clusterkit.wire import messages as m
 
 if TYPE_CHECKING:

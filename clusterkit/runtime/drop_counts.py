@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from clusterkit.events import Busy, BusyReason, Dropped, DropReason
-from clusterkit.logs import LogThrottle, log
 from clusterkit.runtime.faults import text_of
+from clusterkit.structured_logging import LogThrottle, log
 from clusterkit.wire import messages as m
 
 if TYPE_CHECKING:

@@ -21,7 +21,7 @@ from clusterkit.errors import (
     rebuilt,
     subclasses,
 )
-from clusterkit.errors.limits import limit_of, past_limit
+from clusterkit.errors.refused_input import limit_of, past_limit
 from clusterkit.runtime.crash_barrier import is_crash, leaves
 from clusterkit.text.passwords import safe_head
 from clusterkit.text.tracebacks import MAX_TRACEBACK

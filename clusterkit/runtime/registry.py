@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
     from clusterkit.runtime.process.loop import Loop
     from clusterkit.runtime.process.process import Process
-    from clusterkit.runtime.process.tasks import Tasks
+    from clusterkit.runtime.process.tasks.actor_tasks import Tasks
 
 
 MAX_FORMER: Final = 4096

@@ -7,8 +7,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from clusterkit.actors.time_limits import raising_line
-from clusterkit.logs import Confidential, LogThrottle, log
 from clusterkit.runtime.crash_barrier import leaves
+from clusterkit.structured_logging import Confidential, LogThrottle, log
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping

@@ -2,7 +2,7 @@
 
 The first letter of a row's `id` says what it holds: `c` the recent answers of one caller,
 `p` a page of further answers of one caller, and `k` the answer for an idempotency key.
-The letter `s` stands for a step of a task; see `step_rows`.
+The letter `s` stands for a step of a task; see `tasks`.
 
 A caller that has not received its answer repeats its call. If the entity had forgotten
 the call, the handler would run a second time. So an erasure keeps the numbers of the

@@ -29,11 +29,11 @@ import trio
 from clusterkit.core.backoff import Backoff
 from clusterkit.core.histogram import Histogram
 from clusterkit.errors import StoreDown, StoreError, StoreReadOnly
-from clusterkit.logs import LogThrottle, log
 from clusterkit.stalls import AwakeTimeout
 from clusterkit.store.engine import READS, Attempt, Mode, ReadOnly, Unavailable
 from clusterkit.store.schema import prepare
 from clusterkit.store.time_limit import TimeLimit
+from clusterkit.structured_logging import LogThrottle, log
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable

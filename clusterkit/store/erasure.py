@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 from clusterkit.store.answer_rows import erase_answers
 from clusterkit.store.limits.transaction import erase_waits
-from clusterkit.store.log_rows import discard
+from clusterkit.store.logs.rows import discard
 from clusterkit.store.schema import (
     CRON,
     INTENTS,
@@ -17,7 +17,7 @@ from clusterkit.store.schema import (
     extra_range,
     may_write,
 )
-from clusterkit.store.step_rows import ALARMS
+from clusterkit.store.tasks import ALARMS
 
 if TYPE_CHECKING:
     from clusterkit.store.engine import Transaction

@@ -15,10 +15,10 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from clusterkit.errors import StoreDown, StoreError, StoreReadOnly
-from clusterkit.logs import log
 from clusterkit.store.dialect import Dialect
 from clusterkit.store.engine import Unavailable
 from clusterkit.store.schema import add_view
+from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
     from clusterkit.store.database import Database

@@ -18,7 +18,7 @@ import trio
 from clusterkit.actors.turn import earlier_turns
 from clusterkit.core.backoff import Backoff
 from clusterkit.errors import ConfigError, Stale, StoreDown, StoreError, StoreReadOnly
-from clusterkit.errors.limits import past_limit
+from clusterkit.errors.refused_input import past_limit
 from clusterkit.names import key_text
 from clusterkit.store.batch import BatchQueue
 from clusterkit.store.compare_and_set import (

@@ -23,7 +23,7 @@ from clusterkit.store.dialect import (
     TASK_TABLES,
 )
 from clusterkit.store.indexes import TableIndex, partial_index
-from clusterkit.store.step_rows import (
+from clusterkit.store.tasks import (
     ACTIVE_INDEX,
     ALARM_INDEX,
     FAILING_INDEX,

@@ -10,13 +10,13 @@ import trio
 from clusterkit.actors.turn import earlier_turns
 from clusterkit.errors import ConfigError, DecodeError, Stale
 from clusterkit.frozen import frozen
-from clusterkit.logs import LogThrottle, log
 from clusterkit.store.erasure import Erasure
-from clusterkit.store.log_cleaner import LogCleaner
+from clusterkit.store.logs.cleaner import LogCleaner
 from clusterkit.store.rows import MAX_KIND, Rows, RowUpdates, check_key, check_text
 from clusterkit.store.scan import Scan
 from clusterkit.store.sweep import sweep_hourly
 from clusterkit.store.table import Table
+from clusterkit.structured_logging import LogThrottle, log
 from clusterkit.wire.validation import Undecodable
 from clusterkit.wire.values.class_codecs import Findings
 from clusterkit.wire.values.stored_values import decode_stored, encode_stored

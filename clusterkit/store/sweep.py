@@ -18,11 +18,11 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 import trio
 
 from clusterkit.errors import StoreError
-from clusterkit.logs import log
 from clusterkit.store.clock_guard import ClockGuard
 from clusterkit.store.compare_and_set import KEPT_US
 from clusterkit.store.lease_clock import adopt_clock
 from clusterkit.store.schema import EXPIRING, OUTCOMES, may_write
+from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
     from clusterkit.store.database import Database

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from clusterkit.store.anchors import LIVE
+from clusterkit.store.logs.anchors import LIVE
 
 # Indexes hold what these two functions have returned, so a change needs new names.
 _JSON: Final = """\

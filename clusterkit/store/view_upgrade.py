@@ -10,10 +10,10 @@ import logging
 from typing import TYPE_CHECKING, Final
 
 from clusterkit.errors import StoreError
-from clusterkit.logs import log
 from clusterkit.store import view
 from clusterkit.store.index_build import build_unless_blocking
 from clusterkit.store.schema import NUMBER_INDEX, lock_creation
+from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
     from clusterkit.store.database import Database

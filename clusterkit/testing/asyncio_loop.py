@@ -23,7 +23,7 @@ import trio
 from trio.testing import wait_all_tasks_blocked
 
 from clusterkit.errors import ConfigError
-from clusterkit.runtime.process.task_run import is_no_turn
+from clusterkit.runtime.process.tasks.run import is_no_turn
 from clusterkit.testing.asyncio_order import (
     CountedFuture,
     CountedTask,

@@ -13,14 +13,14 @@ from typing import TYPE_CHECKING, Final, cast as typed
 
 import trio
 
-from clusterkit.entities.durable.tasks.step_waits import SETTLED
+from clusterkit.entities.durable.tasks.steps.waits import SETTLED
 from clusterkit.entities.passivation import update_usage
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
     from clusterkit.entities.activation import Activation
-    from clusterkit.runtime.process.task_run import Run
+    from clusterkit.runtime.process.tasks.run import Run
     from clusterkit.runtime.runtime import Runtime
     from clusterkit.testing.runner import Simulation
 

@@ -19,7 +19,7 @@ from clusterkit.names import Duration, to_seconds
 from clusterkit.store.dialect import Dialect
 from clusterkit.store.engine import READS, Attempt, Unavailable
 from clusterkit.store.sqlite import run_work
-from clusterkit.store.step_rows import FAILING, STUCK, parse_id, parse_step, task_name
+from clusterkit.store.tasks import FAILING, STUCK, parse_id, parse_step, task_name
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

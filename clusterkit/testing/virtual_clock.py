@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Any, Final
 import trio
 from trio.abc import Clock
 
-from clusterkit.actors.tasks import current_run
+from clusterkit.actors.tasks.methods import current_run
 from clusterkit.stalls import current_ticker
 
 if TYPE_CHECKING:

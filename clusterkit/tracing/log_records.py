@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 from opentelemetry import trace
 
-from clusterkit.logs import logged_error
 from clusterkit.runtime.crash_barrier import leaves
+from clusterkit.structured_logging import logged_error
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -39,7 +39,7 @@ if TYPE_CHECKING:
 
     from clusterkit.actors.middleware import Message
     from clusterkit.client.client import ClusterClient
-    from clusterkit.entities.durable.tasks.step_try import StepTry
+    from clusterkit.entities.durable.tasks.steps.step_try import StepTry
     from clusterkit.node.node import ClusterNode
 
 MAX_NAMES: Final = 512

@@ -14,7 +14,7 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.errors import ConfigError
-from clusterkit.logs import log
+from clusterkit.structured_logging import log
 from clusterkit.transactions.sql_text import is_write, refuse_end
 
 if TYPE_CHECKING:

@@ -16,7 +16,7 @@ from clusterkit.bridge.forwarding import Facade
 from clusterkit.client.client import ClusterClient
 from clusterkit.errors import ConfigError, StateError
 from clusterkit.httpcluster.cluster import HttpCluster
-from clusterkit.logs import log
+from clusterkit.structured_logging import log
 from clusterkit.web.bearer_auth import BearerAuth, offers_secret
 from clusterkit.web.gossip import gossip_page
 from clusterkit.web.health import members_by_status, phase, why_not_ready

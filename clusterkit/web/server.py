@@ -15,9 +15,9 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from clusterkit.errors import ConfigError, not_installed
-from clusterkit.logs import log
 from clusterkit.names import Duration, check_host, check_port, check_timeout
 from clusterkit.net.fork_safety import Listener, keep_from_children
+from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable

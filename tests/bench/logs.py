@@ -24,7 +24,7 @@ from time import perf_counter, process_time
 import trio
 
 from clusterkit import DurableEntity, Log, call, create_cluster
-from clusterkit.store.log_cleaner import DELAY
+from clusterkit.store.logs.cleaner import DELAY
 from tests.bench import bulk
 from tests.bench.processes import serving
 from tests.store.nodes import node_with

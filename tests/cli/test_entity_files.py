@@ -12,8 +12,8 @@ from clusterkit import Config, DurableEntity, Log
 from clusterkit.cli.entity.document import Edit, read_edit
 from clusterkit.cli.entity.row_lines import has_big_integer
 from clusterkit.errors import ConfigError
-from clusterkit.inspection import log_import
 from clusterkit.inspection.field_changes import field_changes
+from clusterkit.inspection.logs import import_ as log_import
 from clusterkit.wire.codec import Codec
 from clusterkit.wire.state.row import StateCodec
 

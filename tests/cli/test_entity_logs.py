@@ -8,10 +8,10 @@ import pytest
 import trio
 
 from clusterkit import Config, DurableEntity, Log, Middleware, call
-from clusterkit.cli.entity import check, log_import
+from clusterkit.cli.entity import check, logs as log_import
 from clusterkit.cli.entity.invocation import Invocation
 from clusterkit.errors import CallTimeout, Rejected
-from clusterkit.inspection import log_pages
+from clusterkit.inspection.logs import pages as log_pages
 from tests.hostile_text import HOSTILE, assert_is_only_text
 from tests.marks import some_long
 

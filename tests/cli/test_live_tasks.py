@@ -11,12 +11,12 @@ from clusterkit import Config, DurableEntity, Limit, Rejected, saga
 from clusterkit.cli.errors import UsageError
 from clusterkit.cli.tasks.dispatch import carry_out_tasks
 from clusterkit.errors import BadArguments, ClusterError
-from clusterkit.inspection import task_list
 from clusterkit.inspection.operations import OPERATIONS
 from clusterkit.inspection.sender import EarlierRelease, ask
+from clusterkit.inspection.tasks import listing as task_list
 from clusterkit.metrics import Metrics
-from clusterkit.store.step_rows import LAST_FAILURES, Parent
-from clusterkit.text.task_states import (
+from clusterkit.store.tasks import LAST_FAILURES, Parent
+from clusterkit.text.tasks import (
     FAILING_STATES,
     OPEN_STATES,
     OUTCOMES,
@@ -275,7 +275,7 @@ async def test_a_timeline_has_times_and_no_values(sim, options, monkeypatch):
         await run.step("ship", hang)
 
     monkeypatch.setattr(
-        "clusterkit.entities.durable.tasks.step_outcomes.retry_pause", lambda *_: 0.5
+        "clusterkit.entities.durable.tasks.steps.outcomes.retry_pause", lambda *_: 0.5
     )
     order = await begun(sim, script, **options)
     await trio.sleep(12)

@@ -10,13 +10,13 @@ import trio
 from clusterkit import Config, DurableEntity, Middleware, call, task
 from clusterkit.cli.client import Client
 from clusterkit.cli.entity import check, question
-from clusterkit.entities.durable.tasks import step_outcomes
+from clusterkit.entities.durable.tasks.steps import outcomes as step_outcomes
 from clusterkit.errors import Rejected
-from clusterkit.inspection import task_list
+from clusterkit.inspection.tasks import listing as task_list
 from clusterkit.node.commands import tasks as command
-from clusterkit.store import step_rows
+from clusterkit.store import tasks as step_rows
 from clusterkit.store.index_build import build
-from clusterkit.store.step_rows import Step, step_id
+from clusterkit.store.tasks import Step, step_id
 from tests.hostile_text import HOSTILE, assert_is_only_text
 from tests.integration.nodes import PATIENT
 from tests.marks import some_long

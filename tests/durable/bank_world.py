@@ -205,7 +205,7 @@ def play(schedule):
         results.extend([audit, "\n".join(lines)])
 
     with ExitStack() as stack:
-        stack.enter_context(patch("clusterkit.store.log_cleaner.INTERVAL", CLEANING))
+        stack.enter_context(patch("clusterkit.store.logs.cleaner.INTERVAL", CLEANING))
         for name, limit in TIGHT.items() if schedule.is_tight else ():
             stack.enter_context(patch(f"clusterkit.entities.durable.{name}", limit))
         simulate(main, seed=schedule.seed)

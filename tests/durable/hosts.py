@@ -22,7 +22,7 @@ TELLERS = 6
 
 APP = """
 from collections import defaultdict
-from clusterkit.store import log_cleaner
+from clusterkit.store.logs import cleaner as log_cleaner
 from tests.durable import bank
 
 log_cleaner.INTERVAL = 1.0  # a host soon removes the entries that another has hidden

@@ -44,15 +44,16 @@ from clusterkit.entities.durable.tasks import (
     durable_tasks,
     hook_turn,
     lifecycle,
-    takeover,
 )
 from clusterkit.entities.durable.tasks.lifecycle import TaskStatus
+from clusterkit.entities.durable.tasks.recovery import takeover
 from clusterkit.entities.durable.turn import Turn
 from clusterkit.entities.reminders import schedule as reminder_schedule, scheduler
 from clusterkit.errors import Stale
 from clusterkit.runtime.send.durable_call import DurableCall
 from clusterkit.runtime.send.durable_calls import DurableCalls
-from clusterkit.store import answer_rows, compare_and_set, log_rows
+from clusterkit.store import answer_rows, compare_and_set
+from clusterkit.store.logs import rows as log_rows
 from clusterkit.wire.state.row import State, StateCodec
 
 from . import workshop_world

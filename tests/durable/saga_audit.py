@@ -25,8 +25,8 @@ from collections import Counter, defaultdict
 from math import inf
 from typing import NamedTuple
 
-from clusterkit.actors.tasks import ATTEMPTS
-from clusterkit.store.step_rows import DONE, TIMED_OUT, Step
+from clusterkit.actors.tasks.methods import ATTEMPTS
+from clusterkit.store.tasks import DONE, TIMED_OUT, Step
 
 from .audit import Violation
 from .workshop_audit import ORDERLY, RECOVERY, REPEATS

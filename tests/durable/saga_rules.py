@@ -17,25 +17,24 @@ import pytest
 
 from clusterkit.entities.durable import deletion
 from clusterkit.entities.durable.answers.statements import ANSWERED
-from clusterkit.entities.durable.tasks import (
-    step_commits,
-    step_try,
-    step_waits,
-    stuck,
-    task_record,
-)
-from clusterkit.entities.durable.tasks.alarms import AlarmScheduler
-from clusterkit.entities.durable.tasks.cancelled_steps import CancelledSteps
+from clusterkit.entities.durable.tasks import stuck, task_record
+from clusterkit.entities.durable.tasks.concurrency.cancelled_steps import CancelledSteps
+from clusterkit.entities.durable.tasks.concurrency.step_order import StepOrder
 from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
-from clusterkit.entities.durable.tasks.parking import Parking, tasks_of
-from clusterkit.entities.durable.tasks.step_order import StepOrder
-from clusterkit.entities.durable.tasks.step_runner import StepRunner
-from clusterkit.entities.durable.tasks.stored_steps import StoredSteps
-from clusterkit.entities.durable.tasks.takeover import Takeover
-from clusterkit.entities.durable.tasks.volatile_state import VolatileState
+from clusterkit.entities.durable.tasks.recovery.takeover import Takeover
+from clusterkit.entities.durable.tasks.steps import (
+    commits as step_commits,
+    step_try,
+    waits as step_waits,
+)
+from clusterkit.entities.durable.tasks.steps.runner import StepRunner
+from clusterkit.entities.durable.tasks.steps.stored_steps import StoredSteps
+from clusterkit.entities.durable.tasks.waits.alarms import AlarmScheduler
+from clusterkit.entities.durable.tasks.waits.parking import Parking, tasks_of
+from clusterkit.entities.durable.tasks.waits.volatile_state import VolatileState
 from clusterkit.entities.reminders.clock_watch import ClockWatch
 from clusterkit.store.clock_guard import ClockGuard
-from clusterkit.store.step_rows import DONE, parse_step
+from clusterkit.store.tasks import DONE, parse_step
 
 from . import saga_world
 from .rules import Rule, around, replaces, returns, returns_later

@@ -18,9 +18,9 @@ from random import Random
 import trio
 
 from clusterkit.errors import ClusterError
-from clusterkit.inspection.task_list import TaskFilter, select
+from clusterkit.inspection.tasks.listing import TaskFilter, select
 from clusterkit.store.engine import READS
-from clusterkit.store.step_rows import parse_id, parse_step
+from clusterkit.store.tasks import parse_id, parse_step
 from clusterkit.testing import simulate
 
 from .checkouts import BUGS, Ledger, Saga, order_class

@@ -7,7 +7,7 @@ import pytest
 
 from clusterkit.entities.durable import creation, deletion, outcome
 from clusterkit.entities.durable.logs import Logs
-from clusterkit.entities.durable.tasks.stored_steps import StoredSteps
+from clusterkit.entities.durable.tasks.steps.stored_steps import StoredSteps
 from clusterkit.testing import ClusterSimulation
 from clusterkit.wire.state import objects
 

@@ -97,7 +97,7 @@ async def test_a_kept_dump_works(postgres):
 
 async def write(url):
     """Leave a store in which the hidden entries still wait for their removal."""
-    with patch("clusterkit.store.log_cleaner.DELAY", 3600):
+    with patch("clusterkit.store.logs.cleaner.DELAY", 3600):
         async with node_with(url, entities=[Shop]) as node:
             ann, *others = shops = [node.entity(Shop, key) for key in NOTES]
             await ann.call(Shop.order)

@@ -5,7 +5,7 @@ from functools import partial
 import pytest
 
 from clusterkit.store.engine import Transaction
-from clusterkit.store.log_cleaner import _START, MAX_BYTES, MAX_ENTRIES, _remove_some
+from clusterkit.store.logs.cleaner import _START, MAX_BYTES, MAX_ENTRIES, _remove_some
 from clusterkit.store.schema import LOGS, prepare_addition
 from tests.store.nodes import node_with
 

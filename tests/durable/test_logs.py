@@ -10,10 +10,10 @@ import trio
 
 from clusterkit import DurableEntity, Entity, Log, Rejected, call, task
 from clusterkit.actors.durable import state_codec
-from clusterkit.actors.log import codec_of, entry_codec
+from clusterkit.actors.logs import codec_of, entry_codec
 from clusterkit.entities.durable import logs
 from clusterkit.errors import ConfigError, DecodeError, NewerState, RemoteFault
-from clusterkit.store import log_cleaner
+from clusterkit.store.logs import cleaner as log_cleaner
 from tests.waiting import eventually
 
 from .diaries import SLOW, STORE, Pages, host, in_order, once, overwrite, row, stored

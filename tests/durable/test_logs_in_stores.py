@@ -10,7 +10,7 @@ from clusterkit.entities.reminders import repairs
 from clusterkit.errors import StoreReadOnly
 from clusterkit.store.dialect import Dialect
 from clusterkit.store.indexes import index_script
-from clusterkit.store.log_rows import PageRequest, read_heads, read_pages
+from clusterkit.store.logs.rows import PageRequest, read_heads, read_pages
 from clusterkit.store.schema import script
 from tests.aio.running import HERE, on_asyncio
 from tests.durable.diaries import Pages

@@ -51,7 +51,7 @@ class Planner(Chat, kind="chat"):
 """
 
 NEW = f"""
-from clusterkit.store import log_cleaner
+from clusterkit.store.logs import cleaner as log_cleaner
 from {__name__} import Chat
 
 log_cleaner.INTERVAL = 1.0

@@ -20,7 +20,7 @@ from itertools import pairwise
 from math import inf
 from typing import Any, NamedTuple
 
-from clusterkit.actors.tasks import ATTEMPTS
+from clusterkit.actors.tasks.methods import ATTEMPTS
 from tests.durable.audit import Violation
 
 WORDS = (

@@ -16,7 +16,7 @@ import pytest
 
 from clusterkit.entities.durable.logs import Logs
 from clusterkit.entities.durable.tasks import attempts
-from clusterkit.entities.durable.tasks.task_recovery import TaskRecovery
+from clusterkit.entities.durable.tasks.recovery.task_recovery import TaskRecovery
 from clusterkit.entities.handover.holds import Holds
 from clusterkit.feeds import host
 from clusterkit.feeds.feed_source import FeedSource

@@ -13,13 +13,17 @@ import trio
 from clusterkit import DurableEntity, Rejected, call, saga
 from clusterkit.cli.output.printer import Output
 from clusterkit.cli.output.tables import Style
-from clusterkit.cli.output.task_groups import tasks_text
+from clusterkit.cli.output.tasks import tasks_text
 from clusterkit.cli.tasks import bulk_change
 from clusterkit.cli.tasks.dispatch import carry_out_tasks
-from clusterkit.entities.durable.tasks import step_outcomes
+from clusterkit.entities.durable.tasks.steps import outcomes as step_outcomes
 from clusterkit.errors import ClusterError, ConfigError
-from clusterkit.inspection import group_operations, task_groups, task_list
 from clusterkit.inspection.sender import EarlierRelease
+from clusterkit.inspection.tasks import (
+    groups as task_groups,
+    listing as task_list,
+    operations as group_operations,
+)
 from clusterkit.node.commands.tasks import TasksCommand
 from clusterkit.testing import simulated
 

@@ -6,7 +6,7 @@ import logging
 
 from hypothesis import given, strategies as st
 
-from clusterkit.logs import log
+from clusterkit.structured_logging import log
 from clusterkit.text.escapes import escaped
 from tests.hostile_text import HOSTILE, READABLE, is_control
 

@@ -14,7 +14,7 @@ from clusterkit.entities.durable.once_ids import confirm_turn
 from clusterkit.entities.durable.posts import reads, scan
 from clusterkit.entities.durable.posts.interrupted import INTERRUPTED
 from clusterkit.entities.durable.posts.post import SET_ASIDE
-from clusterkit.entities.durable.tasks.unknown_tasks import _are_parked_known
+from clusterkit.entities.durable.tasks.recovery.unknown_tasks import _are_parked_known
 from clusterkit.entities.reminders import clock_watch
 from clusterkit.entities.reminders.sql import ahead
 from clusterkit.entities.saving import revalidation
@@ -30,8 +30,8 @@ from clusterkit.store.compare_and_set import Save, find_saved
 from clusterkit.store.limits.rows import Numbers
 from clusterkit.store.pages import read_kinds
 from clusterkit.store.snapshots import read_subquery
-from clusterkit.store.step_rows import ALARM_INDEX, make_alarms_due
 from clusterkit.store.sweep import sweep
+from clusterkit.store.tasks import ALARM_INDEX, make_alarms_due
 from clusterkit.web.dashboard.choices import Choices
 from clusterkit.web.dashboard.kind_page import details_of
 from clusterkit.web.health import why_not_ready

@@ -11,7 +11,7 @@ import trio
 from clusterkit import aio, call, task
 from clusterkit.entities.durable.tasks import repairs
 from clusterkit.errors import ConfigError, RemoteFault
-from clusterkit.inspection import task_list
+from clusterkit.inspection.tasks import listing as task_list
 from tests.marks import some_long
 from tests.waiting import until
 

@@ -14,7 +14,7 @@ import pytest
 import trio
 
 from clusterkit import Config, DurableEntity, TaskRun, aio, call, create_cluster, task
-from clusterkit.entities.durable.tasks.step_try import current_try
+from clusterkit.entities.durable.tasks.steps.step_try import current_try
 from clusterkit.errors import StepFailed
 from tests.transactions.test_exactly_once import (
     SHORT,

@@ -14,7 +14,7 @@ from clusterkit import Entity, GenServer, Middleware, call, cast
 from clusterkit.cli.run.log_lines import LineFormatter
 from clusterkit.errors import ClusterError
 from clusterkit.json_logs import JsonFormatter
-from clusterkit.logs import log
+from clusterkit.structured_logging import log
 from clusterkit.testing import simulated
 from clusterkit.text.tracebacks import MAX_TRACEBACK, escaped_traceback
 from tests.hostile_text import FORGED, HOSTILE, READABLE, assert_is_only_text

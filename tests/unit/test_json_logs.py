@@ -7,7 +7,7 @@ import logging
 from math import nan
 
 from clusterkit.json_logs import JsonFormatter
-from clusterkit.logs import log
+from clusterkit.structured_logging import log
 
 logger = logging.getLogger("shop")
 

@@ -12,7 +12,7 @@ from pydantic_core import to_json
 from clusterkit.actors.ref import ActorRef
 from clusterkit.aio.web.statuses import refuse
 from clusterkit.errors import ConfigError, EncodeError
-from clusterkit.logs import log
+from clusterkit.structured_logging import log
 from clusterkit.wire.values import arrays
 from clusterkit.wire.values.class_fields import fields_of
 

@@ -17,8 +17,8 @@ from starlette.websockets import WebSocket, WebSocketState
 
 from clusterkit import errors
 from clusterkit.errors import ClusterError, Rejected
-from clusterkit.errors.limits import SIZE, limit_of, rule_of
-from clusterkit.logs import log
+from clusterkit.errors.refused_input import SIZE, limit_of, rule_of
+from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
     from starlette.requests import HTTPConnection

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 import trio
 
 from clusterkit.actors.durable import indexes_of
-from clusterkit.actors.log import logs_of
+from clusterkit.actors.logs import logs_of
 from clusterkit.actors.runner import class_of
 from clusterkit.cli.errors import UsageError
 from clusterkit.cli.output.printer import OK, result_line

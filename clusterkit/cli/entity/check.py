@@ -19,7 +19,7 @@ from clusterkit.cli.run.factories import Factories
 from clusterkit.entities.durable.posts.post import event_of
 from clusterkit.errors import BadArguments, ClusterError, ConfigError, NoSuchActor
 from clusterkit.runtime.faults import describe, text_of
-from clusterkit.store.step_rows import parse_id
+from clusterkit.store.tasks import parse_id
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 import trio
 
 from clusterkit.cli.entity.input_file import read_pieces
-from clusterkit.cli.entity.log_import import LogImport
+from clusterkit.cli.entity.logs import LogImport
 from clusterkit.cli.entity.progress import Progress
 from clusterkit.cli.entity.row_lines import parse_line
 from clusterkit.cli.entity.spool import Spool

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, cast as typed
 
 from clusterkit.actors.durable import DurableEntity, state_codec
 from clusterkit.actors.entity import Entity
-from clusterkit.actors.log import entry_codec, logs_of
+from clusterkit.actors.logs import entry_codec, logs_of
 from clusterkit.actors.ref import ActorRef
 from clusterkit.actors.runner import class_of
 from clusterkit.actors.secrecy import is_secret
@@ -22,11 +22,12 @@ from clusterkit.entities.durable.posts.post import Content
 from clusterkit.entities.durable.tasks.children.inbox import parts_of, public_spec
 from clusterkit.entities.durable.tasks.children.outbox import CANCEL, OUTCOME, START
 from clusterkit.entities.durable.tasks.lifecycle import RUNNING
-from clusterkit.entities.durable.tasks.step_function import find_function
-from clusterkit.entities.durable.tasks.step_outcomes import codec_in
+from clusterkit.entities.durable.tasks.steps.function import find_function
+from clusterkit.entities.durable.tasks.steps.outcomes import codec_in
 from clusterkit.entities.durable.tasks.task_record import TaskRecord
 from clusterkit.errors import DecodeError, NoSuchHandler
-from clusterkit.store.step_rows import (
+from clusterkit.store.store import Store
+from clusterkit.store.tasks import (
     DONE,
     PARKED,
     REJECTED,
@@ -36,7 +37,6 @@ from clusterkit.store.step_rows import (
     parse_step,
     task_name,
 )
-from clusterkit.store.store import Store
 from clusterkit.wire.codec import Codec
 
 if TYPE_CHECKING:

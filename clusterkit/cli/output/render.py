@@ -22,7 +22,7 @@ from clusterkit.cli.output.store_lists import (
     reminder_list,
 )
 from clusterkit.cli.output.tables import NOTHING, Style, fits, table
-from clusterkit.cli.output.task_groups import tasks_text
+from clusterkit.cli.output.tasks import tasks_text
 from clusterkit.frozen import frozen
 from clusterkit.names import NodeInfo
 from clusterkit.node.commands.spec import View

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.cli.output.tables import NOTHING, Style, span_cell, table, time_cell
-from clusterkit.text.task_states import current_step
+from clusterkit.text.tasks import current_step
 from clusterkit.text.units import age
 
 if TYPE_CHECKING:

@@ -26,7 +26,6 @@ from clusterkit.actors.runner import ON_TRIO, class_of
 from clusterkit.cli.run.actors import check_actor, labelled_error
 from clusterkit.entities.kind import checked_entities
 from clusterkit.errors import ConfigError
-from clusterkit.logs import log
 from clusterkit.node import early_signals
 from clusterkit.node.exception_groups import collapsed_groups
 from clusterkit.settings.factories import (
@@ -35,6 +34,7 @@ from clusterkit.settings.factories import (
     is_function,
     needs_opening,
 )
+from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Mapping

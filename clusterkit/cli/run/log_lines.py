@@ -15,7 +15,7 @@ from clusterkit.cli.output.printer import REFUSED, discard
 from clusterkit.cli.run.log_writer import FLUSH_TIMEOUT, LogWriter
 from clusterkit.cli.startup import PROGRAM
 from clusterkit.json_logs import JsonFormatter, timestamp
-from clusterkit.logs import message_of, trace_fields
+from clusterkit.structured_logging import message_of, trace_fields
 from clusterkit.text.escapes import continued
 from clusterkit.text.tracebacks import escaped_traceback
 

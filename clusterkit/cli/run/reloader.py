@@ -23,8 +23,8 @@ from clusterkit.cli.run.settings import run_settings
 from clusterkit.cli.run.supervisor import Supervisor, Worker
 from clusterkit.cli.run.watcher import named_paths, require_watchfiles, watch
 from clusterkit.errors import ClusterError, ConfigError, StoreDown
-from clusterkit.logs import log
 from clusterkit.settings.values import SOURCES
+from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

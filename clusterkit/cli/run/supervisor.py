@@ -35,7 +35,6 @@ from clusterkit.cli.run.worker_settings import port_of, with_port, worker_option
 from clusterkit.cli.startup import INTERRUPTED, PROGRAM
 from clusterkit.core.backoff import Backoff
 from clusterkit.errors import ClusterError
-from clusterkit.logs import log
 from clusterkit.node import early_signals
 from clusterkit.node.exception_groups import collapsed_groups
 from clusterkit.node.shutdown import (
@@ -44,6 +43,7 @@ from clusterkit.node.shutdown import (
     until_ending_signal,
     until_second_signal,
 )
+from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Mapping

@@ -16,8 +16,8 @@ from clusterkit.cli.output.printer import Failure
 from clusterkit.cli.output.status_line import StatusLine
 from clusterkit.cli.tasks.listing import Listing
 from clusterkit.errors import ClusterError, ConfigError, Rejected
-from clusterkit.inspection import task_groups as lists
-from clusterkit.inspection.task_repair import BATCH
+from clusterkit.inspection.tasks import groups as lists
+from clusterkit.inspection.tasks.repair import BATCH
 
 if TYPE_CHECKING:
     from clusterkit.cli.output.printer import Output

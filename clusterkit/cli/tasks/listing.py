@@ -7,8 +7,8 @@ from math import inf
 from typing import TYPE_CHECKING, Any
 
 from clusterkit.cli.output.status_line import StatusLine
-from clusterkit.inspection import task_groups as lists
 from clusterkit.inspection.sender import EarlierRelease
+from clusterkit.inspection.tasks import groups as lists
 from clusterkit.node.commands.paging import cursor, limit_in
 
 if TYPE_CHECKING:

@@ -21,8 +21,8 @@ from typing import TYPE_CHECKING, Final
 
 from clusterkit.errors import ConfigError
 from clusterkit.frozen import frozen
-from clusterkit.logs import log
 from clusterkit.net.disk import read_required, sync, sync_folder
+from clusterkit.structured_logging import log
 from clusterkit.text.lines import lines_of
 from clusterkit.wire.seal import checked_cookie
 

@@ -14,8 +14,8 @@ import trio
 
 from clusterkit.cluster.cookies.file import parse_cookie_file
 from clusterkit.errors import ConfigError
-from clusterkit.logs import log
 from clusterkit.stalls import AwakeTimeout
+from clusterkit.structured_logging import log
 from clusterkit.wire.seal import stretch
 
 if TYPE_CHECKING:

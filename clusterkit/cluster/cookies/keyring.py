@@ -14,7 +14,7 @@ import trio
 
 from clusterkit.cluster.cookies.lookup import checked_cookies, cookies_in, fingerprint
 from clusterkit.errors import ConfigError
-from clusterkit.logs import log
+from clusterkit.structured_logging import log
 from clusterkit.wire.seal import stretch
 
 if TYPE_CHECKING:

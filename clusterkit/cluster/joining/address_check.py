@@ -16,9 +16,9 @@ import trio
 
 from clusterkit.errors import LinkError, NodeDown
 from clusterkit.events import AddressCheckFailed
-from clusterkit.logs import log
 from clusterkit.net.client import look_up
 from clusterkit.net.node_identity import identify_node
+from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
     from collections.abc import Callable

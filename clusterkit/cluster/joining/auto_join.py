@@ -24,12 +24,12 @@ from clusterkit.discovery.source import Surroundings, name_of
 from clusterkit.errors import ClusterError, NameTaken, WrongRing
 from clusterkit.events import Discovered
 from clusterkit.frozen import frozen
-from clusterkit.logs import LogThrottle, log
 from clusterkit.names import Address, NodeInfo
 from clusterkit.net.client import look_up
 from clusterkit.net.host_lookup import host_lookups
 from clusterkit.net.node_identity import identify_node
 from clusterkit.runtime.crash_barrier import is_crash
+from clusterkit.structured_logging import LogThrottle, log
 from clusterkit.wire.seal import stretch
 
 if TYPE_CHECKING:

@@ -15,7 +15,7 @@ import trio
 
 from clusterkit.core.swim import DEAD, SUSPECT
 from clusterkit.errors import ClusterError
-from clusterkit.logs import log
+from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
     from collections.abc import Callable

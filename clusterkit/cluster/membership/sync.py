@@ -28,7 +28,7 @@ from clusterkit.events import (
     MemberSuspect,
     MemberUp,
 )
-from clusterkit.logs import log
+from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator

@@ -24,7 +24,7 @@ from clusterkit.core import HashRing
 from clusterkit.core.ring import effects
 from clusterkit.errors import StateError
 from clusterkit.events import Left, Removed, RingChanged, RingConflict, RingEntry
-from clusterkit.logs import log
+from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from clusterkit.cluster.reserved_names import RING
 from clusterkit.errors import EncodeError, MessageTooLarge, ProtocolError
-from clusterkit.logs import log
+from clusterkit.structured_logging import log
 from clusterkit.wire import messages as m
 from clusterkit.wire.codec import Codec
 from clusterkit.wire.frame import array_header

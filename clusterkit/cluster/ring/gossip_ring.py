@@ -26,8 +26,8 @@ from clusterkit.core.hash_ring_validation import check_number
 from clusterkit.core.ring.state import is_join, is_only_if_wanted
 from clusterkit.errors import AlreadyInRing, ConfigError, NotInRing
 from clusterkit.events import LinkUp
-from clusterkit.logs import log
 from clusterkit.names import Duration, check_name, check_timeout, node_info
+from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable

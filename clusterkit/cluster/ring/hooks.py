@@ -16,9 +16,9 @@ from typing import TYPE_CHECKING
 import trio
 
 from clusterkit.actors.callables import result_of
-from clusterkit.logs import log
 from clusterkit.runtime.crash_barrier import is_crash
 from clusterkit.runtime.process.instance_end import on_instance_end
+from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable

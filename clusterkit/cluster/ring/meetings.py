@@ -30,9 +30,9 @@ from clusterkit.errors import (
     WrongNode,
     WrongRing,
 )
-from clusterkit.logs import log
 from clusterkit.net.host_lookup import host_lookups
 from clusterkit.net.node_identity import identify_node
+from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterable

@@ -40,7 +40,7 @@ from clusterkit.core.channel_pattern import (
 )
 from clusterkit.core.election import read_epoch
 from clusterkit.errors import ClusterError, ConfigError
-from clusterkit.logs import LogThrottle, log
+from clusterkit.structured_logging import LogThrottle, log
 from clusterkit.wire.validation import Undecodable
 from clusterkit.wire.values.stream_values import decode_value, encode_value
 

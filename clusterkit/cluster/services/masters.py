@@ -27,8 +27,8 @@ from clusterkit.core.election import (
 )
 from clusterkit.errors import ClusterError, ConfigError, NodeDown
 from clusterkit.events import Demotion, MasterDown, MasterUp, Promotion
-from clusterkit.logs import LogThrottle, log
 from clusterkit.names import Duration, check_timeout
+from clusterkit.structured_logging import LogThrottle, log
 
 if TYPE_CHECKING:
     from collections.abc import Callable

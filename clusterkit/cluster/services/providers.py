@@ -14,9 +14,9 @@ import trio
 from clusterkit.actors.callables import result_of
 from clusterkit.events import ServiceFailed
 from clusterkit.frozen import frozen
-from clusterkit.logs import log
 from clusterkit.runtime.crash_barrier import is_crash
 from clusterkit.runtime.faults import text_of
+from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable

@@ -23,9 +23,9 @@ from clusterkit.events import (
     ServicesReady,
     ServiceUp,
 )
-from clusterkit.logs import log
 from clusterkit.names import check_name
 from clusterkit.runtime.process.instance_end import on_instance_end
+from clusterkit.structured_logging import log
 from clusterkit.wire.values.stream_values import decode_value
 
 if TYPE_CHECKING:

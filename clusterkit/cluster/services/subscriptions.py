@@ -14,9 +14,9 @@ from clusterkit.actors.callables import result_of
 from clusterkit.core.channel_pattern import check_pattern, matches
 from clusterkit.errors import ConfigError
 from clusterkit.frozen import frozen
-from clusterkit.logs import log
 from clusterkit.runtime.crash_barrier import is_crash
 from clusterkit.runtime.process.instance_end import on_instance_end
+from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Container, Iterable

@@ -23,7 +23,7 @@ from clusterkit.core.state_validation import (
 from clusterkit.core.validation import MAX_INCARNATION
 from clusterkit.errors import ClusterError, ConfigError, DecodeError, MessageTooLarge
 from clusterkit.events import StateDeleted, StateUpdated
-from clusterkit.logs import LogThrottle, log
+from clusterkit.structured_logging import LogThrottle, log
 from clusterkit.wire.validation import Undecodable
 from clusterkit.wire.values.stream_values import decode_value, encode_value
 

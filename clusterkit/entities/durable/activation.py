@@ -32,11 +32,12 @@ from clusterkit.entities.durable.outside_posts import store_beside_turn, store_p
 from clusterkit.entities.durable.posts.inbox import Inbox
 from clusterkit.entities.durable.posts.interrupted import repeat_first
 from clusterkit.entities.durable.shared_objects import constants_of
-from clusterkit.entities.durable.tasks import attempts, repairs, resumption
+from clusterkit.entities.durable.tasks import attempts, repairs
 from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
+from clusterkit.entities.durable.tasks.recovery import resumption
 from clusterkit.entities.durable.tasks.statements import STEPS, TASK_RECORDS
-from clusterkit.entities.durable.tasks.step_try import current_work
-from clusterkit.entities.durable.tasks.stored_steps import remove_orphans
+from clusterkit.entities.durable.tasks.steps.step_try import current_work
+from clusterkit.entities.durable.tasks.steps.stored_steps import remove_orphans
 from clusterkit.entities.durable.turn import Turn
 from clusterkit.entities.saving.stored_value import StoredValue
 from clusterkit.errors import BadArguments, DecodeError, NewerState, NotSaved

@@ -18,10 +18,10 @@ from clusterkit.entities.durable.posts.post import event_of
 from clusterkit.entities.durable.posts.statements import CLEARED, SET_ASIDE_POSTS
 from clusterkit.entities.durable.tasks import statements as task_rows
 from clusterkit.errors import StoreError
-from clusterkit.logs import log
-from clusterkit.store import log_rows
+from clusterkit.store.logs import rows as log_rows
 from clusterkit.store.schema import LOGS, TASKS
-from clusterkit.store.step_rows import id_range
+from clusterkit.store.tasks import id_range
+from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
     from clusterkit.entities.durable.activation import DurableActivation

@@ -8,7 +8,7 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from clusterkit.actors.log import logs_of
+from clusterkit.actors.logs import logs_of
 from clusterkit.entities.durable.activation import DurableActivation
 from clusterkit.entities.durable.committer import Committer
 from clusterkit.entities.durable.field_history import FieldHistory
@@ -18,14 +18,16 @@ from clusterkit.entities.durable.posts.post_poller import PostPoller
 from clusterkit.entities.durable.posts.sending import post_in_turn
 from clusterkit.entities.durable.reminders import has_reminders
 from clusterkit.entities.durable.tables import Tables
-from clusterkit.entities.durable.tasks.attempt_release import release_attempts
+from clusterkit.entities.durable.tasks.recovery.attempt_release import release_attempts
+from clusterkit.entities.durable.tasks.recovery.task_recovery import TaskRecovery
+from clusterkit.entities.durable.tasks.recovery.unknown_tasks import (
+    report_unknown_tasks,
+)
 from clusterkit.entities.durable.tasks.result_waits import ResultWaits
-from clusterkit.entities.durable.tasks.task_recovery import TaskRecovery
-from clusterkit.entities.durable.tasks.unknown_tasks import report_unknown_tasks
 from clusterkit.entities.durable.versions import Versions
 from clusterkit.entities.saving.revalidation import BATCH, are_current, revalidate
 from clusterkit.errors import StoreDown
-from clusterkit.logs import LogThrottle
+from clusterkit.structured_logging import LogThrottle
 
 if TYPE_CHECKING:
     from clusterkit.entities.durable.tables import Loaded

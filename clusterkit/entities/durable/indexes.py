@@ -10,10 +10,10 @@ import trio
 
 from clusterkit.actors.durable import indexes_of
 from clusterkit.errors import StoreDown, StoreError, StoreReadOnly
-from clusterkit.logs import log
 from clusterkit.store.index_build import build
 from clusterkit.store.indexes import StoredIndex
 from clusterkit.store.pages import read_index
+from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 if TYPE_CHECKING:
     from clusterkit.entities.durable.activation import DurableActivation
     from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
-    from clusterkit.runtime.process.task_run import Run
+    from clusterkit.runtime.process.tasks.run import Run
 
 LONGEST_WAIT: Final = 600.0
 """Seconds for which a restart waits for a task, unless the task's `grace` is longer."""

@@ -14,12 +14,11 @@ import logging
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from clusterkit.actors.log import logs_of, refuse_renamed
+from clusterkit.actors.logs import logs_of, refuse_renamed
 from clusterkit.config import MIB
 from clusterkit.errors import EncodeError
-from clusterkit.errors.limits import SIZE, past_limit
-from clusterkit.logs import log
-from clusterkit.store.log_rows import (
+from clusterkit.errors.refused_input import SIZE, past_limit
+from clusterkit.store.logs.rows import (
     ANCHORED,
     APPENDED,
     HEADS,
@@ -29,6 +28,7 @@ from clusterkit.store.log_rows import (
     Head,
     PageRequest,
 )
+from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
     from clusterkit.entities.durable.activation import DurableActivation

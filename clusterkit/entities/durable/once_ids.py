@@ -6,12 +6,12 @@ import re
 from typing import TYPE_CHECKING, Final
 
 from clusterkit.entities.durable.posts.post import SECOND
-from clusterkit.entities.durable.tasks.step_try import current_try
+from clusterkit.entities.durable.tasks.steps.step_try import current_try
 from clusterkit.errors import ConfigError
 
 if TYPE_CHECKING:
     from clusterkit.entities.durable.intents import Intent
-    from clusterkit.entities.durable.tasks.step_try import StepTry
+    from clusterkit.entities.durable.tasks.steps.step_try import StepTry
     from clusterkit.entities.durable.turn import Turn
 
 _POST_ID: Final = re.compile(r"post-\d+-(?P<posted>[0-9a-f]+)")

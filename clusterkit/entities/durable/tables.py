@@ -19,13 +19,12 @@ from clusterkit.entities.durable.answers.statements import CALLERS, KEYS, PAGES
 from clusterkit.entities.durable.intents import STORED_INTENTS
 from clusterkit.entities.durable.tasks.statements import STEPS, TASK_RECORDS
 from clusterkit.errors import StoreDown, StoreError
-from clusterkit.logs import log
 from clusterkit.store import view_upgrade
 from clusterkit.store.batch import BatchQueue
 from clusterkit.store.clock_guard import ClockGuard
 from clusterkit.store.compare_and_set import Save, holds, stamp_for
 from clusterkit.store.engine import OneStatement
-from clusterkit.store.log_rows import HEADS, read_pages
+from clusterkit.store.logs.rows import HEADS, read_pages
 from clusterkit.store.rows import MAX_KIND, check_text
 from clusterkit.store.schema import (
     DURABLE,
@@ -40,13 +39,14 @@ from clusterkit.store.schema import (
 )
 from clusterkit.store.snapshots import read_snapshots, read_subquery, read_versions
 from clusterkit.store.statements import to_json
+from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
     from random import Random
 
     from clusterkit.store.engine import Row, Transaction
-    from clusterkit.store.log_rows import PageRequest
+    from clusterkit.store.logs.rows import PageRequest
     from clusterkit.store.snapshots import Snapshot
     from clusterkit.store.statements import CommitStatement, LoadSubquery
     from clusterkit.store.store import Store

@@ -21,7 +21,7 @@ import trio
 
 from clusterkit.actors.durable import DurableEntity, state_codec
 from clusterkit.errors import StoreError
-from clusterkit.logs import log
+from clusterkit.structured_logging import log
 from clusterkit.wire.state.row import version_of
 
 if TYPE_CHECKING:

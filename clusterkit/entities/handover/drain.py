@@ -26,7 +26,7 @@ from clusterkit.entities.handover.rebalancer import (
     POLL_INTERVAL,
     YIELD_EVERY,
 )
-from clusterkit.logs import log
+from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable

@@ -19,7 +19,7 @@ from clusterkit.runtime.process.loop import CALLBACK
 
 if TYPE_CHECKING:
     from clusterkit.entities.activation import Activation
-    from clusterkit.runtime.process.tasks import Tasks
+    from clusterkit.runtime.process.tasks.actor_tasks import Tasks
 
 
 class _Hold:

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Final, cast as typed
 
 from clusterkit.entities.reminders.schedule import SECOND, Timing, calendar_of
 from clusterkit.errors import ConfigError
-from clusterkit.errors.limits import out_of_range, past_limit
+from clusterkit.errors.refused_input import out_of_range, past_limit
 from clusterkit.locks.schedule import as_moment, encode_calendar, parse_schedule
 from clusterkit.names import MAX_KEY, is_key, to_seconds
 

@@ -17,9 +17,9 @@ from clusterkit.entities.reminders import sql
 from clusterkit.entities.reminders.repairs import row_kinds
 from clusterkit.entities.reminders.schedule import SECOND, corrected
 from clusterkit.errors import StoreError
-from clusterkit.logs import log
 from clusterkit.store.batch import BATCH
 from clusterkit.store.clock_guard import TOLERANCE, horizon
+from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterable

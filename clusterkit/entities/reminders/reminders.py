@@ -26,9 +26,9 @@ from clusterkit.errors import (
     Rejected,
     StoreError,
 )
-from clusterkit.logs import log
 from clusterkit.names import is_key
 from clusterkit.runtime.faults import describe
+from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

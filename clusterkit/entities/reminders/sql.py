@@ -18,7 +18,7 @@ from clusterkit.entities.reminders.schedule import SECOND
 from clusterkit.entities.retry_pause import LONGEST_PAUSE
 from clusterkit.entities.saving.revalidation import read_versions
 from clusterkit.store.schema import CRON, NEXT, SEPARATOR
-from clusterkit.store.step_rows import ALARM_INDEX, ALARMS, IS_ALARM, PAUSE_END
+from clusterkit.store.tasks import ALARM_INDEX, ALARMS, IS_ALARM, PAUSE_END
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence

@@ -14,9 +14,9 @@ import trio
 
 from clusterkit.actors.runner import call_method
 from clusterkit.errors import EncodeError
-from clusterkit.logs import LogThrottle, log
 from clusterkit.runtime.crash_barrier import is_crash
 from clusterkit.runtime.faults import describe
+from clusterkit.structured_logging import LogThrottle, log
 
 if TYPE_CHECKING:
     from clusterkit.entities.entity_process import EntityProcess

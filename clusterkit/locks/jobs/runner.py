@@ -27,9 +27,9 @@ from clusterkit.locks.jobs.time_limit import RunWatchdog
 from clusterkit.locks.jobs.timetable import Timetable
 from clusterkit.locks.lock import Lock
 from clusterkit.locks.schedule import as_datetime
-from clusterkit.logs import LogThrottle, log
 from clusterkit.runtime.crash_barrier import split_crash
 from clusterkit.store.clock_guard import ClockGuard
+from clusterkit.structured_logging import LogThrottle, log
 from clusterkit.text.passwords import safe_head
 
 if TYPE_CHECKING:

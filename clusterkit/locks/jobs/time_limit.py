@@ -26,7 +26,7 @@ from clusterkit.actors.time_limits import (
     with_descendants,
 )
 from clusterkit.introspection import has_gil, stack_of
-from clusterkit.logs import log
+from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

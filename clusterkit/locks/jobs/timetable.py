@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 from clusterkit.locks.jobs.progress import LONGEST_RETRY, JobProgress
 from clusterkit.locks.jobs.rows import SCHEDULE, JobRow, LastSchedule
 from clusterkit.locks.schedule import describe
-from clusterkit.logs import log
+from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
     from clusterkit.locks.schedule import Schedule

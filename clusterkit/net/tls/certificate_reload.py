@@ -17,9 +17,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 from clusterkit.errors import ConfigError
-from clusterkit.logs import log
 from clusterkit.net.tls.config import Tls, TlsContexts
 from clusterkit.net.tls.credentials import load
+from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
     import os

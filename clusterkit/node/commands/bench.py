@@ -19,8 +19,8 @@ import trio
 from clusterkit.cluster.reserved_names import BENCH
 from clusterkit.core.latencies import Latencies
 from clusterkit.errors import ClusterError, ConfigError, NoSuchActor, Rejected
-from clusterkit.logs import log
 from clusterkit.node.commands.bench_target import GRACE, MAX_SECONDS, BenchBusy
+from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence

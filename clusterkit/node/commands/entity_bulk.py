@@ -81,7 +81,7 @@ async def import_batch(
 
     A key that was written has its warnings in place of an error, one in each line.
     `logs` has the staged logs of these keys. With `parts` it compares or stages entries
-    instead; see `inspection.log_import`. With neither it only passes middleware for the kind.
+    instead; see `inspection.logs.import_`. With neither it only passes middleware for the kind.
     """
     asker, rows = _Asker(runtime, requester, values), values.get("rows")
     parts, logs = values.get("parts", {}), values.get("logs", {})

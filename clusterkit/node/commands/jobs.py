@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.errors import ConfigError
 from clusterkit.locks.jobs.repairs import change_job, list_jobs, show_job
-from clusterkit.logs import log
 from clusterkit.node.commands.other_nodes import ask_members
 from clusterkit.node.commands.paging import cursor, cursor_in, limit_in, prefix_in
 from clusterkit.node.lock_and_job_methods import locks_of
 from clusterkit.runtime.redaction import redact_error
 from clusterkit.store.rows import check_text
+from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence

@@ -15,7 +15,7 @@ from clusterkit.node.commands.spec import (
     Option,
     View,
 )
-from clusterkit.text.task_states import TASK_STATES
+from clusterkit.text.tasks import TASK_STATES
 
 MAX_CLAIMS: Final = 20
 """Holders and waiters that `locks` names for one lock."""

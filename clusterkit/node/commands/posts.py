@@ -11,10 +11,10 @@ from clusterkit.entities.durable.posts.post import SET_ASIDE
 from clusterkit.entities.durable.posts.post_poller import send_wake_ups
 from clusterkit.errors import ConfigError
 from clusterkit.inspection.known_kind import require_known_kind
-from clusterkit.logs import log
 from clusterkit.node.commands.paging import entities_in, limit_in, number_in
 from clusterkit.node.multi_call import gather
 from clusterkit.runtime.redaction import redact_error
+from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

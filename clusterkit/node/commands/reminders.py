@@ -14,10 +14,10 @@ from clusterkit.entities.reminders.schedule import SECOND
 from clusterkit.errors import ConfigError, NoSuchActor
 from clusterkit.inspection.known_kind import require_known_kind
 from clusterkit.locks.schedule import as_text
-from clusterkit.logs import log
 from clusterkit.node.commands.admission import Admission
 from clusterkit.node.commands.entities import list_entities
 from clusterkit.node.commands.paging import cursor, cursor_in, entities_in, limit_in
+from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

@@ -21,7 +21,6 @@ from clusterkit.inspection.operations import EVENT
 from clusterkit.inspection.request import Forbidden
 from clusterkit.inspection.requester import USER, Requester
 from clusterkit.inspection.sender import EarlierRelease, ask
-from clusterkit.logs import log
 from clusterkit.names import NodeInfo, split_target
 from clusterkit.node.commands.arguments import typed_arguments
 from clusterkit.node.commands.bench import SECONDS, Benches, other_member
@@ -51,6 +50,7 @@ from clusterkit.node.overview.serialization import to_plain
 from clusterkit.runtime.addressing import parse_target
 from clusterkit.runtime.faults import describe
 from clusterkit.runtime.redaction import redact, redact_error
+from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

@@ -7,17 +7,17 @@ from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.errors import ConfigError, NodeDown, Rejected
 from clusterkit.inspection.known_kind import require_known_kind
-from clusterkit.inspection.live_tasks import LiveTasks, ask_hosts
-from clusterkit.inspection.outcome_list import select_failed
-from clusterkit.inspection.task_groups import (
+from clusterkit.inspection.tasks.groups import (
     ACTIVE,
     ENDED,
     FAILING,
     list_of,
     with_groups,
 )
-from clusterkit.inspection.task_list import TaskFilter, select
-from clusterkit.inspection.task_repair import (
+from clusterkit.inspection.tasks.listing import TaskFilter, select
+from clusterkit.inspection.tasks.live import LiveTasks, ask_hosts
+from clusterkit.inspection.tasks.outcomes import select_failed
+from clusterkit.inspection.tasks.repair import (
     BATCH,
     ask_repair,
     batch_in,
@@ -36,7 +36,7 @@ from clusterkit.node.commands.paging import (
 )
 from clusterkit.runtime.redaction import redact
 from clusterkit.store.rows import check_text
-from clusterkit.store.step_rows import Parent
+from clusterkit.store.tasks import Parent
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

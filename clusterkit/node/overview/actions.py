@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from clusterkit.cluster.reserved_names import OWN
 from clusterkit.errors import ConfigError
-from clusterkit.logs import log
+from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
     from clusterkit.node.node import ClusterNode

@@ -12,12 +12,12 @@ from math import inf
 from typing import TYPE_CHECKING, Final
 
 from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
-from clusterkit.entities.durable.tasks.step_runner import runner_of
+from clusterkit.entities.durable.tasks.steps.runner import runner_of
 from clusterkit.entities.reminders import sql
 from clusterkit.errors import StoreError
-from clusterkit.inspection.task_list import count_failing
+from clusterkit.inspection.tasks.listing import count_failing
 from clusterkit.node.overview.snapshot import MAX_COUNTED, KindRow, LimitRow
-from clusterkit.store.step_rows import ALARMS
+from clusterkit.store.tasks import ALARMS
 
 if TYPE_CHECKING:
     from clusterkit.entities.durable.host import DurableHost

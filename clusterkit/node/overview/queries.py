@@ -15,12 +15,12 @@ from clusterkit.errors import (
     MessageTooLarge,
     Rejected,
 )
-from clusterkit.logs import log
 from clusterkit.node.overview.actions import act_here, log_action
 from clusterkit.node.overview.collector import MAX_GROUP, relay
 from clusterkit.node.overview.reporter import MAX_ROWS
 from clusterkit.node.overview.serialization import MAX_TEXT, to_plain
 from clusterkit.runtime.local_peer import LocalPeer
+from clusterkit.structured_logging import log
 from clusterkit.wire import messages as m
 
 if TYPE_CHECKING:

@@ -12,7 +12,7 @@ from clusterkit.node.overview.event_log import latest_events
 from clusterkit.node.overview.keepalive import Keepalive
 from clusterkit.node.overview.serialization import MAX_ITEMS
 from clusterkit.node.overview.snapshot import LinkRow, NodeReport, Traffic
-from clusterkit.node.overview.task_rows import oldest_tasks
+from clusterkit.node.overview.tasks import oldest_tasks
 from clusterkit.runtime.process.crash_history import group_of
 
 if TYPE_CHECKING:

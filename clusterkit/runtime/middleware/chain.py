@@ -14,10 +14,10 @@ from clusterkit.actors.feeds import feeds_of
 from clusterkit.actors.metadata import metadata_of, received
 from clusterkit.actors.middleware import Message, Middleware
 from clusterkit.errors import ConfigError, Rejected
-from clusterkit.logs import LogThrottle
 from clusterkit.runtime.faults import MiddlewareFailed
 from clusterkit.runtime.middleware.hooks import Around, log_failure
 from clusterkit.runtime.middleware.sampler import Sampler
+from clusterkit.structured_logging import LogThrottle
 from clusterkit.wire import messages as m
 
 if TYPE_CHECKING:

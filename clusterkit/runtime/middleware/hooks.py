@@ -8,15 +8,15 @@ from typing import TYPE_CHECKING, Any, TypeAlias
 
 from clusterkit.actors.secrecy import as_logged
 from clusterkit.errors import Rejected
-from clusterkit.logs import log
 from clusterkit.runtime.crash_barrier import is_crash
 from clusterkit.runtime.faults import MiddlewareFailed, describe
+from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Iterable
 
     from clusterkit.actors.middleware import Message
-    from clusterkit.logs import LogThrottle
+    from clusterkit.structured_logging import LogThrottle
 
 logger = logging.getLogger("clusterkit.actors")
 

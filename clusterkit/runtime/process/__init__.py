@@ -8,8 +8,8 @@ sends a Choke, and the sending node holds that actor's casts in its outbox.
 whether code belongs to the current handler. `instance_end` removes an instance's hooks and
 channel handlers when it ends.
 
-An actor that uses a background task gets a `Tasks` for that instance (`tasks`, `task_run`,
-`task_turn`). The registry keeps it, so other actors pay no memory. A handler that
+An actor that uses a background task gets a `Tasks` for that instance (`tasks`, `tasks.run`,
+`tasks.turn`). The registry keeps it, so other actors pay no memory. A handler that
 cancels a task runs the task's hook itself, because a hook in the mailbox would wait for
 that handler.
 

@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING, Any
 
 from clusterkit.actors.entity import REMIND
 from clusterkit.actors.secrecy import as_logged
-from clusterkit.logs import log
 from clusterkit.runtime.faults import describe
 from clusterkit.runtime.process.crash_hints import hint_for
+from clusterkit.structured_logging import log
 from clusterkit.wire import messages as m
 
 if TYPE_CHECKING:

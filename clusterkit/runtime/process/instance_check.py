@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from clusterkit.actors.class_options import check_settings, has_settings, settings_of
 from clusterkit.actors.runner import ON_TRIO
 from clusterkit.actors.server import GenServer
-from clusterkit.actors.tasks import check_durable_tasks
+from clusterkit.actors.tasks.methods import check_durable_tasks
 from clusterkit.errors import ConfigError
 
 if TYPE_CHECKING:

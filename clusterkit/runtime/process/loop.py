@@ -18,7 +18,7 @@ import trio
 from clusterkit.actors.class_options import setting
 from clusterkit.actors.runner import run_method
 from clusterkit.actors.server import Caller, GenServer, concurrent_caller
-from clusterkit.actors.tasks import is_beside_turns
+from clusterkit.actors.tasks.methods import is_beside_turns
 from clusterkit.actors.typecheck.arguments import misfit_behind
 from clusterkit.core.restart_intensity import RestartWindow
 from clusterkit.errors import (
@@ -26,7 +26,7 @@ from clusterkit.errors import (
     CallError,
     RemoteFault,
 )
-from clusterkit.errors.limits import limit_of, past_limit
+from clusterkit.errors.refused_input import limit_of, past_limit
 from clusterkit.runtime.crash_barrier import is_crash
 from clusterkit.runtime.faults import traceback_of
 from clusterkit.runtime.middleware.sampler import NO_PASS
@@ -50,8 +50,8 @@ if TYPE_CHECKING:
     from clusterkit.events import DropReason
     from clusterkit.runtime.process.concurrent_handlers import ConcurrentHandlers
     from clusterkit.runtime.process.process import Process
-    from clusterkit.runtime.process.task_turn import TaskTurn
-    from clusterkit.runtime.process.tasks import Tasks
+    from clusterkit.runtime.process.tasks.actor_tasks import Tasks
+    from clusterkit.runtime.process.tasks.turn import TaskTurn
     from clusterkit.runtime.runtime import Runtime
 
 T = TypeVar("T")
@@ -222,7 +222,7 @@ class Loop:
 
     def new_tasks(self, server: GenServer) -> Tasks:
         """Return what keeps the tasks of an instance; a hook for durable entities."""
-        from clusterkit.runtime.process.tasks import Tasks  # noqa: PLC0415
+        from clusterkit.runtime.process.tasks.actor_tasks import Tasks  # noqa: PLC0415
 
         return Tasks(typed("Process", self), server)
 

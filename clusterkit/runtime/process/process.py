@@ -18,12 +18,11 @@ from clusterkit.actors.handlers import own_handlers
 from clusterkit.actors.runner import run_method
 from clusterkit.actors.server import GenServer, concurrent_caller
 from clusterkit.actors.statistics import ActorStatistics
-from clusterkit.actors.tasks import current_run
+from clusterkit.actors.tasks.methods import current_run
 from clusterkit.actors.time_limits import waiting_line
 from clusterkit.actors.turn import current_turn
 from clusterkit.errors import ActorDown, CallError, ConfigError, NodeDown
 from clusterkit.events import ActorGaveUp, ActorRestarted, ActorWaits
-from clusterkit.logs import log
 from clusterkit.runtime.crash_barrier import is_crash, split_crash
 from clusterkit.runtime.django_connections import enter_node
 from clusterkit.runtime.faults import describe
@@ -38,6 +37,7 @@ from clusterkit.runtime.process.lifecycle import StopRequest
 from clusterkit.runtime.process.loop import IDLE, STOP, Loop
 from clusterkit.runtime.process.mailbox import abandoned, count
 from clusterkit.runtime.process.open_scopes import close_scopes, in_scopes
+from clusterkit.structured_logging import log
 from clusterkit.trio_internals import is_directly_in
 from clusterkit.wire.messages import CAST
 

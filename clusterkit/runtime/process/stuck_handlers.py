@@ -24,7 +24,7 @@ from clusterkit.actors.time_limits import (
     waiting_line,
     with_descendants,
 )
-from clusterkit.logs import log
+from clusterkit.structured_logging import log
 from clusterkit.wire import messages as m
 
 if TYPE_CHECKING:

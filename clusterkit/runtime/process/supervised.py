@@ -14,12 +14,12 @@ from clusterkit.actors.secrecy import as_logged
 from clusterkit.actors.supervisor import Supervisor
 from clusterkit.actors.time_limits import raising_line
 from clusterkit.errors import ActorDown, RemoteFault
-from clusterkit.logs import log
 from clusterkit.runtime.faults import describe, text_of
 from clusterkit.runtime.process.crash_log import handler_of
 from clusterkit.runtime.process.mailbox import count
 from clusterkit.runtime.process.process import Process
 from clusterkit.runtime.process.restart_strategy import Children
+from clusterkit.structured_logging import log
 from clusterkit.wire import messages as m
 
 if TYPE_CHECKING:

@@ -13,7 +13,7 @@ from itertools import count
 from math import inf
 from typing import TYPE_CHECKING, Any, Final
 
-from clusterkit.errors.limits import out_of_range
+from clusterkit.errors.refused_input import out_of_range
 from clusterkit.names import to_seconds
 from clusterkit.net.timer import ScopeTimer
 

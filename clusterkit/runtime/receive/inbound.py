@@ -22,9 +22,8 @@ from clusterkit.errors import (
     NodeDown,
     NoSuchActor,
 )
-from clusterkit.errors.limits import SIZE, past_limit
+from clusterkit.errors.refused_input import SIZE, past_limit
 from clusterkit.events import LinkUp, Refused, Undelivered
-from clusterkit.logs import LogThrottle, log
 from clusterkit.names import COMMAND, MAX_ACTOR_NAME
 from clusterkit.net.link import Link
 from clusterkit.net.peer import count_casts
@@ -33,6 +32,7 @@ from clusterkit.runtime.fastpath.receive import shortcuts_by_kind
 from clusterkit.runtime.faults import from_fault, text_of
 from clusterkit.runtime.receive.streams import InboundStreams
 from clusterkit.runtime.send.outbound import no_actor
+from clusterkit.structured_logging import LogThrottle, log
 from clusterkit.wire import messages as m
 from clusterkit.wire.codec import too_large
 from clusterkit.wire.peer_ending import ALL, LEAVE

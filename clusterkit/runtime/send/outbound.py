@@ -25,7 +25,7 @@ from clusterkit.errors import (
     NodeDown,
     NoSuchActor,
 )
-from clusterkit.errors.limits import SIZE, past_limit
+from clusterkit.errors.refused_input import SIZE, past_limit
 from clusterkit.names import OWNER
 from clusterkit.runtime.drop_counts import MAX_TEXT
 from clusterkit.runtime.fastpath.inline import take_now

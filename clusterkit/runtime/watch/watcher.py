@@ -24,11 +24,11 @@ from clusterkit.errors import (
     NotSaved,
     StreamError,
 )
-from clusterkit.logs import LogThrottle, log
 from clusterkit.names import OWNER
 from clusterkit.runtime.send.entity_router import REDIRECTS
 from clusterkit.runtime.watch.host_stream import HostStream
 from clusterkit.runtime.watch.replica import Replica
+from clusterkit.structured_logging import LogThrottle, log
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable

@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Final
 from urllib.parse import urlencode
 
-from clusterkit.text.task_states import current_step
+from clusterkit.text.tasks import current_step
 from clusterkit.text.units import age, amount, duration, long_age, span
 
 if TYPE_CHECKING:

@@ -13,15 +13,15 @@ import trio
 from clusterkit.inspection.report import NOT_RUNNING
 from clusterkit.node.overview.figures import Figures
 from clusterkit.text.escapes import escaped
-from clusterkit.text.task_states import FAILING_STATES
+from clusterkit.text.tasks import FAILING_STATES
 from clusterkit.web.dashboard.choices import MAX_TEXT
 from clusterkit.web.dashboard.kind_page import details_of, hosts_of_kinds, why_no_key
 from clusterkit.web.dashboard.notation import FILTERS
 from clusterkit.web.dashboard.redaction import redacted
 from clusterkit.web.dashboard.ring_chart import Band, arcs, locate
-from clusterkit.web.dashboard.step_chart import StepChart
 from clusterkit.web.dashboard.tables import FEW, Tables
-from clusterkit.web.dashboard.task_reader import TaskReader, chosen_groups
+from clusterkit.web.dashboard.tasks.reader import TaskReader, chosen_groups
+from clusterkit.web.dashboard.tasks.step_chart import StepChart
 
 if TYPE_CHECKING:
     from jinja2 import Environment

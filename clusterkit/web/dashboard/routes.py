@@ -28,7 +28,7 @@ from clusterkit.web.dashboard.choices import Choices
 from clusterkit.web.dashboard.kind_page import REQUESTER
 from clusterkit.web.dashboard.renderer import Renderer, View
 from clusterkit.web.dashboard.stream import Streams
-from clusterkit.web.dashboard.task_reader import TIMEOUT
+from clusterkit.web.dashboard.tasks.reader import TIMEOUT
 from clusterkit.web.dashboard.timeline import Timeline
 from clusterkit.web.health import phase
 from clusterkit.web.request_body import read_object

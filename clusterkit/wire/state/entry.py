@@ -6,7 +6,7 @@ from contextlib import nullcontext
 from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.errors import DecodeError, EncodeError, NewerState
-from clusterkit.errors.limits import SIZE, limit_of, past_limit
+from clusterkit.errors.refused_input import SIZE, limit_of, past_limit
 from clusterkit.wire.state.flags import has_flags
 from clusterkit.wire.state.row import StateCodec, parse_json_row
 from clusterkit.wire.state.schema import Mismatch, errors_without_values, redacted

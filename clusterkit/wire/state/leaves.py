@@ -12,7 +12,7 @@ from types import NoneType
 from typing import TYPE_CHECKING, Any, Final
 from uuid import UUID
 
-from clusterkit.errors.limits import past_limit
+from clusterkit.errors.refused_input import past_limit
 from clusterkit.wire.state import times
 from clusterkit.wire.state.schema import Mismatch, Schema, Unsupported, shown
 from clusterkit.wire.values.subclasses import as_base

@@ -13,7 +13,7 @@ from types import NoneType
 from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.errors import ConfigError, DecodeError, EncodeError, NewerState
-from clusterkit.errors.limits import SIZE, limit_of, past_limit
+from clusterkit.errors.refused_input import SIZE, limit_of, past_limit
 from clusterkit.wire.state.builder import schema_of
 from clusterkit.wire.state.flags import flagged_plain_of, has_flags, migrated
 from clusterkit.wire.state.index import Index, indexes_of

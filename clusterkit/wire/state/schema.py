@@ -14,7 +14,7 @@ from traceback import walk_tb
 from types import NoneType
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Self, TypeAlias
 
-from clusterkit.errors.limits import past_limit
+from clusterkit.errors.refused_input import past_limit
 from clusterkit.wire.validation import DEEPER
 
 if TYPE_CHECKING:

@@ -14,7 +14,7 @@ from fractions import Fraction
 from typing import TYPE_CHECKING, Any, Final
 from zoneinfo import ZoneInfo, available_timezones
 
-from clusterkit.errors.limits import past_limit
+from clusterkit.errors.refused_input import past_limit
 from clusterkit.wire.state.schema import Mismatch, shown
 
 if TYPE_CHECKING:

@@ -7,7 +7,7 @@ from enum import Enum
 from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.errors import ENDS_PROGRAM
-from clusterkit.errors.limits import SIZE, past_limit
+from clusterkit.errors.refused_input import SIZE, past_limit
 from clusterkit.wire.messages import (
     ARGS,
     CALL,

@@ -12,23 +12,22 @@ import re
 import sys
 from math import inf
 
-from clusterkit.entities.durable.limits import broker, offers
+from clusterkit.entities.durable.limits import broker, offers, step_slot
 from clusterkit.entities.durable.limits.slot import Slot
+from clusterkit.entities.durable.limits.step_slot import StepSlot
 from clusterkit.entities.durable.tasks import (
-    cancelled_steps,
     durable_tasks,
     hook_turn,
-    parking,
     repairs,
     result_waits,
-    step_slot,
     stuck,
     task_outcome,
 )
 from clusterkit.entities.durable.tasks.children import inbox, outbox
+from clusterkit.entities.durable.tasks.concurrency import cancelled_steps
 from clusterkit.entities.durable.tasks.lifecycle import State
-from clusterkit.entities.durable.tasks.step_runner import StepRunner
-from clusterkit.entities.durable.tasks.step_slot import StepSlot
+from clusterkit.entities.durable.tasks.steps.runner import StepRunner
+from clusterkit.entities.durable.tasks.waits import parking
 from clusterkit.store.limits import rule
 from clusterkit.store.limits.ledger import Ledger
 from tests.durable.rules import Rule, replaces, returns, returns_later

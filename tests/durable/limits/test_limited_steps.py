@@ -10,7 +10,8 @@ import trio
 
 from clusterkit import GenServer, Limit, RetryAfter, call, task
 from clusterkit.entities.durable.limits import broker
-from clusterkit.entities.durable.tasks import step_waits, stuck
+from clusterkit.entities.durable.tasks import stuck
+from clusterkit.entities.durable.tasks.steps import waits as step_waits
 from clusterkit.errors import ConfigError, StoreDown, StoreError
 from tests.durable.tasks.sagas import IDLE, STORE, Saga, events, on_both_loops, once
 

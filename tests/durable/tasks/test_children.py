@@ -15,9 +15,13 @@ from clusterkit import (
     saga,
 )
 from clusterkit.entities.durable.posts import delivery
-from clusterkit.entities.durable.tasks import simulated_restarts, step_quota, step_waits
+from clusterkit.entities.durable.tasks.steps import (
+    quota as step_quota,
+    simulated_restarts,
+    waits as step_waits,
+)
 from clusterkit.errors import ConfigError, EncodeError, StepFailed
-from clusterkit.store.step_rows import Parent
+from clusterkit.store.tasks import Parent
 from clusterkit.testing import simulated
 from tests.durable.tasks.families import Family, nap
 from tests.durable.tasks.sagas import DAY, STORE, events, on_both_loops, once

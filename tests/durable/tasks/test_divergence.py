@@ -17,8 +17,8 @@ import trio
 
 import clusterkit
 from clusterkit import Rejected, aio
-from clusterkit.entities.durable.tasks import simulated_restarts
-from clusterkit.entities.durable.tasks.step_arguments import copied, digest
+from clusterkit.entities.durable.tasks.steps import simulated_restarts
+from clusterkit.entities.durable.tasks.steps.arguments import copied, digest
 from clusterkit.errors import CallError
 from clusterkit.testing import simulate
 from tests.aio.running import HERE, until

@@ -15,9 +15,10 @@ import pytest
 import trio
 
 from clusterkit import DurableEntity, StepFailed, call, task
-from clusterkit.entities.durable.tasks import repairs, step_outcomes
+from clusterkit.entities.durable.tasks import repairs
+from clusterkit.entities.durable.tasks.steps import outcomes as step_outcomes
 from clusterkit.errors import Rejected
-from clusterkit.store.step_rows import parse_id, parse_step
+from clusterkit.store.tasks import parse_id, parse_step
 from tests.durable.test_kept_format import ORDER, Order, main
 from tests.store.nodes import node_with
 

@@ -4,7 +4,7 @@ from random import Random
 
 import pytest
 
-from clusterkit.actors.tasks import ATTEMPTS
+from clusterkit.actors.tasks.methods import ATTEMPTS
 from clusterkit.entities.durable.tasks.lifecycle import (
     GAVE_UP,
     Event,

@@ -8,7 +8,7 @@ import trio
 
 from clusterkit.entities.durable.activation import DurableActivation
 from clusterkit.entities.durable.output_gate import OutputGate
-from clusterkit.entities.durable.tasks import conditions
+from clusterkit.entities.durable.tasks.waits import conditions
 from clusterkit.wire.state.row import State
 from tests.durable.tasks.sagas import Saga, on_both_loops, once
 

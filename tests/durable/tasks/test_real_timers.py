@@ -8,7 +8,7 @@ import anyio
 import pytest
 
 from clusterkit import aio
-from clusterkit.aio.task_timers import watch_timers
+from clusterkit.aio.tasks import watch_timers
 from tests.aio.running import until
 
 from .sagas import Saga, events

@@ -6,8 +6,8 @@ import pytest
 import trio
 
 from clusterkit.errors import RemoteFault
-from clusterkit.logs import LogThrottle
 from clusterkit.runtime.throttled_log import CRASH_BURST, SILENCE
+from clusterkit.structured_logging import LogThrottle
 from tests.durable.tasks.sagas import Saga, events, once
 
 MANY = 16

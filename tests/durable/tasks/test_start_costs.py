@@ -2,12 +2,12 @@
 
 import pytest
 
-from clusterkit.entities.durable.tasks import unknown_tasks
+from clusterkit.entities.durable.tasks.recovery import unknown_tasks
 from clusterkit.entities.reminders import sql
 from clusterkit.entities.reminders.rows import COUNTS
 from clusterkit.store.index_build import build
 from clusterkit.store.schema import ADDITIONS, prepare_addition
-from clusterkit.store.step_rows import ACTIVE_INDEX, ALARM_INDEX, PARKED_INDEX
+from clusterkit.store.tasks import ACTIVE_INDEX, ALARM_INDEX, PARKED_INDEX
 from tests.store.nodes import node_with
 
 NOW, PARKED = 10**15, 3000

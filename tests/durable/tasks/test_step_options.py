@@ -10,7 +10,7 @@ import trio
 import uvloop
 
 from clusterkit import RetryAfter, StepFailed, aio, now
-from clusterkit.entities.durable.tasks import step_quota
+from clusterkit.entities.durable.tasks.steps import quota as step_quota
 from clusterkit.errors import ConfigError
 from tests.durable.tasks.sagas import DAY, Saga, events, on_both_loops, once
 

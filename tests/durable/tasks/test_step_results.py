@@ -12,7 +12,7 @@ import pytest
 import trio
 
 from clusterkit import Log, Rejected, StepFailed, aio, call, now, saga
-from clusterkit.entities.durable.tasks import step_quota
+from clusterkit.entities.durable.tasks.steps import quota as step_quota
 from clusterkit.errors import DecodeError, EncodeError
 from clusterkit.wire.state.condition import ConditionCodec
 from clusterkit.wire.state.result import result_codec

@@ -11,11 +11,14 @@ import pytest
 import trio
 
 from clusterkit import GenServer, Rejected, StepFailed, TaskRun, call, task
-from clusterkit.entities.durable.tasks import step_function, step_quota
-from clusterkit.entities.durable.tasks.step_try import current_work
+from clusterkit.entities.durable.tasks.steps import (
+    function as step_function,
+    quota as step_quota,
+)
+from clusterkit.entities.durable.tasks.steps.step_try import current_work
 from clusterkit.errors import ConfigError, DecodeError, TaskGaveUp
 from clusterkit.store.database import Database
-from clusterkit.store.step_rows import (
+from clusterkit.store.tasks import (
     FAILING,
     HEADER_BYTES,
     LAST_FAILURES,

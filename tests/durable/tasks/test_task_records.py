@@ -7,7 +7,8 @@ import pytest
 import trio
 
 from clusterkit import DurableEntity, TaskGaveUp, TaskRunning, call, task
-from clusterkit.entities.durable.tasks import durable_tasks, task_recovery
+from clusterkit.entities.durable.tasks import durable_tasks
+from clusterkit.entities.durable.tasks.recovery import task_recovery
 from clusterkit.errors import (
     ConfigError,
     DecodeError,

@@ -4,7 +4,7 @@ import pytest
 import trio
 
 from clusterkit import DurableEntity, call, task
-from clusterkit.entities.durable.tasks import unknown_tasks
+from clusterkit.entities.durable.tasks.recovery import unknown_tasks
 from clusterkit.testing import simulate
 
 

@@ -16,8 +16,8 @@ from clusterkit.cli.output.printer import Failure
 from clusterkit.cli.run.log_lines import LineFormatter
 from clusterkit.errors import ConfigError, Rejected
 from clusterkit.json_logs import JsonFormatter
-from clusterkit.logs import log
 from clusterkit.runtime.faults import to_fault, traceback_of
+from clusterkit.structured_logging import log
 from clusterkit.text.passwords import HIDDEN, safe_head, without_passwords
 
 FORMS = [

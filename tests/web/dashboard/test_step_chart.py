@@ -6,7 +6,7 @@ from random import Random
 import pytest
 
 from clusterkit.web.dashboard.choices import Choices
-from clusterkit.web.dashboard.step_chart import MAX_BARS, Axis, StepChart
+from clusterkit.web.dashboard.tasks.step_chart import MAX_BARS, Axis, StepChart
 
 EPOCH = 1.8e9
 

@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from clusterkit.errors import StoreError
-from clusterkit.logs import log
 from clusterkit.store.index_build import build_unless_blocking
 from clusterkit.store.schema import EXPIRES_INDEX
 from clusterkit.store.sweep import Garbage, sweep_table
+from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
     from clusterkit.store.clock_guard import ClockGuard

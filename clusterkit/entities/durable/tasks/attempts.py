@@ -154,7 +154,7 @@ def release_all(tasks: DurableTasks) -> None:
         for record in tasks.records
         if record.spec.durable
         and record.status.is_open
-        # Otherwise `attempt_release` has released it in the store.
+        # Otherwise `recovery.attempt_release` has released it in the store.
         and (
             record.status is record.committed or record in changed or record in selected
         )

@@ -11,6 +11,7 @@ from __future__ import annotations
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Final
 
+from clusterkit.entities.durable.limits.parked_steps import withdraw_all
 from clusterkit.entities.durable.tasks import attempts, hook_turn, launch, stuck
 from clusterkit.entities.durable.tasks.children.outbox import (
     WAS_CANCELLED,
@@ -26,10 +27,8 @@ from clusterkit.entities.durable.tasks.lifecycle import (
     started,
     transition,
 )
-from clusterkit.entities.durable.tasks.parking import Parking
-from clusterkit.entities.durable.tasks.slot_offers import withdraw_all
-from clusterkit.entities.durable.tasks.step_runner import runner_of
-from clusterkit.entities.durable.tasks.stored_steps import StoredSteps
+from clusterkit.entities.durable.tasks.steps.runner import runner_of
+from clusterkit.entities.durable.tasks.steps.stored_steps import StoredSteps
 from clusterkit.entities.durable.tasks.task_outcome import has_result, keep_outcome
 from clusterkit.entities.durable.tasks.task_queues import TaskQueues
 from clusterkit.entities.durable.tasks.task_record import (
@@ -37,23 +36,24 @@ from clusterkit.entities.durable.tasks.task_record import (
     rows_for,
 )
 from clusterkit.entities.durable.tasks.task_turn import DurableTaskTurn, SagaTurn
+from clusterkit.entities.durable.tasks.waits.parking import Parking
 from clusterkit.entities.durable.turn import Turn
 from clusterkit.entities.pacer import PORTION
 from clusterkit.errors import TaskRunning
 from clusterkit.runtime.process.loop import CALLBACK
-from clusterkit.runtime.process.tasks import Tasks
+from clusterkit.runtime.process.tasks.actor_tasks import Tasks
 from clusterkit.store.rows import check_text
-from clusterkit.store.step_rows import PARKED
+from clusterkit.store.tasks import PARKED
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
     from clusterkit.actors.server import GenServer
-    from clusterkit.actors.tasks import TaskSpec
+    from clusterkit.actors.tasks.methods import TaskSpec
     from clusterkit.entities.durable.activation import DurableActivation
+    from clusterkit.entities.durable.tasks.recovery.task_recovery import TaskRecovery
     from clusterkit.entities.durable.tasks.task_record import Arguments
-    from clusterkit.entities.durable.tasks.task_recovery import TaskRecovery
-    from clusterkit.runtime.process.task_run import Run
+    from clusterkit.runtime.process.tasks.run import Run
     from clusterkit.store.engine import Row
     from clusterkit.store.statements import CommitStatement
 
@@ -204,7 +204,7 @@ class DurableTasks(Tasks):
 
     def rewrite(self, turn: Turn, record: TaskRecord) -> None:
         """Let the commit of a turn write a record whose status stays."""
-        # A copy, by which `attempt_release` notices this commit.
+        # A copy, by which `recovery.attempt_release` notices this commit.
         self._change(turn, record, record.status._replace())
 
     def changed_records(self) -> set[TaskRecord]:

@@ -6,7 +6,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from clusterkit.actors.durable import DurableEntity
-from clusterkit.actors.log import logs_of
+from clusterkit.actors.logs import logs_of
 from clusterkit.actors.runner import run_method
 from clusterkit.entities.durable import outcome
 from clusterkit.entities.durable.answers.call_attempt import message_id
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
         TaskRecord,
     )
     from clusterkit.entities.durable.turn import Turn
-    from clusterkit.runtime.process.task_run import Run
+    from clusterkit.runtime.process.tasks.run import Run
 
 
 async def run_hook(tasks: DurableTasks, run: Run) -> None:

@@ -12,13 +12,13 @@ from clusterkit.entities.durable.tasks.lifecycle import (
     RUNNING,
     TaskStatus,
 )
-from clusterkit.entities.durable.tasks.step_runner import StepRunner, runner_of
+from clusterkit.entities.durable.tasks.steps.runner import StepRunner, runner_of
 from clusterkit.entities.durable.tasks.task_record import (
     TaskRecord,
     gave_up,
 )
 from clusterkit.errors import DecodeError
-from clusterkit.runtime.process.task_run import Run
+from clusterkit.runtime.process.tasks.run import Run
 
 if TYPE_CHECKING:
     from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks

@@ -23,9 +23,9 @@ from __future__ import annotations
 from enum import Enum, auto
 from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
-from clusterkit.actors.tasks import ATTEMPTS
+from clusterkit.actors.tasks.methods import ATTEMPTS
 from clusterkit.entities.retry_pause import retry_pause
-from clusterkit.store.step_rows import PARKED
+from clusterkit.store.tasks import PARKED
 
 if TYPE_CHECKING:
     from collections.abc import Callable

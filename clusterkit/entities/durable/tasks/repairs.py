@@ -11,12 +11,13 @@ from typing import TYPE_CHECKING, Any, Final, Literal
 
 from clusterkit.actors.turn import WAKE
 from clusterkit.entities.durable import outcome
-from clusterkit.entities.durable.tasks import attempts, divergence
-from clusterkit.entities.durable.tasks.cancelled_steps import reopen_overdue
+from clusterkit.entities.durable.limits.parked_steps import answer_offer
+from clusterkit.entities.durable.tasks import attempts
+from clusterkit.entities.durable.tasks.concurrency.cancelled_steps import reopen_overdue
 from clusterkit.entities.durable.tasks.lifecycle import State
-from clusterkit.entities.durable.tasks.slot_offers import answer_offer
 from clusterkit.entities.durable.tasks.statements import ALARM_DELETED
-from clusterkit.entities.durable.tasks.step_runner import runner_of
+from clusterkit.entities.durable.tasks.steps import divergence
+from clusterkit.entities.durable.tasks.steps.runner import runner_of
 from clusterkit.errors import NoSuchHandler
 from clusterkit.names import OWNER
 from clusterkit.wire import messages as m

@@ -17,7 +17,7 @@ from clusterkit.entities.durable.tasks.task_result import Result
 from clusterkit.store.batch import BatchQueue
 from clusterkit.store.engine import OneStatement
 from clusterkit.store.statements import to_json
-from clusterkit.store.step_rows import WITH_STEPS
+from clusterkit.store.tasks import WITH_STEPS
 
 if TYPE_CHECKING:
     from clusterkit.entities.durable.host import DurableHost

@@ -15,10 +15,10 @@ from typing import TYPE_CHECKING, Final, Literal
 
 from clusterkit.actors.limits import is_limit_error
 from clusterkit.actors.secrecy import as_logged, is_secret
+from clusterkit.entities.durable.limits.parked_steps import withdraw_all
 from clusterkit.entities.durable.tasks.lifecycle import STUCK_PAUSE, Event
-from clusterkit.entities.durable.tasks.slot_offers import withdraw_all
-from clusterkit.entities.durable.tasks.step_runner import runner_of
-from clusterkit.entities.durable.tasks.step_waits import SECOND
+from clusterkit.entities.durable.tasks.steps.runner import runner_of
+from clusterkit.entities.durable.tasks.steps.waits import SECOND
 from clusterkit.entities.durable.tasks.task_errors import (
     is_bug,
     stored_error,
@@ -28,15 +28,15 @@ from clusterkit.entities.retry_pause import retry_pause
 from clusterkit.errors import DecodeError
 from clusterkit.runtime.faults import error_line
 from clusterkit.runtime.process.crash_hints import hint_for
-from clusterkit.runtime.process.task_run import failures_in
-from clusterkit.store.step_rows import NEVER, OPEN, Step
+from clusterkit.runtime.process.tasks.run import failures_in
+from clusterkit.store.tasks import NEVER, OPEN, Step
 from clusterkit.wire.state.rename_detector import RenamedField
 
 if TYPE_CHECKING:
     from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
     from clusterkit.entities.durable.tasks.task_record import TaskRecord
     from clusterkit.entities.durable.turn import Turn
-    from clusterkit.runtime.process.task_run import Run
+    from clusterkit.runtime.process.tasks.run import Run
 
 BACKOFF_RESET: Final = 3600 * SECOND
 """If a task was last stuck longer ago than this, its pauses begin anew."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from clusterkit.store.schema import EXPIRING
-from clusterkit.store.step_rows import FAILING, FAILING_INDEX, IS_FAILING, NEVER, STUCK
+from clusterkit.store.tasks import FAILING, FAILING_INDEX, IS_FAILING, NEVER, STUCK
 
 if TYPE_CHECKING:
     from clusterkit.store.engine import Transaction

@@ -5,7 +5,7 @@ from __future__ import annotations
 from clusterkit.actors.time_limits import raising_line
 from clusterkit.errors import Rejected, StepFailed
 from clusterkit.runtime.faults import text_of
-from clusterkit.store.step_rows import MAX_LINE, MAX_MESSAGE, MAX_TYPE
+from clusterkit.store.tasks import MAX_LINE, MAX_MESSAGE, MAX_TYPE
 
 
 def is_bug(error: BaseException) -> bool:

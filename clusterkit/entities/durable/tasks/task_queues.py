@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from clusterkit.actors.tasks import TaskSpec
+    from clusterkit.actors.tasks.methods import TaskSpec
     from clusterkit.entities.durable.tasks.task_record import (
         TaskRecord,
     )

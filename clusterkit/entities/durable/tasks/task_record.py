@@ -11,7 +11,7 @@ from contextvars import copy_context
 from struct import Struct
 from typing import TYPE_CHECKING, Any, Final
 
-from clusterkit.actors.task_run import label
+from clusterkit.actors.tasks.run import label
 from clusterkit.entities.durable.tasks.lifecycle import (
     ENDED,
     RUNNING,
@@ -27,18 +27,18 @@ from clusterkit.entities.durable.tasks.statements import (
     UPDATED,
 )
 from clusterkit.errors import DecodeError, TaskGaveUp
-from clusterkit.store.step_rows import CHILD, PARKED, WITH_STEPS, id_range
+from clusterkit.store.tasks import CHILD, PARKED, WITH_STEPS, id_range
 from clusterkit.wire.state.rename_detector import RenameDetector, refuse_renamed_keys
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from clusterkit.actors.tasks import TaskSpec
-    from clusterkit.runtime.process.task_run import Run
+    from clusterkit.actors.tasks.methods import TaskSpec
+    from clusterkit.runtime.process.tasks.run import Run
     from clusterkit.store.engine import Row
     from clusterkit.store.statements import CommitStatement
-    from clusterkit.store.step_rows import Parent, Step
     from clusterkit.store.store import Store
+    from clusterkit.store.tasks import Parent, Step
     from clusterkit.wire.state.schema import Retired
 
     Arguments = tuple[Sequence[Any], Mapping[str, Any]]

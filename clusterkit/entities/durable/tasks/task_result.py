@@ -13,9 +13,9 @@ from clusterkit.runtime.faults import ungrouped
 from clusterkit.wire.state.result import result_codec
 
 if TYPE_CHECKING:
-    from clusterkit.actors.tasks import TaskSpec
+    from clusterkit.actors.tasks.methods import TaskSpec
     from clusterkit.entities.durable.activation import DurableActivation
-    from clusterkit.runtime.process.task_run import Run
+    from clusterkit.runtime.process.tasks.run import Run
     from clusterkit.runtime.runtime import Runtime
 
 

@@ -13,11 +13,11 @@ import trio
 from clusterkit.actors.turn import current_turn
 from clusterkit.entities.durable import outcome
 from clusterkit.entities.durable.tasks import attempts
-from clusterkit.entities.durable.tasks.step_runner import runner_of
-from clusterkit.entities.durable.tasks.step_try import current_try
+from clusterkit.entities.durable.tasks.steps.runner import runner_of
+from clusterkit.entities.durable.tasks.steps.step_try import current_try
 from clusterkit.errors import ConfigError, Rejected
 from clusterkit.runtime.faults import ungrouped
-from clusterkit.runtime.process.task_turn import TaskTurn
+from clusterkit.runtime.process.tasks.turn import TaskTurn
 
 if TYPE_CHECKING:
     from types import TracebackType
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
     from clusterkit.entities.durable.turn import Turn
     from clusterkit.errors import NotSaved
-    from clusterkit.runtime.process.task_run import Run
+    from clusterkit.runtime.process.tasks.run import Run
 
 
 class DurableTaskTurn(TaskTurn):

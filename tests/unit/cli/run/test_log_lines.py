@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 
 from clusterkit.cli.run.log_lines import LineFormatter, log_to_stderr
-from clusterkit.logs import log
+from clusterkit.structured_logging import log
 
 
 def lines(caplog, act):

@@ -9,20 +9,20 @@ from clusterkit.actors.call_options import public_task
 from clusterkit.actors.ref import ActorRef
 from clusterkit.entities.durable.posts.post import Content
 from clusterkit.entities.durable.posts.sending import add_post
-from clusterkit.entities.durable.tasks import step_outcomes
 from clusterkit.entities.durable.tasks.children.outbox import START, encoded
-from clusterkit.entities.durable.tasks.step_function import with_function
-from clusterkit.entities.durable.tasks.step_try import StepTry
+from clusterkit.entities.durable.tasks.steps import outcomes as step_outcomes
+from clusterkit.entities.durable.tasks.steps.function import with_function
+from clusterkit.entities.durable.tasks.steps.step_try import StepTry
 from clusterkit.entities.pacer import PORTION
 from clusterkit.errors import ConfigError, Rejected
 from clusterkit.runtime.send.turn_posts import outgoing_post, require_same_store
 from clusterkit.store.rows import check_text
-from clusterkit.store.step_rows import CANCELLED, OPEN, Parent, Step
+from clusterkit.store.tasks import CANCELLED, OPEN, Parent, Step
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from clusterkit.entities.durable.tasks.step_runner import StepRunner
+    from clusterkit.entities.durable.tasks.steps.runner import StepRunner
     from clusterkit.entities.durable.turn import Turn
 
 

@@ -17,17 +17,17 @@ from clusterkit.entities.durable.tasks.children.outbox import (
     failure,
 )
 from clusterkit.entities.durable.tasks.lifecycle import State
-from clusterkit.entities.durable.tasks.step_quota import refusal_of
-from clusterkit.entities.durable.tasks.step_runner import runner_of
+from clusterkit.entities.durable.tasks.steps.quota import refusal_of
+from clusterkit.entities.durable.tasks.steps.runner import runner_of
 from clusterkit.errors import CallError, DecodeError, NoSuchHandler
 from clusterkit.runtime.process.dispatch import handler_for
-from clusterkit.store.step_rows import DONE, REJECTED, Parent, Step, parse_step
+from clusterkit.store.tasks import DONE, REJECTED, Parent, Step, parse_step
 from clusterkit.wire import messages as m
 
 if TYPE_CHECKING:
     from clusterkit.actors.handlers import Handler
     from clusterkit.actors.server import GenServer
-    from clusterkit.actors.tasks import TaskSpec
+    from clusterkit.actors.tasks.methods import TaskSpec
     from clusterkit.entities.durable.posts.post import Content
     from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
     from clusterkit.entities.durable.tasks.task_record import TaskRecord

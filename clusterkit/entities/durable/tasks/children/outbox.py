@@ -11,13 +11,13 @@ from clusterkit.actors.secrecy import is_secret
 from clusterkit.entities.durable.posts.post import Content
 from clusterkit.entities.durable.posts.sending import add_post
 from clusterkit.entities.durable.tasks.task_result import failure_of
-from clusterkit.store.step_rows import DONE, FAILED, REJECTED, Parent, Step
+from clusterkit.store.tasks import DONE, FAILED, REJECTED, Parent, Step
 
 if TYPE_CHECKING:
     from clusterkit.entities.durable.activation import DurableActivation
     from clusterkit.entities.durable.tasks.task_record import TaskRecord
     from clusterkit.entities.durable.turn import Turn
-    from clusterkit.runtime.process.task_run import Run
+    from clusterkit.runtime.process.tasks.run import Run
 
 START: Final = "_child_start"
 """Its second argument is an encoded post to the task. So a host that cannot decode that can

@@ -1,0 +1,82 @@
+"""Takes over the stored tasks of an entity that starts, and hands them on when it ends."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING
+
+from clusterkit.entities.durable.tasks import attempts, stuck
+from clusterkit.entities.durable.tasks.lifecycle import (
+    Event,
+    transition,
+)
+from clusterkit.entities.durable.tasks.task_record import (
+    TaskRecord,
+    attempt_of,
+    status_of,
+)
+from clusterkit.errors import Stale
+from clusterkit.store.tasks import Parent, is_child, task_name
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
+    from clusterkit.entities.durable.turn import Turn
+    from clusterkit.store.engine import Row
+
+
+def resume(
+    tasks: DurableTasks, turn: Turn, rows: Sequence[Row], steps: Sequence[Row]
+) -> None:
+    """Take the loaded task records, and open their next attempts in the first turn."""
+    name, recovery = tasks.activation.name, tasks.recovery
+    unrecorded = recovery.unrecorded.get(name, ())
+    if recovery.takeover.is_waiting(name):
+        tasks.standby_version = tasks.activation.gate.version
+    turn.after_commit(partial(recovery.started, name))
+    for row in sorted(rows):
+        id_, stored_name, key, *_, data = row
+        tasks.last_id, task = id_, task_name(stored_name)
+        spec = tasks.server._clusterkit_tasks.get(task)  # noqa: SLF001
+        if spec is None or not spec.durable:
+            tasks.unknown_ids.append(id_)
+            recovery.report_unknown(name, task)
+            continue
+        record = TaskRecord(spec, key, id_, data)
+        record.parent = Parent.parse(key) if is_child(stored_name) else None
+        event = Event.RELOAD if id_ in unrecorded else Event.LOAD
+        record.committed = transition(status_of(row), event, spec.attempts)
+        record.status = record.committed
+        tasks.records.add(record)
+        recovery.note(name, id_, held=not record.is_parked)
+    tasks.last_loaded_id = tasks.last_id
+    tasks.steps.load(tasks.records.by_id, steps)
+    tasks.parking.load()
+    attempts.open_all(tasks, turn)
+    stuck.wake_moved(tasks, turn)
+
+
+def request_recovery(tasks: DurableTasks) -> None:
+    """Ask `TaskRecovery` to restart the entity if it may have records that are not parked.
+
+    The caller makes sure that no turn still waits for its commit.
+    """
+    tasks.is_closing = True
+    for record in tasks.records:
+        record.run = None  # breaks a reference cycle with the tasks
+    records = [record for record in tasks.records if record.spec.durable]
+    if all(one.is_parked and one.status is one.committed for one in records):
+        return
+    name, recovery = tasks.activation.name, tasks.recovery
+    for record in records:
+        recovery.note(name, record.id, held=False)
+    failure = tasks.activation.gate.failure
+    if failure is not None:
+        ended = [record.id for record in records if record.id in tasks.attempted_ids]
+        recovery.unrecorded.setdefault(name, set()).update(ended)
+    if isinstance(failure, Stale):
+        committed = [(record.id, record.committed) for record in records]
+        own = {attempt_of(id_, one) for id_, one in committed if one and one.is_open}
+        recovery.takeover.begin(name, own)
+    recovery.restart(name)

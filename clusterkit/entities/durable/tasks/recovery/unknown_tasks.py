@@ -1,0 +1,103 @@
+"""Logs the stored tasks of a kind for which its class has no durable task.
+
+Only a deploy causes those, so there is no periodic search. Each host searches at its start.
+An old host may store more until it stops, so one host searches again after a host has left.
+A search reads the parked tasks only if an index of their names has an unknown one.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import Counter
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from clusterkit.errors import StoreError
+from clusterkit.runtime.faults import describe
+from clusterkit.store.schema import TASKS, may_write
+from clusterkit.store.tasks import IS_PARKED, NOT_PARKED, PARKED_INDEX, task_name
+from clusterkit.structured_logging import log
+
+if TYPE_CHECKING:
+    from clusterkit.entities.host import EntityHost
+    from clusterkit.entities.kind import Kind
+    from clusterkit.store.engine import Row, Transaction
+
+logger = logging.getLogger("clusterkit.entities")
+
+REMEDY: Final = "it waits for a host whose class has it; self.delete() removes it"
+
+PAGE: Final = 1000
+PAUSE: Final = 0.2
+RETRY: Final = 30.0
+"""The records of a page, and the seconds after a page and after a failed search."""
+
+_PAGE: Final = """select key, id, name from ck_task where kind = :kind
+and (key, id) > (:key, :id) and {wanted} order by key, id limit :page"""
+_NEXT_NAME: Final = f"""select name from ck_task where kind = :kind and {IS_PARKED}
+and name > :name order by name limit 1"""  # noqa: S608
+
+
+async def report_unknown_tasks(host: EntityHost, kind: Kind) -> None:
+    """Search now and after each departure of a host, until cancelled."""
+    router, is_due = host.runtime.router, True
+    while True:
+        before = {one.node.id for one in router.placement.hosts}
+        try:
+            await (_search(host, kind) if is_due else router.changed())
+        except StoreError as error:  # the host's polls warn of an outage
+            log(logger, logging.DEBUG, "tasks_not_read", error=describe(error))
+            await trio.sleep(RETRY)
+            continue
+        gone = before.difference(one.node.id for one in router.placement.hosts)
+        is_due = bool(gone) and router.owner(f"{kind.name}/") == host.runtime.name
+
+
+async def _search(host: EntityHost, kind: Kind) -> None:
+    """Log each unknown task once, with the number of its records and one of their keys."""
+    known = {name for name, spec in kind.cls._clusterkit_tasks.items() if spec.durable}  # noqa: SLF001
+    counts, entities, key, id_ = Counter[str](), {}, "", -1
+    wanted = None
+    while True:
+        read = partial(_page, kind.name, known, wanted, key, id_)
+        page, wanted = await host.poll.read(read, PAGE)
+        for key, id_, name in page:  # noqa: B007 - the next page begins there
+            if (task := task_name(name)) not in known:
+                counts[task] += 1
+                entities[task] = f"{kind.name}/{key}"
+        if len(page) < PAGE:
+            break
+        await trio.sleep(PAUSE)
+    for task, n in counts.items():
+        fields = {"entity": entities[task], "task": task, "n": n, "remedy": REMEDY}
+        log(logger, logging.WARNING, "task_unknown", **fields)
+
+
+def _page(
+    kind: str,
+    known: set[str],
+    wanted: str | None,
+    key: str,
+    id_: int,
+    transaction: Transaction,
+) -> tuple[list[Row], str | None]:
+    """Return a page, and the condition for its rows. The first page chooses that."""
+    if not may_write(TASKS, transaction):
+        return [], None
+    if wanted is None:
+        wanted = NOT_PARKED if _are_parked_known(kind, known, transaction) else "true"
+    query = _PAGE.format(wanted=wanted)
+    page = transaction.execute_by_index(query, kind=kind, key=key, id=id_, page=PAGE)
+    return page, wanted
+
+
+def _are_parked_known(kind: str, known: set[str], transaction: Transaction) -> bool:
+    if not PARKED_INDEX.is_valid(transaction):
+        return False
+    name = ""
+    while rows := transaction.execute_by_index(_NEXT_NAME, kind=kind, name=name):
+        if task_name(name := rows[0][0]) not in known:
+            return False
+    return True

@@ -1,0 +1,1 @@
+"""The steps of a durable task. `runner` carries them out, and names its parts."""

@@ -1,0 +1,139 @@
+"""`StepCommits`: the turns and commits that one run of a task waits for."""
+
+from __future__ import annotations
+
+from math import inf
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from clusterkit.actors.runner import Event
+    from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
+    from clusterkit.entities.durable.tasks.task_record import TaskRecord
+    from clusterkit.entities.durable.turn import Turn
+    from clusterkit.errors import NotSaved
+    from clusterkit.runtime.process.tasks.run import Run
+
+SLOW_CHECK: Final = 1.0
+"""Seconds after which the answer to a check of the revision may be outdated."""
+
+AT_ONCE: Final = 0.005
+"""Seconds after a commit within which a step begins without a check of the revision."""
+
+
+class StepCommits:
+    """Queues the turns of a run, and knows whether its entity is still the current one.
+
+    Attributes:
+        new_event: Makes an event for `begin_turn`, which the task's own loop can await.
+    """
+
+    def __init__(self, tasks: DurableTasks, record: TaskRecord, run: Run) -> None:
+        self._tasks = tasks
+        self._record = record
+        self._run = run
+        self._runtime = tasks.activation.runtime
+        self._loop = tasks.server._clusterkit_runner  # noqa: SLF001
+        self.new_event: Callable[[], Event] = self._loop.new_event
+        self._commits: dict[Event, None] = {}
+        self._is_refused = False  # whether `begin_turn` has found the task ended
+        self._confirmed_at = -inf  # when the last confirmed turn began
+        self._current_until = -inf  # until when that turn can stand for a check
+
+    def __repr__(self) -> str:
+        return f"<StepCommits of {self._record.label} awaited={len(self._commits)}>"
+
+    @property
+    def is_alive(self) -> bool:
+        """Whether the run has neither ended nor been cancelled."""
+        return not self._run.is_cancelled and self._run.outcome is None
+
+    def require_alive(self) -> None:
+        """Raise `NoTurn` if the task is over."""
+        # Not `record.is_running`: the turn that has cancelled the task may yet be undone.
+        if not self.is_alive or self._is_refused:
+            raise self._run.no_turn()
+
+    def begin_turn(self, settled: Event) -> Turn | None:
+        """Begin a turn, and set an event after its commit; None if the task is over."""
+
+        def settle(error: NotSaved | None) -> None:
+            if error is not None:  # the entity restarts
+                self._run.cut()
+            self._confirmed_at = began
+            settled.set()
+
+        if self._run not in self._tasks.records_of_runs or not self._record.is_running:
+            self._is_refused = True
+            settled.set()
+            return None
+        turn, began = self._tasks.begin_turn(self._run.name), self._runtime.now()
+        turn.observe(settle)
+        return turn
+
+    def queue(self, change: Callable[[Turn], None], settled: Event) -> None:
+        """Call a function in a turn, and set an event after its commit."""
+
+        async def run_turn() -> None:
+            if (turn := self.begin_turn(settled)) is not None:
+                change(turn)
+                turn.activation.end(turn)
+
+        self._tasks.activation.queue_callback(run_turn, self._run.name)
+
+    async def commit(self, change: Callable[[Turn], None]) -> None:
+        """Call a function in a turn, and wait for its commit. A cancellation leaves it queued."""
+        self.require_alive()
+        self.queue(change, settled := self.new_event())
+        await self.wait_for(settled)
+        self.note_current()
+
+    @property
+    def is_current(self) -> bool:
+        """Whether the turn that the task has just waited for proves all that `check` would.
+
+        A commit compares the revision, too. But no later turn may be unconfirmed, since it
+        may have cancelled the task, or changed what the step sees.
+        """
+        activation = self._tasks.activation
+        return (
+            self._runtime.now() <= self._current_until
+            and self.is_alive
+            and not self._loop.is_cancelling()  # an ending loop does not tell the run
+            and activation.state == "running"
+            and activation.turn is None
+            and activation.is_settled
+            and not activation.has_failed_to_save()
+        )
+
+    async def check(self) -> None:
+        """Wait until the store confirms that no other host has changed the entity.
+
+        That host may have finished the step.
+        """
+        for _ in range(2):
+            began = self._runtime.now()
+            await self.commit(lambda _: None)
+            if self._runtime.now() - began <= SLOW_CHECK:
+                break
+
+    async def wait_for(self, settled: Event) -> None:
+        """Wait for the event of `begin_turn`; raise `NoTurn` if the task is over."""
+        self._commits[settled] = None
+        try:
+            if self.is_alive:
+                await settled.wait()
+        finally:
+            del self._commits[settled]
+        self.require_alive()
+
+    def note_current(self) -> None:
+        """Note that the task has just waited for a turn that the store has confirmed."""
+        outdated = self._confirmed_at + SLOW_CHECK
+        self._current_until = min(self._runtime.now() + AT_ONCE, outdated)
+
+    def refuse(self) -> None:
+        """End the waits for commits, since the run is over."""
+        for settled in self._commits:
+            settled.set()

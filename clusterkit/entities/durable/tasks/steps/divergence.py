@@ -1,0 +1,239 @@
+"""Notices that a task does not repeat what it did at an earlier start.
+
+A deploy may change a task's path, so a run is compared only with the steps that its own
+node has stored since that started. The note `origin` of a step says so. A step at which a saga
+has diverged gets the note `diverged`. All nodes compare it, until a run repeats it.
+
+So does a step that a bug has led to, as under `finally`. Otherwise an order could be refunded
+for a bad deploy, and shipped after its rollback.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from functools import partial
+from types import ModuleType
+from typing import TYPE_CHECKING, Any, Final
+
+import trio
+
+from clusterkit.entities.durable.tasks.steps.arguments import digest
+from clusterkit.entities.durable.tasks.task_errors import is_bug
+from clusterkit.errors import ConfigError
+from clusterkit.runtime.crash_barrier import leaves
+from clusterkit.store.tasks import CANCELLED
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Iterable, Sequence
+
+    from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
+    from clusterkit.entities.durable.tasks.steps.runner import StepRunner
+    from clusterkit.entities.durable.tasks.task_record import TaskRecord
+    from clusterkit.entities.durable.turn import Turn
+    from clusterkit.store.tasks import Step
+
+REMEDY: Final = (
+    "code outside of steps runs at each start, so take the time, random values and each "
+    "decision from a step"
+)
+
+_SECRET_KEY: Final = os.urandom(16)
+"""Keeps a reader of the store from guessing a secret argument by its digest."""
+
+
+class DivergenceCheck:
+    """Compares one run with the stored steps."""
+
+    def __init__(self, tasks: DurableTasks, record: TaskRecord) -> None:
+        self._method_task: object = None  # of trio or asyncio; others are branches
+        self._node = tasks.recovery.node_id
+        self._current_task = tasks.server._clusterkit_runner.current_task  # noqa: SLF001
+        self._origins: dict[str, tuple[object, int, str]] = {}  # of unfinished steps
+        self._digests: dict[str, str] = {}
+        self._expected: dict[str, Step] = {}  # the method's own steps, until reached
+        self._of_branches: list[Step] = []  # the finished ones that they have reached
+        self._required: dict[str, None] = {}  # the diverged ones, until reached
+        self._handled: list[tuple[str, Exception]] = []  # steps under an error
+        self._outer_error: BaseException | None = (
+            None  # the loop may run in an `except`
+        )
+        for name, step in record.all_steps().items():
+            if "diverged" in step.notes and record.spec.is_saga:
+                self._required[name] = None
+            node, is_own, arguments = step.notes.get("origin", (None, 0, ""))
+            if node == self._node or "diverged" in step.notes:
+                self._digests[name] = arguments
+                if is_own and step.status != CANCELLED:
+                    self._expected[name] = step
+
+    def __repr__(self) -> str:
+        return f"<DivergenceCheck expected={len(self._expected)}>"
+
+    @property
+    def is_in_method(self) -> bool:
+        """Whether the calling code is the method itself, and no branch."""
+        return self._current_task() is self._method_task
+
+    async def follow(self, runner: StepRunner, method: Awaitable[Any]) -> Any:
+        """Await the method of the task, and compare its end."""
+        self._method_task, self._outer_error = self._current_task(), sys.exception()
+        try:
+            result = await method
+        except Exception as error:
+            bugs = _bugs_in(error)
+            causes = {
+                id(one) for bug in bugs for one in (bug, *_bugs_in(bug.__context__))
+            }
+            if names := [n for n, one in self._handled if id(one) in causes]:
+                _mark(runner, names, diverged="bug")
+            await runner.waits.defer_end()
+            if not bugs:
+                self._check_end(runner)
+            raise
+        finally:
+            self._method_task, self._handled = None, []
+        await runner.waits.defer_end()
+        self._check_end(runner)
+        return result
+
+    def enter(
+        self, runner: StepRunner, name: str, function: object, args: Sequence[Any]
+    ) -> None:
+        """Compare a step that the run has come to; see `report_divergence`."""
+        record, is_own = runner.record, self.is_in_method
+        arguments = digest(function, args, _SECRET_KEY if runner.is_secret else b"")
+        self._expected.pop(name, None)
+        self._required.pop(name, None)
+        if record.spec.is_saga and sys.exception() is not self._outer_error:
+            self._enter_handler(runner, name)
+        restarts = runner.restarts
+        is_same = not restarts or restarts.repeats(runner, name, [function, *args])
+        if (step := record.acted(name)) is None:
+            self._origins[name] = self._node, int(is_own), arguments
+            step = record.open_steps.get(name)
+        elif self._digests.get(name, arguments) != arguments or not is_same:
+            _diverge(runner, [name], "gets other arguments than when it ran")
+            return
+        elif not is_own:
+            self._of_branches.append(step)
+        if step is None:
+            if is_own and self._expected:
+                self._check_skipped(runner, f"begins the new step {name!r}")
+        elif "diverged" in step.notes:
+            _mark(runner, [name], diverged=None)
+
+    def _enter_handler(self, runner: StepRunner, name: str) -> None:
+        """Note a step under `except` or `finally`. For a misspelled name, none begins."""
+        for error in _bugs_in(sys.exception()):
+            self._handled.append((name, error))
+            owner = error.obj if isinstance(error, AttributeError) else None
+            code = ModuleType, type(runner.tasks.server), type(runner.run)
+            if isinstance(error, NameError) or isinstance(owner, code):
+                runner.make_stuck(error)
+                raise runner.run.no_turn()
+
+    def check_required(self, runner: StepRunner) -> None:
+        """Compare the steps that not even a branch may skip, once the stored ones have returned.
+
+        A simulated restart follows a step that the saga has awaited alone, so that is one.
+        """
+        if not self._digests:
+            return
+        last = runner.restarts.last if runner.restarts else None
+        name = next(iter(self._required), None if last in self._expected else last)
+        if (
+            name in self._digests
+            and runner.commits.is_alive
+            and not runner.volatile.has_timer()
+        ):
+            _diverge(runner, [name], "is stored, but this start does not come to it")
+
+    def _check_end(self, runner: StepRunner) -> None:
+        if not runner.commits.is_alive:
+            return
+        if self._expected:
+            self._check_skipped(runner, "ends")
+        self.check_required(runner)
+
+    def _check_skipped(self, runner: StepRunner, then: str) -> None:
+        skipped, self._expected = self._expected, {}
+        names = sorted(skipped, key=lambda name: skipped[name].began)
+        end = skipped[names[0]].began + skipped[names[0]].took
+        # The outcome of a branch beside it may have cancelled the method on its way there.
+        if not any(one.began < end < one.began + one.took for one in self._of_branches):
+            _diverge(runner, names, f"is stored, but this start skips it and {then}")
+
+    def noted(self, name: str, step: Step) -> Step:
+        """Return a step that is about to be stored, with its origin."""
+        origin = (
+            self._origins.get(name) if step.is_open else self._origins.pop(name, None)
+        )
+        return step.noted(origin=origin, diverged=None) if origin else step
+
+
+def accept(tasks: DurableTasks, turn: Turn, record: TaskRecord) -> None:
+    """Let a saga that has diverged take its new path, since an operator has asked for it."""
+    steps = record.all_steps()
+    if any("diverged" in step.notes for step in steps.values()):
+        names = [name for name, step in steps.items() if "origin" in step.notes]
+        tasks.steps.note(record, names, turn, origin=None, diverged=None)
+        if restarts := tasks.recovery.restarts_of(tasks.activation.name, record):
+            restarts.left = 0
+
+
+def _bugs_in(error: BaseException | None) -> list[Exception]:
+    """Return the errors in a group that make a saga stuck, unless it catches them."""
+    errors = () if error is None else leaves(error)
+    return [e for e in errors if isinstance(e, Exception) and is_bug(e)]
+
+
+def _diverge(runner: StepRunner, names: list[str], what: str) -> None:
+    remedy = REMEDY
+    if runner.volatile.has_timer():
+        remedy += "; a timer of the loop begins anew, so use run.sleep() or timeout="
+    if runner.record.notes_of(names[0]).get("diverged") == "bug":
+        remedy = (
+            "it ran under `except` or `finally` for a bug; check its effect, then "
+            "`tasks retry` or `tasks cancel`"
+        )
+    elif runner.record.spec.is_saga:
+        _mark(runner, names, diverged=True)
+    report_divergence(runner, names[0], what, remedy)
+
+
+def _mark(runner: StepRunner, names: Iterable[str], **notes: Any) -> None:
+    change = partial(runner.tasks.steps.note, runner.record, names, **notes)
+    runner.commits.queue(change, trio.Event())
+
+
+def report_divergence(
+    runner: StepRunner, name: str, what: str, remedy: str = REMEDY
+) -> None:
+    """Make a saga stuck, and raise `NoTurn`. A plain task logs `task_diverged`, and goes on.
+
+    Args:
+        runner: The run that has diverged.
+        name: The step at which that shows.
+        what: Completes "the step 'a' of the task b ...". It quotes no value.
+        remedy: What the author of the task should change.
+    """
+    record = runner.record
+    if runner.is_secret or not record.spec.is_saga:  # secrets hide an error's text
+        _log(runner, name, what, remedy)
+    if record.spec.is_saga:
+        runner.make_stuck(ConfigError(f"{record.label_of(name)} {what}; {remedy}"))
+        raise runner.run.no_turn()
+
+
+def _log(runner: StepRunner, name: str, what: str, remedy: str) -> None:
+    record = runner.record
+    runner.tasks.recovery.report(
+        "task_diverged",
+        record.spec.name,
+        entity=runner.tasks.activation.name,
+        task=record.label,
+        step=name,
+        reason=f"it {what}",
+        remedy=remedy,
+    )

@@ -1,0 +1,207 @@
+"""Turns the result or the error of a try into a stored step, and reads it back."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
+
+from clusterkit.actors.durable import state_codec
+from clusterkit.actors.logs import entry_codec, logs_of
+from clusterkit.entities.durable.encoded_answer import encode_error, error_in
+from clusterkit.entities.durable.tasks.steps.quota import refusal_of
+from clusterkit.entities.durable.tasks.steps.telemetry import (
+    report_changes,
+    report_step,
+)
+from clusterkit.entities.durable.tasks.steps.times import checked_expiry
+from clusterkit.entities.durable.tasks.steps.waits import LONGEST_PAUSE, SECOND
+from clusterkit.entities.durable.tasks.task_errors import stored_error, stored_line
+from clusterkit.entities.retry_pause import retry_pause
+from clusterkit.errors import (
+    ConfigError,
+    DecodeError,
+    KeyReused,
+    Rejected,
+    RetryAfter,
+    StepFailed,
+    rebuilt,
+)
+from clusterkit.runtime.crash_barrier import leaves
+from clusterkit.runtime.faults import is_final_rejection, ungrouped
+from clusterkit.store.tasks import (
+    CANCELLED,
+    DONE,
+    FAILED,
+    LAST_FAILURES,
+    NEVER,
+    OPEN,
+    REJECTED,
+    TIMED_OUT,
+    Step,
+)
+from clusterkit.wire.state.condition import ConditionCodec
+from clusterkit.wire.state.result import ResultCodec, result_codec
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable
+
+    from clusterkit.entities.durable.tasks.steps.runner import StepRunner
+    from clusterkit.entities.durable.turn import Turn
+
+SHORTEST_PAUSE: Final = SECOND // 10
+"""The least pause after a `RetryAfter`, so that a time that has passed makes no busy loop."""
+
+
+def codec_for(
+    runner: StepRunner, verb: str, function: Callable[..., Any]
+) -> ResultCodec | ConditionCodec:
+    """Return the codec of a verb's results, or raise `ConfigError`."""
+    return codec_in(
+        type(runner.tasks.server), verb, function, is_secret=runner.is_secret
+    )
+
+
+def codec_in(
+    cls: type, verb: str, function: Callable[..., Any], *, is_secret: bool
+) -> ResultCodec | ConditionCodec:
+    """Return what `codec_for` does, for a class of entities."""
+    codec = result_codec(function, is_secret=is_secret, needs_annotation=verb == "step")
+    if verb != "until" or not codec.is_plain:
+        return codec
+    logs = ((name, entry_codec(cls, name)) for name in logs_of(cls))
+    return ConditionCodec(codec, (("state", state_codec(cls)), *logs))
+
+
+def conclude(
+    runner: StepRunner,
+    name: str,
+    step: Step,
+    outcome: bytes | BaseException,
+    turn: Turn,
+    *,
+    is_final: bool = False,
+) -> None:
+    """Store the result or the error of a try."""
+    if name in runner.holds:
+        hold(runner, name, step, runner.holds.pop(name), turn)
+        return
+    if (
+        step.verb == "step"
+        and isinstance(outcome, bytes)
+        and (refusal := refusal_of(runner.record, outcome))
+    ):
+        if runner.record.spec.is_saga:
+            hold(runner, name, step, refusal, turn)
+            return
+        step, outcome = step.noted(full=True), refusal
+    if isinstance(outcome, bytes):
+        save(runner, name, step, turn, status=DONE, retry=0, result=outcome)
+        return
+    errors = leaves(outcome)
+    error = errors[0] if len(errors) == 1 else ungrouped(outcome)
+    try:
+        retry = _requested_retry(errors, runner.clock.now())
+    except ConfigError as mistake:
+        retry, error = 0, mistake.with_traceback(error.__traceback__)
+    step = with_error(runner, step, error)
+    if isinstance(error, Rejected) and is_final_rejection(error):
+        if runner.is_secret:
+            error = rebuilt(type(error), (), {"code": error.code})
+        fault = encode_error(runner.runtime, runner.runtime.here, error)
+        report_changes(runner, name, error, error_in(runner.runtime, fault))
+        step = step._replace(status=REJECTED, result=fault)
+    elif is_final or any(isinstance(each, KeyReused) for each in errors):
+        step = step._replace(status=FAILED)
+    else:
+        pause = retry_pause(step.tries, runner.runtime.kernel.rng, LONGEST_PAUSE)
+        step = step._replace(retry=retry or runner.clock.now() + round(pause * SECOND))
+    save(runner, name, step, turn, error)
+
+
+def _requested_retry(errors: Iterable[BaseException], now: int) -> int:
+    """Return the latest time that a `RetryAfter` names; 0 without one."""
+    times = [
+        checked_expiry(error.when, "RetryAfter.when").deadline(now)
+        for error in errors
+        if isinstance(error, RetryAfter)
+    ]
+    if not all(times):
+        raise ConfigError(
+            "RetryAfter.when must be finite; raise Rejected to end the tries"
+        )
+    return max(now + SHORTEST_PAUSE, *times) if times else 0
+
+
+def hold(
+    runner: StepRunner, name: str, step: Step, error: BaseException, turn: Turn
+) -> None:
+    """Store that a step waits for an operator. Its task does not see the error."""
+    step = with_error(runner, step, error)._replace(retry=NEVER)
+    save(runner, name, step, turn, error)
+
+
+def with_error(runner: StepRunner, step: Step, error: BaseException) -> Step:
+    """Return a step with one more failed try."""
+    error_type, message = stored_error(error, is_secret=runner.is_secret)
+    milliseconds = max(runner.clock.now() - step.began, 0) // 1000
+    failed = [*step.notes.get("failed", ()), milliseconds][-LAST_FAILURES:]
+    return step.noted(at=stored_line(error), failed=failed)._replace(
+        tries=step.tries + 1, retry=0, error_type=error_type, error_message=message
+    )
+
+
+def save(
+    runner: StepRunner,
+    name: str,
+    step: Step,
+    turn: Turn,
+    error: BaseException | None = None,
+    **fields: Any,
+) -> None:
+    """Let a turn store a step with new `fields`; `error` is that of the try before it."""
+    if not runner.record.has_ended:  # or this turn has deleted the entity
+        step = step._replace(took=max(runner.clock.now() - step.began, 0), **fields)
+        rows = runner.tasks.steps.count_unwritten(runner.record)
+        step = runner.order.noted(name, step, rows)
+        if name in runner.delayed.after:
+            step = step.noted(after=runner.delayed.after[name])
+        if name in runner.expired.notes:
+            step = step.noted(expired=runner.expired.notes[name])
+        step = runner.divergence.noted(name, step)
+        runner.tasks.steps.save(turn, runner.record, name, step)
+        turn.after_commit(partial(report_step, runner, name, step, error))
+
+
+def decode(
+    runner: StepRunner,
+    name: str,
+    verb: str,
+    function: Callable[..., Any],
+    codec: ResultCodec | ConditionCodec | None,
+) -> tuple[Any, Exception | None]:
+    """Return the result and the error of a finished step; `codec` is that of its try."""
+    step = runner.record.steps[name]
+    if step.status == DONE:
+        if "secret" in step.notes:  # the class of its child has secrets
+            codec = result_codec(function, is_secret=True)
+        return (codec or codec_for(runner, verb, function)).decode(step.result), None
+    if step.status == FAILED:
+        return None, StepFailed(name, step.error_type, step.error_message)
+    if step.status == TIMED_OUT and verb == "until":
+        return None, None
+    if step.status == REJECTED and step.result[1:]:
+        error = error_in(runner.runtime, step.result)
+        if isinstance(error, Rejected):
+            return None, error
+    raise DecodeError(f"run.{verb} cannot read a {step.verb} that is {step.status}")
+
+
+def leave(runner: StepRunner, name: str, turn: Turn) -> None:
+    """Note that the task has stopped waiting for a step; its deadline stays."""
+    if (step := runner.record.open_steps.get(name)) and step.status == OPEN:
+        save(runner, name, step._replace(status=CANCELLED), turn)
+
+
+def store_again(runner: StepRunner, name: str, turn: Turn) -> None:
+    """Let a turn note that a finished step can be read again."""
+    runner.tasks.steps.save(turn, runner.record, name, runner.record.steps[name])

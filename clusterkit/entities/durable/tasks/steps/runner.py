@@ -1,0 +1,607 @@
+"""`StepRunner`: the steps and waits of one run of a durable task.
+
+A task always starts from its top. Each *verb* (`step`, `update`, `until`, `sleep`, `child`)
+works until its name has a finished step in the store, and then returns what that step holds. So
+the first run and all later ones get the same result or error.
+
+The verbs run in the task's own code, on trio or on asyncio. They change stored steps only
+in turns, which wait in the mailbox like messages.
+
+`replay` follows the run through its stored steps, and `commits` queues its turns.
+`waits` has its deadlines and pauses, and `outcomes` stores what a try has given.
+Concurrent steps need `concurrency.step_order`, `concurrency.cancelled_steps`, `concurrency.delayed_steps`, `concurrency.running_tries` and
+`concurrency.queued_steps`.
+"""
+
+from __future__ import annotations
+
+from contextlib import contextmanager
+from functools import partial
+from itertools import filterfalse
+from math import inf
+from typing import TYPE_CHECKING, Any
+
+import trio
+
+from clusterkit.actors.callables import result_of
+from clusterkit.actors.limits import Limit, marking_errors
+from clusterkit.actors.ref import with_answer_type
+from clusterkit.actors.secrecy import is_secret
+from clusterkit.entities.durable.limits.parked_steps import withdraw_all
+from clusterkit.entities.durable.limits.step_slot import StepSlot, leave_former_limit
+from clusterkit.entities.durable.tasks.children.child_step import ChildStep
+from clusterkit.entities.durable.tasks.concurrency.cancelled_steps import CancelledSteps
+from clusterkit.entities.durable.tasks.concurrency.delayed_steps import DelayedSteps
+from clusterkit.entities.durable.tasks.concurrency.expired_timers import ExpiredTimers
+from clusterkit.entities.durable.tasks.concurrency.queued_steps import QueuedSteps
+from clusterkit.entities.durable.tasks.concurrency.running_tries import RunningTries
+from clusterkit.entities.durable.tasks.concurrency.step_order import PASSES, StepOrder
+from clusterkit.entities.durable.tasks.steps import outcomes as step_outcomes
+from clusterkit.entities.durable.tasks.steps.arguments import copies_of
+from clusterkit.entities.durable.tasks.steps.commits import StepCommits
+from clusterkit.entities.durable.tasks.steps.divergence import DivergenceCheck
+from clusterkit.entities.durable.tasks.steps.function import with_function
+from clusterkit.entities.durable.tasks.steps.quota import StepQuota, refusal_of
+from clusterkit.entities.durable.tasks.steps.replay import Replay
+from clusterkit.entities.durable.tasks.steps.step_try import StepTry, current_try
+from clusterkit.entities.durable.tasks.steps.times import NO_EXPIRY, checked_expiry
+from clusterkit.entities.durable.tasks.steps.turn import StepTurn
+from clusterkit.entities.durable.tasks.steps.waits import (
+    SECOND,
+    UNREADABLE_PAUSE,
+    StepWaits,
+)
+from clusterkit.entities.durable.tasks.waits.conditions import (
+    Condition,
+    is_missing_fact,
+)
+from clusterkit.entities.durable.tasks.waits.volatile_state import VolatileState
+from clusterkit.errors import (
+    ConfigError,
+    DecodeError,
+    EncodeError,
+    Rejected,
+)
+from clusterkit.names import check_seconds
+from clusterkit.runtime.crash_barrier import leaves
+from clusterkit.runtime.faults import is_final_rejection
+from clusterkit.store.rows import check_text
+from clusterkit.store.tasks import (
+    CANCELLED,
+    MAX_NAME,
+    OPEN,
+    TIMED_OUT,
+    Step,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+
+    from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
+    from clusterkit.entities.durable.tasks.task_record import TaskRecord
+    from clusterkit.entities.durable.turn import Turn
+    from clusterkit.runtime.process.tasks.run import Run
+    from clusterkit.wire.state.condition import ConditionCodec
+    from clusterkit.wire.state.result import ResultCodec
+
+
+class StepRunner:
+    """Carries out the verbs of `TaskRun`, which documents them.
+
+    Attributes:
+        tasks: The tasks of its entity.
+        record: The record of its task, which has the stored steps.
+        run: The run of that task.
+        volatile: What the run would lose if it started again now.
+        restarts: Those of a saga in a simulation; otherwise None.
+        is_secret: Whether the task's values and errors stay out of logs.
+        holds: The errors of `StepTry.hold` that are not stored yet, by step.
+        open_tries: The tries whose functions run, the oldest first.
+        slots: The request of each step that waits for a slot or holds one.
+        unused_slots: How often slots were returned, since the entity was too busy.
+        stuck_by: The first error of `make_stuck`.
+    """
+
+    def __init__(self, tasks: DurableTasks, record: TaskRecord, run: Run) -> None:
+        self.tasks = tasks
+        self.record = record
+        self.run = run
+        self.runtime = tasks.activation.runtime
+        self.clock = tasks.activation.durables.tables.clock
+        self.is_secret: bool = is_secret(type(tasks.server), run.name)
+        self.holds: dict[str, Exception] = {}
+        self.slots: dict[str, StepSlot] = {}
+        self.open_tries: dict[str, StepTry] = {}
+        self.unused_slots = 0
+        self.stuck_by: BaseException | None = None
+        self._trying: dict[str, object] = {}  # the task of each try of a step
+        self._loop = loop = tasks.server._clusterkit_runner  # noqa: SLF001
+        self._ask = ask = partial(loop.ask, tasks.server)
+        self.replay: Replay = Replay(record, run.attempt)
+        self.order: StepOrder = StepOrder(record, self.replay, loop)
+        self.delayed: DelayedSteps = DelayedSteps(record)
+        self.cancelled: CancelledSteps = CancelledSteps()
+        self.expired: ExpiredTimers = ExpiredTimers(record)
+        self._tries = RunningTries(tasks, record)
+        self.quota = StepQuota(record, ask)
+        self.commits: StepCommits = StepCommits(tasks, record, run)
+        self.volatile = VolatileState(tasks, run)
+        self.waits = StepWaits(
+            tasks, record, self.commits, self.volatile, self.order, ask
+        )
+        self._queued = QueuedSteps(self.waits)
+        self._has_new_step = False
+        self.divergence: DivergenceCheck = DivergenceCheck(tasks, record)
+        self.restarts = tasks.recovery.restarts_of(tasks.activation.name, record)
+        if self.restarts:
+            self.restarts.begin()
+
+    def __repr__(self) -> str:
+        return f"<StepRunner of {self.record.label} in {sorted(self.waits.open)}>"
+
+    async def step(
+        self,
+        name: str,
+        function: Callable[..., Any],
+        args: Sequence[Any],
+        tries: object,
+        timeout: object,
+        limit: object,
+    ) -> Any:
+        """Try a function beside the turns, until its outcome is stored."""
+        if tries is not None and (type(tries) is not int or tries < 1):
+            raise ConfigError(f"tries must be 1 or more, or None, not {tries!r:.100}")
+        if limit is not None and not isinstance(limit, Limit):
+            with marking_errors():
+                raise ConfigError(
+                    f"limit must be a Limit or None, not {limit!r:.100}; write "
+                    'Limit("name", concurrency=5)'
+                )
+        seconds = inf if timeout is None else check_seconds(timeout, "timeout")
+        function = with_answer_type(function, args)
+        name = await self._admit(name, function)
+        with self._verb(name, function, args):
+            await self._begin(name, "step", limit)
+            if name in self.record.open_steps:
+                await leave_former_limit(self, name, limit)
+            codec = None
+            while name not in self.record.steps:
+                codec = step_outcomes.codec_for(self, "step", function)
+                await self._pause(name)
+                try:
+                    if (step := await self._begin_try(name, limit)) is None:
+                        continue
+                    is_final = tries is not None and step.tries + 1 >= tries
+                    outcome: bytes | BaseException
+                    try:
+                        with StepTry(self, name, step):
+                            value = await self._within(
+                                seconds, result_of(function(*self._for_try(args)))
+                            )
+                            is_final = True  # a second try would repeat its effect
+                            outcome = self._encoded(name, codec.encode, value)
+                    except BaseException as error:  # a failed try, or a cancellation
+                        if not self.run.is_failure(error):
+                            raise
+                        outcome = error
+                        is_final |= not self.run.spec.is_saga and any(
+                            map(_is_mistake, leaves(error))
+                        )
+                finally:
+                    self._trying.pop(name, None)
+                    if name in self.slots:
+                        self.slots.pop(name).close()
+                try:
+                    await self.waits.deadlines.wait(name)
+                    step = with_function(step, function, self.tasks.server)
+                    await self.commits.commit(
+                        partial(
+                            step_outcomes.conclude,
+                            self,
+                            name,
+                            step,
+                            outcome,
+                            is_final=is_final,
+                        )
+                    )
+                finally:
+                    del outcome, step  # an error's traceback holds this frame
+                self._queued.discard(name)
+            return await self._result(name, "step", function, codec)
+
+    async def update(
+        self, name: str, function: Callable[..., Any], args: Sequence[Any]
+    ) -> Any:
+        """Try a function in a turn, until that turn commits its result."""
+        function = with_answer_type(function, args)
+        name = await self._admit(name, function)
+        with self._verb(name, function, args):
+            await self._begin(name, "update")
+            while name not in self.record.steps:
+                await self._pause(name)
+                step = self.waits.current(name, "update")
+                await self._try_in_turn(name, step, function, args)
+            return await self._result(name, "update", function)
+
+    async def until(
+        self, name: str, condition: Callable[[], Any], timeout: object
+    ) -> Any:
+        """Check a condition after each change, until it holds or its time is over."""
+        expiry = NO_EXPIRY if timeout is None else checked_expiry(timeout, "timeout")
+        name = await self._admit(name, condition)
+        with self._verb(name):
+            await self._begin(name, "until")
+            is_prompt = partial(self.waits.resumes_at_once, name)
+            watched = Condition(condition, self.commits.new_event, is_prompt)
+            try:
+                while name not in self.record.steps:
+                    step = self.waits.current(name, "until", expiry)
+                    await self._try_in_turn(name, step, condition, (), watched)
+                    if name not in self.record.steps:
+                        await self.waits.wait(name, watched.woken)
+            finally:
+                self.tasks.parking.conditions.discard(watched)
+            return await self._result(name, "until", condition)
+
+    async def sleep(self, name: str, duration: object) -> None:
+        """Store a deadline, and wait for it."""
+        expiry = checked_expiry(duration, "duration")
+        name = await self._admit(name)
+        with self._verb(name):
+            await self._begin(name, "sleep")
+            while name not in self.record.steps:
+                step = self.waits.current(name, "sleep", expiry)
+                if not self.clock.is_steady and step.deadline != step.began:
+                    await self.waits.wait(name)
+                elif step.due <= self.clock.now():
+                    await self.commits.commit(
+                        partial(step_outcomes.conclude, self, name, step, b"null")
+                    )
+                elif step != self.record.open_steps.get(name):
+                    await self.commits.commit(
+                        partial(step_outcomes.save, self, name, step)
+                    )
+                else:
+                    await self.waits.wait(name)
+            await self._keep_order(name)
+            if self.restarts:
+                await self.restarts.after(self, name)
+
+    async def child(
+        self,
+        name: str,
+        ref: object,
+        task: object,
+        args: Sequence[Any],
+        kwargs: Mapping[str, Any],
+    ) -> Any:
+        """Start a public task, unless an earlier run has; then wait for its outcome."""
+        child = ChildStep(self, ref, task)
+        name = await self._admit(name, is_child=True)
+        with self._verb(
+            name, None, (child.entity, child.spec.name, *args, *kwargs.values())
+        ):
+            await self._begin(name, "child")
+            if self.record.acted(name) is None:
+                await child.start(name, args, kwargs)
+            await child.wait(name)
+            return await self._result(name, "child", child.spec.function)
+
+    @property
+    def try_number(self) -> int:
+        """The number of the try that the calling code runs in."""
+        if (found := current_try()) is None or found.runner is not self:
+            raise ConfigError(
+                "run.try_number is known only in the function of a step or update; "
+                "run.attempt counts the starts of the task"
+            )
+        return found.number
+
+    @property
+    def is_waiting(self) -> bool:
+        """Whether the task is in a verb, and each of its verbs only waits."""
+        return self.waits.is_waiting
+
+    def make_stuck(self, error: BaseException) -> None:
+        """Cancel the run, and let it end as stuck, whatever the task catches or returns."""
+        if self.stuck_by is None:
+            self.stuck_by = error
+        self.run.cancel()
+
+    async def wait_for_tries(self) -> None:
+        """Wait on trio for the tries that the method has left behind."""
+        self._tries.add_barrier()
+        if (barrier := self._tries.barrier) is not None:
+            await self._tries.wait(barrier)
+
+    def cancel_tries(self) -> None:
+        """Cancel the tries that would act beside a saga's next run, or outlast their slots."""
+        for name, task in self._trying.items():
+            if self.run.spec.is_saga or name in self.slots:
+                self._loop.cancel_branch(task)
+
+    def refuse(self) -> None:
+        """End all waits, since the run is over. `asyncio.gather` leaves some behind."""
+        self.waits.wake()
+        self.commits.refuse()
+
+    @contextmanager
+    def _verb(
+        self, name: str, function: object = None, args: Sequence[Any] = ()
+    ) -> Iterator[None]:
+        """Surround a verb that is admitted."""
+        self.replay.enter(name)
+        self.waits.enter(name)
+        failures = self._queued.count_failures()
+        is_decided = name in self.record.steps or "cancelled" in self.record.notes_of(
+            name
+        )
+        try:
+            self.divergence.enter(self, name, function, args)
+            if self.restarts:
+                self.restarts.enter(self, name)
+            yield
+        except BaseException as error:
+            if not (is_decided or isinstance(error, Exception)):
+                self.cancelled.add(self, name)
+            raise
+        finally:
+            self._tries.discard(name)
+            self._queued.discard(name)
+            if failures != self._queued.failures and not self.divergence.is_in_method:
+                self._queued.add_sibling(self._loop.current_task())
+            self.order.leave(name)
+            self.replay.leave(name)
+            self.waits.leave(name)
+            if name not in self.record.steps and self.commits.is_alive:
+                self.commits.queue(
+                    partial(step_outcomes.leave, self, name), trio.Event()
+                )
+
+    async def _begin(self, name: str, verb: str, limit: Limit | None = None) -> None:
+        """Wait for what must come before a step, and store what has led to it."""
+        self.delayed.enter(self, name)
+        if "cancelled" in self.record.notes_of(name):
+            await self.cancelled.wait(self, name)
+        barrier, is_finished = self._tries.barrier, self.record.acted(name) is not None
+        if verb == "step" and not is_finished:
+            self._tries.add(name)
+            if limit is not None and not self.waits.current(name, verb).tries:
+                self._queued.add(name)
+        is_delayed, failures = name in self.delayed.after, self._queued.failures
+        await self.order.enter(name, is_delayed=is_delayed)
+        if is_finished:
+            return
+        await self.waits.deadlines.wait(name)
+        self.divergence.check_required(self)
+        self._withdraw_skipped(name)
+        if self.cancelled.unstored:
+            await self.commits.commit(self.cancelled.take(self))
+        if self.waits.is_entity_leaving and name not in self.record.open_steps:
+            self._tries.discard(name)
+            if verb in ("step", "update") or await self._has_deferred_rival():
+                await self.waits.defer(name)
+        has_note = is_delayed or name in self.expired.notes
+        if has_note and verb == "step":  # the others act only by their commits
+            step = self.waits.current(name, verb)
+            await self.commits.commit(partial(step_outcomes.save, self, name, step))
+        if (barrier is not None or failures) and verb in ("step", "update", "child"):
+            await self._wait_for_earlier(name, barrier, failures)
+        self.commits.require_alive()
+
+    def _withdraw_skipped(self, name: str) -> None:
+        """At the first new step, take those that a deploy has removed out of their lines."""
+        if not (self._has_new_step or name in self.record.open_steps):
+            self._has_new_step = True
+            withdraw_all(self.tasks.activation, self.record, self.replay.unreached)
+
+    async def _wait_for_earlier(
+        self, name: str, barrier: trio.Event | None, failures: int
+    ) -> None:
+        """Let a compensation wait for the steps that a failure has left behind."""
+        if barrier is not None:
+            await self._ask(self._tries.wait, barrier)
+        if self._queued.blocks(self._loop.current_task(), failures):
+            self._tries.discard(name)
+            await self._queued.wait(name, failures)
+
+    async def _begin_try(self, name: str, limit: Limit | None) -> Step | None:
+        """Wait until a function may run, and return its step; None if it must wait anew."""
+        slot = None
+        if limit is not None:
+            self.commits.require_alive()
+            self._tries.discard(name)
+            self._loop.watch_executors(self.tasks.server)
+            slot = self.slots[name] = StepSlot(self, name, limit)
+            await slot.wait()
+        self._tries.add(name)
+        if not self.commits.is_current:
+            await self.commits.check()
+        elif trio.lowlevel.in_trio_task():
+            await trio.lowlevel.checkpoint_if_cancelled()
+        if self.waits.is_entity_leaving or (slot and not slot.is_valid):
+            return None
+        self._trying[name] = self._loop.current_task()
+        step = self.waits.current(name, "step")
+        return slot.start(step) if slot else step
+
+    async def _has_deferred_rival(self) -> bool:
+        """Return whether a new wait could beat a deferred try, also one about to begin."""
+        for _ in range(PASSES):
+            await self.tasks.server._clusterkit_runner.checkpoint()  # noqa: SLF001
+        return self.waits.has_deferred
+
+    async def _keep_order(self, name: str) -> None:
+        """Wait until a finished step may return its outcome."""
+        self._tries.discard(name)
+        if "order" in self.record.steps[name].notes:
+            await self.order.wait(name)
+            await self.delayed.wait(self, name)
+            self.commits.require_alive()
+        self.expired.note_return(self)
+        self.delayed.last_event = self.runtime.now()
+
+    def _for_try(self, args: Sequence[Any]) -> Sequence[Any]:
+        """Copy the arguments for a saga, since a later start would miss a try's changes."""
+        return copies_of(args) if self.run.spec.is_saga else args
+
+    async def _admit(
+        self, name: str, *functions: object, is_child: bool = False
+    ) -> str:
+        """Check a verb, which has a function or none; return its name as plain text."""
+        self.runtime.thread.require()
+        record, name = self.record, check_text(name, "the name of a step", MAX_NAME)
+        if current_try() is not None or self.tasks.blocks_actor():
+            raise ConfigError(
+                f"{record.label_of(name)} is inside another step or a turn; await it in "
+                "the task itself"
+            )
+        self.commits.require_alive()
+        for function in filterfalse(callable, functions):
+            raise ConfigError(
+                f"{record.label_of(name)} needs a function, not a {type(function).__name__}; "
+                "pass the function and its arguments, and do not call it"
+            )
+        await self.expired.admit(self, name)
+        await self.quota.admit(name, is_child=is_child)
+        return name
+
+    def _within(self, seconds: float, work: Awaitable[Any]) -> Awaitable[Any]:
+        if seconds == inf:
+            return work
+        late = f"the try has taken more than timeout={seconds:g} s"
+        return self.tasks.server._clusterkit_runner.await_within(seconds, work, late)  # noqa: SLF001
+
+    def _encoded(self, name: str, encode: Callable[[Any], bytes], value: Any) -> bytes:
+        """Encode the result of a step. If that fails, a saga waits, since the step has acted."""
+        try:
+            return encode(value)
+        except Exception as error:
+            if self.record.spec.is_saga:
+                self.holds.setdefault(name, error)
+            raise
+
+    async def _try_in_turn(
+        self,
+        name: str,
+        step: Step,
+        function: Callable[..., Any],
+        args: Sequence[Any],
+        condition: Condition | None = None,
+    ) -> None:
+        """Try an update or a condition. A condition that is not over then awaits a change."""
+        stored = self.record.open_steps.get(name)
+        # A new deadline is stored only if it comes from a steady time.
+        is_valid = self.clock.is_steady or stored is not None or not step.deadline
+
+        def conclude(turn: Turn, outcome: bytes | BaseException | None) -> None:
+            waiting = step._replace(retry=0)
+            is_over = isinstance(outcome, bytes) or (
+                isinstance(outcome, Rejected) and is_final_rejection(outcome)
+            )
+            if not (is_valid or is_over):
+                pass  # the try is repeated when the time is steady
+            elif outcome is not None:
+                noted = with_function(step, function, self.tasks.server)
+                step_outcomes.conclude(self, name, noted, outcome, turn)
+            elif self.clock.is_steady and 0 < step.deadline <= self.clock.now():
+                step_outcomes.save(self, name, waiting._replace(status=TIMED_OUT), turn)
+            elif waiting != self.record.open_steps.get(name):
+                step_outcomes.save(self, name, waiting, turn)
+            if condition and name in self.waits.open:
+                self.tasks.parking.conditions.discard(condition)
+                if name not in self.record.steps:
+                    false_try = StepTry(self, name, step) if outcome is None else None
+                    self.tasks.parking.conditions.add(condition, false_try)
+
+        await StepTurn(
+            self, conclude, condition.reservation if condition else None
+        ).call(partial(self._call, name, step, function, args))
+
+    async def _call(
+        self, name: str, step: Step, function: Callable[..., Any], args: Sequence[Any]
+    ) -> bytes | None:
+        """Return the encoded result of a try in a turn; None if a condition does not hold."""
+        is_condition = step.verb == "until"
+        with StepTry(self, name, step):
+            codec = step_outcomes.codec_for(self, step.verb, function)
+            try:
+                value = await result_of(function(*self._for_try(args)))
+            except LookupError as error:
+                if not (is_condition and is_missing_fact(error)):
+                    raise
+                value = None
+            if is_condition and not value:
+                return None
+            result = codec.encode(value)
+            if name in self.quota.reserved and (
+                full := refusal_of(self.record, result)
+            ):
+                raise full
+            return result
+
+    async def _pause(self, name: str) -> None:
+        """Wait until the next try of a step is due."""
+        while (step := self.record.open_steps.get(name)) and self.waits.pause_left(
+            name
+        ) > 0:
+            self._tries.discard(name)
+            if step.status == CANCELLED:
+                await self.commits.commit(
+                    partial(step_outcomes.save, self, name, step._replace(status=OPEN))
+                )
+            else:
+                await self.waits.wait(name)
+        if self.waits.is_entity_leaving:
+            self._tries.discard(name)
+            await self.waits.defer(name)
+        self.waits.resume(name)
+
+    async def _result(
+        self,
+        name: str,
+        verb: str,
+        function: Callable[..., Any],
+        codec: ResultCodec | ConditionCodec | None = None,
+    ) -> Any:
+        """Return or raise the outcome of a finished step.
+
+        If that cannot be decoded, it waits for another release. An exception would make
+        the task compensate, only because of a bad deploy.
+        """
+        await self._keep_order(name)
+        while True:
+            try:
+                value, error = step_outcomes.decode(self, name, verb, function, codec)
+                break
+            except (ConfigError, DecodeError, EncodeError) as unreadable:
+                step = step_outcomes.with_error(
+                    self, self.waits.current(name, verb), unreadable
+                )
+                step = step._replace(retry=self.clock.now() + UNREADABLE_PAUSE * SECOND)
+                await self.commits.commit(
+                    partial(step_outcomes.save, self, name, step, error=unreadable)
+                )
+            await self._pause(name)
+        if name in self.record.open_steps:  # it was unreadable
+            await self.commits.commit(partial(step_outcomes.store_again, self, name))
+        if self.restarts:
+            await self.restarts.after(self, name)
+        if error is not None:
+            self.quota.was_refused |= "full" in self.record.steps[name].notes
+            self._tries.add_barrier()
+            self._queued.watch(self._loop.current_task())
+            try:
+                raise error
+            finally:
+                del error  # its traceback holds this frame
+        return value
+
+
+def runner_of(run: Run | None) -> StepRunner | None:
+    """Return what runs the steps of a durable task, unless its run is finished."""
+    return run.steps if run and isinstance(run.steps, StepRunner) else None
+
+
+def _is_mistake(error: BaseException) -> bool:
+    return isinstance(error, ConfigError) and not error.may_pass

@@ -1,0 +1,97 @@
+"""`SimulatedRestarts`: starts a saga from its top after each step, in a simulation.
+
+So any test shows what a crash or parking would do to the saga. Such a restart stays within
+its attempt, and stores nothing.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final
+
+import trio
+
+from clusterkit.entities.durable.tasks.steps.arguments import Snapshot
+
+if TYPE_CHECKING:
+    from clusterkit.entities.durable.tasks.steps.runner import StepRunner
+
+MAX_RESTARTS: Final = 100
+"""Each restart passes all steps so far, so their cost is quadratic."""
+
+MAX_REPEATED: Final = 0.1
+"""The most seconds that a restart may take to come back to where the saga is."""
+
+_MOMENT: Final = 1e-6
+"""Virtual time passes only when all tasks wait. So a cancellation arrives within this."""
+
+
+class SimulatedRestarts:
+    """The restarts of one saga on one node.
+
+    Attributes:
+        left: How many may still come.
+        last: The step after which the latest one came, until a run comes to it again.
+        is_due: Whether the present run was cut for a restart.
+    """
+
+    def __init__(self) -> None:
+        self.left = MAX_RESTARTS
+        self.last: str | None = None
+        self.is_due = False
+        self._arguments: dict[
+            str, tuple[Snapshot, Any]
+        ] = {}  # until a run repeats them
+        self.begin()
+
+    def __repr__(self) -> str:
+        return f"<SimulatedRestarts left={self.left}>"
+
+    def begin(self) -> None:
+        """Note that a run begins."""
+        self._is_restart, self.is_due = self.is_due, False
+        self._snapshot = Snapshot()
+        self._saved = 0.0  # the seconds of the run that its stored steps save the next
+        self._saved_before: dict[str, float] = {}  # each unfinished step
+
+    def enter(self, runner: StepRunner, name: str) -> None:
+        """Note that a verb begins."""
+        if name not in runner.record.steps:
+            self._saved_before[name] = self._saved
+        elif name == self.last:
+            self.last = None
+
+    def repeats(self, runner: StepRunner, name: str, arguments: Any) -> bool:
+        """Return whether a step gets what it got before the restart, also in mutable objects."""
+        if not self.left:
+            return True
+        self._snapshot.add(arguments)
+        if (step := runner.record.steps.get(name)) is None:
+            self._arguments[name] = self._snapshot, arguments
+        elif name in self._arguments:
+            now, (then, earlier) = self._snapshot, self._arguments[name]
+            is_compared = self._is_restart or "diverged" in step.notes
+            if is_compared and now.texts(arguments, then) != then.texts(earlier, now):
+                return False
+            del self._arguments[name]
+        return True
+
+    async def after(self, runner: StepRunner, name: str) -> None:
+        """End the run, if it has just finished this step and would lose nothing."""
+        if (before := self._saved_before.pop(name, None)) is None:
+            return
+        run, now, server = runner.run, runner.runtime.now(), runner.tasks.server
+        self._saved = max(self._saved, before + now - runner.waits.open[name])
+        if (
+            self.left
+            and len(runner.waits.open) == 1
+            and now - run.began - self._saved <= MAX_REPEATED
+            and self.last not in runner.replay.unreached  # or it may never get further
+            and runner.commits.is_alive
+            and not runner.cancelled.unstored
+            and not (run.turns or runner.waits.is_entity_leaving)
+            and runner.volatile.loss() is None
+        ):
+            self.left, self.last, self.is_due = self.left - 1, name, True
+            run.cut()
+            await server._clusterkit_runner.ask(server, trio.sleep, _MOMENT)  # noqa: SLF001
+            raise run.no_turn()

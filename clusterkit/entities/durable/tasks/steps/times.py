@@ -1,0 +1,41 @@
+"""Checks the times that a task gives to `sleep`, `until` and `RetryAfter`."""
+
+from __future__ import annotations
+
+from datetime import datetime
+from math import inf
+from typing import Any, Final, NamedTuple
+
+from clusterkit.entities.reminders.arguments import checked_moment
+from clusterkit.errors import ConfigError
+from clusterkit.names import to_seconds
+from clusterkit.store.tasks import NEVER
+
+
+class Expiry(NamedTuple):
+    """When a wait ends: after some microseconds, or, if it `is_absolute`, at that time."""
+
+    microseconds: int
+    is_absolute: bool = False
+
+    def deadline(self, began: int) -> int:
+        """Return the end of a wait that began at this time; 0 if it has none."""
+        end = self.microseconds + (0 if self.is_absolute else began)
+        return max(end, 1) if end < NEVER else 0
+
+
+NO_EXPIRY: Final = Expiry(NEVER)
+
+
+def checked_expiry(when: object, what: str) -> Expiry:
+    """Return a duration or a datetime as an `Expiry`. A duration below 0 has passed."""
+    if isinstance(when, datetime):
+        return Expiry(checked_moment(when, what), is_absolute=True)
+    seconds: Any = to_seconds(when)
+    is_number = isinstance(seconds, int | float) and type(seconds) is not bool
+    if not is_number or not -inf <= seconds <= inf:  # NaN is not
+        raise ConfigError(
+            f"{what} must be seconds or a timedelta, or a datetime with a time zone, "
+            f"not {when!r:.100}"
+        )
+    return Expiry(round(min(max(seconds, 0) * 1_000_000, NEVER)))

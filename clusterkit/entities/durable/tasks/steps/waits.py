@@ -1,0 +1,384 @@
+"""`StepWaits`: the deadlines and pauses of one run of a task, and whether it can be parked."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
+
+import trio
+
+from clusterkit.entities.durable.tasks import attempts
+from clusterkit.entities.durable.tasks.concurrency.deadline_order import DeadlineOrder
+from clusterkit.entities.durable.tasks.steps.times import NO_EXPIRY, Expiry
+from clusterkit.entities.retry_pause import full_pause
+from clusterkit.store.clock_guard import RECHECK, TOLERANCE, horizon
+from clusterkit.store.tasks import (
+    NEVER,
+    OPEN,
+    Step,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Collection
+
+    from clusterkit.actors.runner import Event
+    from clusterkit.entities.durable.tasks.concurrency.step_order import StepOrder
+    from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
+    from clusterkit.entities.durable.tasks.steps.commits import StepCommits
+    from clusterkit.entities.durable.tasks.task_record import TaskRecord
+    from clusterkit.entities.durable.tasks.waits.volatile_state import VolatileState
+
+SECOND: Final = 1_000_000
+
+LONGEST_PAUSE: Final = 3600
+"""The most seconds between two tries of a step."""
+
+UNREADABLE_PAUSE: Final = 600
+"""Seconds after which a task tries again to decode a stored result."""
+
+CLOCK_CHECK: Final = 60.0
+"""Seconds after which a wait compares its deadline with the store's clock again."""
+
+MOVE_CHECK: Final = 1.0
+"""Seconds after which a deferred try checks whether the move was called off."""
+
+SETTLED: Final = 1.0
+"""Seconds for which a task must only wait, until it can be parked. A branch that is between
+two steps needs a moment to begin the next one."""
+
+LARGE_BATCH: Final = 250
+"""Steps above which a task stays in memory between its children's outcomes, or its slots. Each
+makes a parked task replay all its steps, so the cost would be quadratic."""
+
+DAY: Final = 86_400 * SECOND
+"""A parked task wakes within this time. So it notices a change of its conditions by a deploy,
+and a change of its state by an older host."""
+
+
+class StepWaits:
+    """Lets the verbs of a run wait until their steps are due.
+
+    Args:
+        ask: Runs a function of trio for the task, whatever its loop.
+
+    Attributes:
+        open: When each verb under way began.
+        has_deferred: Whether a verb is left to the next host.
+        deadlines: Keeps later outcomes behind the deadlines that have passed.
+        children: How many verbs await the outcome of a child.
+    """
+
+    def __init__(
+        self,
+        tasks: DurableTasks,
+        record: TaskRecord,
+        commits: StepCommits,
+        volatile: VolatileState,
+        order: StepOrder,
+        ask: Callable[..., Any],
+    ) -> None:
+        self._tasks = tasks
+        self._record = record
+        self._commits = commits
+        self._volatile = volatile
+        self._order = order
+        self._ask = ask
+        self._runtime = tasks.activation.runtime
+        self._clock = tasks.activation.durables.tables.clock
+        self._now = self._clock.now
+        self.open: dict[str, float] = {}
+        self.has_deferred = False
+        self.deadlines = DeadlineOrder(commits.new_event)
+        self.children = 0
+        self._waiting: dict[str, None] = {}  # those that pause, sleep or watch
+        self._blocked: dict[str, Event] = {}  # those that are blocked in `wait`
+        self._staying: dict[str, Event] = {}  # those that keep the task in memory
+        self._deferral: trio.Event | None = None  # wakes those in `defer`
+        self._changed_at = 0
+        self._had_loss = False  # at the last check since that time
+
+    def __repr__(self) -> str:
+        return f"<StepWaits of {self._record.label} in {sorted(self._waiting)}>"
+
+    def enter(self, name: str) -> None:
+        """Note that a verb begins."""
+        self.open[name] = self._runtime.now()
+        self._volatile.enter(name)
+
+    def resume(self, name: str) -> None:
+        """Note that a verb no longer waits."""
+        self._waiting.pop(name, None)
+
+    def leave(self, name: str) -> None:
+        """Note that a verb has ended."""
+        del self.open[name]
+        self._volatile.leave(name)
+        self._waiting.pop(name, None)
+        if self.open:
+            self._note_change()
+
+    def current(self, name: str, verb: str, expiry: Expiry = NO_EXPIRY) -> Step:
+        """Return the open step with this name, or a new one with a deadline."""
+        step, now = self._record.open_steps.get(name), self._now()
+        if step is not None and step.verb == verb:
+            if not step.deadline:  # a deploy may have added one
+                step = _with_deadline(step, expiry)
+            if not self._is_ahead(step):
+                return step._replace(status=OPEN)
+            deadline = now + step.deadline - step.began
+            return step._replace(status=OPEN, began=now, deadline=deadline)
+        if expiry == NO_EXPIRY:
+            return Step(OPEN, verb, self._clock.at_most())
+        # It may have waited for a steady time.
+        now -= int((self._runtime.now() - self.open[name]) * SECOND)
+        return _with_deadline(Step(OPEN, verb, now), expiry)
+
+    def _is_ahead(self, step: Step) -> bool:
+        """Return whether a deadline was counted from a time that has not come yet."""
+        if not (step.deadline and self._clock.is_steady) or "absolute" in step.notes:
+            return False
+        database = self._tasks.activation.durables.tables.database
+        return step.began > horizon(database, self._now())
+
+    def pause_left(self, name: str) -> int:
+        """Return the time until the next try; 0 if no right clock can have set it."""
+        step = self._record.open_steps[name]
+        left, longest = step.retry - self._now(), full_pause(step.tries, LONGEST_PAUSE)
+        if name in self._record.steps:
+            longest = UNREADABLE_PAUSE
+        went_back = step.began + step.took > self._now() + TOLERANCE
+        is_too_long = step.retry < NEVER and left > longest * SECOND
+        return 0 if went_back and is_too_long else left
+
+    def _time_left(self, name: str) -> float:
+        """Return the microseconds for which a verb has nothing to do."""
+        step = self._record.open_steps.get(name)
+        if step is not None and step.retry:
+            return self.pause_left(name)
+        if not self._clock.is_steady:
+            return RECHECK * SECOND
+        return 0 if step is None or self._is_ahead(step) else step.due - self._now()
+
+    async def wait(self, name: str, woken: Event | None = None) -> None:
+        """Wait until an open step is due and admitted, or for an event of `new_event`."""
+        self._commits.require_alive()
+        woken = self._commits.new_event() if woken is None else woken
+        self._check_due(name, woken)
+        try:
+            await self._wait(name, woken)
+            await self.deadlines.wait(name)
+        finally:
+            self._tasks.recovery.timers.cancel(woken)
+            self.deadlines.discard(name)
+        self._commits.require_alive()
+
+    def _check_due(self, name: str, woken: Event) -> None:
+        """Pass a wait that is due to the pacer, or else set its timer."""
+        if woken.is_set():
+            return
+        pacer = self._tasks.activation.host.pacer
+        if (left := self._time_left(name)) > 0:
+            check = partial(self._check_due, name, woken)
+            self._tasks.recovery.timers.start(woken, left / SECOND, check, CLOCK_CHECK)
+        elif (step := self._record.open_steps.get(name)) and step.retry:
+            pacer.submit("retry", self._end_pause, woken)
+        else:
+            self.deadlines.add(name)
+            if self.children:  # a post stores their outcomes, and would overtake it
+                woken.set()
+            else:
+                pacer.submit("deadline", woken.set)
+
+    def _end_pause(self, woken: Event) -> None:
+        """Wake a retry. In a shutdown only one with a rival needs that, in order to `defer`."""
+        is_ending = self._runtime.ending is not None and self.is_entity_leaving
+        if not is_ending or len(self.open) > 1 or self._volatile.has_timer():
+            woken.set()
+
+    async def wait_for_wake(self, name: str, *, may_park: bool = True) -> None:
+        """Wait for `wake_step`. That takes no timer, so thousands of such waits are cheap."""
+        self._commits.require_alive()
+        woken = self._commits.new_event()
+        if not may_park:
+            self._staying[name] = woken
+        try:
+            await self._wait(name, woken)
+        finally:
+            self._staying.pop(name, None)
+
+    def resumes_at_once(self, name: str) -> bool:
+        """Return whether a verb that is woken waits neither for the store nor for the pacer."""
+        return name in self._blocked and self.deadlines.is_empty
+
+    def wake_step(self, name: str) -> None:
+        """Let one wait read its step again."""
+        if name in self._blocked:
+            self._blocked[name].set()
+
+    async def _wait(self, name: str, woken: Event) -> None:
+        self._blocked[name] = woken
+        if name not in self._waiting:
+            self._waiting[name] = None
+            self._note_change()
+        try:
+            await woken.wait()
+        finally:
+            del self._blocked[name]
+        self._commits.require_alive()
+
+    @property
+    def is_entity_leaving(self) -> bool:
+        """Whether a move or a shutdown has begun, so that no try may begin."""
+        activation = self._tasks.activation
+        return activation.host.holds.is_leaving(activation)
+
+    async def defer(self, name: str) -> None:
+        """Leave a verb to the next host. This returns only if the entity stays after all.
+
+        Cancellation:
+            Only the end of the run ends the wait. Otherwise a deploy would make a timeout
+            around the step expire.
+        """
+        self._waiting[name] = None
+        self._note_change()
+        self.has_deferred = True
+        try:
+            await self._outlast_move()
+        finally:
+            self.has_deferred = self.is_entity_leaving
+        self.resume(name)
+
+    async def defer_end(self) -> None:
+        """Leave the method's end to the next host, if a timer may have beaten a deferred verb."""
+        if self.has_deferred:
+            await self._outlast_move()
+
+    async def _outlast_move(self) -> None:
+        while self.is_entity_leaving:
+            await self._ask(self._block_shielded)
+            self._commits.require_alive()
+
+    async def _block_shielded(self) -> None:
+        if self._commits.is_alive and self._runtime.nursery is not None:
+            if self._deferral is None or self._deferral.is_set():
+                self._deferral = trio.Event()
+                self._runtime.spawn(self._watch_move, self._deferral)
+            with trio.CancelScope(shield=True):
+                await self._deferral.wait()
+        await trio.lowlevel.checkpoint()
+
+    async def _watch_move(self, over: trio.Event) -> None:
+        """Set an event when the move is called off, or the node ends."""
+        try:
+            while self.is_entity_leaving and not over.is_set():
+                with trio.move_on_after(MOVE_CHECK):
+                    await over.wait()
+        finally:
+            over.set()
+
+    async def stay(self, name: str, woken: trio.Event, seconds: float) -> None:
+        """Wait for an event or a time. The task may move meanwhile, but is not parked."""
+
+        async def block() -> None:
+            with trio.move_on_after(seconds):
+                await woken.wait()
+
+        self._commits.require_alive()
+        self._staying[name] = woken
+        self._waiting[name] = None
+        self._tasks.note_activity()
+        try:
+            await self._ask(block)
+        finally:
+            del self._staying[name]
+            self.resume(name)
+        self._commits.require_alive()
+
+    def wake(self) -> None:
+        """Let all waits read their steps again."""
+        if self._deferral is not None:
+            self._deferral.set()
+        for woken in (*self._blocked.values(), *self._staying.values()):
+            woken.set()
+
+    @property
+    def is_waiting(self) -> bool:
+        """Whether the task is in a verb, and each of its verbs only waits."""
+        return (
+            self._commits.is_alive and bool(self.open) and self._are_all(self._waiting)
+        )
+
+    def _are_all(self, names: Collection[str]) -> bool:
+        """Return whether no other verb is open, except behind an unreadable result."""
+        return len(names) + self._order.count_behind(names) == len(self.open)
+
+    @property
+    def may_park(self) -> bool:
+        """Whether it has only waited for a while, no wait is over, and nothing would be lost."""
+        return (
+            self._has_settled()
+            and not self._staying
+            and not self._is_amid_batch()
+            and self._clock.is_steady
+            and all(self._time_left(name) > 0 for name in self._waiting)
+            and self._record.is_running
+            and self._are_all(self._blocked)
+            and not any(woken.is_set() for woken in self._blocked.values())
+            and not self._would_lose()
+        )
+
+    def _is_amid_batch(self) -> bool:
+        """Return whether a large task has got an outcome or a slot within a day, and awaits more."""
+        record = self._record
+        return (
+            len(self.open) + len(record.steps) > LARGE_BATCH
+            and self._now() - record.last_progress < DAY
+            and any("waits_for" in record.notes_of(name) for name in self.open)
+        )
+
+    def _would_lose(self) -> bool:
+        """Return whether the run has volatile state; warn once that has outlasted `idle`."""
+        if (loss := self._volatile.loss()) is not None:
+            self._had_loss = True
+            if (
+                self._now() - self._changed_at
+                >= self._tasks.activation.kind.idle * SECOND
+            ):
+                self._volatile.report(*loss)
+        elif self._had_loss:  # the code behind a timer needs a moment, too
+            self._note_change()
+        else:
+            return False
+        return True
+
+    @property
+    def due(self) -> int:
+        """When the first of its waits ends by itself."""
+        return min(self._record.open_steps[name].due for name in self._waiting)
+
+    def _has_settled(self) -> bool:
+        return (
+            self.is_waiting and abs(self._now() - self._changed_at) >= SETTLED * SECOND
+        )
+
+    def _note_change(self) -> None:
+        self._changed_at = changed_at = self._now()
+        self._had_loss = False
+        if self.is_waiting:
+            self._tasks.note_activity()
+            if self._record.status.deaths:
+                forget = partial(self._forget_deaths, changed_at)
+                self._runtime.timers.call_after(SETTLED, forget)
+
+    def _forget_deaths(self, changed_at: int) -> None:
+        """Count a while of waiting as progress, since it is not what has killed the hosts."""
+        if self.is_waiting and changed_at == self._changed_at:
+            self._commits.queue(
+                partial(attempts.reset_deaths, self._tasks, record=self._record),
+                trio.Event(),
+            )
+
+
+def _with_deadline(step: Step, expiry: Expiry) -> Step:
+    step = step._replace(deadline=expiry.deadline(step.began))
+    return step.noted(absolute=True) if expiry.is_absolute else step

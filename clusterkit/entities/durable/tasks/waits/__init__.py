@@ -1,0 +1,1 @@
+"""Tasks that wait: their conditions and timers, and parking in the store."""

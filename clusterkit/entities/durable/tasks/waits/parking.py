@@ -1,0 +1,120 @@
+"""`Parking`: lets the tasks of one entity wait in the store, and wakes their conditions.
+
+A task that only waits is *parked* when its entity goes idle. Its method is cancelled, its
+record gets the state `PARKED`, and an alarm stands for its first deadline. It starts from its
+top again when the alarm is due, or when a turn changes what its conditions may read. That
+turn's own commit unparks it, so a host that dies cannot lose the wake-up.
+
+A task stays in memory while it has `volatile_state`.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from clusterkit.entities.durable.tasks import attempts
+from clusterkit.entities.durable.tasks.lifecycle import (
+    Event,
+    State,
+    allows,
+)
+from clusterkit.entities.durable.tasks.steps.runner import runner_of
+from clusterkit.entities.durable.tasks.steps.waits import DAY, SECOND
+from clusterkit.entities.durable.tasks.waits.conditions import Conditions
+from clusterkit.store.logs.rows import MOVED
+from clusterkit.store.tasks import OPEN
+
+if TYPE_CHECKING:
+    from clusterkit.entities.durable.activation import DurableActivation
+    from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
+    from clusterkit.entities.durable.tasks.task_record import TaskRecord
+    from clusterkit.entities.durable.turn import Turn
+
+
+class Parking:
+    """Parks and wakes the tasks of one activation.
+
+    Attributes:
+        conditions: Those that wait in memory.
+        selected: The tasks to park, each with the time when its first wait ends.
+        rewriting: The turn that is about to end, if it writes the state without a change.
+    """
+
+    def __init__(self, activation: DurableActivation) -> None:
+        self.conditions = Conditions(activation)
+        self.selected: dict[TaskRecord, int] = {}
+        self.rewriting: Turn | None = None
+        self._activation = activation
+        self._parked: list[TaskRecord] = []  # only those with a condition
+
+    def __repr__(self) -> str:
+        return f"<Parking parked={len(self._parked)}>"
+
+    def load(self) -> None:
+        """Note the loaded tasks that a change has to unpark."""
+        self._parked = [
+            record
+            for record in tasks_of(self._activation).records
+            if record.status.state is State.PARKED
+            and any(
+                s.verb == "until" and s.status == OPEN
+                for s in record.open_steps.values()
+            )
+        ]
+
+    def keeps_entity(self) -> bool:
+        """Return whether there is a task that is not parked, and cannot be parked now."""
+        return bool(self.conditions.unchecked) or not all(
+            record.is_parked
+            or ((runner := runner_of(record.run)) and runner.waits.may_park)
+            for record in tasks_of(self._activation).records
+        )
+
+    def select(self) -> None:
+        """Choose the tasks to park, before the idle entity cancels them."""
+        runners = filter(None, map(runner_of, tasks_of(self._activation).runs))
+        self.selected = {
+            one.record: one.waits.due
+            for one in runners
+            if one.waits.may_park and not self.conditions.unchecked
+        }
+
+    def park(self, turn: Turn, record: TaskRecord) -> None:
+        """Let a turn park a task that is selected."""
+        activation, tasks = self._activation, tasks_of(self._activation)
+        now, alarms = activation.durables.tables.now, tasks.recovery.alarms
+        # It is random, so that tasks which are parked together do not wake together.
+        latest = now() + round(DAY * activation.runtime.kernel.rng.uniform(0.5, 1.0))
+        record.alarm = min(self.selected[record], latest)
+        tasks.apply(turn, record, Event.PARK)
+        turn.after_commit(lambda: alarms.expect((record.alarm - now()) / SECOND))
+
+    def unpark(self, turn: Turn, record: TaskRecord) -> bool:
+        """Let a task begin again after the commit of a turn; return whether it was parked."""
+        if not allows(record.status, Event.WAKE):
+            return False
+        tasks = tasks_of(self._activation)
+        tasks.apply(turn, record, Event.WAKE)
+        attempts.open_next(tasks, turn, record)
+        return True
+
+    def wake_for(self, turn: Turn) -> None:
+        """Wake the conditions, if a turn that ends has changed the state or a log."""
+        rewriting, self.rewriting = self.rewriting, None
+        if not (turn.changes_value and turn is not rewriting) and not any(
+            statement is MOVED for statement, _ in turn.rows
+        ):
+            return
+        self.selected = {}  # a last hook may end a wait while the entity stops
+        self.conditions.note_change()
+        parked, self._parked = self._parked, []
+        for record in parked:
+            if record.status.state is State.PARKED:  # it may have got stuck since
+                self.unpark(turn, record)
+
+
+def tasks_of(activation: DurableActivation) -> DurableTasks:
+    """Return the tasks of an entity. A reference from their parts would make a cycle."""
+    tasks = activation.tasks
+    assert tasks is not None  # noqa: S101 - only their parts call this
+    return tasks

@@ -1,0 +1,118 @@
+"""`VolatileState`: what a run of a task has outside of its steps, and a new start would lose.
+
+That is a lock, a pending timer, or the fact that a bare `run.turn()` has changed something.
+On asyncio, `aio/tasks.py` notes the timers. On trio they are the deadlines of the
+task's cancel scopes.
+"""
+
+from __future__ import annotations
+
+from math import inf
+from typing import TYPE_CHECKING, Any
+
+import trio
+
+from clusterkit.actors.runner import ON_TRIO
+from clusterkit.runtime.process.open_scopes import CAN_READ, position_of, timed_scopes
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
+    from clusterkit.runtime.process.open_scopes import Position
+    from clusterkit.runtime.process.tasks.run import Run
+
+
+class VolatileState:
+    """Tells whether a run can start again from its top without a loss.
+
+    Attributes:
+        has_bare_change: Whether a `run.turn()` outside of steps has changed something.
+        timers: The handles of the task's timers on asyncio, by their callbacks. A callback
+            removes its own, so a timer that is due but has not run is still here.
+    """
+
+    def __init__(self, tasks: DurableTasks, run: Run) -> None:
+        self.has_bare_change = False
+        self.timers: dict[Any, Any] = {}
+        self._tasks = tasks
+        self._run = run
+        self._prune_at = 0
+        self._is_reported = False
+        self._verbs: dict[str, Position] = {}  # where each open verb has begun, on trio
+        loop = tasks.server._clusterkit_runner  # noqa: SLF001
+        self._reads_scopes = loop is ON_TRIO and CAN_READ
+        if not (self._reads_scopes or loop.watch_timers(tasks.server)):
+            tasks.recovery.report_unseen_timers()
+
+    def __repr__(self) -> str:
+        return f"<VolatileState of {self._run.label}>"
+
+    def enter(self, name: str) -> None:
+        """Note that a verb begins. The scopes that it opens are not the task's own."""
+        if self._reads_scopes:
+            self._verbs[name] = position_of(trio.lowlevel.current_task())
+
+    def leave(self, name: str) -> None:
+        """Note that a verb has ended."""
+        self._verbs.pop(name, None)
+
+    def add_timer(self, callback: object, handle: object) -> None:
+        """Note a timer of asyncio, and now and then drop the cancelled ones."""
+        if len(self.timers) >= self._prune_at:
+            for key in [key for key, old in self.timers.items() if old.cancelled()]:
+                del self.timers[key]
+            self._prune_at = 2 * len(self.timers)
+        self.timers[callback] = handle
+
+    def is_in_timed_scope(self) -> bool:
+        """Return whether the calling code runs on trio, under a deadline."""
+        return self._reads_scopes and trio.current_effective_deadline() < inf
+
+    def has_timer(self) -> bool:
+        """Return whether the task's code outside of its steps has a pending timer.
+
+        It may look at each branch of the task, so do not call it for each step.
+        """
+        return any(self.pending_timers())
+
+    def pending_timers(self) -> Iterator[Any]:
+        """Yield those timers: cancel scopes on trio, and keys of `timers` on asyncio."""
+        if self._reads_scopes and (task := self._run.task) is not None:
+            leases = {lock.scope for lock in self._run.locks}
+            scopes = timed_scopes(task, self._verbs.values())
+            return (scope for scope in scopes if scope not in leases)
+        return (key for key, handle in self.timers.items() if not handle.cancelled())
+
+    def loss(self) -> tuple[str, str] | None:
+        """Return why the run must not start again now, and the remedy; None if it may."""
+        for lock in self._run.locks:
+            return (
+                f"it holds or awaits {lock.options}, which a restart releases",
+                "take the lock inside one step, or let an entity record whose turn it is",
+            )
+        if self.has_bare_change:
+            return (
+                "its run.turn() has made a change, which a restart repeats",
+                "make that change in run.update()",
+            )
+        if self.has_timer():
+            return (
+                "it has a timer of asyncio or trio, which a restart begins anew",
+                "use run.sleep(), or timeout= of run.until() or run.step()",
+            )
+        return None
+
+    def report(self, reason: str, remedy: str) -> None:
+        """Log that the task stays in memory, once in this run."""
+        if not self._is_reported:
+            self._is_reported = True
+            self._tasks.recovery.report(
+                "task_not_parked",
+                self._run.name,
+                remedy,
+                entity=self._tasks.activation.name,
+                task=self._run.label,
+                reason=reason,
+                remedy=remedy,
+            )

@@ -1,0 +1,1 @@
+"""Reads and imports the logs of durable entities, without their turns."""

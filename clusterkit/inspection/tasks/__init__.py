@@ -1,0 +1,1 @@
+"""Lists, groups and repairs durable tasks, and reads their results."""

@@ -1,0 +1,442 @@
+"""Durable tasks and their steps as operators see them, read from the store.
+
+Only the header of a step is read, so no result is shown. Failing steps are found by an
+index, without reading the tasks that merely wait.
+"""
+
+from __future__ import annotations
+
+import json
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from clusterkit.entities.durable.tasks.lifecycle import RUNNING
+from clusterkit.entities.reminders.schedule import SECOND
+from clusterkit.errors import DecodeError
+from clusterkit.inspection.activity import MAX_NAME, MAX_ROWS
+from clusterkit.locks.schedule import as_text
+from clusterkit.runtime.faults import error_line, text_of
+from clusterkit.store import tasks as rows
+from clusterkit.store.schema import EXPIRING, exists
+from clusterkit.text.passwords import without_passwords
+from clusterkit.text.tasks import FAILING_STATES, OPEN_STATES
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping, Sequence
+
+    from clusterkit.inspection.activity import Rows
+    from clusterkit.store.engine import Row, Transaction
+
+    ShowError = Callable[[str], str]
+
+MAX_STEPS: Final = 10_000
+"""Once `steps_of` has read this many steps, it reads only the open ones of further tasks."""
+
+MAX_FAILING: Final = 4
+"""The failing steps that `select` returns of one task."""
+
+_COLUMNS: Final = "kind, key, id, name, task_key, state, attempt"
+_PAGE: Final = "{} order by kind, key, id limit :limit"
+_NEXT_TASKS: Final = f"select {_COLUMNS} from ck_task where {_PAGE}"  # noqa: S608
+# A task counts with its first failing step. The rows are in the order of `FAILING_INDEX`.
+_NEXT_FAILING: Final = f"""
+with failing as {{how}} (
+  select kind, key, id as step, cast(substr(id, 2, {{find}}(id, '+') - 2) as bigint) as id
+  from ck_answer as found where {{is_failing}} and not exists (
+    select 1 from ck_answer where kind = found.kind and key = found.key and id < found.id
+    and id > substr(found.id, 1, {{find}}(found.id, '+')) and {rows.IS_FAILING}))
+select {_COLUMNS} from failing {{join}} ck_task using (kind, key, id)
+where {{where}} order by kind, key, step limit :limit"""  # noqa: S608
+_ENGINE_WORDS: Final = {
+    "sqlite": {"find": "instr", "join": "cross join"},
+    "postgresql": {"find": "strpos", "join": "join"},
+}
+_WITH_INDEX: Final = {"how": "", "is_failing": rows.IS_FAILING}
+# This reads all failing steps. Else the filter would lead to a scan of the primary key.
+_WITHOUT_INDEX: Final = {
+    "how": "materialized",
+    "is_failing": f"expires = {rows.FAILING} and {EXPIRING}",
+}
+_WAITS: Final = """exists (select 1 from ck_wait w where w.kind = ck_task.kind
+and w.key = ck_task.key and w.task = ck_task.id and w.name = :waits_for
+and w.state = 'waiting')"""
+_COUNT: Final = "select count(*) from ck_task where kind = :kind and key = :key"
+
+_HEADERS: Final = f"select id, substr(data, 1, {rows.HEADER_BYTES}) from ck_answer"  # noqa: S608
+# Failing steps come first, since they have a lower `expires`.
+_STEPS: Final = f"""{_HEADERS} where kind = :kind and key = :key
+and id >= :low and id < :high order by expires, id limit :limit"""
+_STEPS_OF_MANY: Final = f"""
+select n, step.* from unnest(:kinds::text[], :keys::text[], :lows::text[], :highs::text[])
+  with ordinality as task (of_kind, of_key, low, high, n), lateral ({_HEADERS}
+  where kind = of_kind and key = of_key and id >= low and id < high
+  order by expires, id limit :limit) step"""  # noqa: S608
+
+
+class TaskFilter(NamedTuple):
+    """A filter for tasks.
+
+    Attributes:
+        kind: The kind of their entities; None for any.
+        key: The key of their entity; None for any.
+        id: The id of their record; None for any.
+        only_failed: Whether they must have a step that is retried.
+        only_active: Whether to leave out those that are parked.
+        parent: How the `Parent.key` of their parent begins; None for any.
+        waits_for: The limit for which one of their steps waits; None for any.
+    """
+
+    kind: str | None
+    key: str | None
+    id: int | None = None
+    only_failed: bool = False
+    only_active: bool = False
+    parent: str | None = None
+    waits_for: str | None = None
+
+
+class LiveRun(NamedTuple):
+    """What a host says about a task that it works on.
+
+    Attributes:
+        node: The host.
+        age: The seconds since the run has begun.
+        tries: The step, verb, age, earlier failures and `Step.began` of each; the oldest first.
+    """
+
+    node: str
+    age: float
+    tries: Sequence[tuple[str, str, float, int, int]]
+
+
+def select(
+    which: TaskFilter,
+    last: tuple[str, str, int],
+    limit: int,
+    show_error: ShowError,
+    transaction: Transaction,
+) -> list[dict[str, Any]]:
+    """Return the tasks after a kind, key and id, each with the `step` that holds it up."""
+    records = _records(which, last, limit, transaction)
+    tasks = []
+    for record, found in zip(records, _open_steps(records, transaction), strict=True):
+        steps = sorted(_parsed(found), key=lambda s: (-s.urgency, s.order))
+        task = _task(record, steps)
+        if task["parked"] and not steps and len(found) < MAX_ROWS:
+            # It has woken since its record was read: the two reads share no snapshot.
+            task |= {"state": "running", "parked": False}
+        task["step"] = _step(steps[0], show_error) if steps else None
+        if others := [_step(s, show_error) for s in steps[1:MAX_FAILING] if s.urgency]:
+            task["also_failing"] = others
+        tasks.append(task)
+    return tasks
+
+
+def with_run(task: dict[str, Any], run: LiveRun) -> dict[str, Any]:
+    """Return a task from `select` with what its host does now."""
+    if task["parked"]:
+        return task
+    task, failing = task | _run(run), []
+    ages = {without_passwords(name): age for name, _, age, *_ in run.tries}
+    for step in filter(None, [task["step"], *task.pop("also_failing", ())]):
+        if step["name"] in ages:
+            task["step"] = _as_running(step, ages[step["name"]])
+            if step["name"] == task["running"]["name"]:
+                task["running"] = task["step"]
+        elif step["state"] in FAILING_STATES:
+            failing.append(step)
+    if failing:
+        task["step"], *others = failing
+        task |= {"also_failing": others} if others else {}
+    elif ages and task["state"] in OPEN_STATES:
+        task["state"] = "running"
+    return task
+
+
+def count_failing(kind: str, most: int, transaction: Transaction) -> int:
+    """Return how many tasks of a kind have a step that is retried, up to `most`."""
+    which = TaskFilter(kind, None, only_failed=True)
+    return len(_records(which, ("", "", 0), most, transaction))
+
+
+def steps_of(
+    runs: Mapping[int, LiveRun],
+    kind: str,
+    key: str,
+    show_error: ShowError,
+    transaction: Transaction,
+) -> Rows:
+    """Return those of an entity's first tasks that have steps, and the number of its tasks.
+
+    The `steps` of a task are the failing ones, the running ones, the waiting ones and then the latest.
+    """
+    records = _records(TaskFilter(kind, key), ("", "", 0), MAX_ROWS, transaction)
+    if (count := len(records)) == MAX_ROWS:
+        [(count,)] = transaction.execute(_COUNT, kind=kind, key=key)
+    tasks, room = [], MAX_STEPS
+    for record in records:
+        is_whole = room > 0
+        low, high = (rows.id_range if is_whole else rows.open_range)(record[2])
+        values = {"kind": kind, "key": key, "low": low, "high": high}
+        limit = 2 * MAX_STEPS if is_whole else MAX_ROWS  # a step may have two rows
+        run = runs.get(record[2])
+        steps = _parsed(transaction.execute(_STEPS, **values, limit=limit), run)
+        room -= len(steps)
+        latest = _foremost(steps, MAX_ROWS)
+        if latest or not is_whole:
+            listed = [_step(each, show_error) for each in latest]
+            more = len(steps) - len(latest) if is_whole else None
+            tasks.append(_task(record, steps, run) | {"steps": listed, "more": more})
+    return tasks, count
+
+
+def shown_parent(task_key: str) -> rows.Parent | None:
+    """Return the parent that a task key names, with its step as operators see that."""
+    parent = rows.Parent.parse(task_key)
+    return parent and parent._replace(step=without_passwords(parent.step))
+
+
+def timeline_of(
+    which: TaskFilter,
+    parent: rows.Parent | None,
+    runs: Mapping[int, LiveRun],
+    show_error: ShowError,
+    transaction: Transaction,
+) -> dict[str, Any] | None:
+    """Return one task with up to `MAX_STEPS` timed `steps`, and whether there are `more`."""
+    for record in _records(which, ("", "", 0), MAX_STEPS, transaction):
+        if parent and shown_parent(record[4]) != parent:
+            continue
+        (low, high), run = rows.id_range(record[2]), runs.get(record[2])
+        values = {"kind": which.kind, "key": which.key, "low": low, "high": high}
+        found = transaction.execute(_STEPS, **values, limit=2 * MAX_STEPS)
+        steps = _parsed(found, run, with_cancelled=True)
+        return _task(record, steps, run) | {
+            "steps": [_timed(s, show_error) for s in _foremost(steps, MAX_STEPS)],
+            "more": len(steps) > MAX_STEPS,
+        }
+    return None
+
+
+def ended_steps(
+    data: bytes, show_error: ShowError, *, is_timed: bool = False
+) -> list[dict[str, Any]]:
+    """Return the column `steps` of an outcome, in the form of `steps_of` or `timeline_of`."""
+    steps = []
+    for name, *items in json.loads(data):
+        notes = items.pop() if isinstance(items[-1], dict) else {}
+        step = _StoredStep(name, is_open=False, header=rows.Step(*items).noted(**notes))
+        steps.append((_timed if is_timed else _step)(step, show_error))
+    return steps
+
+
+def rows_after(
+    which: TaskFilter, last: tuple[str, str, int], id_column: str
+) -> tuple[str, dict[str, Any]]:
+    """Return the condition for the rows after `last`, or "" if none can be; and its values."""
+    # An index serves an equal prefix, followed by a comparison of the remaining columns.
+    columns = "kind", "key", id_column
+    equal = tuple(value for value in which[:3] if value is not None)
+    if equal < last[: len(equal)] or equal == last:
+        return "", {}
+    conditions = [f"{name} = :{name}" for name in columns[: len(equal)]]
+    if equal == last[: len(equal)]:
+        rest = columns[len(equal) :]
+        conditions.append(f"({', '.join(rest)}) > (:{', :'.join(rest)})")
+    values = dict(zip(columns, (*equal, *last[len(equal) :]), strict=True))
+    if which.parent is not None:
+        conditions.append("substr(task_key, 1, length(:parent)) = :parent")
+        values["parent"] = which.parent
+    return " and ".join(conditions), values
+
+
+def _records(
+    which: TaskFilter, last: tuple[str, str, int], limit: int, transaction: Transaction
+) -> list[Row]:
+    if not exists(transaction, "wait" if which.waits_for else "task"):
+        return []
+    by_step = which.only_failed and which.id is None
+    where, values = rows_after(which, last, "step" if by_step else "id")
+    if not where:
+        return []
+    if which.waits_for:
+        where, values["waits_for"] = f"{where} and {_WAITS}", which.waits_for
+    if by_step:
+        values["step"] = rows.id_range(last[2])[1]
+    if which.only_failed:
+        words = (
+            _WITH_INDEX if rows.FAILING_INDEX.is_valid(transaction) else _WITHOUT_INDEX
+        )
+        words = words | _ENGINE_WORDS[transaction.dialect.engine]
+        query = _NEXT_FAILING.format(**words, where=where)
+    else:
+        query = _NEXT_TASKS.format(
+            where + f" and {rows.NOT_PARKED}" * which.only_active
+        )
+    return transaction.execute_by_index(query, **values, limit=limit)
+
+
+def _open_steps(records: Sequence[Row], transaction: Transaction) -> list[list[Row]]:
+    """Return the first open steps of each task. On PostgreSQL that is one round trip."""
+    ranges = [(kind, key, *rows.open_range(id_)) for kind, key, id_, *_ in records]
+    if transaction.dialect.engine == "sqlite" or not ranges:
+        return [
+            transaction.execute(
+                _STEPS, kind=kind, key=key, low=low, high=high, limit=MAX_ROWS
+            )
+            for kind, key, low, high in ranges
+        ]
+    names = "kinds", "keys", "lows", "highs"
+    arrays = dict(zip(names, zip(*ranges, strict=True), strict=True))
+    found: list[list[Row]] = [[] for _ in ranges]
+    for number, *step in transaction.execute(_STEPS_OF_MANY, **arrays, limit=MAX_ROWS):
+        found[number - 1].append(tuple(step))
+    return found
+
+
+class _StoredStep(NamedTuple):
+    """A row of a step. Its `header` is None if damaged. It has an `age` during a try."""
+
+    name: str
+    is_open: bool
+    header: rows.Step | None
+    age: float | None = None
+
+    @property
+    def state(self) -> str:
+        if self.header is None:
+            return "damaged"
+        if self.age is not None:
+            return "running"
+        if self.header.status == rows.OPEN:
+            if self.name == rows.STUCK:
+                return "stuck"
+            if self.header.is_held:
+                return "held"
+            return "retrying" if self.header.is_failing else "waiting"
+        return self.header.status.replace(" ", "_")
+
+    @property
+    def urgency(self) -> int:
+        return _URGENCY.get(self.state, 0)
+
+    @property
+    def order(self) -> tuple[int, str]:
+        return self.header.began if self.header else 0, self.name
+
+
+_URGENCY: Final = {state: n for n, state in enumerate(("running", *FAILING_STATES), 1)}
+
+
+def _parsed(
+    found: Sequence[Row], run: LiveRun | None = None, *, with_cancelled: bool = False
+) -> list[_StoredStep]:
+    """Return the steps in rows, and those that run."""
+    steps: dict[str, _StoredStep] = {}
+    for id_, data in found:
+        (_, name, is_open), header = rows.parse_id(id_), None
+        with suppress(DecodeError):  # it is listed as damaged
+            header = rows.parse_step(data)
+        if header is not None and header.status == rows.CANCELLED:
+            if with_cancelled and name != rows.STUCK:
+                steps.setdefault(name, _StoredStep(name, is_open=False, header=header))
+        elif is_open or name not in steps:
+            steps[name] = _StoredStep(name, is_open, header)
+    for name, verb, age, failures, began in run.tries if run else ():
+        header = steps[name].header if name in steps else None
+        header = header or rows.Step(rows.OPEN, verb, began, tries=failures)
+        if header.is_open and header.tries <= failures:  # or the try has ended since
+            steps[name] = _StoredStep(name, is_open=True, header=header, age=age)
+    return list(steps.values())
+
+
+def _foremost(steps: Sequence[_StoredStep], most: int) -> list[_StoredStep]:
+    """Return the steps that matter most, in the order in which they began."""
+    ranked = sorted(steps, key=lambda s: (s.urgency, s.age or 0, s.is_open, s.order))
+    return sorted(ranked[-most:], key=lambda step: step.order)
+
+
+def _run(run: LiveRun | None) -> dict[str, Any]:
+    oldest = _parsed((), run._replace(tries=run.tries[:1])) if run else []
+    return {
+        "node": run and run.node,
+        "age": run and run.age,
+        "running": _step(oldest[0], str) if oldest else None,
+    }
+
+
+def _task(
+    record: Row, steps: Sequence[_StoredStep], run: LiveRun | None = None
+) -> dict[str, Any]:
+    kind, key, id_, name, task_key, stored, attempt = record
+    states, is_parked = {step.state for step in steps}, stored == rows.PARKED
+    if stored != RUNNING and not is_parked and "stuck" not in states:
+        state = stored.replace(" ", "_")
+    elif urgent := states & _URGENCY.keys():
+        state = max(urgent, key=_URGENCY.__getitem__)
+    else:
+        state = "waiting" if is_parked or "waiting" in states else "running"
+    parent = shown_parent(task_key) if rows.is_child(name) else None
+    return {
+        "kind": kind,
+        "key": key,
+        "id": id_,
+        "name": rows.task_name(name),
+        "task_key": text_of(parent.key if parent else task_key, MAX_NAME),
+        "state": state,
+        "parked": is_parked,
+        "attempt": attempt,
+        **_run(run),
+    } | ({"parent": parent._asdict()} if parent else {})
+
+
+def _step(stored: _StoredStep, show_error: ShowError) -> dict[str, Any]:
+    step = stored.header or rows.Step("", "", 0, 0, 0, 0, 0, "", "", b"")
+    message = step.error_message and show_error(step.error_message)
+    name = stored.name.rstrip() if stored.name == rows.STUCK else stored.name
+    waits_for = step.notes.get("waits_for") if stored.is_open else None
+    error, child = error_line(step.error_type, message) or None, step.notes.get("child")
+    shown = {
+        "name": without_passwords(name),
+        "verb": step.verb or None,
+        "state": stored.state,
+        "began": _time(step.began),
+        "seconds": None if stored.is_open else round(step.took / SECOND, 3),
+        "failures": step.tries,
+        "deadline": _time(step.deadline * stored.is_open),
+        "next_try": _time(step.retry * stored.is_open),
+        "age": None,
+        "error": None if stored.state == "waiting" else error,
+        "earlier_error": error
+        if stored.state in ("waiting", "done", "timed_out")
+        else None,
+        "at": step.notes.get("at"),
+        "diverged": "diverged" in step.notes,
+        "waits_for": waits_for and without_passwords(waits_for),
+        "child": child and {"entity": without_passwords(child[0]), "name": child[1]},
+    }
+    return shown if stored.age is None else _as_running(shown, stored.age)
+
+
+def _as_running(step: dict[str, Any], age: float) -> dict[str, Any]:
+    over = dict.fromkeys(("error", "next_try", "waits_for"))
+    earlier = step["error"] or step["earlier_error"]
+    return step | over | {"state": "running", "age": age, "earlier_error": earlier}
+
+
+def _timed(stored: _StoredStep, show_error: ShowError) -> dict[str, Any]:
+    """Return a step with its times in seconds since 1970."""
+    step = stored.header or rows.Step("", "", 0)
+    start = step.began / SECOND
+    return _step(stored, show_error) | {
+        "start": start or None,
+        "end": None if stored.is_open else (start + step.took / SECOND) or None,
+        "failed_at": [start + ms / 1000 for ms in step.notes.get("failed", ())],
+    }
+
+
+def _time(moment: int) -> str | None:
+    """Return a moment as text; None for 0, and for one after the year 9999."""
+    with suppress(OverflowError, ValueError):
+        return as_text(moment) if moment else None
+    return None

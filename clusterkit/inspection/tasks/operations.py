@@ -1,0 +1,98 @@
+"""The operations on the groups of a kind's tasks, for the dashboard."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
+
+from clusterkit.errors import BadArguments
+from clusterkit.inspection.exclusion import wait_budget
+from clusterkit.inspection.tasks import groups as lists
+from clusterkit.inspection.tasks.listing import TaskFilter, select
+from clusterkit.inspection.tasks.live import with_live
+from clusterkit.inspection.tasks.outcomes import select_failed
+from clusterkit.inspection.tasks.repair import (
+    BATCH,
+    batch_in,
+    repair_tasks,
+    select_named,
+)
+
+if TYPE_CHECKING:
+    from clusterkit.inspection.request import InspectionRequest
+
+_MOST: Final = 20_000
+"""Failing tasks, and active ones, that `groups` counts."""
+
+
+async def task_groups(request: InspectionRequest) -> dict[str, Any]:
+    """Return the groups as `rows`, and whether there are `more` tasks than they count."""
+    groups, cut = lists.Groups(), set()
+    deadline = request.runtime.now() + wait_budget() / 2
+    for source in lists.SOURCES:
+        after = None
+        for _ in range(0, lists.SAMPLE.get(source, _MOST), lists.PAGE):
+            tasks, after = await _page(request, source, after)
+            request.admit({task["key"] for task in tasks})
+            groups.add(tasks)
+            if after is None or request.runtime.now() > deadline:
+                break
+        if after is not None:
+            cut.add(source)
+    return {"rows": groups.rows(cut), "more": bool(cut)}
+
+
+async def group_tasks(
+    request: InspectionRequest, group: object, after: object = None
+) -> dict[str, Any]:
+    """Return some tasks of a group as `rows`, perhaps none, and the next `after`."""
+    deadline = request.runtime.now() + wait_budget() / 4
+    while True:
+        tasks, after = await _page(request, lists.list_of(group), after)
+        rows = [task for task in tasks if task["group"] == group]
+        if rows or after is None or request.runtime.now() > deadline:
+            break
+    if rows[BATCH:]:
+        rows, after = rows[:BATCH], [rows[BATCH - 1]["key"], rows[BATCH - 1]["id"]]
+    request.admit({task["key"] for task in rows})
+    return {"rows": rows, "after": after}
+
+
+async def repair_group(
+    request: InspectionRequest, action: Any, group: object, tasks: object
+) -> dict[str, Any]:
+    """Run `repair_tasks` for those of the named tasks that are still in a group."""
+    lists.check_action(action, group)
+    named = batch_in(tasks, TaskFilter(request.hosted_kind().name, None))
+    request.admit({str(one.key) for one in named})
+    work = partial(select_named, named, request.show_error)
+    found = await request.store.database().read_in_background(work)
+    if lists.list_of(group) != lists.FAILING:  # which keeps a step during a new try
+        found = await with_live(request, found)
+    rows = [task for task in lists.with_groups(found) if task["group"] == group]
+    return await repair_tasks(
+        request.runtime, request.requester, action, rows, wait_budget()
+    )
+
+
+async def _page(
+    request: InspectionRequest, source: str, after: object
+) -> tuple[list[dict[str, Any]], list[Any] | None]:
+    kind = request.hosted_kind().name
+    match after or ("", 0):
+        case [str(key), int(number)]:
+            last = kind, key, number
+        case _:
+            raise BadArguments("after must be the key and the id of a task")
+    which = TaskFilter(
+        kind, None, None, source == lists.FAILING, source == lists.ACTIVE
+    )
+    read = select_failed if source == lists.ENDED else select
+    work = partial(read, which, last, lists.PAGE, request.show_error)
+    tasks = await with_live(
+        request, await request.store.database().read_in_background(work)
+    )
+    following = (
+        [tasks[-1]["key"], tasks[-1]["id"]] if len(tasks) == lists.PAGE else None
+    )
+    return lists.with_groups(tasks), following

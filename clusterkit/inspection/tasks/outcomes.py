@@ -1,0 +1,92 @@
+"""The outcomes of ended tasks as operators see them, read from the store."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final
+
+from clusterkit.entities.durable.tasks.task_outcome import LAST_STEPS
+from clusterkit.inspection.activity import MAX_NAME, MAX_ROWS
+from clusterkit.inspection.tasks.listing import ended_steps, rows_after, shown_parent
+from clusterkit.locks.schedule import as_text
+from clusterkit.runtime.faults import error_line, text_of
+from clusterkit.store.schema import HAS_FAILED, OUTCOMES, may_write
+
+if TYPE_CHECKING:
+    from clusterkit.inspection.activity import Rows
+    from clusterkit.inspection.tasks.listing import ShowError, TaskFilter
+    from clusterkit.store.engine import Row, Transaction
+    from clusterkit.store.tasks import Parent
+
+_COLUMNS: Final = (
+    "kind, key, id, name, task_key, outcome, at, error_type, error_message"
+)
+# `+ 0` keeps the index on `expires` out of the plan.
+_KEPT: Final = "from ck_task_outcome where expires + 0 > (select {wall})"
+_OF_KEY: Final = f"{_KEPT} and kind = :kind and key = :key"
+_LATEST: Final = f"""select {_COLUMNS}, steps {_OF_KEY}
+order by {HAS_FAILED} desc, at desc limit {MAX_ROWS}"""
+
+
+def select_failed(
+    which: TaskFilter,
+    last: tuple[str, str, int],
+    limit: int,
+    show_error: ShowError,
+    transaction: Transaction,
+) -> list[dict[str, Any]]:
+    """Return the tasks that have ended as failed, after a kind, key and id."""
+    where, values = rows_after(which, last, "id")
+    if not where or which.waits_for or not may_write(OUTCOMES, transaction):
+        return []
+    query = f"""select {_COLUMNS} {_KEPT} and {HAS_FAILED} and {where}
+    order by kind, key, id limit :limit"""
+    found = transaction.execute_by_index(query, **values, limit=limit)
+    return [_outcome(row, show_error) for row in found]
+
+
+def outcomes_of(
+    kind: str, key: str, show_error: ShowError, transaction: Transaction
+) -> Rows:
+    """Return an entity's failed and then its latest outcomes, and the number of all."""
+    if not may_write(OUTCOMES, transaction):
+        return [], 0
+    outcomes = []
+    for row in transaction.execute(_LATEST, kind=kind, key=key):
+        steps = ended_steps(row[-1], show_error)
+        outcomes.append(_outcome(row[:-1], show_error) | {"steps": steps})
+    [(count,)] = transaction.execute(f"select count(*) {_OF_KEY}", kind=kind, key=key)
+    return outcomes, count
+
+
+def ended_timeline(
+    which: TaskFilter,
+    parent: Parent | None,
+    show_error: ShowError,
+    transaction: Transaction,
+) -> dict[str, Any] | None:
+    """Return the outcome of one task, in the form of `timeline_of`."""
+    if may_write(OUTCOMES, transaction):
+        where, values = rows_after(which, ("", "", 0), "id")
+        query = f"select {_COLUMNS}, steps {_KEPT} and {where}"
+        for row in transaction.execute(query, **values):
+            if parent and shown_parent(row[4]) != parent:
+                continue
+            steps = ended_steps(row[-1], show_error, is_timed=True)
+            more = len(steps) == LAST_STEPS
+            return _outcome(row[:-1], show_error) | {"steps": steps, "more": more}
+    return None
+
+
+def _outcome(row: Row, show_error: ShowError) -> dict[str, Any]:
+    kind, key, id_, name, task_key, outcome, at, error_type, message = row
+    parent = shown_parent(task_key)
+    return {
+        "kind": kind,
+        "key": key,
+        "id": id_,
+        "name": name,
+        "task_key": text_of(parent.key if parent else task_key, MAX_NAME),
+        "outcome": outcome,
+        "at": as_text(at),
+        "error": error_line(error_type, message and show_error(message)) or None,
+    } | ({"parent": parent._asdict()} if parent else {})

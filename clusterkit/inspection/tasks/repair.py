@@ -1,0 +1,159 @@
+"""Lets durable tasks try again now, or cancels them: `repair_task`, and its sender."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
+
+import trio
+
+from clusterkit.entities.durable.tasks import repairs
+from clusterkit.errors import (
+    BadArguments,
+    CallError,
+    ClusterError,
+    ConfigError,
+    Rejected,
+)
+from clusterkit.inspection.exclusion import wait_budget
+from clusterkit.inspection.sender import ask, cause_of
+from clusterkit.inspection.tasks.listing import TaskFilter, select
+from clusterkit.runtime.send.entity_router import has_not_run
+from clusterkit.store.rows import check_text
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping
+
+    from clusterkit.inspection.request import InspectionRequest
+    from clusterkit.inspection.requester import Requester
+    from clusterkit.inspection.tasks.listing import ShowError
+    from clusterkit.runtime.runtime import Runtime
+    from clusterkit.store.engine import Transaction
+
+BATCH: Final = 50
+"""Tasks that are changed at once. Each may start an entity."""
+
+_LOGGED: Final = {"retry": "task_retried", "cancel": "task_cancelled"}
+
+
+async def repair_task(request: InspectionRequest, action: Any, id: object) -> bool:
+    """Return whether the task has changed. Unlike other operations, it starts the entity."""
+    if action not in tuple(_LOGGED) or type(id) is not int:
+        raise BadArguments("retry or cancel, and the id of a task are needed")
+    request.hosted_kind()
+    try:
+        is_done = await repairs.request(
+            request.runtime, request.name, action, id, wait_budget()
+        )
+    except CallError as error:
+        if not has_not_run(error):
+            request.log_change(_LOGGED[action], task_id=id, outcome="unknown")
+        raise
+    if is_done:
+        request.log_change(_LOGGED[action], task_id=id)
+    return is_done
+
+
+def batch_in(tasks: object, among: TaskFilter) -> list[TaskFilter]:
+    """Return a filter for each task that a request names.
+
+    Raises:
+        ConfigError: They are no keys and ids, too many, or not `among` these.
+    """
+    filters = []
+    for task in tasks if isinstance(tasks, list) and not tasks[BATCH:] else [None]:
+        match task:
+            case [str(key), int(id_)] if among.key in (None, key) and 0 < id_ < 1 << 63:
+                filters.append(TaskFilter(among.kind, check_text(key, "a key"), id_))
+            case _:
+                raise ConfigError(
+                    f"`tasks` must be up to {BATCH} keys and ids of the chosen entities"
+                )
+    return filters
+
+
+def select_named(
+    named: list[TaskFilter], show_error: ShowError, transaction: Transaction
+) -> list[dict[str, Any]]:
+    """Return those tasks of a batch that still exist."""
+    # Most are neighbours, so one page saves a query for each task.
+    near = {}
+    for kind, key, id_, *_ in named[:1]:
+        before = kind or "", key or "", (id_ or 0) - 1
+        page = select(
+            TaskFilter(kind, None), before, len(named), show_error, transaction
+        )
+        near = {TaskFilter(kind, task["key"], task["id"]): [task] for task in page}
+    return [
+        task
+        for one in named
+        for task in near.get(one)
+        or select(one, ("", "", 0), 1, show_error, transaction)
+    ]
+
+
+async def ask_repair(
+    runtime: Runtime,
+    requester: Requester,
+    action: str,
+    task: Mapping[str, Any],
+    timeout: float,
+    *,
+    is_named: bool,
+) -> bool:
+    """Let its owner retry or cancel a listed task; return whether that has changed it.
+
+    A saga that has diverged is retried only if its entity `is_named` by the operator.
+    """
+    send = partial(
+        ask, runtime, requester=requester, action=f"{action}_tasks", timeout=timeout
+    )
+    name, step = f"{task['kind']}/{task['key']}", task["step"]
+    if action == "retry" and not is_named and step and step["diverged"]:
+        refused = await send("admit", f"{task['kind']}/", {"keys": [task["key"]]})
+        raise Rejected(
+            refused.get(
+                task["key"],
+                f"{name} has diverged, so a step may act again; check its steps, then "
+                f"`tasks retry --of {name}`",
+            )
+        )
+    return bool(await send("repair_task", name, {"action": action, "id": task["id"]}))
+
+
+async def repair_tasks(
+    runtime: Runtime,
+    requester: Requester,
+    action: str,
+    tasks: Iterable[Mapping[str, Any]],
+    timeout: float,
+    *,
+    is_named: bool = False,
+) -> dict[str, Any]:
+    """Run `ask_repair` concurrently; return how many have `changed`, and the `failures`."""
+    changed, failures = [], []
+
+    async def repair(task: Mapping[str, Any]) -> None:
+        try:
+            changed.append(
+                await ask_repair(
+                    runtime, requester, action, task, timeout, is_named=is_named
+                )
+            )
+        except ClusterError as error:
+            failures.append(failure(task, error))
+
+    async with trio.open_nursery() as nursery:
+        for task in tasks:
+            nursery.start_soon(repair, task)
+    return {"changed": sum(changed), "failures": failures}
+
+
+def failure(task: Mapping[str, Any], error: ClusterError) -> dict[str, Any]:
+    """Return an item of `failures`."""
+    return {
+        "key": task["key"],
+        "id": task["id"],
+        "error": cause_of(error),
+        "code": error.code,
+    }

@@ -1,0 +1,170 @@
+"""`ActorRef.result`: the caller repeats a request, which the entity's host holds for a while.
+
+The result travels as it is stored, and the caller decodes it by its own class.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from math import inf
+from typing import TYPE_CHECKING, Any, Final
+from weakref import WeakKeyDictionary
+
+import trio
+
+from clusterkit.actors.secrecy import is_secret
+from clusterkit.entities.durable.tasks.task_result import Result
+from clusterkit.errors import (
+    ActorDown,
+    BadArguments,
+    CallTimeout,
+    MailboxFull,
+    MessageTooLarge,
+    Moved,
+    NodeDown,
+    NodeUnknown,
+    NoSuchHandler,
+    StoreDown,
+)
+from clusterkit.inspection.operations import EVENT
+from clusterkit.inspection.search import Hosts
+from clusterkit.inspection.search_operations import class_differs, count_within
+from clusterkit.names import check_timeout, key_text
+from clusterkit.runtime.faults import describe
+from clusterkit.store.rows import check_text
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
+    from clusterkit.actors.tasks.methods import TaskSpec
+    from clusterkit.inspection.request import InspectionRequest
+    from clusterkit.names import Duration
+    from clusterkit.runtime.runtime import Runtime
+
+HOLD: Final = 20.0
+"""Seconds for which the owner of the key holds a request. Its own commit ends that early."""
+
+POLL: Final = 1.0
+"""The same for another host, which learns of no commit; and the pause after a failure."""
+
+FIRST_READ: Final = 1.0
+"""Seconds for an answer under a shorter timeout, so that `within(0)` finds a stored result."""
+
+_TRANSIENT: Final = (
+    ActorDown,
+    CallTimeout,
+    MailboxFull,
+    Moved,
+    NodeDown,
+    NodeUnknown,
+    StoreDown,
+)
+
+
+class _Quota:
+    """Keeps the waits of one node or client from using up the `inbound_calls` of a host."""
+
+    def __init__(self, calls: int) -> None:
+        self._held = trio.Semaphore(max(calls // 4, 1))
+        self._polls = trio.Semaphore(max(calls // 20, 1))
+
+    async def send(
+        self, ask: Callable[..., Awaitable[Any]], deadline: float, patience: float
+    ) -> Any:
+        """Send a request that the host holds; if too many are held for a while, a poll."""
+        with trio.move_on_at(min(deadline, trio.current_time() + patience)) as scope:
+            async with self._held:
+                scope.deadline = inf
+                left = max(deadline - trio.current_time(), 0)
+                return await ask(hold=min(left, HOLD))
+        async with self._polls:
+            return await ask(hold=0)
+
+
+_quotas: Final[WeakKeyDictionary[Runtime, _Quota]] = WeakKeyDictionary()
+
+
+async def wait(
+    runtime: Runtime, name: str, spec: TaskSpec, key: object, timeout: Duration
+) -> Any:
+    """Return the result of the latest run of a task, or raise its failure."""
+    seconds, cause = check_timeout(timeout), ""
+    arguments = {
+        "task": spec.name,
+        "key": check_text(key_text(key), "the key of a task"),
+    }
+    if (quota := _quotas.get(runtime)) is None:
+        quota = _quotas[runtime] = _Quota(runtime.config.inbound_calls)
+    ask, patience = partial(_ask, runtime, name, **arguments), POLL / 4
+    deadline = trio.current_time() + seconds
+    with trio.move_on_after(max(seconds, FIRST_READ)):
+        while True:
+            try:
+                answer = await quota.send(ask, deadline, patience)
+            except _TRANSIENT as error:
+                if runtime.kernel.ended or runtime.ending is not None:
+                    raise
+                cause = f"; last, {describe(error)}"
+                await trio.sleep(POLL)
+                continue
+            if answer["result"] is not None:
+                result = Result(*answer["result"])
+                return result.unwrap(runtime, spec, is_secret=answer["is_secret"])
+            patience = min(4 * patience, HOLD)
+            cause = ""
+            if trio.current_time() >= deadline:
+                break
+    why = (
+        ": the task has not ended, was never started, or its result has expired; "
+        "a child gives its result only to its parent"
+    )
+    text = f"no result within {seconds:g} s{cause or why}"
+    raise CallTimeout(text, to=name, event=spec.name)
+
+
+async def _ask(runtime: Runtime, name: str, **arguments: Any) -> dict[str, Any]:
+    """Ask the entity's host; if its release lacks the public task, any other host."""
+    (kind, _, key), action = name.partition("/"), _action(arguments["task"])
+
+    def hosts(operation: str) -> Hosts:
+        return Hosts(runtime, operation, kind, 1.5 * HOLD, key=key, action=action)
+
+    try:
+        return await hosts("result").read_once(arguments)
+    except NoSuchHandler:
+        return await hosts("result_elsewhere").read_once(arguments)
+
+
+def _action(task: str) -> str:
+    return f"result:{task}"
+
+
+async def result(
+    request: InspectionRequest, *, task: Any, key: Any, hold: Any, room: Any
+) -> dict[str, Any]:
+    """The operation `result`: return the fields of a `Result`, or None while there is none.
+
+    Raises:
+        EarlierRelease: The class on this host has no such public task.
+    """
+    if type(task) is not str or request.event != f"{EVENT}:{_action(task):.100}":
+        raise BadArguments(
+            "the action must name the task, since middleware checks that"
+        )
+    if request.requester.role == "tool":
+        request.require_values()
+    cls, runtime = request.kind_or_retry().cls, request.runtime
+    spec = cls._clusterkit_tasks.get(task)
+    if spec is None or not spec.is_public:
+        raise class_differs(request, f"has no public task {task!r:.100}")
+    host: Any = request.host  # with a public task it has durable kinds
+    wanted = request.kind_name, request.key, task, check_text(key, "the key of a task")
+    is_owner = runtime.router.owner(request.name) == runtime.name
+    seconds = min(check_timeout(hold), HOLD if is_owner else POLL)
+    found = await host.durables.results.wait(wanted, seconds)
+    if found and not count_within(request, room, [(len(found.data), 0)]):
+        raise MessageTooLarge(
+            f"the result of {task} of {request.name} has {len(found.data):,} bytes, "
+            "which do not fit into a message; raise max_message"
+        )
+    return {"result": found and [*found], "is_secret": is_secret(cls, task)}

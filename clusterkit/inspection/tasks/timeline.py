@@ -1,0 +1,55 @@
+"""The operation `timeline`: the steps of one task with their times, for the dashboard."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from clusterkit.entities.reminders.schedule import SECOND
+from clusterkit.errors import BadArguments
+from clusterkit.inspection.tasks.listing import TaskFilter, timeline_of
+from clusterkit.inspection.tasks.live import runs_of
+from clusterkit.inspection.tasks.outcomes import ended_timeline
+from clusterkit.store.tasks import Parent
+from clusterkit.text.passwords import HIDDEN
+
+if TYPE_CHECKING:
+    from clusterkit.inspection.request import InspectionRequest
+    from clusterkit.inspection.tasks.listing import LiveRun, ShowError
+    from clusterkit.store.engine import Transaction
+
+
+async def timeline(
+    request: InspectionRequest, id: object = None, parent: object = None
+) -> dict[str, Any] | None:
+    """Return a task or its outcome with its `steps`; None if the store has neither.
+
+    A parent knows no `id` of its child, so the fields of a `Parent` name that.
+    """
+    which, shown = TaskFilter(request.hosted_kind().name, request.key), None
+    match id, parent:
+        case int(number), None if 0 < number < 1 << 63:
+            which = which._replace(id=int(number))
+        case None, [str(entity), int(task), str(step)]:
+            shown = Parent(entity, task, step)
+            # The stored key has the password that the step's name hides.
+            which = which._replace(parent=shown.key.partition(HIDDEN)[0])
+        case _:
+            raise BadArguments("the id of a task or its parent is needed")
+    work = partial(
+        _read, which, shown, runs_of(request, request.key), request.show_error
+    )
+    return await request.store.database().read_in_background(work)
+
+
+def _read(
+    which: TaskFilter,
+    parent: Parent | None,
+    runs: dict[int, LiveRun],
+    show_error: ShowError,
+    transaction: Transaction,
+) -> dict[str, Any] | None:
+    task = timeline_of(which, parent, runs, show_error, transaction)
+    task = task or ended_timeline(which, parent, show_error, transaction)
+    [(now,)] = transaction.execute("select {wall}")
+    return task and task | {"now": now / SECOND}

@@ -1,0 +1,1 @@
+"""Durable tasks on the dashboard: their groups, and the timeline of one."""
