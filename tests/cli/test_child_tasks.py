@@ -6,7 +6,7 @@ import pytest
 
 from clusterkit import Config, DurableEntity, Middleware, StepFailed, saga
 from clusterkit.cli.entity import check as command
-from clusterkit.cli.output.store_lists import task_title
+from clusterkit.cli.output.tasks import task_title
 from clusterkit.errors import CallTimeout
 from tests.cli.test_tasks import eventually
 from tests.integration.nodes import PATIENT

@@ -31,6 +31,13 @@ DOCUMENTED = [
     "clusterkit.web:serve",
     "clusterkit.wire.codec",
 ]
+MOVED = [
+    "clusterkit.actors.log:LogEntry",
+    "clusterkit.actors.task_run:TaskRun",
+    "clusterkit.actors.tasks:BoundTask",
+    "clusterkit.actors.tasks:task",
+    "clusterkit.logs:log",
+]
 LOGGERS = {
     "alembic.autogenerate.clusterkit",
     "asyncio",  # it only gets a filter
@@ -51,8 +58,8 @@ LOGGERS = {
 }
 
 
-@pytest.mark.parametrize("path", DOCUMENTED)
-def test_a_documented_path_can_be_imported(path):
+@pytest.mark.parametrize("path", [*DOCUMENTED, *MOVED])
+def test_a_released_path_can_be_imported(path):
     assert pkgutil.resolve_name(path) is not None
 
 

@@ -6,15 +6,15 @@ import json
 from textwrap import indent
 from typing import TYPE_CHECKING, Any, Final
 
-from clusterkit.cli.output.store_lists import (
-    post_parts,
+from clusterkit.cli.output.store_lists import post_parts
+from clusterkit.cli.output.tables import Style, span_cell, table, time_cell
+from clusterkit.cli.output.tasks import (
     step_error,
     step_title,
     step_wait,
     task_state,
     task_title,
 )
-from clusterkit.cli.output.tables import Style, span_cell, table, time_cell
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence

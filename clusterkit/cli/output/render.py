@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.cli.output.actor_report import actor_report, with_values_as_text
 from clusterkit.cli.output.bench_picture import bench_picture
+from clusterkit.cli.output.limits import limit_list
 from clusterkit.cli.output.ring_picture import BAR, WIDTH, bar, draw, marks
 from clusterkit.cli.output.store_lists import (
     job_list,
-    limit_list,
     lock_list,
     post_list,
     reminder_list,

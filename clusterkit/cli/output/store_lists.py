@@ -1,27 +1,20 @@
-"""The results of `posts`, `reminders`, `tasks`, `limits`, `jobs` and `locks` as text."""
+"""The results of `posts`, `reminders`, `jobs` and `locks` as text."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.cli.output.tables import NOTHING, Style, span_cell, table, time_cell
-from clusterkit.text.tasks import current_step
-from clusterkit.text.units import age
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
 _REMINDERS: Final = ("ENTITY", "NAME", "STATE", "DUE", "EVERY", "FAILURES")
-_TASKS: Final = ("ENTITY", "ID", "TASK", "STATE", "STEP", "FAILURES", "NEXT", "AGE")
-_OUTCOMES: Final = ("ENTITY", "ID", "TASK", "OUTCOME", "ENDED")
-_LIMITS: Final = ("NAME", "RUNNING", "WAITING", "OLDEST", "STALLED", "CAPS")
-_LIMIT_KEYS: Final = ("KEY", "RUNNING", "WAITING", "OLDEST", "FIRST")
-_HOLDERS: Final = ("HOLDER", "ID", "STEP", "KEY", "STATE", "NODE", "QUEUED")
 _JOBS: Final = ("NAME", "STATE", "EVERY", "LAST", "NEXT", "MISSED", "NODES")
 _LOCKS: Final = ("NAME", "TYPE", "LEASE", "HOLDERS", "WAITERS")
 
 _POSTS: Final = ("ID", "STATE", "TRIES", "POSTED", "HANDLER", "FROM", "TO")
-_DONE: Final = {"retry": "tried again", "drop": "dropped", "cancel": "cancelled"}
+DONE: Final = {"retry": "tried again", "drop": "dropped", "cancel": "cancelled"}
 
 
 def reminder_list(data: Mapping[str, Any], style: Style) -> str:
@@ -44,166 +37,14 @@ def reminder_list(data: Mapping[str, Any], style: Style) -> str:
     ]
     listed = table(_REMINDERS, rows, style, numbers=("FAILURES",))
     refused = refusals(data)
-    return _page(data, listed if rows else "" if refused else "no reminders", refused)
-
-
-def task_list(data: Mapping[str, Any], style: Style) -> str:
-    """Return a table of tasks and their errors, or how many were changed."""
-    if data["action"] != "list":
-        count, done = data["changed"], _DONE[data["action"]]
-        return f"{count} {'task is' if count == 1 else 'tasks are'} {done}"
-    rows, notes = [], []
-    for task in data["tasks"]:
-        entity, step, cells = (
-            f"{task['kind']}/{task['key']}",
-            current_step(task),
-            [NOTHING] * 3,
-        )
-        if step:
-            due = time_cell(step["next_try"] or step["deadline"])
-            cells = [
-                step_title(step),
-                str(step["failures"]),
-                due,
-            ]
-            if step["error"]:
-                notes.append(f"{entity}: {step['name']}: {step_error(step)}")
-            if wait := step_wait(step):
-                notes.append(f"{entity}: {step['name']}: {wait}")
-        running = task.get("running")
-        if running and running is not step:
-            notes.append(
-                f"{entity}: {running['name']}: running for {age(running['age'])}"
-            )
-        seconds = (step or task).get("age")
-        cells.append(NOTHING if seconds is None else age(seconds))
-        rows.append(
-            [entity, str(task["id"]), task_title(task), task_state(task), *cells]
-        )
-    listed, refused = table(_TASKS, rows, style, numbers=("FAILURES",)), refusals(data)
-    ended = _outcome_parts(data.get("outcomes", ()), style)
-    return _page(
-        data,
-        listed if rows else "" if refused or ended else "no tasks",
-        "\n".join(notes),
-        *ended,
-        refused,
-        unanswered_hosts(data),
-    )
-
-
-def unanswered_hosts(data: Mapping[str, Any]) -> str:
-    """Return which hosts have not told their running steps; "" for none."""
-    hosts = ", ".join(data.get("unanswered", ()))
-    return hosts and (
-        f"{hosts}: down, silent or on an earlier release, so its running steps are not known"
-    )
-
-
-def _outcome_parts(outcomes: Sequence[Mapping[str, Any]], style: Style) -> list[str]:
-    rows, errors = [], []
-    for each in outcomes:
-        entity, title = f"{each['kind']}/{each['key']}", task_title(each)
-        at = time_cell(each["at"])
-        rows.append([entity, str(each["id"]), title, each["outcome"], at])
-        errors.append(f"{entity}: {title}: {each['error']}")
-    return [table(_OUTCOMES, rows, style), "\n".join(errors)] if rows else []
-
-
-def task_title(task: Mapping[str, Any]) -> str:
-    """Return the name and the key of a stored task; for a child, its parent."""
-    if parent := task.get("parent"):
-        return f"{task['name']} (child {parent['step']} of {parent['entity']})"
-    return (
-        f"{task['name']}[{task['task_key']}]" if task["task_key"] else str(task["name"])
-    )
-
-
-def task_state(task: Mapping[str, Any]) -> str:
-    """Return the state of a stored task, and whether it is parked."""
-    return f"{task['state'].replace('_', ' ')}{' (parked)' * task['parked']}"
-
-
-def step_error(step: Mapping[str, Any]) -> str:
-    """Return the last error of a step, with its file and line if they are stored."""
-    earlier = step.get("earlier_error")
-    error = f"earlier: {earlier}" if earlier else step["error"]
-    return ", at ".join(filter(None, (error, step.get("at"))))
-
-
-def step_wait(step: Mapping[str, Any]) -> str:
-    """Return which limit or child a step waits for; "" for none."""
-    return f"waits for {step['waits_for']}" if step.get("waits_for") else ""
-
-
-def step_title(step: Mapping[str, Any]) -> str:
-    """Return the name of a step, after its verb unless that is `step`."""
-    return (
-        f"{step['verb']} {step['name']}"
-        if step["verb"] not in ("step", None)
-        else str(step["name"])
+    return page_text(
+        data, listed if rows else "" if refused else "no reminders", refused
     )
 
 
 def refusals(data: Mapping[str, Any]) -> str:
     """Return what a list has left out; "" for nothing."""
     return "\n".join(f"{r['kind']}: left out: {r['error']}" for r in data["refused"])
-
-
-def limit_list(data: Mapping[str, Any], style: Style) -> str:
-    """Return a table of limits; for one limit also those of its keys and holders."""
-    rows, numbers = [*map(_limit_cells, data["limits"])], ("RUNNING", "WAITING")
-    listed = table(_LIMITS, rows, style, numbers=numbers)
-    if data["action"] == "list":
-        return _page(data, listed if rows else "no limit is in use")
-    keys = [*map(_limit_key_cells, data["keys"])]
-    holders = [*map(_holder_cells, data["holders"])]
-    parts = (
-        listed,
-        table(_LIMIT_KEYS, keys, style, numbers=numbers) if keys else "",
-        table(_HOLDERS, holders, style) if holders else "",
-        refusals(data),
-        "there are more; raise --limit, or choose keys with --prefix" * data["more"],
-    )
-    return "\n\n".join(filter(None, parts))
-
-
-def _limit_cells(row: Mapping[str, Any]) -> list[str]:
-    caps = (
-        row["rate"] and f"{row['rate']} in {row['span']:.10g} s",
-        row["per_key"] and f"{row['per_key']} per key",
-        row["per_host"] and f"{row['per_host']} per host",
-    )
-    return [
-        row["name"],
-        str(row["running"])
-        + (f" of {row['concurrency']}" if row["concurrency"] else ""),
-        str(row["waiting"]),
-        *(age(row[n]) if row["oldest"] else NOTHING for n in ("oldest", "stalled")),
-        ", ".join(filter(None, caps)) or NOTHING,
-    ]
-
-
-def _limit_key_cells(row: Mapping[str, Any]) -> list[str]:
-    key, first = row["limit_key"] or NOTHING, row["first"]
-    return [
-        f"{key} on {row['host']}" if row["host"] else key,
-        str(row["running"]),
-        str(row["waiting"]),
-        age(first["age"]) if first else NOTHING,
-        f"{first['kind']}/{first['key']}" if first else NOTHING,
-    ]
-
-
-def _holder_cells(step: Mapping[str, Any]) -> list[str]:
-    return [
-        f"{step['kind']}/{step['key']}",
-        *(
-            str(step[n]) or NOTHING
-            for n in ("id", "step", "limit_key", "state", "node")
-        ),
-        f"{age(step['age'])} ago",
-    ]
 
 
 def job_list(data: Mapping[str, Any], style: Style) -> str:
@@ -213,7 +54,7 @@ def job_list(data: Mapping[str, Any], style: Style) -> str:
         f"{unanswered}: down, silent or on clusterkit 0.1.0, so its jobs are not known"
     )
     if data["action"] != "list":
-        return _page(data, _changed(data["action"], jobs[0]), note)
+        return page_text(data, _changed(data["action"], jobs[0]), note)
     rows = [
         [
             job["name"],
@@ -228,7 +69,7 @@ def job_list(data: Mapping[str, Any], style: Style) -> str:
     ]
     listed = table(_JOBS, rows, style, numbers=("MISSED",))
     errors = "\n".join(f"{job['name']}: {job['error']}" for job in jobs if job["error"])
-    return _page(data, listed if rows else "no jobs", errors, note if rows else "")
+    return page_text(data, listed if rows else "no jobs", errors, note if rows else "")
 
 
 def lock_list(data: Mapping[str, Any], style: Style) -> str:
@@ -247,7 +88,7 @@ def lock_list(data: Mapping[str, Any], style: Style) -> str:
     ]
     silent = ", ".join(data.get("unanswered", ()))
     note = silent and f"more may wait on {silent}, which gave no count"
-    return _page(
+    return page_text(
         data, table(_LOCKS, rows, style) if rows else "no lock is in use", note
     )
 
@@ -259,7 +100,8 @@ def _waiters(lock: Mapping[str, Any]) -> str:
     return _nodes(named, max(lock["more"], total - len(named)))
 
 
-def _page(data: Mapping[str, Any], *parts: str) -> str:
+def page_text(data: Mapping[str, Any], *parts: str) -> str:
+    """Join the parts of a list, and say how to get its next page."""
     more = data["after"] and f"there are more; add --after {data['after']}"
     return "\n\n".join(filter(None, [*parts, more]))
 
@@ -306,7 +148,7 @@ def _nodes(claims: Sequence[Mapping[str, Any]], more: int) -> str:
 
 def post_list(data: Mapping[str, Any], style: Style) -> str:
     """Return a table of posts and their errors, or how many were changed."""
-    posts, done = data["posts"], _DONE.get(data["action"])
+    posts, done = data["posts"], DONE.get(data["action"])
     if not posts:
         parts = ["no such post is set aside" if done else "no posts"]
     elif done:

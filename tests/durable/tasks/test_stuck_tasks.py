@@ -12,7 +12,7 @@ import uvloop
 import clusterkit
 from clusterkit import aio
 from clusterkit.actors.callables import result_of
-from clusterkit.cli.output.store_lists import step_error
+from clusterkit.cli.output.tasks import step_error
 from clusterkit.entities.durable.tasks import stuck, stuck_count
 from clusterkit.errors import ConfigError, Rejected, StepFailed
 from clusterkit.inspection.tasks.listing import TaskFilter, select

@@ -9,8 +9,6 @@ in turns, which wait in the mailbox like messages.
 
 `replay` follows the run through its stored steps, and `commits` queues its turns.
 `waits` has its deadlines and pauses, and `outcomes` stores what a try has given.
-Concurrent steps need `concurrency.step_order`, `concurrency.cancelled_steps`, `concurrency.delayed_steps`, `concurrency.running_tries` and
-`concurrency.queued_steps`.
 """
 
 from __future__ import annotations
