@@ -82,8 +82,8 @@ ROUTES = {
 ROUTE_PACKAGES = "fastapi uvicorn uvloop httptools psycopg asyncpg sqlalchemy dbos"
 ROUTE_HEADLINE = """\
 A FastAPI route adds an item to a cart in PostgreSQL, once for each idempotency key. With 64 connections, a durable entity takes {keys[asyncpg]} times
-the CPU time of one hand-written asyncpg statement, {keys[sqlalchemy]} times that of SQLAlchemy's ORM, and {keys[dbos]} times that of DBOS.
-With one request at a time, the factors are {one[asyncpg]}, {one[sqlalchemy]} and {one[dbos]}. They count the web server and the database"""
+the CPU time of one hand-written asyncpg statement, and {keys[sqlalchemy]} times that of SQLAlchemy's ORM.
+A lone request takes {one[asyncpg]} times that of the statement. The figures count the web server and the database"""
 
 PAGE, README = ROOT / "docs/explanation/performance.md", ROOT / "README.md"
 
@@ -253,7 +253,7 @@ class Summary:
             for file in (PAGE, README):
                 headline = ROUTE_HEADLINE.format(**self.route_ratios)
                 rewrite(file, r"A FastAPI route adds .*? and the database", headline)
-            table = "\n".join(self.route_lines)
+            table = without_musts(self.route_lines)
             rewrite(PAGE, r"\| µs of CPU \| .*?\nVersions: [^\n]*", table)
         if not self.lines:
             return
@@ -261,8 +261,13 @@ class Summary:
         headline = HEADLINE.format(**self.figures, least=min(local), most=max(local))
         rewrite(PAGE, r"An asyncio client sends .*? Erlang's CPU time", headline)
         rewrite(
-            PAGE, r"\| \| clusterkit \|.*?\nVersions: [^\n]*", "\n".join(self.lines)
+            PAGE, r"\| \| clusterkit \|.*?\nVersions: [^\n]*", without_musts(self.lines)
         )
+
+
+def without_musts(lines):
+    """Return a table without its last column."""
+    return "\n".join(re.sub(r"[^|]*\|$", "", line) for line in lines)
 
 
 def footer(versions, packages):

@@ -60,6 +60,19 @@ def test_the_list_of_layers_has_every_folder_and_top_module():
     assert listed == {".".join(path.relative_to(TOP).parts) for path in found}
 
 
+@pytest.mark.parametrize("feature", ["logs", "tasks", "limits"])
+def test_the_table_of_features_has_each_module_of_that_name(feature):
+    page = (TOP / "docs/explanation/architecture.md").read_text()
+    [row] = re.findall(rf"^\| {feature} \|.*", page, re.MULTILINE)
+    modules = [
+        *PACKAGE.rglob(f"{feature}.py"),
+        *PACKAGE.rglob(f"{feature}/__init__.py"),
+    ]
+    assert set(re.findall("`(.*?)`", row)) == {
+        str(file.relative_to(PACKAGE)).removesuffix("__init__.py") for file in modules
+    }
+
+
 def test_the_table_of_tests_has_every_folder():
     page = (TOP / "docs/how-to/change-clusterkit.md").read_text()
     cells = " ".join(re.findall(r"^\| (`tests/.*?) \|", page, re.MULTILINE))
