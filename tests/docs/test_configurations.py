@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import pytest
 import trio
 
-from clusterkit import create_cluster
+from clusterkit import DurableEntity, call, create_cluster
 from clusterkit.cli.output.printer import Output
 from clusterkit.cli.parsing.parser import parse
 from clusterkit.cli.run.foreground import create_options
@@ -32,6 +32,13 @@ UNITS = [b for b in FOUND if b.language == "ini" and "ExecStart=" in b.text]
 PODS = [b for b in FOUND if b.language == "yaml" and "CLUSTERKIT_" in b.text]
 POD = {"metadata.name": "nodes-0", "cookie": "monster", "operator": "m" * 32}
 """What Kubernetes puts in the place of a reference."""
+
+
+class Cart(DurableEntity[int], kind="cart"):
+    @call
+    def add(self, price: int) -> int:
+        self.state += price
+        return self.state
 
 
 @pytest.fixture(autouse=True)
@@ -58,7 +65,10 @@ def start(words: list[str], environ: dict[str, str]) -> None:
 
     async def main(sim):
         async with create_cluster(platform=sim.platform("one"), **options) as node:
-            assert await node.call("counter", "add", 2) == 2
+            if settings["entities"]:
+                assert await node.entity(Cart, "ann").call(Cart.add, 2) == 2
+            else:
+                assert await node.call("counter", "add", 2) == 2
             assert node.gossip.name == settings["ring"]
 
     simulate(main)
@@ -80,7 +90,10 @@ def test_a_file_of_settings_on_a_page_starts_a_node(block: Block, machine) -> No
 def test_a_unit_on_a_page_starts_a_node(block: Block, machine) -> None:
     text = block.text.replace("%l", "one").replace("%H", "one.example.org")
     (line,) = re.findall(r"^ExecStart=(.*)$", text.replace("\\\n", " "), re.MULTILINE)
-    start(shlex.split(line.replace("/etc/counter", str(machine)))[1:], {})
+    line = line.replace("/etc/shop", str(machine))
+    line = re.sub(r"postgresql://\S+", "shop.db", line)
+    line = line.replace("shop:Cart", f"{__name__}:Cart")
+    start(shlex.split(line)[1:], {})
 
 
 @pytest.mark.parametrize("block", PODS, ids=str)

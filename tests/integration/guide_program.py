@@ -207,9 +207,12 @@ class Deploy(Guide):
         cookie.chmod(0o600)
         (machine.folder / "state").mkdir(exist_ok=True)
         changes = {
-            "/opt/counter/.venv/bin/cluster-cli": CLI,
-            "/var/lib/counter": machine.folder / "state",
-            "/etc/counter/cookie": cookie,
+            "/opt/shop/.venv/bin/cluster-cli": CLI,
+            "/var/lib/shop": machine.folder / "state",
+            "/etc/shop/cookie": cookie,
+            # These machines have no database, and the checks call each node by name.
+            "--entity shop:Cart": "--actor counter=app.counter:Counter",
+            "--store postgresql://shop@db.example.org/shop": "",
             "%l": machine.name,
             "%H": self.host(machine),
         }
