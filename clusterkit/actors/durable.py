@@ -91,7 +91,8 @@ class DurableEntity(Entity, Generic[S]):
       tuple: `index=["user", ("status", "placed")]`.
     - `must_exist=True` gives a new key no state. Until a handler assigns `state`, each use
       of it or of a `Log` raises `NoSuchEntity`; see `exists`. The state is stored as that of
-      `S | None` is.
+      `S | None` is. Before a call, a subscription or a `read` gets that error, it waits for
+      the first try of each stored post, and for the first 3 s of a durable task.
 
     A subclass inherits the keywords and the type of the state. A base class may be
     generic, as in `class Stack(DurableEntity[list[T]])`.

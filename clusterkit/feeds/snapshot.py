@@ -14,9 +14,10 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from clusterkit.actors.durable import must_exist
 from clusterkit.actors.feeds import feeds_of
 from clusterkit.actors.runner import call_method
-from clusterkit.errors import NoSuchHandler
+from clusterkit.errors import NoSuchEntity, NoSuchHandler
 from clusterkit.feeds.watch_cursor import CatchUp
 from clusterkit.runtime.crash_barrier import is_crash
 from clusterkit.runtime.faults import is_an_answer, text_of
@@ -50,6 +51,9 @@ def take_snapshot(process: Process, topic: Topic) -> None:
         if topic.buffer is None:
             topic.buffer = topic.source.host.new_epoch()
         held.add(outcome, partial(_catch_up, cursors, topic.buffer, result))
+    elif isinstance(result, NoSuchEntity) and _is_missing(process):
+        refuse = partial(_refuse_missing, process, cursors, result)
+        held.add(outcome, partial(process.runtime.spawn, refuse))
     else:
         held.add(outcome, partial(_refuse, cursors, result))
 
@@ -75,6 +79,16 @@ def _catch_up(cursors: list[WatchCursor], buffer: EpochBuffer, data: bytes) -> N
     catch_up = CatchUp(buffer, buffer.last, data)
     for cursor in cursors:
         cursor.catch_up(catch_up)
+
+
+def _is_missing(process: Any) -> bool:
+    return must_exist(type(process.server)) and bool(process.is_missing())
+
+
+async def _refuse_missing(
+    entity: Any, cursors: list[WatchCursor], error: Exception
+) -> None:
+    _refuse(cursors, await entity.durables.checked_absence(entity.name, error))
 
 
 def _refuse(cursors: list[WatchCursor], error: BaseException) -> None:

@@ -9,6 +9,7 @@ import trio
 
 from clusterkit import DurableEntity, Entity, Log, call, feed, task
 from clusterkit.actors.turn import current_turn
+from clusterkit.entities.durable.absence import UNTRIED
 from clusterkit.entities.durable.answers.expiry import prune
 from clusterkit.entities.durable.once_ids import confirm_turn
 from clusterkit.entities.durable.posts import reads, scan
@@ -461,6 +462,7 @@ async def _after_faults(node):
     database = node.store.database()
     await database.transact(partial(find_saved, [Save("order", "o3", 1, 1, None)]))
     await database.transact(partial(read_subquery, [("order", "stuck")], INTERRUPTED))
+    await database.transact(partial(read_subquery, [("order", "stuck")], UNTRIED))
     terms = LockOptions("lock", "report", 1, 1, 30, 30, reentrant=False)
     await database.transact(partial(queue_sql.release, terms, Owner("word", "foo"), 0))
 

@@ -14,13 +14,18 @@ from copy import copy
 from functools import partial
 from typing import TYPE_CHECKING, Any, ClassVar, TypeVar, cast as typed
 
-from clusterkit.actors.durable import later_refused, require_state, state_codec
+from clusterkit.actors.durable import (
+    later_refused,
+    must_exist,
+    require_state,
+    state_codec,
+)
 from clusterkit.actors.entity import REMIND
 from clusterkit.actors.runner import call_method, run_method
 from clusterkit.actors.server import Caller, GenServer
 from clusterkit.actors.turn import WAKE, current_turn
 from clusterkit.entities.activation import Activation
-from clusterkit.entities.durable import creation, intents, outcome, reminders
+from clusterkit.entities.durable import absence, creation, intents, outcome, reminders
 from clusterkit.entities.durable.answers.call_attempt import unwrap
 from clusterkit.entities.durable.answers.deduplication_cache import DeduplicationCache
 from clusterkit.entities.durable.edit_turn import EditTurn
@@ -40,7 +45,13 @@ from clusterkit.entities.durable.tasks.steps.step_try import current_work
 from clusterkit.entities.durable.tasks.steps.stored_steps import remove_orphans
 from clusterkit.entities.durable.turn import Turn
 from clusterkit.entities.saving.stored_value import StoredValue
-from clusterkit.errors import BadArguments, DecodeError, NewerState, NotSaved
+from clusterkit.errors import (
+    BadArguments,
+    DecodeError,
+    NewerState,
+    NoSuchEntity,
+    NotSaved,
+)
 from clusterkit.runtime.crash_barrier import leaves
 from clusterkit.runtime.process.dispatch import is_wanted
 from clusterkit.runtime.process.loop import INFO
@@ -249,6 +260,10 @@ class DurableActivation(Activation):
                 turn.message_id = partial(attempt.message_id, self.name)
                 recall = partial(self.answers.recall, turn, attempt)
                 await outcome.run_turn(turn, recall)
+                if isinstance(turn.error, NoSuchEntity) and self.is_missing():
+                    error = await absence.checked(self.durables, self.name, turn.error)
+                    turn.is_repeatable &= error is turn.error  # no final answer
+                    outcome.answer_with(turn, error)
                 self.answers.record(turn, attempt)
             self.end(turn)
         if self.gate.is_full:
@@ -374,6 +389,10 @@ class DurableActivation(Activation):
     def stored_row(self) -> StoredValue:
         """Return the row with the version that was loaded or committed last."""
         return StoredValue(self.gate.version)
+
+    def is_missing(self) -> bool:
+        """Return whether the entity must exist, and has no state."""
+        return self.kept.value is None and must_exist(self.kind.cls)
 
     def has_failed_to_save(self) -> bool:
         """Return whether a commit or a version check of this run has failed."""

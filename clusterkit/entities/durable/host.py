@@ -9,6 +9,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from clusterkit.actors.logs import logs_of
+from clusterkit.entities.durable import absence
 from clusterkit.entities.durable.activation import DurableActivation
 from clusterkit.entities.durable.committer import Committer
 from clusterkit.entities.durable.field_history import FieldHistory
@@ -51,6 +52,8 @@ class DurableHost:
         limits: Gets the slots for their steps.
         task_recoveries: Resume interrupted durable tasks; one for each kind that has such tasks.
     """
+
+    absence_of, checked_absence = absence.absence_of, absence.checked
 
     def __init__(self, host: EntityHost) -> None:
         self.host = host

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from clusterkit.actors.durable import must_exist, no_such_entity
+from clusterkit.actors.durable import must_exist
 from clusterkit.actors.logs import (
     Log,
     check_page,
@@ -25,7 +25,6 @@ from clusterkit.inspection.search_operations import (
     store_timeout,
 )
 from clusterkit.store.logs.rows import HEADS, PageRequest
-from clusterkit.wire.state.row import parse_row
 
 if TYPE_CHECKING:
     from clusterkit.actors.logs import LogEntry
@@ -87,10 +86,9 @@ async def read_log(
         rows = await tables.read_log(PageRequest(kind, key, log, after, before, limit))
         if not rows:
             refuse_renamed(cls, heads := await tables.read(HEADS, kind, key))
-            if not heads and must_exist(cls):  # an entity with a log has a state
-                row = (await tables.load(kind, key)).data
-                if not row or parse_row(row, request.runtime.kernel.codec)[1] is None:
-                    raise no_such_entity(cls, key)
+            is_unsure = not heads and must_exist(cls)  # a log implies a state
+            if is_unsure and (error := await host.durables.absence_of(request.name)):
+                raise error
     # A page that is too large keeps the entries that are next to the caller's position.
     step = -1 if after is None else 1
     nearest = rows[::step]

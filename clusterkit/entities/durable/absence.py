@@ -1,0 +1,72 @@
+"""Decides whether a key with `must_exist=True` is missing, or may be about to get its state.
+
+A request may overtake the post that creates its entity. In place of `NoSuchEntity`, it
+then gets an error after which its sender tries again. Only a request that has found no
+state pays for these reads.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from clusterkit.actors.durable import no_such_entity
+from clusterkit.entities.durable.posts.delivery import UNFINISHED
+from clusterkit.entities.durable.posts.post import SECOND
+from clusterkit.entities.durable.posts.reads import HAS_FAILED
+from clusterkit.entities.durable.tasks.statements import TASK_RECORDS
+from clusterkit.errors import (
+    DecodeError,
+    NodeDown,
+    NoSuchActor,
+    NoSuchEntity,
+    StoreError,
+)
+from clusterkit.store.statements import LoadSubquery
+from clusterkit.wire.state.row import parse_row
+
+if TYPE_CHECKING:
+    from clusterkit.entities.durable.host import DurableHost
+
+NEW_TASK: Final = 3 * SECOND
+"""How long requests wait for a task that has just begun, since it may assign the state."""
+
+_POSTS: Final = "from ck_post where kind = wanted.kind and key = wanted.key"
+UNTRIED: Final = LoadSubquery(
+    {"id": int},
+    f"""select id {_POSTS} and {HAS_FAILED} and tries < 2 and error = '{UNFINISHED}'
+    union all select * from (select id {_POSTS} and due = 0
+      and sender not in (select sender {_POSTS} and {HAS_FAILED}) limit 1) fresh""",  # noqa: S608
+)
+"""Some posts whose first try has not ended, and which no failed post holds back."""
+
+
+async def absence_of(durables: DurableHost, name: str) -> Exception | None:
+    """Return the error for a read of `kind/key`; None if the store has its state.
+
+    Raises:
+        StoreError: The store does not answer, or refuses.
+    """
+    kind, _, key = name.partition("/")
+    # The posts come first, since a commit turns a post into a task or a state.
+    if posts := await durables.tables.read(UNTRIED, kind, key):
+        durables.posts.wake(name)
+    row, codec = (
+        await durables.tables.load(kind, key),
+        durables.host.runtime.kernel.codec,
+    )
+    if row.data and parse_row(row.data, codec)[1] is not None:
+        return None
+    starts = (task[0] for task in row.rows.get(TASK_RECORDS, ()))
+    if posts or any(abs(row.now - start) < NEW_TASK for start in starts):
+        return NodeDown(f"{name} has no state yet", "not sent")
+    return no_such_entity(durables.host.kinds[kind].cls, key)
+
+
+async def checked(durables: DurableHost, name: str, error: Exception) -> Exception:
+    """Return the `NoSuchEntity` of a turn if the store confirms it; else `NoSuchActor`."""
+    try:
+        if isinstance(await absence_of(durables, name), NoSuchEntity):
+            return error
+    except (StoreError, DecodeError) as failure:
+        return NoSuchActor(f"{name} may have a state: {failure}")
+    return NoSuchActor(f"{name} has no state yet")

@@ -1,0 +1,106 @@
+"""A request that follows the post which creates its entity gets no `NoSuchEntity`."""
+
+from itertools import product
+
+import pytest
+import trio
+from trio.to_thread import run_sync
+
+from clusterkit import DurableEntity, Log, NoSuchEntity, Rejected, call, feed, saga
+from tests.store.nodes import node_with
+from tests.transactions.applications import LIBRARIES
+
+from .diaries import host, once
+
+
+class Batch(DurableEntity[int], kind="batch", must_exist=True):
+    lines = Log(str)
+
+    @call
+    async def submit(self, seconds: float) -> None:
+        await trio.sleep(seconds)
+        self.state = 7
+
+    @saga(public=True)
+    async def process(self, run, seconds: float) -> int:
+        await run.sleep("wait", seconds)
+        await run.update("create", self.submit, 0)
+        return 7
+
+    @call
+    def refuse(self) -> None:
+        raise Rejected
+
+    @call
+    def ignore(self) -> None:
+        pass
+
+    @call
+    def add(self) -> int:
+        self.state += 1
+        return self.state
+
+    @feed
+    def size(self) -> int:
+        return self.state
+
+
+async def calls(batch):
+    assert await batch.call(Batch.add) == 8
+
+
+async def calls_with_key(batch):
+    assert [await batch.idempotent("k").call(Batch.add) for _ in "12"] == [8, 8]
+
+
+async def watches(batch):
+    async with batch.subscribe(Batch.size) as updates:
+        assert (await anext(updates)).value == 7
+
+
+async def reads(batch):
+    assert await batch.read(Batch.lines) == []
+
+
+USES = calls, calls_with_key, watches, reads
+
+
+@pytest.mark.parametrize("use", USES)
+@once
+async def test_a_request_waits_for_the_creation(sim, use):
+    await host(sim, Batch)
+    node = await host(sim, Batch, "b")
+    cases = (Batch.submit, 0), (Batch.submit, 8), (Batch.process, 0), (Batch.process, 1)
+    for key, (handler, seconds) in enumerate(cases):
+        await (batch := node.entity(Batch, key)).post(handler, seconds)
+        await use(batch)
+    assert await batch.result(Batch.process) == 7
+
+
+@once
+async def test_posts_that_create_nothing_leave_the_entity_missing(sim):
+    node = await host(sim, Batch)
+    posts = [Batch.add], [Batch.refuse], [Batch.ignore], [Batch.process, 3600]
+    for key, (use, post) in enumerate(product(USES, posts)):
+        await (batch := node.entity(Batch, key)).post(*post)
+        await batch.post(Batch.ignore)  # a failing post holds it back
+        with pytest.raises(NoSuchEntity):
+            await use(batch)
+
+
+@pytest.mark.long
+async def test_a_request_waits_for_a_post_from_sql(store_url):
+    url, _, prefix = store_url.partition("&prefix=")
+    engine = "postgresql" if prefix else "sqlite"
+    library = next(one for one in LIBRARIES.values() if one.engine == engine)
+
+    async def post(key):
+        async with library.open(url, False) as app, app.begin():
+            await app.post(Batch, key, Batch.submit, 0, prefix=prefix or "ck_")
+
+    async with node_with(store_url, entities=[Batch]) as node:
+        for key, use in enumerate(USES):
+            with pytest.raises(NoSuchEntity):
+                await use(node.entity(Batch, key))
+            await run_sync(library.run, post(key))
+            await use(node.entity(Batch, key))
