@@ -125,8 +125,8 @@ async def test_the_counters_of_a_peer_outlive_its_link(sim):
     assert total(m, "ring_share_ratio") == pytest.approx(1)
 
 
-def test_the_guide_names_every_metric():
-    page = (Path(__file__).parents[2] / "docs/how-to/metrics.md").read_text()
+def test_the_reference_names_every_metric():
+    page = (Path(__file__).parents[2] / "docs/reference/monitoring.md").read_text()
     names = series.COUNTERS | series.GAUGES | series.HISTOGRAMS
     assert [name for name in names if f"`{name}`" not in page] == []
 

@@ -24,7 +24,7 @@ from clusterkit.core.ring.state import Kind, Message, RingState, hash_of
 
 from .playbook import Playbook, address, only
 
-# The rules, in the order of the table in docs/explanation/ring.md.
+# The rules, in the order of the table in docs/reference/cluster.md.
 
 
 def test_states_of_one_ring_are_merged():
