@@ -157,7 +157,10 @@ class Client:
         except CallTimeout as error:
             raise CallTimeout(f"{error}{hedge}") from error
         except (BadArguments, NoSuchHandler) as error:
-            raise type(error)(self._unsupported(command, values)) from error
+            raise type(error)(
+                f"{self.node.name} runs another release of clusterkit, which does not have "
+                f"`{command.name}`; update it, or use the cluster-cli of its release"
+            ) from error
         except Rejected as error:
             _add_hedge(error, hedge)
             raise
@@ -173,23 +176,6 @@ class Client:
             return await self.ask(command, values, timeout)
         async with open_client(replace(self._to, former=self.node)) as client:
             return await client.ask(command, values, timeout)
-
-    def _unsupported(self, command: Command, values: dict[str, Any]) -> str:
-        """Return the error for a command that the node's release does not have.
-
-        Most commands about another node can be given to that node itself.
-        """
-        typed, other = command.name, values.get("id")
-        if not command.changes and other is not None:
-            remedy = f"connect to {other} itself and type `{typed}`"
-            typed = f"{typed} {other}"
-        else:
-            remedy = "update it, or use the cluster-cli of its release"
-        name = self.node.name
-        return (
-            f"{name} runs another release of clusterkit, which does not have `{typed}`; "
-            f"{remedy}"
-        )
 
     async def watch(self) -> AsyncIterator[dict[str, Any]]:
         """Yield the node's events as they occur, without end.

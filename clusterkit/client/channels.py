@@ -69,13 +69,11 @@ class ClientChannels:
         Raises:
             ConfigError: The pattern is not valid or is joined already, the handler
                 cannot be called, or this client has joined 100 patterns.
-            Rejected: The connected node runs an earlier release without this.
         """
         self._runtime.thread.require()
         check_join(pattern, handler, self._joined)
         if len(self._joined) >= MAX_JOINED:
             raise ConfigError(f"a client can join {MAX_JOINED} patterns; leave some")
-        self._runtime.contact.expect_current("channels")
         subscription = Subscription(pattern, wants_kept=kept)
         scope = trio.CancelScope()
         self._joined[pattern] = subscription, scope
@@ -130,7 +128,6 @@ class ClientChannels:
         data = encode_value(self._runtime.kernel.codec, value)
         contact, timeout = self._runtime.contact, self._runtime.config.call_timeout
         node = contact.node or await contact.connected(timeout)
-        contact.expect_current("channels")
         sent: int = await self._runtime.call(
             node, CLIENTS, "send", (channel, data), {}, None
         )

@@ -137,7 +137,5 @@ class ClusterClient(Messaging):
 
         Raises:
             ConfigError: One of `kinds` is not a class of events.
-            Rejected: On entering the block: the connected node runs an earlier release,
-                which does not forward such events.
         """
         return self._event_bus.events(*kinds)

@@ -13,21 +13,20 @@ from __future__ import annotations
 
 import logging
 from math import inf
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 import trio
 
-from clusterkit.client.partition import choose_side, is_store_failure
+from clusterkit.client.partition import choose_side
 from clusterkit.client.view import read_members
-from clusterkit.cluster.reserved_names import CLIENTS, COMMAND
+from clusterkit.cluster.reserved_names import CLIENTS
 from clusterkit.core.backoff import Backoff
-from clusterkit.errors import ClusterError, NodeDown, NoSuchActor, ProtocolError
-from clusterkit.inspection.sender import EarlierRelease
+from clusterkit.errors import ClusterError, NodeDown
 from clusterkit.stalls import AwakeTimeout
 from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
+    from collections.abc import Awaitable, Callable, Collection, Sequence
 
     from clusterkit.actors.stream import OpenStream
     from clusterkit.client.view import MemberSnapshot, View
@@ -63,16 +62,12 @@ STAND_INS: Final = 3
 RETRY: Final = 1.0
 """Seconds before a subscription that the node has refused is requested again."""
 
-POLL_INTERVAL: Final = 2.0
-"""Seconds between two requests for the members to a node of an earlier release."""
-
 
 class Contact:
     """Keeps a connection to one of several nodes.
 
     Attributes:
         node: The name of the connected node; None without one.
-        is_older: Whether it runs a release that cannot forward events and channels.
         takes_notices: See `MemberSnapshot`.
         failures: Why nodes were not reached, by name.
         on_change: Called when `node` has changed, before any message uses it.
@@ -80,7 +75,7 @@ class Contact:
 
     def __init__(self, nodes: Sequence[NodeInfo], runtime: Runtime, view: View) -> None:
         self.node: str | None = None
-        self.is_older = self.takes_notices = False
+        self.takes_notices = False
         self.failures: dict[str, ClusterError] = {}
         self.on_change: Callable[[], None] = lambda: None
         self._nodes = nodes
@@ -97,8 +92,6 @@ class Contact:
         self._source: tuple[str, MemberSnapshot] | None = None
         self._better: NodeInfo | None = None  # a node on a better side than the source
         self._is_trusted = False  # whether to trust a source that is alone
-        # The last host that has failed a call for lack of its store.
-        self._host_without_store = ""
         self._failed_tries = trio.lowlevel.ParkingLot()
         self._checking = trio.CancelScope()
         self._following = trio.CancelScope()
@@ -118,10 +111,8 @@ class Contact:
             self._hurried_at = trio.current_time()
             self._pauses.unpark_all()
 
-    def note_failed_try(self, host: str, failure: BaseException | None) -> None:
+    def note_failed_try(self) -> None:
         """Compare the sides of a possible partition soon, since a try has failed."""
-        if is_store_failure(failure):
-            self._host_without_store = host
         self._failed_tries.unpark_all()
 
     async def run(self) -> None:
@@ -189,21 +180,6 @@ class Contact:
         text = f"none of the nodes {names} is connected"
         return NodeDown("; ".join([text, *why]), outcome="not sent")
 
-    def expect_current(self, what: str) -> None:
-        """Check that the connected node can do something for clients.
-
-        Args:
-            what: What is needed, for the error.
-
-        Raises:
-            EarlierRelease: It runs a release without this.
-        """
-        if self.node is not None and self.is_older:
-            raise EarlierRelease(
-                f"{self.node} runs an earlier release of clusterkit, which has no {what} "
-                "for clients; update it"
-            )
-
     async def first_answer(self) -> None:
         """Wait for the first node, but not longer than `down_after`.
 
@@ -242,7 +218,7 @@ class Contact:
                     fields = {"peer": node, "error": error}
                     log(logger, logging.WARNING, "subscription_failed", **fields)
             if self._generation == number:
-                with trio.move_on_after(inf if self.is_older else RETRY):
+                with trio.move_on_after(RETRY):
                     while self._generation == number:
                         await self._changed.park()
 
@@ -303,15 +279,9 @@ class Contact:
 
     async def _follow(self, name: str) -> None:
         """Follow the members as one node sees them; return when it shuts down."""
-        self.is_older = False
         with trio.CancelScope() as self._following:
-            try:
-                async with self._tables(name) as tables:
-                    async for table in tables:
-                        self._take(name, table)
-            except NoSuchActor:
-                self.is_older = True
-                async for table in _poll_members(self._runtime, name):
+            async with self._tables(name) as tables:
+                async for table in tables:
                     self._take(name, table)
 
     def _take(self, name: str, table: object) -> None:
@@ -350,9 +320,6 @@ class Contact:
                 self._runtime.router.cut_off = None
                 if self._source is not None:
                     name, seen = self._source
-                    # Remember a host without a store only while it is on another side.
-                    if self._host_without_store not in seen.dead:
-                        self._host_without_store = ""
                     while seen.dead or (seen.is_alone and not self._is_only(name)):
                         self._move_to(await self._find_better(name, seen))
                         await trio.sleep(RETRY)  # it may fail before it sends a list
@@ -369,23 +336,19 @@ class Contact:
         await trio.sleep(0.0 if seen.is_alone else SETTLE)
         while True:
             others = [*self._nodes, *self._stand_ins(seen.dead)]
-            failed = self._host_without_store
-            choice = await choose_side(runtime, name, seen, others, self._ask, failed)
+            choice = await choose_side(runtime, name, seen, others, self._ask)
             await trio.lowlevel.checkpoint()  # the source may have changed meanwhile
             if choice.better is not None:
                 fields = {"peer": name, "better": choice.better.id}
                 log(logger, logging.INFO, "contact_left", **fields)
                 return choice.better
-            if failed in seen.present:  # its store may be back by the next comparison
-                self._host_without_store = ""
             runtime.router.cut_off = cut_off if choice.is_cut_off else None
             self._is_trusted = seen.is_alone
             self._view.update(seen)
             pause = min(2 * pause, RECHECK if choice.is_cut_off else LONGEST_PAUSE)
             with trio.move_on_after(pause):
                 await trio.sleep(RETRY)
-                if self._host_without_store not in seen.present:
-                    await self._failed_tries.park()
+                await self._failed_tries.park()
 
     def _move_to(self, node: NodeInfo) -> None:
         """Make a node the source: as the connected node if it is given, else as stand-in."""
@@ -470,31 +433,3 @@ class Contact:
             log(logger, logging.INFO, "contact", peer=node)
         self.on_change()
         self.wake()
-
-
-async def _poll_members(runtime: Runtime, node: str) -> AsyncIterator[list[Any]]:
-    """Yield the members in the form of `ClientServer.members`, without end.
-
-    It is for a node whose release has no actor for clients. It polls that node with the
-    commands of `cluster-cli`.
-
-    Raises:
-        ClusterError: The node does not answer.
-    """
-
-    async def ask(command: str) -> Any:
-        return await runtime.call(node, COMMAND, command, (), {}, None)
-
-    factors = await ask("inspect")
-    while True:
-        weights, members = await ask("weights"), await ask("members")
-        try:
-            rows = [
-                [m["id"], m["host"], m["port"], weights[m["id"]], m["state"]]
-                for m in members
-                if m["id"] in weights
-            ]
-            yield ["ring" if rows else "", factors["rfactor"], factors["pfactor"], rows]
-        except (TypeError, LookupError) as error:
-            raise ProtocolError(f"the answer of {node} is not valid") from error
-        await trio.sleep(POLL_INTERVAL)

@@ -51,14 +51,11 @@ class ClientEvents(Events[E_co]):
 
     async def __aenter__(self) -> Self:
         """Begin; wait for up to `down_after` until a node forwards events."""
-        contact, wait = self._runtime.contact, self._runtime.config.down_after
-        if not set(FORWARDED).isdisjoint(self._kinds):
-            contact.expect_current("events of these kinds")
         await super().__aenter__()
         if self._forwarded:
             self._runtime.spawn(self._receive)
             try:
-                with AwakeTimeout(0 if contact.is_older else wait):
+                with AwakeTimeout(self._runtime.config.down_after):
                     await self._began.wait()
             except BaseException:
                 await self.__aexit__(None, None, None)

@@ -12,13 +12,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 import trio
 
 from clusterkit.cluster.reserved_names import CLIENTS
-from clusterkit.errors import (
-    ClusterError,
-    NoSuchHandler,
-    NotSaved,
-    RemoteFault,
-    StoreDown,
-)
+from clusterkit.errors import ClusterError
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
@@ -49,7 +43,6 @@ async def choose_side(
     seen: MemberSnapshot,
     others: Sequence[NodeInfo],
     ask: Callable[[NodeInfo], Awaitable[MemberSnapshot | None]],
-    host_without_store: str,
 ) -> Choice:
     """Compare the side of a node with those of others.
 
@@ -59,15 +52,11 @@ async def choose_side(
         seen: The members as it sees them.
         others: The nodes to ask. In a tie the first one is chosen.
         ask: Returns the members as a node sees them; None without an answer.
-        host_without_store: A host that has failed a call for lack of the store, or "".
     """
     ranks: dict[str, tuple[bool, int]] = {}
 
     async def rank(node: str, side: MemberSnapshot) -> bool:
-        guess = host_without_store in side.present
-        can_work = bool(side.hosts) and not await _lacks_store(
-            runtime, node, guess=guess
-        )
+        can_work = bool(side.hosts) and not await _lacks_store(runtime, node)
         ranks[node] = can_work, len(side.present)
         return can_work
 
@@ -100,19 +89,10 @@ async def choose_side(
     return Choice(is_cut_off=lacks_store and not (seen.has_majority or seen.is_alone))
 
 
-async def _lacks_store(runtime: Runtime, node: str, *, guess: bool) -> bool:
-    """Return whether a node has lost its store; `guess` if its release cannot answer."""
+async def _lacks_store(runtime: Runtime, node: str) -> bool:
+    """Return whether a node has lost its store."""
     timeout = runtime.config.store_timeout
     try:
         return await runtime.call(node, CLIENTS, "lacks_store", (), {}, timeout) is True
-    except NoSuchHandler:
-        return guess
     except ClusterError:  # it waits for the store, or is of no use for another reason
         return True
-
-
-def is_store_failure(error: BaseException | None) -> bool:
-    """Return whether a try of a durable call has failed since its host lacks the store."""
-    if isinstance(error, NotSaved):
-        return error.outcome != "stale"
-    return isinstance(error, RemoteFault) and error.type == StoreDown.__name__

@@ -65,7 +65,7 @@ class ClientRuntime(Runtime):
     def resolve(self, envelope: Envelope) -> Wait | None:
         """Write the node into an envelope, or return what that has to wait for."""
         if envelope.durable is not None and envelope.redirects:
-            self.contact.note_failed_try(envelope.failed_at, envelope.failure)
+            self.contact.note_failed_try()
             pause = self.router.resolve(envelope)  # also if it has found no contact
             return pause or self._need_contact(envelope)
         if envelope.node == OWNER:

@@ -48,16 +48,16 @@ class MemberSnapshot:
         ring: The members and their weights.
         states: The state of each member, by name.
         hosts: The members that take entities.
-        durable: The hosts with durable kinds; None if the node's release does not send them.
+        durable: The hosts with durable kinds.
         takes_notices: Whether the node's release takes the join notices of channels.
     """
 
     name: str
     ring: HashRing
     states: dict[str, str]
-    hosts: tuple[Host, ...] = ()
-    durable: dict[str, DurableKinds] | None = None
-    takes_notices: bool = False
+    hosts: tuple[Host, ...]
+    durable: dict[str, DurableKinds]
+    takes_notices: bool
 
     @property
     def is_alone(self) -> bool:
@@ -90,13 +90,13 @@ def read_members(table: Any) -> MemberSnapshot:
         name, rfactor, pfactor, rows = table[:4]
         nodes = {_node(*row[:3]): row[3] for row in rows}
         states = {str(row[0]): str(row[4]) for row in rows}
-        kinds = dict(table[4]) if len(table) > 4 else {}
+        kinds = dict(table[4])
         hosts = tuple(
             Host(node, weight, 0, tuple(map(str, kinds[node.id])))
             for node, weight in nodes.items()
             if node.id in kinds
         )
-        durable = _durable_hosts(table[5]) if len(table) > 5 else None
+        durable = _durable_hosts(table[5])
         ring = HashRing.of(nodes, rfactor, pfactor)
         takes_notices = len(table) > 6 and table[6] is True
         return MemberSnapshot(str(name), ring, states, hosts, durable, takes_notices)

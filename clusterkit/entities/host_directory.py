@@ -9,7 +9,7 @@ leaving, but it may still have some. A holder is *settled* when it has handed ov
 that belong to others. It announces that with the digest of its placement.
 
 A host that is *cut off* from the store stops announcing the kinds that need the store.
-Nodes of release 0.1.0 understand that, too. Meanwhile the host counts as a holder of every
+Meanwhile the host counts as a holder of every
 kind, because it may still have keys of the kinds that it has given up.
 
 An *announcement* is a key that a node publishes in `node.state`, whose size is limited. With
@@ -58,14 +58,13 @@ HAS_STORE: Final = "_saves"
 """Announces that a host has a store."""
 
 CUT_OFF: Final = "_cut_off"
-"""Announces whether a host with a store has given up kinds. 0.1.0 lacks it."""
+"""Announces whether a host with a store has given up kinds."""
 
 DURABLE: Final = "_durable"
 """Announces the id of a host's store, followed by its durable kinds, if it has any."""
 
 VERSIONS: Final = "_versions"
-"""Announces the class versions of the durable kinds, in the same order. A host of an
-earlier clusterkit lacks it, so it may have any version."""
+"""Announces the class versions of the durable kinds, in the same order."""
 
 RESTART: Final = 20.0
 """Seconds for which a host that has gone is assumed to be restarting, so that the class
@@ -200,7 +199,7 @@ class HostDirectory:
         gone = self._gone_at.get(kind, {})
         return any(v >= version and at > since for v, at in gone.items()) or any(
             self._versions_at(node).get(kind, 0) >= version
-            for node in self._runtime.durable.hosts or ()
+            for node in self._runtime.durable.hosts
         )
 
     def last_departure(self, kind: str) -> float:
@@ -209,7 +208,7 @@ class HostDirectory:
 
     def _versions_at(self, node: str) -> Mapping[str, float]:
         """Return a host's class version for each durable kind; `inf` if it is unknown."""
-        host = (self._runtime.durable.hosts or {}).get(node)
+        host = self._runtime.durable.hosts.get(node)
         kinds = sorted(host.kinds) if host else []
         versions = self._versions.get(node, ())
         if len(versions) != len(kinds):
@@ -298,7 +297,7 @@ class HostDirectory:
         if suffix:
             return
         self._remember_versions(node)
-        hosts = dict(self._runtime.durable.hosts or {})
+        hosts = dict(self._runtime.durable.hosts)
         if type(value) is list and {*map(type, value)} == {str}:
             hosts[node] = DurableKinds(frozenset(value[1 : MAX_KINDS + 1]), value[0])
         else:

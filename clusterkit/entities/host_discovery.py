@@ -134,6 +134,6 @@ class HostDiscovery:
             answer = await self._runtime.call(
                 node, ENTITIES, "holders", (), {}, ROUND_TIMEOUT
             )
-        except NoSuchActor:  # it hosts nothing, or runs a release without entities
+        except NoSuchActor:  # it hosts nothing
             return []
         return [n for n in answer if type(n) is str] if type(answer) is list else []

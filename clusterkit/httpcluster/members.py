@@ -236,7 +236,7 @@ class HttpMembers:
             return None
 
     def _read_interval(self, name: str) -> float:
-        """Return a member's interval; 0 if it is not valid, or the member runs 0.1.0."""
+        """Return a member's interval; 0 if it is not valid."""
         place = self._published(name, PLACE)
         interval = place.get("interval") if isinstance(place, dict) else None
         if isinstance(interval, float) and 0 < interval <= MAX_INTERVAL:

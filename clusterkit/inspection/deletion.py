@@ -5,12 +5,12 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from clusterkit.actors.turn import WAKE, current_turn
-from clusterkit.errors import ConfigError, NoSuchHandler, Rejected
+from clusterkit.errors import ConfigError
 from clusterkit.inspection.ending import stop
 from clusterkit.inspection.exclusion import renew_feeds, start_blocked, wait_for_entity
 from clusterkit.inspection.known_kind import require_known_kind
 from clusterkit.inspection.search import name_of
-from clusterkit.inspection.sender import EarlierRelease, ask
+from clusterkit.inspection.sender import ask
 from clusterkit.names import check_timeout, entity_name
 from clusterkit.store.erasure import Erasure
 from clusterkit.wire import messages as m
@@ -37,12 +37,6 @@ async def erase(
             )
     try:
         return bool((await ask(runtime, "delete", name, timeout=seconds))["existed"])
-    except Rejected as error:
-        if not (isinstance(error, EarlierRelease) or "only a tool may" in str(error)):
-            raise
-        # As a `Rejected` it would reach browsers.
-        text = "its host has a release that does not let this caller erase; upgrade it"
-        raise NoSuchHandler(text, to=name, event="erase") from error
     finally:
         # The watches hear of the erasure only after this answer.
         if runtime.watcher is not None:

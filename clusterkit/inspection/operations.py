@@ -29,8 +29,7 @@ class Operation(NamedTuple):
             unknown.
         needs_owner: Whether a request for an entity goes to the host where it runs, or else
             to its owner. Otherwise any host of the kind takes it.
-        feature: What an error calls the operation if a node's release lacks it. It is
-            empty if only clusterkit 0.1.0 does.
+        feature: What an error calls the operation if the previous release lacks it.
     """
 
     code: str
@@ -54,7 +53,7 @@ OPERATIONS: Final = {
     "list_keys": Operation("inspection.search_operations:list_keys", "kind"),
     "failed_posts": Operation("inspection.failed_posts:failed_posts", "kind"),
     **{
-        name: Operation(f"inspection.backlog:{name}", "kind", feature="such list")
+        name: Operation(f"inspection.backlog:{name}", "kind")
         for name in ("waiting_posts", "stored_tasks", "overdue_reminders")
     },
     "live_tasks": Operation(
@@ -68,12 +67,8 @@ OPERATIONS: Final = {
         "inspection.stored_state:edit_stored", "entity", changes=True
     ),
     "find": Operation("inspection.search_operations:find", "kind", is_for_clients=True),
-    # It has its own name, so that the sender passes over a host that knows no bounds.
     "find_range": Operation(
-        "inspection.search_operations:find",
-        "kind",
-        is_for_clients=True,
-        feature="`find` with bounds",
+        "inspection.search_operations:find", "kind", is_for_clients=True
     ),
     **{
         name: Operation(
@@ -87,7 +82,6 @@ OPERATIONS: Final = {
         "entity",
         is_for_clients=True,
         needs_owner=False,
-        feature="logs",
     ),
     **{
         name: Operation(
@@ -102,28 +96,22 @@ OPERATIONS: Final = {
     "read": Operation("inspection.rows:read", "entity"),
     "write": Operation("inspection.rows:write", "entity", changes=True),
     "rewrite": Operation("inspection.rows:rewrite", "entity", changes=True),
-    "page": Operation("inspection.pages:page", "kind"),
-    "outdated": Operation("inspection.pages:outdated", "kind"),
-    # These two have a second name, so that the sender passes over a host without logs.
     "page_with_logs": Operation("inspection.pages:page", "kind"),
     "outdated_with_logs": Operation("inspection.pages:outdated", "kind"),
     "rewrite_entries": Operation(
-        "inspection.logs.pages:rewrite_entries", "kind", changes=True, feature="logs"
+        "inspection.logs.pages:rewrite_entries", "kind", changes=True
     ),
     "take_entries": Operation(
-        "inspection.logs.import_:take_entries", "entity", changes=True, feature="logs"
+        "inspection.logs.import_:take_entries", "entity", changes=True
     ),
     "write_with_logs": Operation(
-        "inspection.logs.import_:write_with_logs",
-        "entity",
-        changes=True,
-        feature="logs",
+        "inspection.logs.import_:write_with_logs", "entity", changes=True
     ),
     "delete": Operation(
         "inspection.deletion:delete", "entity", is_for_clients=True, changes=True
     ),
     "repair_task": Operation(
-        "inspection.tasks.repair:repair_task", "entity", changes=True, feature="steps"
+        "inspection.tasks.repair:repair_task", "entity", changes=True
     ),
     **{
         name: Operation(

@@ -62,9 +62,8 @@ async def find(
         try:
             page = await hosts.read(arguments | {"after": position})
         except NoSuchHandler as error:
-            # The index may have been removed since the last page. With bounds, an earlier
-            # release is the likelier cause.
-            if after and not query.bounds:
+            # The index may have been removed since the last page.
+            if after:
                 raise bad_cursor(after) from error
             raise
         position, retired = page["next"], retired_of(cls, page.get("history"))

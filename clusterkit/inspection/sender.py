@@ -177,11 +177,11 @@ class _Route:
             try:
                 value, failure = await runtime.call(node, NODE, EVENT, values, {}, left)
             except NoSuchHandler as error:
-                lack = f"clusterkit 0.1.0, which has no `{self._action}`"
-                if (known := OPERATIONS.get(self._operation)) and known.feature:
-                    lack = f"an earlier release of clusterkit, which has no {known.feature}"
+                known = OPERATIONS.get(self._operation)
+                lack = (known and known.feature) or f"`{self._action}`"
                 raise EarlierRelease(
-                    f"{named} runs {lack} for {self._name.removesuffix('/')}; upgrade it"
+                    f"{named} runs an earlier release of clusterkit, which has no {lack} "
+                    f"for {self._name.removesuffix('/')}; upgrade it"
                 ) from error
             except NoSuchActor as error:  # it has no `_node`
                 raise NodeDown(

@@ -206,7 +206,7 @@ class ClientServer(GenServer):
         kinds = {host.node.id: [*host.kinds] for host in runtime.router.placement.hosts}
         durable = {
             name: [sorted(host.kinds), host.store]
-            for name, host in (runtime.durable.hosts or {}).items()
+            for name, host in runtime.durable.hosts.items()
         }
         table = [name, ring.rfactor, ring.pfactor, rows, kinds, durable]
         return [*table, True]  # this node takes join notices

@@ -189,7 +189,7 @@ class Search(FindAll):
             StoreError: A row lacks a field of the query; run `entity rewrite`.
             NewerState: A row has a higher version than `cls`.
             DecodeError: `cls` cannot read a row.
-            NoSuchHandler: No host has a release with this index, or with bounds.
+            NoSuchHandler: No host has a release with this index.
             NodeDown: No host was reached in time.
             StoreDown: The store did not answer, or the index is still being built.
             CallTimeout: No host answered in time.
@@ -233,7 +233,6 @@ class Search(FindAll):
             ConfigError: The kind is not stored, or an argument is invalid.
             BadCursor: `after` is not from a page of this kind and prefix.
             Rejected: Middleware refuses the kind, or a key of the page.
-            NoSuchHandler: All hosts run clusterkit 0.1.0.
             NodeDown: No host was reached in time.
             StoreDown: The store did not answer.
             CallTimeout: No host answered in time.
@@ -274,7 +273,6 @@ class Search(FindAll):
         Raises:
             ConfigError: An argument is invalid, or a turn of this very entity calls it.
             Rejected: Middleware refuses it.
-            NoSuchHandler: The host's release does not take it from this caller; upgrade it.
             NodeDown: No host was reached in time, or the host was lost.
             StoreDown: The store did not answer.
             CallTimeout: The entity did not end, or the host did not answer in time.

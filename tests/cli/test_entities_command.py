@@ -85,7 +85,7 @@ async def test_mistakes_are_errors_without_a_wait(at_foo, foo, bar):
             await foo.call("_node@bar", *query)
 
 
-async def test_stopped_and_older_nodes_are_named(
+async def test_stopped_and_failing_nodes_are_named(
     at_foo, foo, bar, start_node, monkeypatch
 ):
     monkeypatch.setattr(assembly, "answer_entity_queries", lambda *_: None)
@@ -93,7 +93,7 @@ async def test_stopped_and_older_nodes_are_named(
         await foo.meet(old.address)
         data = (await at_foo("entities")).data
         assert len(data["kinds"]) == 1
-        assert "earlier release" in data["unanswered"][0]["error"]
+        assert "entities" in data["unanswered"][0]["error"]
     await until(lambda: foo.members.state("old") in ("left", "dead"))
     shown = await at_foo("entities", terminal=True)
     assert shown.status == 0

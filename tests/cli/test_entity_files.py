@@ -13,7 +13,6 @@ from clusterkit.cli.entity.document import Edit, read_edit
 from clusterkit.cli.entity.row_lines import has_big_integer
 from clusterkit.errors import ConfigError
 from clusterkit.inspection.field_changes import field_changes
-from clusterkit.inspection.logs import import_ as log_import
 from clusterkit.wire.codec import Codec
 from clusterkit.wire.state.row import StateCodec
 
@@ -149,16 +148,6 @@ async def test_an_import_names_unknown_and_reset_fields(import_, export, home):
     assert "shopper/b: log bought: it has an integer" in (await export(home / "x")).err
     again = await import_((home / "x").read_bytes())
     assert (again.data["unchanged"], again.err) == (2, "")
-
-
-async def test_a_host_that_knows_no_notes_takes_a_key_with_logs(import_, monkeypatch):
-    async def earlier(request, data, logs, overwrite):
-        return await write(request, data, logs, overwrite)
-
-    write = log_import.write_with_logs
-    monkeypatch.setattr(log_import, "write_with_logs", earlier)
-    ran = await import_(lines(STATE | {"town": "Kiel"}, TEA, key="b"))
-    assert (ran.status, ran.data["created"], ran.err) == (0, 1, "")
 
 
 async def test_an_edit_resets_no_field(at_foo, foo, home):

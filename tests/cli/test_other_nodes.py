@@ -115,21 +115,6 @@ async def test_an_unknown_node_has_no_actors(at_foo):
     assert "nobody" in ran.err
 
 
-async def test_another_node_of_an_earlier_release_is_named(
-    at_foo, foo, start_node, monkeypatch
-):
-    earlier = assembly.node_actor
-    monkeypatch.setattr(
-        assembly, "node_actor", lambda cookies, codec, _: earlier(cookies, codec, {})
-    )
-    async with start_node("old") as old:
-        await foo.meet(old.address)
-        ran = await at_foo("actors", "old")
-    assert (ran.status, ran.code) == (1, "earlier_release")
-    assert "old runs an earlier release" in ran.err
-    assert "connect to old itself and type `actors`" in ran.err
-
-
 async def test_a_connected_node_of_an_earlier_release_is_named(
     cli, start_node, monkeypatch
 ):
@@ -140,7 +125,6 @@ async def test_a_connected_node_of_an_earlier_release_is_named(
         ran = await at_old("actors", "bar")
     assert (ran.status, ran.code) == (1, "badarg")
     assert "old runs another release of clusterkit" in ran.err
-    assert "connect to bar itself and type `actors`" in ran.err
 
 
 async def test_a_member_is_removed_without_its_address(at_foo, foo, bar):

@@ -69,7 +69,7 @@ async def test_an_actor_of_another_node_as_text_and_as_json(show, monkeypatch):
     assert "may not use payments" in (await show("payments@bar")).err
     assert "no actor 'shop' runs on foo" in (await show("shop")).err
     monkeypatch.delitem(operations.OPERATIONS, "show")
-    assert "bar runs clusterkit 0.1.0" in (await show("shop@bar")).err
+    assert "bar runs an earlier release" in (await show("shop@bar")).err
 
 
 def test_the_prompt_completes_actors_and_kinds():

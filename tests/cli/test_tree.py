@@ -79,8 +79,6 @@ async def test_the_oldest_tasks_of_another_node_stand_below_their_actors(
         await bar.call("site/b", "fetch_all", ["/newer"])
         rows = {row["name"]: row for row in (await at_foo("tree", "bar")).data}
         shown = (await at_foo("tree", "bar", terminal=True)).out
-        del bar._runtime.local("_node").server._clusterkit_handlers["tasks"]
-        earlier = (await at_foo("tree", "bar")).data
     [task] = rows["site/a"]["tasks"]
     assert task | {"age": 0} == {
         "name": "fetch",
@@ -95,7 +93,6 @@ async def test_the_oldest_tasks_of_another_node_stand_below_their_actors(
     assert re.search(
         r"\n  fetch\[/\\x1b\[2J\] +task .*\nsite/\* .*\n  2 more +task", shown
     )
-    assert [row["name"] for row in earlier] == ["command", "poller"]
 
 
 async def test_an_unknown_node_is_reported_as_for_actors(at_foo):

@@ -14,7 +14,6 @@ from pydantic import BaseModel, Field
 from clusterkit import DurableEntity, GenServer, call, cast, register
 from clusterkit.actors.typecheck.from_json import built_arguments
 from clusterkit.errors import BadArguments
-from clusterkit.node import assembly
 
 
 class Tier(Enum):
@@ -128,13 +127,3 @@ async def test_the_handler_gets_the_instance_or_does_not_run(at_foo, foo, start_
         ran = await at_foo("call", "hall@bar", "block", '{"rows":2}')
         assert "connect to bar itself" in ran.err
         assert not any(a.restarts for a in bar.statistics().actors)
-
-
-async def test_a_node_of_an_earlier_release_gets_the_json(
-    at_foo, foo, start_node, monkeypatch
-):
-    monkeypatch.setattr(assembly, "answer_build_arguments", lambda *_: None)
-    async with start_node("bar", actors={"hall": Hall}) as bar:
-        await foo.meet(bar.address)
-        ran = await at_foo("call", "hall@bar", "seat", '{"capacity":5}')
-    assert "seating is Seating, not dict" in ran.err

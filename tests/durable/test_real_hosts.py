@@ -14,7 +14,6 @@ import trio
 from trio.to_thread import run_sync
 
 from clusterkit.errors import ClusterError
-from tests.durable.bank import MIX
 from tests.durable.hosts import Hosts, busy_bank, until_hosted_by
 from tests.store.pgbouncer import PgBouncer
 from tests.store.postgres import PORT, replicated
@@ -193,19 +192,18 @@ class Buyer:
 
 
 async def test_hosts_of_an_earlier_release_share_the_database_and_hand_over_their_kind(
-    tmp_path, postgres, database, release
+    tmp_path, postgres, database, release_without_sagas
 ):
     (tmp_path / "by_hand.py").write_text(BY_HAND)
     (tmp_path / "durable.py").write_text(DURABLE)
     query = partial(postgres.execute, database=database)
     with Hosts(tmp_path, postgres.url(database)) as hosts:
-        start_old = partial(hosts.start, "old", "cart=by_hand:Cart", package=release)
+        start_old = partial(
+            hosts.start, "old", "cart=by_hand:Cart", package=release_without_sagas
+        )
         await hosts.start("one", "app:First")
         await start_old()
-        mix = MIX | {
-            "browse": 0
-        }  # the old host cannot pass on a client's read of a log
-        async with hosts.client() as client, busy_bank(client, query, mix) as tellers:
+        async with hosts.client() as client, busy_bank(client, query) as tellers:
             buyer = Buyer(client)
             async with trio.open_nursery() as nursery:
                 buying = await nursery.start(buyer.buy)

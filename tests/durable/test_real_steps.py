@@ -25,27 +25,6 @@ PROBES = [str(number) for number in range(40)]
 ROWS = """select key from ck_task union all select key from ck_reminder
 union all select key from ck_answer where id like 's%'"""
 
-OLD = f"""
-from dataclasses import dataclass, field
-from clusterkit import DurableEntity, call, task
-
-@dataclass
-class Facts:
-    is_approved: bool = False
-    updates: list[str] = field(default_factory=list)
-    outcomes: list[str] = field(default_factory=list)
-
-class Order(DurableEntity[Facts], kind="order"):
-    @call
-    def count_updates(self):
-        return len(self.state.updates)
-
-    @task(durable=True)
-    async def checkout(self, run):
-        with open("{JOURNAL}", "a") as file:
-            file.write(f"began {{self.key}} charge again\\n")
-"""
-
 
 class Shop:
     """The hosts, the orders that are placed with them, and the audit of their journal."""
@@ -159,24 +138,3 @@ async def test_each_saga_ends_and_repeats_no_stored_step(tmp_path, postgres):
         for host in CLASSES:
             await shop.replace(host, signal.SIGTERM)
         await shop.release("deploy", waiting + keys)
-
-
-@pytest.mark.long
-async def test_a_release_without_steps_leaves_the_sagas_alone(
-    tmp_path, postgres, release_without_logs
-):
-    (tmp_path / "old.py").write_text(OLD)
-    async with open_shop(tmp_path, postgres, ["one"]) as shop:
-        await shop.hosts.start("old", "old:Order", package=release_without_logs)
-        await shop.is_hosted_by("one", "old")
-        keys = await shop.place("rollback", STILL, ["one"])
-        await shop.hosts.end("one")
-        await shop.is_hosted_by("old")
-        for key in keys:
-            assert await shop.client.call(f"order/{key}", "count_updates") == 1
-        await until(lambda: "task_unknown" in (tmp_path / "old.log").read_text(), 120)
-        await shop.hosts.start("one", CLASSES["one"])
-        await shop.is_hosted_by("one", "old")
-        await shop.hosts.end("old")
-        await shop.is_hosted_by("one")
-        await shop.release("rollback", keys)

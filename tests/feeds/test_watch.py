@@ -21,7 +21,6 @@ from clusterkit.errors import (
     RemoteFault,
 )
 from clusterkit.metrics import Metrics
-from clusterkit.names import FEEDS
 from clusterkit.testing import simulated
 from tests.metrics.samples import total
 
@@ -280,16 +279,6 @@ async def test_an_opening_gives_up_on_an_entity_that_keeps_moving(sim, monkeypat
     with pytest.raises(NodeDown, match="still moving"):
         await a.entity(Board, "k").subscribe(Board.counts).__aenter__()
     assert len(tries) < 50
-
-
-@once
-async def test_a_host_without_feeds_is_named(sim):
-    a = await sim.start("a", **HOST)
-    await a._runtime.stop(FEEDS)
-    async with client_of(sim, a) as client:
-        for ref in client.ref(Wall, "wall"), client.entity(Board, "k").within(1):
-            with pytest.raises(NoSuchActor, match=r"a runs clusterkit 0\.1\.0"):
-                await ref.subscribe(Wall.counts).__aenter__()
 
 
 @once

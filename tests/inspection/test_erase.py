@@ -3,9 +3,8 @@
 import pytest
 
 from clusterkit import DurableEntity, Middleware, Rejected, blocking, call
-from clusterkit.errors import ConfigError, NodeDown, NoSuchHandler
+from clusterkit.errors import ConfigError, NodeDown
 from clusterkit.inspection import deletion
-from clusterkit.inspection.operations import OPERATIONS
 from clusterkit.testing import simulated
 from tests.sim.test_clients import client_of
 
@@ -91,18 +90,6 @@ async def test_a_lost_answer_is_not_repeated(sim, monkeypatch):
     with pytest.raises((NodeDown, TimeoutError)):
         await web.erase(Till, "ann")
     assert erased == ["till/ann"]
-
-
-@once
-async def test_a_host_that_takes_it_only_from_tools_asks_for_an_upgrade(
-    sim, monkeypatch
-):
-    earlier = OPERATIONS["delete"]._replace(is_for_clients=False)
-    monkeypatch.setitem(OPERATIONS, "delete", earlier)
-    await start(sim)
-    async with client_of(sim, ["web"], "shop") as client:
-        with pytest.raises(NoSuchHandler, match="upgrade"):
-            await client.erase(Till, "ann")
 
 
 @once

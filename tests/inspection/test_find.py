@@ -338,9 +338,9 @@ async def test_a_host_of_an_earlier_release_is_passed_over(sim, monkeypatch):
         await place(old := await host(sim, "old"), 1)
     async with client_of(sim, old) as client:
         for request in client.find(Order, OPEN), client.keys(Order):
-            with pytest.raises(NoSuchHandler, match=r"old runs clusterkit 0\.1\.0"):
+            with pytest.raises(NoSuchHandler, match=r"old runs an earlier release"):
                 await request
-        with pytest.raises(NoSuchHandler, match="the connected node runs clusterkit"):
+        with pytest.raises(NoSuchHandler, match="the connected node runs an earlier"):
             await client.keys("without-hosts")
         await host(sim, "new")
         assert keys_of(await client.find(Order, OPEN)) == ["o0"]

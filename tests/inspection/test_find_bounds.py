@@ -9,7 +9,8 @@ import pytest
 import trio
 
 from clusterkit import DurableEntity, Middleware, aio, blocking, call
-from clusterkit.errors import BadArguments, ConfigError, NodeDown, NoSuchHandler
+from clusterkit.errors import BadArguments, ConfigError, NodeDown
+from clusterkit.inspection.operations import OPERATIONS
 from clusterkit.inspection.receiver import Receiver
 from clusterkit.inspection.sender import ask
 from tests.aio.running import HERE, on_asyncio
@@ -131,24 +132,6 @@ async def test_wrong_bounds_are_explained(sim):
 
 
 @few_seeds
-async def test_a_host_without_bounds_is_passed_over(sim, monkeypatch):
-    take = Receiver._take
-
-    async def earlier(self, operation, *rest):
-        if operation == "find_range" and self._runtime.name == "a":
-            operation = "unknown"
-        return await take(self, operation, *rest)
-
-    monkeypatch.setattr(Receiver, "_take", earlier)
-    await place(node := await host(sim), 2)
-    with pytest.raises(NoSuchHandler, match=r"a runs an earlier .* `find` with bounds"):
-        await node.find(Order, OPEN, order="placed", below=minute(1))
-    await host(sim, "b")
-    page = await node.find(Order, OPEN, order="placed", below=minute(1))
-    assert keys_of(page) == ["o0"]
-
-
-@few_seeds
 async def test_a_client_waits_for_a_host_although_its_contact_is_older(
     sim, monkeypatch
 ):
@@ -163,6 +146,8 @@ async def test_a_client_waits_for_a_host_although_its_contact_is_older(
         await sim.start("a", entities=[Order], store="db", seeds=[contact.address])
 
     monkeypatch.setattr(Receiver, "_take", earlier)
+    newer = OPERATIONS["find_range"]._replace(feature="bounds")
+    monkeypatch.setitem(OPERATIONS, "find_range", newer)
     contact = await sim.start("old")
     async with client_of(sim, contact) as client, trio.open_nursery() as nursery:
         with pytest.raises(NodeDown, match="order cannot be reached"):

@@ -122,7 +122,7 @@ async def test_a_kind_is_asked_at_a_host_that_knows_the_request(sim):
     del a._runtime.registry.get("_node").server._clusterkit_handlers[operations.EVENT]
     for _ in range(5):
         assert await request(web, "admit", "payments/") == {}
-    with pytest.raises(EarlierRelease, match=r"a runs clusterkit 0\.1\.0.*no `read`"):
+    with pytest.raises(EarlierRelease, match=r"a runs an earlier release.*no `read`"):
         await request(web, "read", f"payments/{key_at(web, 'a')}")
 
 

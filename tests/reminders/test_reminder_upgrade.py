@@ -1,12 +1,11 @@
-"""Reminders beside a real host of the last release without cron lines.
+"""Reminders in a store that the last release without cron lines has changed.
 
-As a program, this file is that host.
+As a program, this file is its host.
 """
 
 import os
 import sys
 from datetime import UTC, datetime
-from functools import partial
 
 import pytest
 import trio
@@ -61,12 +60,9 @@ async def rings(node, name):
 
 
 @pytest.mark.long
-async def test_an_old_host_keeps_cancels_and_replaces_cron_reminders(
-    store_url, release, monkeypatch, caplog
+async def test_cron_reminders_stay_as_an_old_host_has_left_them(
+    store_url, release, monkeypatch
 ):
-    from tests.reminders.alarms import logged
-    from tests.waiting import until
-
     monkeypatch.setattr("clusterkit.entities.reminders.schedule.LEASE", 1.0)
     async with host("first", store_url, Unready) as node:
         for name in ("kept", "cancelled", "replaced"):
@@ -75,39 +71,20 @@ async def test_an_old_host_keeps_cancels_and_replaces_cron_reminders(
         await rings(node, "chain is set")
         await node.call("bell/k", "set", "counted", after=1, every=5000)
 
-    # It hosts nothing, so the old host owns all keys.
-    web = create_cluster("web", port=0, cookie="test", store=store_url)
-    async with web as node, trio.open_nursery() as nursery:
-        command = [sys.executable, __file__, store_url, node.address]
-        env = os.environ | {"PYTHONPATH": str(release)}
-        old = await nursery.start(partial(trio.run_process, command, env=env))
-        assert [await rings(node, f"k {n}") for n in ("chain", "counted")] == [
-            "old"
-        ] * 2
-        bell = node.ref(Bell, "bell", key="k").within(30)
-        assert await bell.call(Bell.names) == [
-            "cancelled",
-            "counted",
-            "kept",
-            "replaced",
-        ]
-        await bell.call(Bell.cancel, "cancelled")
-        await bell.call(Bell.set, "replaced", after=5000)
-
-        # This host claims the reminder, while the old one still owns the key.
-        async with host("new", store_url, seeds=[node.address]) as new:
-            await until(lambda: logged(caplog, "reminder_waits"))
-            assert new.owner("k", kind="bell").id == "old"
-            assert await node.store.table("rung").get("k kept") is None
-            old.terminate()
-            assert await rings(node, "k kept") == "new"
-            assert await bell.call(Bell.names) == ["counted", "kept", "replaced"]
-            assert await node.store.table("rung").count() == 4
+    env = os.environ | {"PYTHONPATH": str(release)}
+    await trio.run_process([sys.executable, __file__, store_url], env=env)
+    async with host("new", store_url) as node:
+        assert await rings(node, "k kept") == "new"
+        assert await node.call("bell/k", "names") == ["counted", "kept", "replaced"]
+        assert await node.store.table("rung").count() == 4
 
 
-async def serve(store, seed):
-    async with host("old", store, seeds=[seed]) as node:
-        await node.serve_forever()
+async def serve(store):
+    async with host("old", store) as node:
+        for name in "chain", "counted":
+            assert await rings(node, f"k {name}") == "old"
+        await node.call("bell/k", "cancel", "cancelled")
+        await node.call("bell/k", "set", "replaced", after=5000)
 
 
 if __name__ == "__main__":

@@ -11,7 +11,6 @@ from clusterkit import DurableEntity, call, feed
 from clusterkit.client.contact import Contact
 from clusterkit.errors import NodeDown
 from clusterkit.events import LinkUp, MemberDown
-from clusterkit.node.client_server import ClientServer
 from tests.feeds.counters import Board, Wall, client_of, read
 from tests.marks import few_seeds
 
@@ -82,12 +81,6 @@ def asked(monkeypatch):
     return found
 
 
-@pytest.fixture
-def earlier_release(monkeypatch):
-    """Let the nodes lack the call that tells about their store."""
-    monkeypatch.delitem(ClientServer._clusterkit_handlers, "lacks_store")
-
-
 @pytest.mark.full_cases
 @pytest.mark.long_cases
 @pytest.mark.parametrize(
@@ -138,18 +131,6 @@ async def test_calls_and_feeds_go_to_the_healthy_side_and_back(
             assert await tally.call(Tally.add) == 4
             assert await last(moving, 5) == 4
             assert client.connected_to == contact
-
-
-@LONG
-@pytest.mark.parametrize("names", ["ab", "abc"])
-@few_seeds
-async def test_it_leaves_a_node_of_an_earlier_release(sim, earlier_release, names):
-    async with cluster(sim, names, names) as (client, _):
-        tally = client.entity(Tally, key_at(client, "b"))
-        cut(sim, "a")
-        await trio.sleep(20)
-        assert await tally.call(Tally.add) == 1
-        assert client.connected_to != "a"
 
 
 @LONG
@@ -259,7 +240,7 @@ async def test_it_looks_again_if_the_better_node_fails_at_once(sim, monkeypatch)
 @pytest.mark.parametrize(("names", "side"), [("abc", "a"), ("abcde", "abc")])
 @few_seeds
 async def test_late_failures_of_the_side_that_it_has_left_do_not_bring_it_back(
-    sim, earlier_release, names, side
+    sim, names, side
 ):
     async def keep_calling(tally):
         while True:

@@ -484,28 +484,6 @@ def test_a_client_may_start_before_the_nodes(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-def test_an_older_node_serves_calls_and_owners(sim_seed):
-    async def main(sim):
-        a, _ = await cluster(sim, "ab")
-        await a._runtime.stop("_clients")  # as in releases before
-        async with client_of(sim, "a") as client:
-            assert client.connected_to == "a"
-            assert await client.call("counter@b", "where") == "b"
-            assert all(client.owner(key) == a.owner(key) for key in KEYS)
-            with pytest.raises(Rejected, match="a runs an earlier release"):
-                client.channels.join("news", print)
-            with pytest.raises(Rejected, match="earlier release"):
-                await client.channels.send("news", 1)
-            with pytest.raises(Rejected, match="earlier release"):
-                async with client.events(StateUpdated):
-                    pass
-            async with listening(client, MemberLeft) as events:
-                await sim.stop("b")
-                await until(lambda: events == [MemberLeft("b")])
-
-    simulate(main, seed=sim_seed)
-
-
 def test_options_are_checked(sim_seed):
     async def main(sim):
         for options in ({"nodes": []}, {"nodes": "a@a:1"}, {"nodes": ["a"]}):
@@ -571,7 +549,7 @@ class Babbler(GenServer):
 
     @stream
     async def members(self, out: Stream):
-        await out.send(["ring", 128, 2, [["a", "a", 7022, 128, "alive"]]])
+        await out.send(["ring", 128, 2, [["a", "a", 7022, 128, "alive"]], {}, {}])
         await trio.sleep(2)
         await out.send({"not": "a table"})
         await trio.sleep_forever()

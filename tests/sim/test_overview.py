@@ -168,7 +168,7 @@ async def test_members_without_a_report_delay_nobody(sim):
         seen = await look(a)
     assert "slow" in seen["b"].problem
     assert seen["b"].report_age > 2
-    assert "earlier release" in seen["c"].problem
+    assert "report" in seen["c"].problem
     assert "invalid: period" in seen["d"].problem
     await until(lambda: a.members.state("b") == "dead", 60)
     dead = (await look(a))["b"]

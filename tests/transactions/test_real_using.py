@@ -54,7 +54,7 @@ async def test_a_host_delivers_the_committed_posts_in_order(
     libraries = {name: it for name, it in LIBRARIES.items() if it.engine == engine}
     (tmp_path / "shop.py").write_text(APP)
     with Hosts(tmp_path, store_url) as hosts:
-        if is_old:  # it polls seldom when idle, so it starts after the posts
+        if is_old:  # it starts after the posts
             async with node_with(store_url, entities=[Basket]) as node:
                 assert await items_of(node, "7", 0) == []
         else:
@@ -66,7 +66,7 @@ async def test_a_host_delivers_the_committed_posts_in_order(
             await run_sync(library.run, post_and_undo(library, url, name, **options))
         await run_sync(library.run, post_many(library, url, **options))
         if is_old:
-            package = request.getfixturevalue("release_without_logs")
+            package = request.getfixturevalue("release_without_sagas")
             await hosts.start("earlier", "shop:Basket", package=package)
         async with hosts.client() as client:
             await until_hosted_by(client, "basket", ["7"], hosts.addresses)

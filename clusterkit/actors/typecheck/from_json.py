@@ -56,7 +56,7 @@ def built_arguments(handler: Handler, args: list[Any], words: Any = None) -> lis
     Args:
         handler: The handler.
         args: The arguments as JSON.
-        words: How each was typed. An earlier release does not send them.
+        words: How each was typed.
 
     Raises:
         BadArguments: One cannot be built. The text says where, and why.

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -17,7 +16,7 @@ from clusterkit.cli.output.help_pages import overview, overview_json, page, page
 from clusterkit.cli.output.printer import OK, result_line
 from clusterkit.cli.parsing.command_table import COMMANDS
 from clusterkit.cli.parsing.parser import look_up, look_up_action
-from clusterkit.errors import BadArguments, ClusterError, NotInRing
+from clusterkit.errors import ClusterError, NotInRing
 from clusterkit.node.commands.spec import Kind, View
 
 if TYPE_CHECKING:
@@ -111,9 +110,7 @@ async def _ask(
     if command.view is View.TASKS:
         return await client.ask_or_reconnect(command, values, timeout)
     if words and any(type(value) is not str for value in values["args"]):
-        # A node of an earlier release refuses `words` before it does anything.
-        with suppress(BadArguments):
-            return await client.ask(command, {**values, "words": [*words]}, timeout)
+        values = {**values, "words": [*words]}
     return await client.ask(command, values, timeout)
 
 
@@ -177,9 +174,6 @@ async def with_addresses(
     command: Command, values: dict[str, Any], client: Client, timeout: float
 ) -> dict[str, Any] | None:
     """Return the values of a command with the addresses of members that the user left out.
-
-    The node knows them. They are added here and not on the node, so that a node of an
-    earlier release gets the same request as from its own command line.
 
     Args:
         command: The command's row of the table.

@@ -83,7 +83,7 @@ async def _check_rows(invocation: Invocation, release: NextRelease) -> None:
         for table in tables:
             async for page in Pages(invocation, progress, table):
                 is_hosted |= page["is_hosted"]
-                if history := page.get("history"):  # 0.2.0 sends none
+                if history := page.get("history"):
                     release.follow(history)
                 with redirect_stdout(sys.stderr):
                     for row in page["rows"]:

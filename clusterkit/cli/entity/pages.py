@@ -7,6 +7,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.config import Config
+from clusterkit.inspection.sender import EarlierRelease
 
 if TYPE_CHECKING:
     from clusterkit.cli.entity.invocation import Invocation
@@ -25,7 +26,7 @@ class Pages:
         self._invocation = invocation
         self._progress = progress
         self._request = {"table": table, "room": Config().max_message}
-        self._is_over = self._has_warned = False
+        self._is_over = False
 
     def __aiter__(self) -> Pages:
         return self
@@ -35,11 +36,8 @@ class Pages:
             raise StopAsyncIteration
         invocation, action = self._invocation, self._invocation.values["action"]
         page: dict[str, Any] = await invocation.ask(action, **self._request)
-        if "logs" not in page and not self._has_warned:
-            self._has_warned = True
-            invocation.output.note(
-                "the host's release has no logs, so any are left out"
-            )
+        if "logs" not in page:  # an export would silently leave them out
+            raise EarlierRelease("the host has a release without logs; upgrade it")
         self._request["after"], self._is_over = page["after"], page["after"] is None
         for key, error in page["failures"]:
             if self._request["table"] == "steps":  # a result need not fit a message
@@ -61,7 +59,7 @@ class EntryPages:
     ) -> None:
         self._invocation = invocation
         self._progress = progress
-        logs = page.get("logs", {})  # 0.2.0 sends none
+        logs = page["logs"]
         self._wanted = deque([key, *log] for key in logs for log in logs[key])
         self._parts: deque[dict[str, Any]] = deque()
 

@@ -32,13 +32,13 @@ def with_values_as_text(data: Mapping[str, Any]) -> dict[str, Any]:
     timers = [{**timer, "message": _json(timer["message"])} for timer in data["timers"]]
     logs = [
         {**log, "entries": [{**e, "value": _json(e["value"])} for e in log["entries"]]}
-        for log in data.get("logs") or ()  # 0.2.0 sends none
+        for log in data["logs"] or ()
     ]
     return {
         **data,
         "state": None if lacks_state else _texts(state),
         "timers": timers,
-        "logs": None if data.get("logs", ()) is None else logs,
+        "logs": None if data["logs"] is None else logs,
     }
 
 
@@ -121,7 +121,7 @@ def _lines(label: str, value: Any, width: int) -> list[str]:
 
 
 def _failed_posts(data: Mapping[str, Any], style: Style) -> Iterator[tuple[str, str]]:
-    posts = data.get("posts", [])  # the report of 0.2.0 lacks this field
+    posts = data["posts"]
     if posts is None:
         yield "failed posts", "the store does not answer"
     elif posts:
@@ -168,7 +168,7 @@ def _sections(data: Mapping[str, Any], style: Style) -> Iterator[tuple[str, str]
 
 
 def _stored_tasks(data: Mapping[str, Any], style: Style) -> Iterator[tuple[str, str]]:
-    if (tasks := data.get("steps", [])) != []:  # 0.2.0 sends none
+    if (tasks := data["steps"]) != []:
         blocks = [_steps(task, task_state(task), style) for task in tasks or ()]
         yield "steps", "\n".join(blocks) or "the store does not answer"
     if blocks := [_outcome(each, style) for each in data.get("outcomes") or ()]:

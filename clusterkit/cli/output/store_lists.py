@@ -50,9 +50,7 @@ def refusals(data: Mapping[str, Any]) -> str:
 def job_list(data: Mapping[str, Any], style: Style) -> str:
     """Return a table of jobs and their errors, or what follows from a change."""
     jobs, unanswered = data["jobs"], ", ".join(data["unanswered"])
-    note = unanswered and (
-        f"{unanswered}: down, silent or on clusterkit 0.1.0, so its jobs are not known"
-    )
+    note = unanswered and (f"{unanswered}: down or silent, so its jobs are not known")
     if data["action"] != "list":
         return page_text(data, _changed(data["action"], jobs[0]), note)
     rows = [

@@ -9,7 +9,7 @@ import trio
 
 from clusterkit.cli.entity.stored_names import PATIENCE, stored_names
 from clusterkit.cli.prompt.completion import NOTHING_KNOWN, Snapshot
-from clusterkit.errors import BadArguments, ClusterError
+from clusterkit.errors import ClusterError
 
 if TYPE_CHECKING:
     from clusterkit.cli.client import Client
@@ -86,23 +86,16 @@ class KnownNames:
         self.snapshot = Snapshot.of(me, nodes, actors, self._elsewhere, self._kinds)
 
     async def _ask_kinds(self, client: Client) -> None:
-        """Query the kinds of entities. A node of an earlier release refuses that."""
+        """Query the kinds of entities."""
         timeout = self._kept.to.timeout
         values = {"handlers": True, "timeout": timeout / 2}
         with suppress(ClusterError):  # they are asked for again
             self._kinds = await client.call("entities", values, timeout)
 
     async def _ask(self, client: Client, name: str) -> None:
-        """Query the actors of another node; it has none to offer if it does not answer.
-
-        A connected node of an earlier release refuses the query at once.
-        """
+        """Query the actors of another node; it has none to offer if it does not answer."""
         rows: list[dict[str, Any]] = []
-        try:
+        with suppress(ClusterError):  # it is asked again in its turn
             rows = await client.call("actors", {"id": name}, self._kept.to.timeout)
-        except BadArguments:
-            return
-        except ClusterError:
-            pass  # it is asked again in its turn
         self._elsewhere.pop(name, None)
         self._elsewhere[name] = rows

@@ -5,8 +5,7 @@ equal, and whether the sender has chosen the receiver as a neighbour. A round wo
 exchange the same facts, so an idle cluster needs no rounds. SWIM spreads its updates in
 this way.
 
-A busy link has few Pings, and an earlier release sends no such fields. Then no recent
-hash is known, and rounds run.
+A busy link has few Pings. Then no recent hash is known, and rounds run.
 """
 
 from __future__ import annotations

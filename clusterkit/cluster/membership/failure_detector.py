@@ -145,7 +145,7 @@ class FailureDetector:
         links = self._runtime.kernel.peers
         return [
             name
-            for name in self._runtime.durable.hosts or ()
+            for name in self._runtime.durable.hosts
             if (link := links.get(name))
             and link.is_port_closed
             and link.reconnects >= 0

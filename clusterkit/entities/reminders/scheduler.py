@@ -357,7 +357,7 @@ class Scheduler:
         owner = runtime.router.owner(entity)
         timeout = min(FIRST_TIMEOUT * 2**claimed.failures, LONGEST_TIMEOUT)
         try:
-            knows_cron = await self._call(entity, name, timeout)
+            await self._call(entity, name, timeout)
         except ClusterError as error:
             has_left = not self._is_host() or runtime.router.owner(entity) != owner
             if has_left and self._is_move(owner, error):
@@ -371,11 +371,6 @@ class Scheduler:
             return partial(postponed, tried, failures, retry_pause(failures, self._rng))
         self._adapt(claimed, has_failed=False)
         self._contention.win(entity)
-        if claimed.cron and not knows_cron:
-            why = "its owner runs clusterkit 0.1.0, without cron reminders; upgrade that host"
-            self._report("reminder_waits", why, entity=entity, reminder=name)
-            # This removes it if that host has cancelled it.
-            return partial(postponed, tried, claimed.failures, LEASE)
         return None
 
     def _is_move(self, owner: str | None, error: ClusterError) -> bool:
@@ -432,9 +427,8 @@ class Scheduler:
             except StoreError as error:
                 self._report("reminders_not_renewed", error)
 
-    def _report(self, event: str, error: Exception | str, **fields: Any) -> None:
-        text = error if isinstance(error, str) else describe(error)
-        fields = {"kind": self._entity_kind, **fields, "error": text}
+    def _report(self, event: str, error: Exception, **fields: Any) -> None:
+        fields = {"kind": self._entity_kind, **fields, "error": describe(error)}
         kind = "scheduler", self._kind
         self._runtime.throttled_log.log(logger, logging.WARNING, event, kind, fields)
 

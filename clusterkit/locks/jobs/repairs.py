@@ -1,7 +1,7 @@
 """What an operator sees of a job, and how a job is run now or reset.
 
 A change is saved under the job's lock, as an attempt is. It only gives `JobProgress` values
-that a runner could have saved, so nodes of 0.1.0 follow it, too.
+that a runner could have saved.
 """
 
 from __future__ import annotations

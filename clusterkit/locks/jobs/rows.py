@@ -1,7 +1,7 @@
 """The rows that the store keeps for a job, each a map of the fields of a class.
 
 A node refuses a map with a field that it does not know. So a new fact gets a row of its
-own, which nodes of 0.1.0 never read.
+own.
 """
 
 from __future__ import annotations

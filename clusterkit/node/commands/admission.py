@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 import trio
 
 from clusterkit.errors import ClusterError, Rejected
-from clusterkit.inspection.sender import EarlierRelease, ask, cause_of
+from clusterkit.inspection.sender import ask, cause_of
 from clusterkit.node.multi_call import gather
 
 if TYPE_CHECKING:
@@ -96,20 +96,14 @@ class Admission(NamedTuple):
         self, kind: str, keys: Collection[str], host: str | None
     ) -> dict[str, str]:
         subject = self.subject
-        try:
-            refused: dict[str, str] = await ask(
-                self.runtime,
-                "admit",
-                f"{kind}/",
-                {"keys": sorted(keys)},
-                requester=self.requester,
-                action=subject if self.action == "list" else f"{self.action}_{subject}",
-                node=host,
-                timeout=self.timeout,
-            )
-        except EarlierRelease as error:
-            raise EarlierRelease(
-                f"the hosts of {kind} run clusterkit 0.1.0, whose "
-                f"middleware cannot be asked about {subject}; upgrade one of them"
-            ) from error
+        refused: dict[str, str] = await ask(
+            self.runtime,
+            "admit",
+            f"{kind}/",
+            {"keys": sorted(keys)},
+            requester=self.requester,
+            action=subject if self.action == "list" else f"{self.action}_{subject}",
+            node=host,
+            timeout=self.timeout,
+        )
         return refused

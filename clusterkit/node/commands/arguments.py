@@ -19,7 +19,6 @@ from clusterkit.errors import (
     CallTimeout,
     NodeDown,
     NoSuchActor,
-    NoSuchHandler,
     RemoteFault,
 )
 from clusterkit.node.commands.entities import owner_of
@@ -54,9 +53,7 @@ def answer_build_arguments(
         handler = getattr(found, "_clusterkit_handlers", {}).get(event)
         return args if handler is None else built_arguments(handler, args, words)
 
-    # Two names, so that a caller can tell a release without `words` from a refusal.
     server.on_call("read_arguments")(build)
-    server.on_call("build_arguments")(build)
 
 
 async def typed_arguments(
@@ -112,8 +109,7 @@ async def _built_in_time(
 async def _built_by(
     runtime: Runtime, node: str, typed: tuple[str, str, list[Any], Any], timeout: float
 ) -> Any:
-    """Return what a node builds. The JSON stays if its release builds nothing."""
-    for name, values in (("read_arguments", typed), ("build_arguments", typed[:3])):
-        with suppress(NoSuchHandler, NoSuchActor):
-            return await runtime.call(node, NODE, name, values, {}, timeout)
+    """Return what a node builds. The JSON stays if that node starts or ends just now."""
+    with suppress(NoSuchActor):
+        return await runtime.call(node, NODE, "read_arguments", typed, {}, timeout)
     return typed[2]

@@ -14,9 +14,7 @@ from clusterkit.errors import (
     LinkError,
     NodeDown,
     NoSuchActor,
-    NoSuchHandler,
 )
-from clusterkit.inspection.sender import EarlierRelease
 from clusterkit.names import OWNER
 from clusterkit.node.commands.other_nodes import TIMEOUT
 from clusterkit.node.commands.table import MAX_KEYS
@@ -56,14 +54,7 @@ async def list_entities(
     async def ask(node: str) -> Any:
         if node in runtime.absent and node != runtime.name:
             raise NodeDown("it is dead or stopped", "not sent")
-        try:
-            return await runtime.call(
-                node, NODE, "entities", (kind, limit), {}, timeout
-            )
-        except NoSuchHandler as error:
-            raise EarlierRelease(
-                "it runs an earlier release, without entities"
-            ) from error
+        return await runtime.call(node, NODE, "entities", (kind, limit), {}, timeout)
 
     kinds: list[dict[str, Any]] = []
     keys: list[dict[str, Any]] = []

@@ -6,12 +6,9 @@ nothing in between, and the work ends when the tool does.
 
 from __future__ import annotations
 
-from contextlib import suppress
-from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.errors import (
-    BadArguments,
     CallError,
     CallTimeout,
     ConfigError,
@@ -51,13 +48,6 @@ class _Asker:
         name = f"{self._kind}/"
         return await ask(self._runtime, operation, name, arguments, **self._terms)
 
-    async def newest(self, operation: str, **arguments: Any) -> Any:
-        """Ask a host that knows logs, if there is one. Others would leave them out."""
-        try:
-            return await self.kind(f"{operation}_with_logs", **arguments)
-        except EarlierRelease:
-            return await self.kind(operation, **arguments)
-
     async def key(self, operation: str, key: str, **arguments: Any) -> Any:
         name = entity_name(self._kind, key)
         return await ask(self._runtime, operation, name, arguments, **self._terms)
@@ -71,7 +61,9 @@ async def read_page(
     if type(values.get("room")) is int:
         room = min(room, values["room"])
     asker, table = _Asker(runtime, requester, values), values.get("table")
-    return await asker.newest("page", table=table, after=values.get("after"), room=room)
+    return await asker.kind(
+        "page_with_logs", table=table, after=values.get("after"), room=room
+    )
 
 
 async def import_batch(
@@ -103,11 +95,9 @@ async def import_batch(
 
     async def write(key: str) -> str:
         if key in logs:
-            commit = partial(ask_with_logs, "write_with_logs", key, data=rows[key])
-            # A host of an earlier release refuses `notes` before it does anything.
-            with suppress(BadArguments):
-                return str(await commit(notes=True))
-            return str(await commit())
+            return str(
+                await ask_with_logs("write_with_logs", key, data=rows[key], notes=True)
+            )
         try:
             written = await asker.key("write", key, data=rows[key], revision=revision)
         except Stale:
@@ -130,7 +120,7 @@ async def rewrite_batch(
     if values.get("table") == "entries":
         return await asker.kind("rewrite_entries", wanted=values.get("after"))
     if not isinstance(keys, list):
-        return await asker.newest("outdated", after=values.get("after"))
+        return await asker.kind("outdated_with_logs", after=values.get("after"))
 
     async def rewrite(key: str) -> str:
         return "rewritten" if await asker.key("rewrite", key) else "current"

@@ -231,7 +231,7 @@ JOBS: Final = Command(
     "as they are after a change; `state` is `waiting`, `due`, `running`, `retrying`, "
     "`done`, `given_up` or `unreadable`; `due` belongs to the latest run; `holder` is "
     "the node that runs the job, and `nodes` are the members that have it; `unanswered` "
-    f"are the members that are down, silent or on clusterkit 0.1.0; {_AFTER}",
+    f"are the members that are down or silent; {_AFTER}",
     example=("jobs run nightly-mail", "nightly-mail is due now; it runs on bar or foo"),
     arguments=(_action("run", "reset"), replace(_JOB, times="perhaps")),
     actions={

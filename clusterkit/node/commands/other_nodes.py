@@ -5,8 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.cluster.reserved_names import NODE
-from clusterkit.errors import CallError, LinkError, NodeDown, NoSuchHandler
-from clusterkit.inspection.sender import EarlierRelease
+from clusterkit.errors import CallError, LinkError, NodeDown
 from clusterkit.node.multi_call import gather
 from clusterkit.runtime.faults import from_fault
 
@@ -47,16 +46,9 @@ async def ask_node(runtime: Runtime, node: str, event: str) -> Any:
         event: The query; see `node_actor`.
 
     Raises:
-        EarlierRelease: The node runs a release without this query.
         ClusterError: The node is unknown, or did not answer.
     """
-    try:
-        return await runtime.call(node, NODE, event, (), {}, TIMEOUT)
-    except NoSuchHandler as error:
-        raise EarlierRelease(
-            f"{node} runs an earlier release of clusterkit, which does not tell other "
-            f"nodes its {event}; connect to {node} itself and type `{event}`"
-        ) from error
+    return await runtime.call(node, NODE, event, (), {}, TIMEOUT)
 
 
 async def expect_cast(
@@ -64,8 +56,8 @@ async def expect_cast(
 ) -> None:
     """Check that an actor takes a cast, before it is sent.
 
-    Nothing is checked if the actor's node cannot be reached now, or runs an earlier
-    release: such a cast is sent as programs send it.
+    Nothing is checked if the actor's node cannot be reached now: such a cast is sent
+    as programs send it.
 
     Raises:
         NoSuchActor, NoSuchHandler, BadArguments: Nothing takes the cast.

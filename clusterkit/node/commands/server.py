@@ -20,7 +20,7 @@ from clusterkit.errors import NotInRing, RingError
 from clusterkit.inspection.operations import EVENT
 from clusterkit.inspection.request import Forbidden
 from clusterkit.inspection.requester import USER, Requester
-from clusterkit.inspection.sender import EarlierRelease, ask
+from clusterkit.inspection.sender import ask
 from clusterkit.names import NodeInfo, split_target
 from clusterkit.node.commands.arguments import typed_arguments
 from clusterkit.node.commands.bench import SECONDS, Benches, other_member
@@ -261,10 +261,7 @@ class CommandServer(CommandDispatcher):
     async def _tasks_of(self, id: str | None) -> list[dict[str, Any]]:
         if self._is_me(id):
             return task_rows(self._runtime.registry)
-        try:
-            rows: list[dict[str, Any]] = await self._ask(id, "tasks")
-        except EarlierRelease:  # which has no tasks
-            return []
+        rows: list[dict[str, Any]] = await self._ask(id, "tasks")
         return rows
 
     @command

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 import trio
 
 from clusterkit.cluster.reserved_names import NODE
-from clusterkit.errors import CallTimeout, ClusterError, NoSuchHandler
+from clusterkit.errors import CallTimeout, ClusterError
 from clusterkit.node.overview.serialization import from_plain
 from clusterkit.node.overview.snapshot import NodeReport
 from clusterkit.runtime.faults import text_of
@@ -103,8 +103,6 @@ class Collector:
             found = await self._runtime.call(
                 name, NODE, "report", (rows, interval), {}, TIMEOUT
             )
-        except NoSuchHandler:
-            self._fail(name, "it runs an earlier release, which does not report")
         except CallTimeout:
             self._fail(name, f"it did not answer within {TIMEOUT:g} s")
         except ClusterError as error:

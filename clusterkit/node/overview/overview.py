@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 import trio
 
 from clusterkit.cluster.reserved_names import NODE
-from clusterkit.errors import ConfigError, NodeDown, NoSuchHandler, NotInRing
+from clusterkit.errors import ConfigError, NodeDown, NotInRing
 from clusterkit.node.overview.actions import ACTIONS, act_here, log_action
 from clusterkit.node.overview.collector import MAX_TEXT, TIMEOUT, Collector
 from clusterkit.node.overview.keepalive import Keepalive
@@ -133,7 +133,7 @@ class Overview:
         self._count += 1
         durable = self._runtime.durable
         counted = {name for name, (r, _) in collector.reports.items() if r.kinds}
-        uncounted = {*others}.intersection(durable.hosts or ()) - counted
+        uncounted = {*others}.intersection(durable.hosts) - counted
         self.latest = Snapshot(
             node=node.name,
             ring=node.gossip.name,
@@ -200,9 +200,4 @@ class Overview:
             raise NotInRing(f"{node!r:.100} is not a member of the ring")
 
     async def _ask(self, node: str, query: str, *args: object) -> Any:
-        try:
-            return await self._runtime.call(node, NODE, query, args, {}, ANSWER_TIMEOUT)
-        except NoSuchHandler as error:
-            raise NoSuchHandler(
-                f"{node} runs an earlier release of clusterkit, which cannot do this; update it"
-            ) from error
+        return await self._runtime.call(node, NODE, query, args, {}, ANSWER_TIMEOUT)

@@ -301,7 +301,7 @@ class Snapshot:
         members: All members, by name.
         durable_kinds: The durable kinds, also those whose last host is gone.
         uncounted_hosts: Their hosts that run, but report no figures for them. Such a host
-            does not answer, or runs an earlier release.
+            does not answer.
     """
 
     node: str

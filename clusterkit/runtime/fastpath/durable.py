@@ -48,7 +48,7 @@ class DurableSender:
         """Return whether this node owns an entity, and runs its kind as a durable one."""
         runtime = self._runtime
         router, name = runtime.router, runtime.name
-        host = (runtime.durable.hosts or {}).get(name)
+        host = runtime.durable.hosts.get(name)
         return (
             host is not None
             and router.owner(actor) == name

@@ -83,7 +83,7 @@ class Backpressure:
     def __init__(self, runtime: Runtime) -> None:
         self._runtime = runtime
         # Two windows arrive before a Choke takes effect, at worst. A peer sends its outbox
-        # too if it shuts down or runs 0.1.0. Its limits are not known here.
+        # too if it shuts down. Its limits are not known here.
         configs = runtime.config, Config()
         self._casts = max(c.outbox_messages + 2 * c.window_records for c in configs)
         self._bytes = max(

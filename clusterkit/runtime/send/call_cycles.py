@@ -5,7 +5,6 @@ node of the called actor which calls hold that one up, then the nodes of those, 
 That is a wait-for graph, built on demand. It only explains the `CallTimeout`, and
 ends no call sooner: a call in the cycle may have a shorter timeout, and so break it.
 
-A node of 0.1.0 refuses the question, as any call without a handler.
 """
 
 from __future__ import annotations

@@ -38,8 +38,7 @@ class DurableCalls:
     """Knows the durable kinds, and numbers the calls to them.
 
     Attributes:
-        hosts: The hosts of durable kinds, by name. None on a client whose connected node
-            runs 0.1.0, which does not pass them on.
+        hosts: The hosts of durable kinds, by name.
         kinds: The kinds that are durable on some host, or were so on their last one.
         wall_clock: Returns the seconds since 1970.
         store: On a host of durable kinds, the id of its store.
@@ -50,7 +49,7 @@ class DurableCalls:
     post_in_turn: PostInTurn
 
     def __init__(self, runtime: Runtime) -> None:
-        self.hosts: Mapping[str, DurableKinds] | None = {}
+        self.hosts: Mapping[str, DurableKinds] = {}
         self.kinds: frozenset[str] = frozenset()
         self.wall_clock: Callable[[], float] = time.time
         self.store = ""
@@ -66,15 +65,13 @@ class DurableCalls:
 
     # Kinds. Any thread may read them.
 
-    def learn(self, hosts: Mapping[str, DurableKinds] | None) -> None:
+    def learn(self, hosts: Mapping[str, DurableKinds]) -> None:
         """Take over what the hosts announce now."""
         self.hosts = hosts
         self.refresh()
 
     def refresh(self) -> None:
         """Update `kinds`, since the hosts have changed."""
-        if self.hosts is None:
-            return
         announced = frozenset().union(*(host.kinds for host in self.hosts.values()))
         self._seen |= announced
         hosted = self._runtime.router.placement.kinds
@@ -86,8 +83,6 @@ class DurableCalls:
 
     def is_plain_at(self, node: str, kind: str) -> bool:
         """Return whether a host is known to run a kind as a plain `Entity`."""
-        if self.hosts is None:
-            return False
         if node in self.hosts:
             return kind not in self.hosts[node].kinds
         hosts = self._runtime.router.placement.kinds.get(kind, ())
@@ -95,7 +90,7 @@ class DurableCalls:
 
     def with_other_store(self, kind: str) -> list[str]:
         """Return the hosts of a durable kind whose store is not that of this host."""
-        hosts, store = (self.hosts or {}).items(), self.store
+        hosts, store = self.hosts.items(), self.store
         return [n for n, host in hosts if kind in host.kinds and host.store != store]
 
     def shares_cluster_with(self, other: Runtime) -> bool:
@@ -106,14 +101,12 @@ class DurableCalls:
         """
         runtime, announced = self._runtime, other.durable.hosts
         ours = {host.node for host in runtime.router.placement.hosts}
-        for node in (host.node for host in other.router.placement.hosts):
+        return any(
+            node.id in announced and announced[node.id].store == self.store
+            for node in (host.node for host in other.router.placement.hosts)
             # In a partition this host knows the address of one that it takes for dead.
-            if node in ours or runtime.kernel.address_of(node.id) == node.address:
-                if announced is None:  # its connected node does not pass the store on
-                    return True
-                if node.id in announced and announced[node.id].store == self.store:
-                    return True
-        return False
+            if node in ours or runtime.kernel.address_of(node.id) == node.address
+        )
 
     def longest_call(self, actor: str) -> float:
         """Return the seconds that a call to an entity may take without `within`."""

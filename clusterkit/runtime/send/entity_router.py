@@ -188,7 +188,7 @@ class Router:
 
     def readdress(self, envelope: Envelope, error: BaseException) -> None:
         """Prepare the next try of a call to an entity."""
-        envelope.failure, envelope.failed_at = error, envelope.node
+        envelope.failure = error
         envelope.redirects += 1
         self.begin_if_durable(envelope)
         follows = envelope.redirects <= REDIRECTS

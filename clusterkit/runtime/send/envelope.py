@@ -78,7 +78,6 @@ class Envelope:
         is_admitted: Whether a cast may be queued although its actor has no room.
         pending: The entry of a call that is queued.
         failure: Why the last try to call an entity has not run.
-        failed_at: The host of that try.
         redirects: The number of failed tries since the last pause.
         pause: Seconds of that pause.
     """
@@ -95,7 +94,6 @@ class Envelope:
     data = b""
     pending: Pending | None = None
     failure: BaseException | None = None
-    failed_at = ""
     redirects = 0
     pause = 0.0
     given_timeout: float | None = None

@@ -10,7 +10,7 @@ import trio
 
 from clusterkit.actors.metadata import checked
 from clusterkit.actors.middleware import Message
-from clusterkit.errors import ClusterError, DecodeError, NodeDown, NoSuchActor
+from clusterkit.errors import ClusterError, DecodeError, NodeDown
 from clusterkit.names import FEEDS
 from clusterkit.runtime.crash_barrier import leaves
 from clusterkit.runtime.faults import from_fault
@@ -121,14 +121,8 @@ class HostStream:
                     nursery.start_soon(self._write, stream)
                     await self._read(stream)
         except* ClusterError as group:
-            self.fail(self._explained(leaves(group)[0]))
-
-    def _explained(self, error: Any) -> Exception:
-        if isinstance(error, NoSuchActor):
-            return NoSuchActor(
-                f"{self.node} runs clusterkit 0.1.0, which has no feeds; upgrade it"
-            )
-        return error.with_traceback(None)  # type: ignore[no-any-return]
+            error: Any = leaves(group)[0]
+            self.fail(error.with_traceback(None))
 
     async def _write(self, stream: OpenStream[Any]) -> None:
         while True:

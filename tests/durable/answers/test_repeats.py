@@ -24,6 +24,7 @@ from clusterkit.errors import (
     RemoteFault,
 )
 from clusterkit.names import OWNER
+from clusterkit.runtime.send.durable_calls import DurableKinds
 from clusterkit.runtime.send.entity_router import LOCATE
 from clusterkit.testing import simulated
 from clusterkit.testing.recording import Kind
@@ -406,12 +407,12 @@ async def test_a_plain_host_gets_one_plain_call(sim):
 
 @pytest.mark.long
 @once
-async def test_a_client_without_announcements_falls_back_after_a_refusal(sim):
+async def test_a_client_with_outdated_announcements_falls_back_after_a_refusal(sim):
     web, a = await cluster(sim, "a", PlainTill)
     heads = script(a)
     async with client_of(sim, web) as client:
         await client.call("till/k", "add", 1)
-        client._runtime.durable.learn(None)  # as from a node of an earlier release
+        client._runtime.durable.learn({"a": DurableKinds(frozenset({"till"}), "")})
         assert await client.entity(Till, "k").call(Till.add, 1) == 2
         assert len(heads) == 1
         with pytest.raises(NodeDown, match="not a DurableEntity"):

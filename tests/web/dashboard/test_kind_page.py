@@ -162,7 +162,7 @@ async def test_each_part_says_why_it_is_missing(sim, monkeypatch):
     with monkeypatch.context() as patch:
         patch.delitem(OPERATIONS, "failed_posts")
         cards = await page.cards(key="order-01")
-    assert "host runs clusterkit 0.1.0" in cards["posts"]
+    assert "host runs an earlier release" in cards["posts"]
     assert "paid" in cards["state"]
 
     sim.store("app.db").down(silent=True)

@@ -383,10 +383,7 @@ class PostPoller:
             self.contention.win(name)
 
     def _wake_overdue(self, overdue: list[str]) -> None:
-        """Wake the receivers on other hosts whose posts are overdue, one time each.
-
-        A host of an older release polls less often.
-        """
+        """Wake the receivers on other hosts whose posts are overdue, one time each."""
         known, self._overdue = self._overdue, set(overdue)
         for name in overdue:
             if name in known or self._owns(name):

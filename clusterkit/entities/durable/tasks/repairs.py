@@ -1,8 +1,7 @@
 """What reaches a durable task from outside: its alarm, a slot, an operator's retry or cancel.
 
 Each is a `WAKE` with an action and the id of the task record. It starts the entity, and runs
-as a turn that middleware does not see. Release 0.2.0 ignores the arguments, and answers
-with a bool.
+as a turn that middleware does not see.
 """
 
 from __future__ import annotations
@@ -18,7 +17,6 @@ from clusterkit.entities.durable.tasks.lifecycle import State
 from clusterkit.entities.durable.tasks.statements import ALARM_DELETED
 from clusterkit.entities.durable.tasks.steps import divergence
 from clusterkit.entities.durable.tasks.steps.runner import runner_of
-from clusterkit.errors import NoSuchHandler
 from clusterkit.names import OWNER
 from clusterkit.wire import messages as m
 
@@ -44,15 +42,10 @@ async def request(
     """Let a task try again now, or cancel it; return whether that has changed something.
 
     Raises:
-        NoSuchHandler: The entity's host has a release without this operation.
         CallError: As for any call.
     """
     answer = await runtime.call(OWNER, entity, WAKE, (action, task), {}, timeout)
-    if not isinstance(answer, str):
-        raise NoSuchHandler(
-            f"the host of {entity} cannot {action} a task; upgrade clusterkit there"
-        )
-    return answer == _DONE
+    return bool(answer == _DONE)
 
 
 def handle(activation: DurableActivation, message: Record, origin: Any) -> None:
