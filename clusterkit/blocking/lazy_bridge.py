@@ -165,7 +165,7 @@ class LazyBridge(Bridge):
     def inherited(self, key: Key) -> Setup | None:
         """Return a setup of a parent process, after this one has repeated it.
 
-        A worker that makes it as well, as in a hook after the fork, takes it over.
+        A child that makes it as well, as in a hook after the fork, takes it over.
         """
         self._begin().wait()
         return self._setups.inherited(key)
@@ -184,7 +184,7 @@ class LazyBridge(Bridge):
         """Take over the setups of the parent process.
 
         Args:
-            starts: Whether to start the node now if it has setups. A worker that only
+            starts: Whether to start the node now if it has setups. A child that only
                 listens to a channel never uses its client.
         """
         if self._tidy() and starts and self._setups:

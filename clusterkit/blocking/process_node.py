@@ -166,7 +166,7 @@ process_node = _once_a_process(create_cluster, create_cluster, ProcessNode)
 process_node.__doc__ = """Return a node that starts at its first use in a process.
 
     Create it where a module creates its other globals. Servers such as gunicorn may fork
-    afterwards: each worker process gets a node of its own, with the channels, services,
+    afterwards: each child process gets a node of its own, with the channels, services,
     state, actors and jobs that the program has set up. So give it a name such as
     `web-{host}-{pid}`, and `port=0`. It ends with its process.
 
@@ -175,14 +175,14 @@ process_node.__doc__ = """Return a node that starts at its first use in a proces
     least half a second. If the start takes longer, the call raises `NodeDown`, and the
     start goes on. If it fails, the use raises the reason, and the next use tries again.
 
-    **After a fork** the worker repeats these calls of its parent, unless their effect has
+    **After a fork** the child repeats these calls of its parent, unless their effect has
     ended: `channels.join`, `events`, `kernel.connect`, `cookies.replace`, `start`, `pause`,
     `once`, `state.set`, `services.advertise`, `services.need`, `services.setup`,
     `masters.stand`, `meet`, `gossip.seek`, `gossip.on_process` and `set_online`. Actors
-    start anew. A repeated call that fails is logged as `setup_failed`. If the worker makes
+    start anew. A repeated call that fails is logged as `setup_failed`. If the child makes
     the same call itself, that replaces the repeated one.
 
-    A worker with such calls to repeat starts its node right after the fork. It waits for
+    A child with such calls to repeat starts its node right after the fork. It waits for
     the first use instead if the parent has called `close()`, or if `multiprocessing` has
     forked it. It also waits if the node has a fixed port, a state file, or a name without
     `{pid}` or `{random}`.
@@ -199,10 +199,10 @@ process_client = _once_a_process(create_client, running_client, ProcessClient)
 process_client.__doc__ = """Return a client that starts at its first use in a process.
 
     Create it where a module creates its other globals. Servers such as gunicorn may fork
-    afterwards: each worker process gets a client of its own, which has joined the same
-    channels, and ends with the worker.
+    afterwards: each child process gets a client of its own, which has joined the same
+    channels, and ends with the child.
 
-    The first use and a fork work as for `process_node`. But a worker with calls to repeat
+    The first use and a fork work as for `process_node`. But a child with calls to repeat
     starts its client right after the fork, unless the parent has called `close()`.
 
     See `clusterkit.create_client` for the arguments. If this process has a client with

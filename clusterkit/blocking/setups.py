@@ -1,8 +1,8 @@
 """What a program has set up on a `process_node` or `process_client`.
 
 A server such as `gunicorn --preload` imports the program once, and then forks. Each
-worker gets a new node, and repeats on it the calls that have a lasting effect, such as
-`channels.join`. So it ends up like a worker that has imported the program itself.
+child gets a new node, and repeats on it the calls that have a lasting effect, such as
+`channels.join`. So it ends up like a process that has imported the program itself.
 """
 
 from __future__ import annotations
@@ -128,7 +128,7 @@ def sets_up(
         kind: What it sets up.
         by: How many of its first arguments tell one setup from another; None for all.
         again: The method that repeats it, if that is another one.
-        undo: Ends the setup, given these arguments, so that a worker can take it over.
+        undo: Ends the setup, given these arguments, so that a child can take it over.
         adds: Whether a second call would add its hook a second time.
     """
 

@@ -44,7 +44,7 @@ def refuse_gevent() -> None:
         if monkey is not None and monkey.is_module_patched(module):
             raise ClusterError(
                 f"clusterkit needs Python's own `{module}`, and gevent has replaced it: "
-                "use workers with threads (gunicorn --threads), or "
+                "use threads (gunicorn --threads), or "
                 "monkey.patch_all(thread=False, select=False)"
             )
 

@@ -46,7 +46,7 @@ def _goes_further(error: BaseException) -> bool:
     if isinstance(error, GeneratorExit):
         # Python closes a coroutine that no event loop runs any more.
         return not trio.lowlevel.in_trio_task()
-    # A `ProcessPoolExecutor` passes on what its worker has raised, as after Ctrl-C.
+    # A `ProcessPoolExecutor` passes on what its process has raised, as after Ctrl-C.
     is_remote = type(error.__cause__).__module__ == "concurrent.futures.process"
     return isinstance(error, ENDS_PROGRAM) and not is_remote
 

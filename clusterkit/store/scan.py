@@ -64,7 +64,7 @@ class Scan(Generic[T]):
         self._with_data = with_data
         self._start: str | None = self._prefix
         self._page: deque[Row] = deque()
-        self._lock = trio.StrictFIFOLock()  # several workers may share one scan
+        self._lock = trio.StrictFIFOLock()  # several readers may share one scan
 
     def __repr__(self) -> str:
         return f"<Scan of {self._kind}>"

@@ -14,4 +14,4 @@ node = blocking.process_node("web-{pid}", port=0, rfactor=1, seeds=[HUB])
 
 @app.post("/add/<int:n>")
 def add(n):
-    return {"total": node.call(f"counter@{HUB}", "add", n), "worker": node.name}
+    return {"total": node.call(f"counter@{HUB}", "add", n), "process": node.name}

@@ -52,7 +52,7 @@ async def add_in_both_workers(client):
         answer = (await client.post("/add/2", headers=headers)).json()
         total += 2
         assert answer["total"] == total
-        workers.add(answer["worker"])
+        workers.add(answer["process"])
 
 
 @pytest.mark.long

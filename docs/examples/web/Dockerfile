@@ -1,4 +1,4 @@
-# One image for the hosts and the web worker of the chat. compose.yaml builds it, with
+# One image for the hosts and the web process of the chat. compose.yaml builds it, with
 # the checkout of clusterkit as its context.
 FROM python:3.13-slim
 

@@ -1,4 +1,4 @@
-# The chat on three hosts, a web worker and PostgreSQL. In this folder:
+# The chat on three hosts, a web process and PostgreSQL. In this folder:
 #
 #   printf 'COOKIE=%s\nDB_PASSWORD=%s\n' $(openssl rand -hex 24) $(openssl rand -hex 24) >.env
 #   docker compose up --build --wait

@@ -1,4 +1,4 @@
-"""A Flask view that calls an actor. Each worker process has a client of its own.
+"""A Flask view that calls an actor. Each web process has a client of its own.
 
 cluster-cli run hub --port 7022 --actor counter=flask_counter:Counter
 gunicorn --workers 2 flask_counter:app
@@ -32,4 +32,4 @@ counter = client.ref(Counter, "counter", at=HUB)
 
 @app.post("/add/<int:n>")
 def add(n: int) -> dict[str, Any]:
-    return {"total": counter.call(Counter.add, n), "worker": client.name}
+    return {"total": counter.call(Counter.add, n), "process": client.name}
