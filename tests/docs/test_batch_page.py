@@ -1,4 +1,4 @@
-"""The code of "Batches and background jobs", saved and run as a reader does."""
+"""The code of "Queue tasks and batches", saved and run as a reader does."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ def test_the_page_shows_the_whole_file(block):
 
 @pytest.mark.long
 @pytest.mark.usefixtures("folder")
-def test_the_job_prints_its_result():
+def test_the_public_task_prints_its_result():
     assert output_of("mail.py") == "sent to ann@example.com\n"
 
 

@@ -111,7 +111,7 @@ class OldCart(Entity, kind="cart"):
 
 @few_seeds
 async def test_entity_becomes_durable(sim, load):
-    cart = opened(load(DEPLOY, "class Basket").Cart)
+    cart = opened(load("reference/stored-data.md", "class Basket").Cart)
     await release(sim, OldCart, ("ann", "put", {"tea": 2}))
     assert await release(sim, cart, ("ann", "put", {})) == [{"items": {"tea": 2}}]
     await release(sim, OldCart, ("ann", "put", {"tea": 3}))

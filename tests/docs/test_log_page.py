@@ -17,7 +17,7 @@ from tests.store.nodes import node_with
 
 from .checkouts import ROOT
 from .pages import blocks
-from .test_durable_pages import load, release  # noqa: F401 - `load` is a fixture
+from .test_durable_pages import load, opened, release  # noqa: F401 - a fixture
 
 PAGE = "how-to/a-list-that-grows.md"
 
@@ -74,6 +74,23 @@ async def test_an_old_entry_migrates_and_an_old_caller_refuses_a_new_one(
     caller = await sim.start("caller", seeds=[node.address])
     with pytest.raises(NewerState):
         await caller.entity(old, "ann").read(old.movements)
+
+
+@pytest.mark.long
+@simulated
+async def test_a_list_moves_into_a_log_once(sim, load):  # noqa: F811
+    page = load("reference/stored-data.md", "class Ticket")
+
+    class Old(DurableEntity[page.Notes], kind="ticket"):
+        pass
+
+    await release(sim, opened(Old), ("7", "put", {"lines": ["one", "two"]}))
+    cls = opened(page.Ticket)
+    for name in "first", "second":
+        ticket = (await sim.start(name, entities=[cls], store="db")).entity(cls, "7")
+        assert await ticket.call(cls.put) == {"lines": []}
+        assert [e.value for e in await ticket.read(cls.history)] == ["one", "two"]
+        await sim.crash(name)
 
 
 @pytest.mark.long

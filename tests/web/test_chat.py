@@ -16,7 +16,7 @@ import pytest
 import trio
 from playwright.sync_api import expect
 
-from clusterkit import DurableEntity, Rejected, TaskRun, call, task
+from clusterkit import Rejected
 from clusterkit.testing import simulated
 from tests.docs.checkouts import ROOT
 from tests.integration.nodes import COOKIE
@@ -59,43 +59,6 @@ async def test_an_answer_goes_on_after_a_crash_and_can_be_stopped(sim):
         assert (await anext(updates)).value == "You"
         await chat.call(cls.stop)
         assert (await anext(updates)).value == example.Line("model", "You", "cancelled")
-
-
-@pytest.mark.long
-@pytest.mark.usefixtures("own_names")
-@simulated
-async def test_a_chat_of_version_1_keeps_its_lines_and_its_running_answer(sim):
-    example = load("chat")
-    cls, line = example.Chat, example.Line
-    stored = [line("user", "one"), line("model", "1", "done"), line("user", "two")]
-
-    class OldChat(DurableEntity[example.Talk], kind="chat"):
-        @call
-        async def fill(self) -> None:
-            self.state = example.Talk(list(stored), "You wrote “two”.")
-            await self.answer.start(stored)
-
-        @task(durable=True)
-        async def answer(self, run: TaskRun, lines: list[line]) -> None:
-            await trio.sleep_forever()
-
-    old = await sim.start("old", entities=[OldChat], store="db")
-    await old.entity(OldChat, "ann").call(OldChat.fill)
-    await sim.crash("old")
-
-    chat = (await sim.start("new", entities=[cls], store="db")).entity(cls, "ann")
-    async with chat.subscribe(cls.events) as updates:
-        assert (await anext(updates)).value.last_number == 3
-        assert [entry.value for entry in await chat.read(cls.history)] == stored
-        while type(answer := (await anext(updates)).value) is str:
-            pass
-    assert (answer.outcome, answer.text.count("You wrote “two”.")) == ("done", 1)
-
-    await sim.crash("new")
-    chat = (await sim.restart("new")).entity(cls, "ann")
-    async with chat.subscribe(cls.events) as updates:
-        assert (await anext(updates)).value == example.Snapshot(4, "")
-    assert [entry.value for entry in await chat.read(cls.history)] == [*stored, answer]
 
 
 # With real processes
@@ -344,15 +307,10 @@ import asyncio, json, sys
 import chat
 from clusterkit import aio, call
 
-version, texts = json.load(sys.stdin)
+texts = json.load(sys.stdin)
 lines = [chat.Line(["user", "model"][n % 2], text) for n, text in enumerate(texts)]
 
-class Old(aio.DurableEntity[chat.Talk], kind="chat"):
-    @call
-    def fill(self):
-        self.state.lines += lines
-
-class New(chat.Chat):
+class Filled(chat.Chat):
     @call
     def fill(self):
         for line in lines:
@@ -363,16 +321,16 @@ async def main(cls):
     async with aio.create_cluster("fill", **options) as node:
         await node.entity(cls, "lobby").call(cls.fill)
 
-asyncio.run(main(Old if version == 1 else New))
+asyncio.run(main(Filled))
 """
 
 
-def fill(run, version, numbers):
+def fill(run, numbers):
     """Add lines of several heights to the stored chat, and return their texts."""
     texts = [f"{number} {MARKUP}" + " and more" * (number % 17) for number in numbers]
     (run.folder / "fill.py").write_text(FILL)
     process = run.start("fill", stdin=subprocess.PIPE, text=True)
-    process.stdin.write(json.dumps([version, texts]))
+    process.stdin.write(json.dumps(texts))
     process.stdin.close()
     assert process.wait(60) == 0
     return texts
@@ -394,7 +352,7 @@ def scroll_to_top(page, text):
 @pytest.mark.timeout(300)
 def test_older_lines_load_as_one_scrolls_up(tmp_path, tab):
     with Processes(tmp_path) as run:
-        texts = fill(run, 1, range(1, 171))
+        texts = fill(run, range(1, 171))
         listener, url = run.listener()
         worker = run.worker(listener)
         page = tab(url)
@@ -410,7 +368,7 @@ def test_older_lines_load_as_one_scrolls_up(tmp_path, tab):
         # It also stays through a reconnect that has missed more than two pages.
         worker.kill()
         worker.wait(60)
-        texts += fill(run, 2, range(171, 291))
+        texts += fill(run, range(171, 291))
         run.worker(listener)
         expect_lines([page], *texts[40:], is_answering=False)
         assert top_of(page, texts[120]) == pytest.approx(top, abs=1)

@@ -1,7 +1,7 @@
 """A chat with a language model. Its answers outlast reloads, deploys and crashes.
 
 It needs clusterkit, fastapi and uvicorn. Run `uvicorn chat:app` here, and open two tabs.
-Or, after `cluster-cli cookie new`, run any number of hosts and web workers:
+Or, after `cluster-cli cookie new`, run any number of hosts and web processes:
 
 cluster-cli run one --port 7022 --store chat.db --entity chat:Chat
 NODES=one@127.0.0.1:7022 uvicorn chat:app --workers 2
@@ -12,7 +12,7 @@ import os
 import re
 import secrets
 from collections.abc import AsyncIterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated
 
@@ -33,7 +33,6 @@ class Line:
 
 @dataclass
 class Talk:
-    lines: list[Line] = field(default_factory=list)  # only version 1 has filled it
     draft: str = ""  # the answer that follows the last line
 
 
@@ -55,13 +54,10 @@ async def model(lines: list[Line], begun: str) -> AsyncIterator[str]:
         yield token
 
 
-class Chat(aio.DurableEntity[Talk], kind="chat", version=2):
+class Chat(aio.DurableEntity[Talk], kind="chat"):
     history = Log(Line)
 
     async def init(self) -> None:
-        for line in self.state.lines:
-            self.history.append(line)
-        self.state.lines.clear()
         self.draft = self.state.draft  # it runs ahead of the stored one
 
     @feed(read_only=True)

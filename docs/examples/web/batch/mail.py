@@ -16,7 +16,7 @@ async def deliver(to: str) -> str:  # your slow service
 
 async def main() -> None:
     async with aio.create_cluster(
-        "jobs", port=0, cookie="monster", entities=[Mail], store="jobs.db"
+        "mail", port=0, cookie="monster", entities=[Mail], store="mail.db"
     ) as node:
         mail = node.entity(Mail, uuid4())
         await mail.post(Mail.send, "ann@example.com")
