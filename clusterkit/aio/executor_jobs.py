@@ -21,7 +21,7 @@ def run_watched(
     func: Callable[..., Any],
     *args: Any,
 ) -> Any:
-    """Call that method of a loop; tell the current `StepSlot` if the job outlives its wait."""
+    """Call that method of a loop; tell the current `StepSlot` if the work outlives its wait."""
     found = current_try()
     if found is None or (slot := found.runner.slots.get(found.name)) is None:
         return run_in_executor(executor, func, *args)
@@ -49,7 +49,7 @@ def run_watched(
 
 
 class _Recorder(Executor):
-    """Passes one job on to an executor, and keeps its future."""
+    """Passes one function on to an executor, and keeps its future."""
 
     def __init__(self, executor: Executor) -> None:
         self._executor = executor

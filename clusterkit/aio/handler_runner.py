@@ -159,7 +159,7 @@ class HandlerRunner(Runner):
         return watch_timers(binding.loop, binding.bridge.thread.runtime)
 
     def watch_executors(self, server: GenServer) -> None:
-        """Let the loop note the jobs that outlive a try with a slot."""
+        """Let the loop note the work that outlives a try with a slot."""
         watch_executors(binding_for(server).loop)
 
     def expect(self, kind: type[BaseException]) -> None:

@@ -1,4 +1,4 @@
-"""Leader election: one master at a time hands out jobs.
+"""Leader election: one master at a time hands out orders.
 
 The three nodes run in one process here; normally each has its own.
 """
@@ -14,14 +14,14 @@ from clusterkit.events import Promotion
 
 
 async def work(node: ClusterNode) -> None:
-    """Send a job each time this node becomes master."""
+    """Send an order each time this node becomes master."""
     async with node.events(Promotion) as events:
         node.masters.stand(weight=len(node.name))  # the longest name wins
         async for event in events:
             if isinstance(event, Promotion):
                 print(f"{node.name} is the master now")
-                job = f"job of {node.name}"
-                await node.channels.send("jobs", job, epoch=event.epoch)
+                order = f"order of {node.name}"
+                await node.channels.send("orders", order, epoch=event.epoch)
 
 
 async def main() -> None:
@@ -35,16 +35,16 @@ async def main() -> None:
             nodes.append(node)
         first, second, third = nodes
 
-        taken, jobs = trio.open_memory_channel[ChannelMessage](100)
-        first.channels.join("jobs", taken.send)
+        taken, orders = trio.open_memory_channel[ChannelMessage](100)
+        first.channels.join("orders", taken.send)
         async with trio.open_nursery() as nursery:
             for node in nodes:
                 nursery.start_soon(work, node)
-            print("taken:", (await jobs.receive()).value)
+            print("taken:", (await orders.receive()).value)
             old = third.masters.epoch
             assert old is not None
             third.masters.demote(permanent=True)  # a crash does the same, slower
-            print("taken:", (await jobs.receive()).value)
+            print("taken:", (await orders.receive()).value)
             print("the epoch of ccc is over:", not second.masters.accepts(old))
             nursery.cancel_scope.cancel()
 

@@ -44,9 +44,9 @@ PRINTED = {
     """,
     "master.py": r"""
         ccc is the master now
-        taken: job of ccc
+        taken: order of ccc
         bb is the master now
-        taken: job of bb
+        taken: order of bb
         the epoch of ccc is over: True
     """,
     "fanout.py": r"""
@@ -62,7 +62,7 @@ PRINTED = {
         refused: files@bar read: none
         found: \['apple pie', 'an apple'\]
     """,
-    "jobs.py": r"""
+    "chores.py": r"""
         ann does sweep
         bob takes paint and is never seen again
         ann does paint
@@ -124,7 +124,7 @@ PRINTED = {
         stopped
     """,
     "simulate.py": "all seeds pass",
-    "workers.py": """
+    "outage.py": """
         tea saved
         the server is away
         milk saved
@@ -139,7 +139,7 @@ PRINTED = {
 """What each prints, line by line, as regular expressions."""
 
 
-CRASH = {"counter.py", "supervisor.py", "workers.py"}
+CRASH = {"counter.py", "supervisor.py", "outage.py"}
 """Examples in which actors crash, to show what happens then. The log is on stderr."""
 
 IMPORTED = {"bank.py", "checkout.py", "inbox.py"}
@@ -151,7 +151,7 @@ STORED = ["bank_day.py", "cart.py"]
 
 SLOW = [
     EXAMPLES / f"{name}.py"
-    for name in ("cart", "master", "orders", "pressure", "simulate", "workers")
+    for name in ("cart", "master", "orders", "pressure", "simulate", "outage")
 ]
 SLOW += [EXAMPLES / f"{n}.py" for n in ("bank_crashes", "checkout_outage")]
 

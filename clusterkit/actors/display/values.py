@@ -1,7 +1,7 @@
 """Turns any value into JSON for an operator: cut to a size, and without secrets.
 
 It runs no code of the value's class, and its work is bounded whatever the value's size.
-Nothing converts back. Text is not escaped: that is the job of a terminal's or a page's code.
+Nothing converts back. Text is not escaped: that is left to a terminal's or a page's code.
 """
 
 from __future__ import annotations

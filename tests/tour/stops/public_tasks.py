@@ -1,4 +1,4 @@
-"""A background job, from its post to its result."""
+"""A public task, from its post to its result."""
 
 from dataclasses import dataclass
 from uuid import UUID

@@ -43,7 +43,7 @@ PATIENCE: Final = 15.0
 They double each time, so the step of an entity that is always busy still runs."""
 
 JOB_CHECK: Final = 0.05
-"""Seconds between two looks at the jobs that a try has left in an executor."""
+"""Seconds between two looks at the work that a try has left in an executor."""
 
 
 class StepSlot:
@@ -108,7 +108,7 @@ class StepSlot:
         return step.noted(waits_for=None)
 
     def close(self) -> None:
-        """Leave the line, or return the slot as soon as the try has no job left."""
+        """Leave the line, or return the slot as soon as the try has no work left."""
         runner = self._runner
         self._timer.cancel()
         if self.jobs:

@@ -76,7 +76,7 @@ async def run_hook(tasks: DurableTasks, run: Run) -> None:
 
 
 def _remove_empty_state(tasks: DurableTasks, turn: Turn, record: TaskRecord) -> None:
-    """Let the last task remove a state of None, if it is public; or each job leaves a row."""
+    """Let the last task remove a state of None, if it is public; or each run leaves a row."""
     activation, cls = tasks.activation, type(tasks.activation.entity)
     logs = activation.logs
     if (

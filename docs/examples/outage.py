@@ -1,4 +1,4 @@
-"""A job queue: its worker needs a store, and goes on after the store's outage."""
+"""A supervised clerk needs a store, and goes on after the store's outage."""
 
 from __future__ import annotations
 
@@ -30,25 +30,25 @@ class Store(GenServer):
         return answer.decode()
 
 
-class Worker(GenServer):
+class Clerk(GenServer):
     @call
-    async def work(self, job: str) -> None:
+    async def work(self, order: str) -> None:
         while True:
             try:
-                return print(job, await self.node.call("store", "save", job))
+                return print(order, await self.node.call("store", "save", order))
             except CallError:
-                await trio.sleep(0.1)  # the store restarts; the job is not lost
+                await trio.sleep(0.1)  # the store restarts; the order is not lost
 
 
-class Jobs(Supervisor):
-    """Starts the store before the worker, and ends it after the worker."""
+class Shop(Supervisor):
+    """Starts the store before the clerk, and ends it after the clerk."""
 
     def __init__(self, port: int) -> None:
         self.port = port
 
     async def init(self) -> None:
         await self.start_child("store", Store, self.port)
-        await self.start_child("worker", Worker)
+        await self.start_child("clerk", Clerk)
 
 
 async def answer(stream: trio.SocketStream) -> None:
@@ -62,15 +62,15 @@ async def main() -> None:
         async with trio.open_nursery() as server:
             (listener,) = await server.start(serve, 0)
             port = listener.socket.getsockname()[1]
-            await node.start("jobs", Jobs, port)
-            await node.call("worker", "work", "tea")
+            await node.start("shop", Shop, port)
+            await node.call("clerk", "work", "tea")
             server.cancel_scope.cancel()
         print("the server is away")
         async with trio.open_nursery() as customers, trio.open_nursery() as server:
-            customers.start_soon(node.call, "worker", "work", "milk")
+            customers.start_soon(node.call, "clerk", "work", "milk")
             await trio.sleep(1)
             await server.start(serve, port)
-            await node.stop("worker")  # it works on what is queued first
+            await node.stop("clerk")  # it works on what is queued first
             server.cancel_scope.cancel()
 
 
