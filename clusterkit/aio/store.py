@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 
 from clusterkit.aio.bridge import Bridge
@@ -57,12 +58,14 @@ class _Scan(Generic[T]):
     def __init__(self, bridge: Bridge, handle: ScanHandle[T]) -> None:
         self._bridge = bridge
         self._handle = handle
+        self._reading = asyncio.Lock()  # a read must not overtake the `undo` of another
 
     def __aiter__(self) -> Self:
         return self
 
     async def __anext__(self) -> T:
-        handle = self._handle
+        request = RunAsync(self._handle.next)
         # After a cancellation, `keep` saves the item for the next call.
-        item: T = await self._bridge.execute(RunAsync(handle.next), undo=handle.keep)
+        async with self._reading:
+            item: T = await self._bridge.execute(request, undo=self._handle.keep)
         return item

@@ -8,11 +8,15 @@ read.
 
 from __future__ import annotations
 
+import asyncio
+from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from clusterkit.actors.stream import COLLECT_LIMIT
 from clusterkit.bridge.requests import RunAsync, RunSync
 from clusterkit.bridge.streams import StreamHandle
+from clusterkit.errors import NodeDown
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -35,6 +39,7 @@ class AioStream(Generic[R]):
     def __init__(self, bridge: Bridge, make: Callable[[], OpenStream[R]]) -> None:
         self._bridge = bridge
         self._handle = StreamHandle(make, bridge.copier, "async with")
+        self._reading = asyncio.Lock()  # a read must not overtake the `undo` of another
 
     def __repr__(self) -> str:
         return f"<AioStream {self._handle!r}>"
@@ -43,8 +48,9 @@ class AioStream(Generic[R]):
         await self._bridge.execute(RunAsync(self._handle.open), undo=self._handle.leave)
         return self
 
-    async def __aexit__(self, *_: object) -> None:
-        await self._bridge.run_shielded(self._handle.leave)
+    async def __aexit__(self, _: object, error: object, __: object) -> None:
+        with suppress(NodeDown):  # the stream has ended with its node
+            await self._bridge.run_shielded(partial(self._handle.leave, error))
 
     async def send(self, message: Any) -> None:
         """Send bytes or a message; see `Stream.send`."""
@@ -64,11 +70,13 @@ class AioStream(Generic[R]):
     async def __anext__(self) -> Any:
         """Return the next piece or message; see `Stream`. A cancellation loses none."""
         handle = self._handle
-        return await self._bridge.execute(RunAsync(handle.next), undo=handle.keep)
+        async with self._reading:
+            return await self._bridge.execute(RunAsync(handle.next), undo=handle.keep)
 
     async def collect(self, limit: int = COLLECT_LIMIT) -> Any:
         """Receive everything; see `Stream.collect`."""
-        return await self._bridge.run(self._handle.collect, limit)
+        async with self._reading:
+            return await self._bridge.run(self._handle.collect, limit)
 
     async def result(self) -> R:
         """Wait for the handler's value; see `OpenStream.result`."""

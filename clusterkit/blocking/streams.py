@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from clusterkit.actors.stream import COLLECT_LIMIT
 from clusterkit.bridge.requests import RunAsync, RunSync
 from clusterkit.bridge.streams import StreamHandle
+from clusterkit.errors import ClusterError
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -37,8 +39,14 @@ class BlockingStream(Generic[R]):
         self._bridge.execute(RunAsync(self._handle.open), undo=self._handle.leave)
         return self
 
-    def __exit__(self, *_: object) -> None:
-        self._bridge.run(self._handle.leave)
+    def __exit__(self, _: object, error: object, __: object) -> None:
+        try:
+            self._bridge.run(partial(self._handle.leave, error))
+        except ClusterError:
+            # The node has ended, or is the parent's. Or this thread may not wait: the
+            # garbage collector closes a generator in any thread.
+            if not self._bridge.thread.is_forked:
+                self._bridge.submit(RunAsync(self._handle.leave))
 
     def send(self, message: Any) -> None:
         """Send bytes or a message; see `Stream.send`."""

@@ -30,7 +30,7 @@ class StreamHandle:
         self._copier = copier
         self._kept: deque[Any] = deque()
         self._stream: OpenStream[Any] | None = None
-        self._is_remote = False
+        self._is_remote = self._is_open = False
 
     def __repr__(self) -> str:
         return f"<StreamHandle {self._stream!r}>"
@@ -50,15 +50,27 @@ class StreamHandle:
 
     async def open(self) -> None:
         """Open the stream."""
-        stream = self._make()
-        await stream.__aenter__()
+        if self._is_open:
+            raise RuntimeError("this stream is open; create another with ref.stream")
+        stream, self._is_open = self._make(), True
+        try:
+            await stream.__aenter__()
+        except BaseException:
+            self._is_open = False
+            raise
         transport = stream._end.transport  # noqa: SLF001
         self._stream, self._is_remote = stream, isinstance(transport, RemoteTransport)
 
-    async def leave(self, _: object = None) -> None:
-        """Close the stream; cancel its handler if that has not returned."""
+    async def leave(self, error: object = None) -> None:
+        """Close the stream; cancel its handler if that has not returned.
+
+        Middleware sees the `error` of the block, unless that is a cancellation.
+        """
+        self._is_open = False
+        self._kept.clear()
         if self._stream is not None:
-            await self._stream.__aexit__(None, None, None)
+            failure = error if isinstance(error, Exception) else None
+            await self._stream.__aexit__(None, failure, None)
 
     def sending(self, message: Any) -> Callable[[], Awaitable[None]]:
         """Copy a message now, and return a function that sends it; see `Stream.send`."""

@@ -53,8 +53,9 @@ class Around:
                 self._begin(hook)
         except BaseException as error:
             self.end(error)
-            is_incoming = self.message.type is not None
-            if is_incoming and not isinstance(error, Rejected) and is_crash(error):
+            # A sender gets an `Exception` as it is. Anything else could end its node.
+            wraps = self.message.type is not None or not isinstance(error, Exception)
+            if wraps and not isinstance(error, Rejected) and is_crash(error):
                 log_failure(self._throttle, self.message, error)
                 raise MiddlewareFailed(describe(error)) from error
             raise
