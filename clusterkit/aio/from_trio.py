@@ -91,6 +91,8 @@ async def _loop() -> asyncio.AbstractEventLoop:
 def on_loop(loop: asyncio.AbstractEventLoop, function: Any) -> Any:
     """Wrap a hook in an async function for trio, which runs it in an asyncio loop.
 
+    Once that loop is closed, as after `async_to_sync`, the hook runs in the node's.
+
     A value that is not callable is returned unchanged, so that the method that receives
     it raises its usual error.
     """
@@ -99,7 +101,8 @@ def on_loop(loop: asyncio.AbstractEventLoop, function: Any) -> Any:
 
     @wraps(function, updated=())  # so the hook ends with the actor that owns it
     async def wrapped(*args: Any) -> Any:
-        return await _run_in(loop, partial(_call, function, *args))
+        running = await _loop() if loop.is_closed() else loop
+        return await _run_in(running, partial(_call, function, *args))
 
     return wrapped
 

@@ -115,13 +115,15 @@ class AioCoordination(LocksFacade[AioLock]):
         bridge, callbacks = self._bridge, self._bridge.callbacks()
 
         @wraps(task, updated=())  # so `on_instance_end` finds its actor
-        async def guarded(run: JobRun) -> None:
-            async with _guard(lease_of(run), callbacks):
-                if isawaitable(result := task(run)):
+        async def guarded(run: JobRun) -> object:
+            async with _guard(lease_of(run), bridge.callbacks()):
+                result: object = task(run)
+                if isawaitable(result):
                     call_soon = asyncio.get_running_loop().call_soon_threadsafe
                     # Lets the job's watchdog report where a stuck task waits.
                     locate(run, coroutine_probe(result, call_soon))
-                    await result
+                    return await result
+                return result
 
         start = partial(
             bridge.node.once,

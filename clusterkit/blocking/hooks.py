@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from functools import wraps
+from functools import partial, wraps
 from typing import Any
 
 import trio
@@ -10,7 +10,7 @@ import trio
 from clusterkit.runtime.django_connections import as_request
 
 
-def in_thread(function: Any) -> Any:
+def in_thread(function: Any, limiter: trio.CapacityLimiter | None = None) -> Any:
     """Wrap a plain hook in an async function for trio, which runs it in a thread.
 
     A value that is not callable is returned unchanged, so that the method that receives
@@ -21,6 +21,7 @@ def in_thread(function: Any) -> Any:
 
     @wraps(function, updated=())  # so the hook ends with the actor that owns it
     async def wrapped(*args: Any) -> Any:
-        return await trio.to_thread.run_sync(as_request, function, *args)
+        work = partial(as_request, function, *args)
+        return await trio.to_thread.run_sync(work, limiter=limiter)
 
     return wrapped

@@ -11,6 +11,8 @@ from math import inf
 from threading import current_thread
 from typing import TYPE_CHECKING, Any, Final
 
+import trio
+
 from clusterkit.blocking.bridge import Bridge
 from clusterkit.blocking.hooks import in_thread
 from clusterkit.bridge.locks import ClaimHandle, JobFacade, LocksFacade, cancel_job
@@ -163,25 +165,32 @@ class BlockingCoordination(LocksFacade[BlockingLock]):
 
         The task is a plain function. Where an async one would be cancelled,
         `JobRun.check` raises `LockLost`. The thread keeps the job until the task returns,
-        even after its `time_limit`.
+        even after its `time_limit`. `sys.exit` ends only the attempt; 0 is a success.
         """
         check_task(task)
         if iscoroutinefunction(task):
             raise ConfigError(_NOT_PLAIN)
 
         @wraps(task, updated=())  # so `on_instance_end` finds its actor
-        def checked(run: JobRun) -> None:
+        def checked(run: JobRun) -> object:
             locate(run, thread_probe())
             run.check()
-            if iscoroutine(result := task(run)):
+            try:
+                result = task(run)
+            except SystemExit as end:  # it would end each node that tries the run
+                if end.code:
+                    raise RuntimeError(f"the task ran sys.exit({end.code!r})") from end
+                return None
+            if iscoroutine(result):
                 result.close()
                 raise ConfigError(_NOT_PLAIN)
+            return result
 
         bridge = Bridge(self._bridge.thread)  # the job stays with this process
         start = partial(
             bridge.node.once,
             name,
-            in_thread(checked),
+            in_thread(checked, trio.CapacityLimiter(1)),  # hooks share only 40 threads
             every=every,
             zone=zone,
             ttl=ttl,

@@ -64,8 +64,10 @@ class Daily:
         # From the day before, whose time a jump may have moved past midnight.
         day = as_datetime(moment, self.zone).date() - timedelta(days=1)
         while True:
-            due = as_moment(datetime.combine(day, self.at, self.zone))
-            if due > moment:
+            local = datetime.combine(day, self.at, self.zone)
+            # dateutil reads a skipped time as one before the jump.
+            early = max(local - as_datetime(as_moment(local), self.zone), timedelta())
+            if (due := as_moment(local + early)) > moment:
                 return due
             day += timedelta(days=1)
 

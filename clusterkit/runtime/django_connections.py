@@ -56,6 +56,11 @@ def enter_node(runtime: object) -> None:
     if "django.db" not in sys.modules:
         return
     _runtime.set(runtime)
+    sync = import_module("asgiref.sync")
+    if sync.SyncToAsync.thread_sensitive_context.get(None):
+        # A view has started this code, whose queries outlast the thread of the request.
+        sync.SyncToAsync.thread_sensitive_context.set(None)
+        sync.AsyncToSync.executors.current = None
     base = import_module(_BASE).BaseDatabaseWrapper
     if not hasattr(base.ensure_connection, "_clusterkit"):  # test runners replace it
         base.ensure_connection = _checking(base.ensure_connection)

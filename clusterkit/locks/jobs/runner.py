@@ -11,7 +11,7 @@ import logging
 from dataclasses import replace
 from datetime import UTC
 from functools import partial
-from inspect import isawaitable
+from inspect import isasyncgen, isawaitable, isgenerator
 from math import inf
 from traceback import format_exception_only
 from typing import TYPE_CHECKING, Final
@@ -296,8 +296,9 @@ class JobRunner:
         try:
             with self._watchdog.over(self._database):
                 result = self._work(JobRun(lease, due, missed, attempt, self._watchdog))
-                if isawaitable(result):
-                    await result
+                result = await result if isawaitable(result) else result
+                if isgenerator(result) or isasyncgen(result):  # behind a decorator
+                    raise TypeError("the task is a generator, so it has not run")  # noqa: TRY301
         except BaseException as error:  # the task's error must not end the node
             crash, further = split_crash(error)
             if crash is None:
