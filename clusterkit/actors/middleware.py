@@ -80,7 +80,8 @@ class Middleware:
     **Durable entities.** `incoming` sees each try of a call, even one that gets a stored
     answer. Its `yield` ends with the handler, and the commit may still fail afterwards.
     Metrics, spans and `cluster-cli trace` wait for the commit, and show that failure as
-    `NotSaved`.
+    `NotSaved`. While a public task has a result, `incoming` also sees a post to it before
+    that is stored; see `ActorRef.result`.
 
     **Feeds.** `incoming` sees a watch before the entity is woken, and its `yield` does not
     wait for the snapshot. One watch serves all subscriptions of a process, so `outgoing`

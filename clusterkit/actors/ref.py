@@ -327,9 +327,12 @@ class ActorRef(Generic[S_co]):
         Guarantees:
             A stored post of the task counts as a run, also one from `using`. So after `post`
             this never returns the result of a run that had ended before. A post that is set
-            aside counts as a failed run, unless the task is running then. So a post that
-            middleware refuses replaces the result for the key "". If a release without the
-            task has set it aside, this waits until an operator retries or drops it.
+            aside counts as a failed run, unless the task is running then. If a release without
+            the task has set it aside, this waits until an operator retries or drops it.
+
+            While a result is stored, a `post` that middleware refuses raises the `Rejected`
+            itself, and the result stays. But a post in a turn or from `using` is stored
+            before the host sees it, so it is set aside.
 
         Cancellation:
             Ends the wait. The task goes on.

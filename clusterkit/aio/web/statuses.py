@@ -25,9 +25,11 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger("clusterkit.bridge")
 
+PENDING: Final = 202
 CONFLICT: Final = 409
 TOO_LARGE: Final = 413
 INVALID: Final = 422  # FastAPI's status for an invalid parameter
+TASK_FAILED: Final = 424
 NO_EFFECT: Final = 503
 MAY_HAVE_EFFECT: Final = 504
 
@@ -38,6 +40,7 @@ _STATUSES: Final[dict[type[ClusterError], int]] = {
     Rejected: CONFLICT,
     errors.BadCursor: INVALID,
     errors.KeyReused: INVALID,
+    errors.StepFailed: TASK_FAILED,
     errors.LockTimeout: NO_EFFECT,
     errors.MailboxFull: NO_EFFECT,
     errors.Moved: NO_EFFECT,
@@ -58,6 +61,7 @@ _MAY_HAVE_LIMIT: Final = errors.ConfigError, errors.EncodeError, errors.MessageT
 
 _DETAILS: Final = {
     INVALID: "this Idempotency-Key was used for another request; use a new one",
+    TASK_FAILED: "the task has failed, or was cancelled",
     NO_EFFECT: "the service is not available; try again",
     MAY_HAVE_EFFECT: "there was no answer; the request may have taken effect",
 }
@@ -76,8 +80,9 @@ def status_of(error: BaseException) -> int:
     if isinstance(error, Rejected):
         own = getattr(error, "http_status", status)
         return own if isinstance(own, int) and 400 <= own <= 599 else status
-    if status == MAY_HAVE_EFFECT and getattr(error, "outcome", "unknown") != "unknown":
-        return NO_EFFECT
+    outcome = getattr(error, "outcome", "unknown")
+    if status == MAY_HAVE_EFFECT and outcome != "unknown":
+        return PENDING if outcome == "pending" else NO_EFFECT
     return status
 
 
@@ -101,6 +106,8 @@ async def _respond(connection: HTTPConnection, error: ClusterError) -> Any:
     status = status_of(error)
     if isinstance(error, errors.TaskRunning):  # its text is for the programmer
         detail = "an earlier request is still being worked on"
+    elif status == PENDING:
+        detail = "the task has no result yet; ask again"
     elif isinstance(error, errors.BadCursor):
         detail = "the cursor does not fit this query; begin at the first page"
     elif isinstance(error, Rejected):
@@ -116,7 +123,7 @@ async def _respond(connection: HTTPConnection, error: ClusterError) -> Any:
     if isinstance(connection, WebSocket):
         await _close(connection, error)
         return None
-    headers = {"retry-after": "1"} if status == NO_EFFECT else None
+    headers = {"retry-after": "1"} if status in (NO_EFFECT, PENDING) else None
     return JSONResponse({"detail": detail, "code": error.code}, status, headers)
 
 
@@ -161,6 +168,7 @@ ERRORS: Final[dict[Any, Any]] = dict.fromkeys(
 
 The body is `{"detail": …, "code": …}`, with the `code` of the error.
 
+- 202, with `Retry-After`: `ref.within(…).result(…)` has found no result yet.
 - 404: `NoSuchEntity`.
 - 409: `Rejected`, unless its class has another `http_status`.
 - 413: the arguments of a call, a state or an entry of a log would be too large. An answer
@@ -169,6 +177,7 @@ The body is `{"detail": …, "code": …}`, with the `code` of the error.
   handler: an integer that is too large, too deep nesting, a lone surrogate, a key that is
   not valid, a duration, metadata, or the bounds of a page. The refusals of `entity` and
   `idempotent` have no `code`.
+- 424: `StepFailed`, from the `result` of a task that has failed or was cancelled.
 - 503, with `Retry-After`: the call has had no effect. These errors are `MailboxFull`,
   `OutboxFull`, `NoSuchActor`, `NodeUnknown`, `Moved`, `NewerState` and `LockTimeout`. So
   are `NodeDown`, `NotSaved` and `StoreDown` if their `outcome` is known.

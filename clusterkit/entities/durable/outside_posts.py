@@ -11,6 +11,8 @@ second task takes it.
 
 from __future__ import annotations
 
+from contextlib import suppress
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 import trio
@@ -20,7 +22,8 @@ from clusterkit.entities.durable.answers.call_attempt import unwrap
 from clusterkit.entities.durable.outcome import Refusal, answer_with
 from clusterkit.entities.durable.posts.sending import accept_post
 from clusterkit.entities.durable.turn import Turn
-from clusterkit.errors import CallError
+from clusterkit.errors import CallError, Rejected, StoreError
+from clusterkit.runtime.faults import MiddlewareFailed
 from clusterkit.runtime.process.dispatch import is_wanted
 
 if TYPE_CHECKING:
@@ -34,13 +37,16 @@ async def store_post(
 ) -> None:
     """Add a turn to the output gate that stores a post, or that answers with an error.
 
-    Middleware does not see this turn, but only the later delivery of the post.
+    Middleware does not see this turn, but only the later delivery of the post. For the
+    exception, see `_protect_result`.
     """
     answers, gate, event = activation.answers, activation.gate, attempt.header.event
     turn = Turn(activation, record, origin)
     turn.is_call = turn.is_outside_post = turn.has_ended = True
     handler = activation.server._clusterkit_handlers.get(event)  # noqa: SLF001
     try:
+        if activation.runtime.middleware.guards:
+            await _protect_result(activation, event, record, origin)
         if not await answers.recall(turn, attempt, handler):
             accept_post(turn, record, origin)
     except Exception as raised:  # noqa: BLE001 - no handler has run, so the entity is sound
@@ -52,6 +58,23 @@ async def store_post(
     answers.record(turn, attempt)
     turn.error = None
     gate.add(turn)
+
+
+async def _protect_result(
+    activation: DurableActivation, event: str, record: Record, origin: object
+) -> None:
+    """Ask the guards now if a refusal at the delivery would replace the result of a task."""
+    chain, kind = activation.runtime.middleware, activation.kind
+    is_task = event in kind.cls._clusterkit_tasks  # noqa: SLF001
+    task = kind.name, activation.key, event, ""
+    try:
+        if is_task and await activation.durables.results.wait(task, 0):
+            call = chain.around_handler(activation, record, origin).message
+            post = replace(call, kind="cast", metadata={**call.metadata})
+            with suppress(MiddlewareFailed), chain.around_guards(post):
+                pass  # a crash is logged, and the delivery tries again
+    except (Rejected, StoreError) as error:
+        raise Refusal(error) from None
 
 
 def store_beside_turn(activation: DurableActivation) -> None:

@@ -119,7 +119,9 @@ async def wait(
         "a child gives its result only to its parent"
     )
     text = f"no result within {seconds:g} s{cause or why}"
-    raise CallTimeout(text, to=name, event=spec.name)
+    late = CallTimeout(text, to=name, event=spec.name)
+    late.outcome = "unknown" if cause else "pending"
+    raise late
 
 
 async def _ask(runtime: Runtime, name: str, **arguments: Any) -> dict[str, Any]:

@@ -75,6 +75,7 @@ class MiddlewareChain:
     Attributes:
         installed: The same, and what was added for all actors since.
         outgoing: The hooks for messages that this node sends.
+        guards: The incoming hooks that may refuse a message.
         is_active: Whether any middleware sees incoming messages.
         sees_all: Whether one is not sampled, and is for all actors.
         sampler: Decides what sampled middleware sees.
@@ -121,7 +122,7 @@ class MiddlewareChain:
         unsampled = [w for w in self.installed if not w.sampled]
         self.sees_all = bool(_hooks(unsampled, "incoming"))
         guards = [w for w in unsampled if not _only_observes(w)]
-        self._guards = _hooks(guards, "incoming")
+        self.guards = _hooks(guards, "incoming")
 
     def passes_for(self, actor: Actor) -> Passes | None:
         """Return which messages of an actor may pass unseen; None for all of them."""
@@ -173,7 +174,7 @@ class MiddlewareChain:
 
     def around_guards(self, message: Message) -> Around:
         """Return those incoming sides that may refuse a message."""
-        return Around(self._guards, message, self._throttle)
+        return Around(self.guards, message, self._throttle)
 
     def around_incoming(self, message: Message) -> Around:
         """Return the incoming sides for a message."""

@@ -246,7 +246,11 @@ async def test_middleware_guards_the_start_and_the_result(sim):
         await job.result(Job.work)
     guard.refused = "work"
     with pytest.raises(Bounced):
-        await run(job, Job.work, "refused")
+        await job.post(Job.work, "refused")
+    assert await job.result(Job.work) == "old"
+    await (new := sim.nodes["a"].entity(Job, "new")).post(Job.work, "refused")
+    with pytest.raises(Bounced):
+        await new.result(Job.work)
     guard.error = OSError  # so the post waits for another try
     with pytest.raises(CallTimeout):
         await run(job.within(3), Job.work, "late")
