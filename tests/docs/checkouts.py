@@ -33,6 +33,7 @@ case "$1 $2" in
   rm -rf "$4"; mkdir -p "$4/bin"; cp "$0" "$4/bin/python" ;;
 "-m pip")
   echo "noise of pip"
+  cat /dev/null $PIP_CONSTRAINT $PIP_BUILD_CONSTRAINT >> "$FAKE_LOG"
   case "${FAKE_PIP:-}" in
   fails) echo "No matching distribution" >&2; exit 1 ;;
   killed) kill -KILL 0 ;;
@@ -136,7 +137,8 @@ def fake_checkout(tmp: Path) -> Checkout:
     """Return a checkout with a fake Python under every name there is."""
     path = tmp / "a checkout"
     path.mkdir()
-    shutil.copytree(ROOT / "bin", path / "bin")
+    for folder in ("bin", ".ci"):
+        shutil.copytree(ROOT / folder, path / folder)
     shutil.copy(ROOT / "pyproject.toml", path)
     shims = tmp / "shims"
     shims.mkdir()

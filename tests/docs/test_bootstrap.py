@@ -144,9 +144,15 @@ def test_interpreter_that_is_gone_is_replaced(checkout: Checkout) -> None:
     assert checkout.cli("ping").stdout == "[ping]\n"
 
 
-def test_changed_requirements_are_installed(checkout: Checkout) -> None:
+def test_pip_gets_the_pins_to_install_and_to_build(checkout: Checkout) -> None:
+    checkout.run("env", "--chdir=/", str(checkout.path / "bin/cluster-cli"), "ping")
+    assert checkout.uses("hatchling==") == 2
+
+
+@pytest.mark.parametrize("name", ["pyproject.toml", ".ci/constraints.txt"])
+def test_changed_requirements_are_installed(checkout: Checkout, name: str) -> None:
     checkout.cli("ping")
-    with (checkout.path / "pyproject.toml").open("a") as file:
+    with (checkout.path / name).open("a") as file:
         file.write("# changed\n")
     checkout.cli("ping")
     assert (checkout.uses("-m venv"), checkout.uses("-m pip")) == (1, 2)
