@@ -9,7 +9,7 @@ TOP = Path(__file__).parents[2]
 
 
 def test_settings_ignore_each_variable_of_the_page_about_tests():
-    page = (TOP / "docs/how-to/change-clusterkit.md").read_text()
+    page = (TOP / "tests/README.md").read_text()
     environ = dict(re.findall(r"\b(CLUSTERKIT_\w+)=(\d+)", page))
     assert len(environ) > 5
     settings = load_settings(environ=environ, name="foo")
