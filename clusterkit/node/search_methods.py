@@ -252,7 +252,7 @@ class Search(FindAll):
         *,
         timeout: Duration | None = None,
     ) -> bool:
-        """Erase an entity as `cluster-cli entity delete` does; return whether it had a state.
+        """Erase an entity as the command `entity delete` does; return whether it had a state.
 
             await node.erase(Customer, "ann")
 

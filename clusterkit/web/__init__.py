@@ -1,7 +1,7 @@
 """HTTP for a node: health checks, operator control, a dashboard, HTTP-only clusters.
 
 It needs Starlette and Hypercorn, and `create_http_cluster` also needs httpx. They come
-with the extras `web` and `http`: `pip install "path/to/clusterkit[web,http]"`.
+with the extras `web` and `http`, or with `pip install starlette hypercorn httpx`.
 
     async with create_cluster("foo") as node, trio.open_nursery() as nursery:
         await nursery.start(web.serve, web.app(node), "127.0.0.1:8022")

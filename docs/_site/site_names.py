@@ -3,8 +3,9 @@
 A name is shown as programs import it. A class that programs only get from a node, such
 as `Lock`, is shown without its module, which may change.
 
-A page links to a name as `api.md#ActorRef.call`, which leads to the overview on a code
-host. Types, and names in the `code` of docstrings and guides, become links by themselves.
+A page links to a name as `api.md#ActorRef.call`, an anchor that `plain_api.py` writes for a
+code host. Types, and names in the `code` of docstrings and guides, become links by
+themselves.
 """
 
 from __future__ import annotations

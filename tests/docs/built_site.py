@@ -109,6 +109,14 @@ def test_no_markup_is_left_in_the_api(page):
     assert re.findall(left, article.text) == []
 
 
+def test_the_overview_of_the_api_leads_to_each_page_and_repeats_none():
+    html = (SITE / "docs/reference/api.html").read_text()
+    article = BeautifulSoup(html, "html.parser").article
+    links = {link["href"] for link in article.select("td a")}
+    assert {f"api/{page.stem}.html" for page in API} - links == set()
+    assert article.select("h2, pre") == []
+
+
 def test_no_page_loads_anything_from_another_host():
     loads = re.compile(
         r"""(?:<link[^>]* href=| src=|url\(|@import )["']?(?:https?:)?//"""

@@ -1,0 +1,116 @@
+"""The API as plain Markdown, for an editor or a code host. `bin/docs api` runs this.
+
+It prints `api.md`: the overview as it stands, and then the text that Sphinx reads from
+the pages in `api/`. So both have the same names, signatures and docstrings.
+"""
+
+from __future__ import annotations
+
+import re
+import sys
+import tempfile
+import textwrap
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from docutils import nodes
+from site_names import API, SCOPES, find
+from site_pages import GENERATED, PART
+from sphinx import addnodes
+from sphinx.application import Sphinx
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+
+    from sphinx.environment import BuildEnvironment
+
+TOP: Final = Path(__file__).resolve().parents[2]
+WIDTH: Final = 96
+SETTINGS: Final = {
+    "include_patterns": [f"{API}.md", f"{API}/*.rst"],
+    "root_doc": API,
+    "python_use_unqualified_type_names": False,  # or each type has two spellings
+}
+
+
+def inline(node: nodes.Node) -> str:
+    """Return the Markdown for a paragraph or a part of it."""
+    text = node.astext().replace("\n", " ")
+    match node:
+        case nodes.Text():
+            return re.sub(r"[*<\\]", r"\\\g<0>", text)
+        case nodes.literal() | addnodes.literal_strong():
+            return f"`{text}`"
+        case nodes.strong():
+            return f"**{text}**"
+    return "".join(map(inline, node.children)).replace("``, ``", "`, `")
+
+
+def signature(node: addnodes.desc_signature) -> str:
+    """Return a signature; a long one has a line for each argument."""
+    text = node.astext()
+    arguments = node.next_node(addnodes.desc_parameterlist)
+    if arguments and len(text) > WIDTH:
+        lines = "".join(f"    {argument.astext()},\n" for argument in arguments)
+        return text.replace(arguments.astext(), f"(\n{lines})")
+    return text
+
+
+def entry(env: BuildEnvironment, node: addnodes.desc) -> Iterator[str]:
+    """Yield the heading, the signatures and the docstring of a name."""
+    *signatures, docstring = node.children
+    first = signatures[0]
+    full = ".".join(filter(None, (first["module"], first["fullname"])))
+    name = full.removeprefix("clusterkit.")
+    # A link may have each short name that the site understands.
+    short = {name} | {full.removeprefix(scope) for scope in SCOPES} - {full}
+    anchors = "".join(
+        f'<a id="{each}"></a>'
+        for each in sorted(short)
+        if find(env, each) == find(env, full)
+    )
+    yield f"{'####' if first['class'] else '###'} `{name}`{anchors}"
+    yield "\n".join(["```py", *map(signature, signatures), "```"])
+    yield from blocks(env, docstring)
+
+
+def blocks(env: BuildEnvironment, parts: Iterable[nodes.Node]) -> Iterator[str]:
+    """Yield the blocks of Markdown for the parts of a page."""
+    for node in parts:
+        match node:
+            case addnodes.desc():
+                yield from entry(env, node)
+            case nodes.paragraph():
+                yield inline(node).strip()
+            case nodes.literal_block() | nodes.doctest_block():
+                yield f"```py\n{node.astext()}\n```"
+            case nodes.title() | nodes.rubric() | nodes.field_name() | nodes.term():
+                yield f"**{inline(node)}**"
+            case nodes.bullet_list() | nodes.enumerated_list():
+                mark = "- " if isinstance(node, nodes.bullet_list) else "1. "
+                items = ("\n\n".join(blocks(env, item)) for item in node)
+                yield "\n".join(
+                    mark + textwrap.indent(item, " " * len(mark)).lstrip()
+                    for item in items
+                )
+            case nodes.Text():
+                raise ValueError(f"no Markdown for {node.parent.tagname}: {node}")
+            case _:
+                yield from blocks(env, node.children)
+
+
+def page(folder: str) -> Iterator[str]:
+    """Yield the blocks of `api.md`. Sphinx keeps its files in the folder."""
+    app = Sphinx(TOP, TOP / "docs", folder, folder, "dummy", SETTINGS, status=None)
+    app.builder.read()
+    overview = (TOP / f"{API}.md").read_text("utf-8").partition(GENERATED)[0]
+    yield f"{overview}{GENERATED}\n<!-- fmt:off -->"
+    for part in PART.findall(overview):
+        title, *rest = app.env.get_doctree(f"{API}/{part}").next_node(nodes.section)
+        yield f'## {title.astext()}<a id="api-{part}"></a>'
+        yield from blocks(app.env, rest)
+
+
+if __name__ == "__main__":
+    with tempfile.TemporaryDirectory() as temporary:
+        sys.stdout.buffer.write("\n\n".join(page(temporary)).encode() + b"\n")
