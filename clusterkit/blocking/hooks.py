@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from functools import partial, wraps
+from functools import wraps
 from typing import Any
 
-import trio
+from trio import CapacityLimiter, to_thread
 
 from clusterkit.runtime.django_connections import as_request
 
 
-def in_thread(function: Any, limiter: trio.CapacityLimiter | None = None) -> Any:
+def in_thread(function: Any, limiter: CapacityLimiter | None = None) -> Any:
     """Wrap a plain hook in an async function for trio, which runs it in a thread.
 
     A value that is not callable is returned unchanged, so that the method that receives
@@ -21,7 +21,6 @@ def in_thread(function: Any, limiter: trio.CapacityLimiter | None = None) -> Any
 
     @wraps(function, updated=())  # so the hook ends with the actor that owns it
     async def wrapped(*args: Any) -> Any:
-        work = partial(as_request, function, *args)
-        return await trio.to_thread.run_sync(work, limiter=limiter)
+        return await to_thread.run_sync(as_request, function, *args, limiter=limiter)
 
     return wrapped
