@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from clusterkit.actors.turn import WAKE, current_turn
+from clusterkit.entities.durable.tasks.children.erasure import TaskErasure
 from clusterkit.errors import ConfigError
 from clusterkit.inspection.ending import stop
 from clusterkit.inspection.exclusion import renew_feeds, start_blocked, wait_for_entity
@@ -12,7 +13,6 @@ from clusterkit.inspection.known_kind import require_known_kind
 from clusterkit.inspection.search import name_of
 from clusterkit.inspection.sender import ask
 from clusterkit.names import check_timeout, entity_name
-from clusterkit.store.erasure import Erasure
 from clusterkit.wire import messages as m
 
 if TYPE_CHECKING:
@@ -48,12 +48,12 @@ async def delete(request: InspectionRequest) -> dict[str, Any]:
 
     Returns:
         `existed`, which says whether it had a value, and the number of its `reminders`,
-        `tasks`, `posts` and `answers`, and of the `entries` of its logs if it had any.
+        `tasks`, `posts` and `answers`, and of its `outcomes` and log `entries` if it had any.
 
     Raises:
         NoSuchActor: Nothing was stored, and the kind has neither a host nor a stored key.
     """
-    store, erasure = request.store, Erasure(request.kind_name, request.key)
+    store, erasure = request.store, TaskErasure(request.kind_name, request.key)
     if request.requester.role != "tool":
         request.kind_or_retry()
     elif not store.is_configured:

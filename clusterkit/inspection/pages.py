@@ -94,6 +94,9 @@ _LATER_STEPS: Final = """
     and id > 's' and id < 't' limit 1) is not null order by key limit 100"""
 # With `||`, the index seeks the page's position, and not the first step.
 _IS_STEP: Final = "id || '' > 's' and id < 't'"
+_IS_RESULT: Final = (
+    "outcome || '' = 'done' and result is not null and expires + 0 > {wall}"
+)
 
 TABLES: Final = {
     "states": PagedTable("state", {"key": ""}, ("value",), "value is not null"),
@@ -103,6 +106,9 @@ TABLES: Final = {
     "tasks": PagedTable("task", {"key": "", "id": 0}, ("name", "state", "data")),
     "steps": PagedTable(
         "answer", {"key": "", "id": "s"}, ("data",), _IS_STEP, _LATER_STEPS
+    ),
+    "results": PagedTable(
+        "task_outcome", {"key": "", "name": "", "task_key": ""}, ("result",), _IS_RESULT
     ),
 }
 

@@ -156,11 +156,21 @@ class InspectionRequest:
         return HIDDEN if hides else str(redact(self.runtime, text))
 
     def log_change(
-        self, event: str, level: int = logging.WARNING, /, **fields: object
+        self, event: str, level: int = logging.WARNING, /, burst: int = 0, **fields: Any
     ) -> None:
-        """Log a change and who has asked for it. The fields must hold no values."""
+        """Log a change and who has asked for it. The fields must hold no values.
+
+        With a `burst`, further such changes of a kind by that requester are only counted.
+        """
         what = {"entity": self.name, "action": self.event.partition(":")[2], **fields}
-        log(logger, level, event, **what, **self.requester.log_fields())
+        what |= (who := self.requester.log_fields())
+        if burst:
+            kind = map(str, (self.kind_name, *who.values(), *fields))
+            self.runtime.throttled_log.log(
+                logger, level, event, kind, what, burst=burst
+            )
+        else:
+            log(logger, level, event, **what)
 
     @contextmanager
     def logged(

@@ -20,16 +20,15 @@ from clusterkit.store.schema import (
 from clusterkit.store.tasks import ALARMS
 
 if TYPE_CHECKING:
-    from clusterkit.store.engine import Transaction
-
-_TABLES: Final = {"reminders": "reminder", "tasks": "task", "posts": "post"}
+    from clusterkit.store.engine import Row, Transaction
 
 # A reminder may have extra rows, for its cron line and its next time.
 _EXTRA_REMINDERS: Final = "delete from ck_reminder where kind in (:cron, :next) and key > :low and key < :high"
 
 _ALARMS: Final = "delete from ck_reminder where kind = :kind and key = :key"
 _INTENTS: Final = "delete from ck_intent where kind = :kind and key = :key"
-_OUTCOMES: Final = "delete from ck_task_outcome where kind = :kind and key = :key"
+_OUTCOMES: Final = """
+delete from ck_task_outcome where kind = :kind and key = :key returning 1"""
 
 
 class Erasure:
@@ -39,13 +38,13 @@ class Erasure:
         kind: Its kind.
         key: The key.
         counts: The rows that were removed from each table. If it had logs, `entries` counts
-            their entries, which are only hidden so far.
+            their entries, which are only hidden so far. `outcomes` is left out if it is 0.
     """
 
     def __init__(self, kind: str, key: str) -> None:
         self.kind = kind
         self.key = key
-        self.counts = dict.fromkeys((*_TABLES, "answers"), 0)
+        self.counts = dict.fromkeys(("reminders", "tasks", "posts", "answers"), 0)
         self._transaction: Transaction | None = None
 
     def __repr__(self) -> str:
@@ -59,16 +58,16 @@ class Erasure:
     def run(self, transaction: Transaction) -> None:
         """Remove the rows, in the transaction that deletes the value."""
         kind, key = self.kind, self.key
-        for name, table in _TABLES.items():
-            if exists(transaction, table):
-                sql = f"delete from ck_{table} where kind = :kind and key = :key returning 1"  # noqa: S608
-                self.counts[name] = len(transaction.execute(sql, kind=kind, key=key))
+        self.remove(transaction, "reminder")
+        self.remove_work(transaction)
         if exists(transaction, "answer"):
             self.counts["answers"] = erase_answers(kind, key, transaction)
         if may_write(INTENTS, transaction):
             transaction.execute(_INTENTS, kind=kind, key=key)
-        if may_write(OUTCOMES, transaction):
-            transaction.execute(_OUTCOMES, kind=kind, key=key)
+        if may_write(OUTCOMES, transaction) and (
+            outcomes := transaction.execute(_OUTCOMES, kind=kind, key=key)
+        ):
+            self.counts["outcomes"] = len(outcomes)
         if entries := discard(kind, key, transaction):
             self.counts["entries"] = entries
         transaction.execute(_ALARMS, kind=kind + ALARMS, key=key)
@@ -78,3 +77,19 @@ class Erasure:
         if may_write(LIMITS, transaction):
             erase_waits(kind, key, transaction)
         transaction.erases, self._transaction = True, transaction
+
+    def remove_work(self, transaction: Transaction) -> None:
+        """Remove the tasks and posts."""
+        self.remove(transaction, "task")
+        self.remove(transaction, "post")
+
+    def remove(
+        self, transaction: Transaction, table: str, columns: str = "1", **values: object
+    ) -> list[Row]:
+        """Remove and count the rows in a table, if that exists; return their columns."""
+        if not exists(transaction, table):
+            return []
+        sql = f"delete from ck_{table} where kind = :kind and key = :key returning {columns}"  # noqa: S608
+        rows = transaction.execute(sql, kind=self.kind, key=self.key, **values)
+        self.counts[f"{table}s"] = len(rows)
+        return rows

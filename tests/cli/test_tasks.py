@@ -437,3 +437,14 @@ async def test_show_is_bounded(foo, at_foo, monkeypatch):
     text = (await at_foo("show", "order/a", terminal=True)).out
     assert "… 24 more" in text
     assert "damaged" in text
+
+
+@pytest.mark.long
+async def test_many_retries_are_logged_with_a_count(foo, at_foo, caplog):
+    await place(foo, *(f"bad{n}" for n in range(15)))
+    assert (await at_foo("tasks", "retry", "--of", "order")).data["changed"] == 15
+    await at_foo("tasks", "cancel", "--of", "order", "--all", "--yes")
+    foo._runtime.throttled_log.flush()
+    *single, counted = (line for line in caplog.messages if "task_retried" in line)
+    assert (len(single), "more=4" in counted) == (10, True)
+    assert caplog.text.count("task_cancelled") == 15

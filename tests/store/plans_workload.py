@@ -150,6 +150,12 @@ class Parcel(DurableEntity[State], kind="parcel"):
     async def weigh(self, run) -> int:
         return 5
 
+    @task(durable=True, public=True)
+    async def forward(self, run, to: str) -> None:
+        if to:
+            await run.child("next", self.node.entity(Parcel, to), Parcel.forward, "")
+        await run.sleep("wait", 600)
+
 
 class Cart(Entity, kind="cart"):
     n = 0
@@ -360,6 +366,13 @@ async def _tasks(node, command):
     await crowded.call(Order.begin_many, 21)
     await command("show", "order/crowded")
     await node.erase(Order, "crowded")
+    await node.entity(Parcel, "parent").post(Parcel.forward, "child")
+    child = "select 1 from ck_task where kind = 'parcel' and key = 'child'"
+    await _eventually(node.store.database().read, child)
+    await node.erase(Parcel, "parent")
+    await _eventually(
+        node.store.database().read, f"select 1 where not exists ({child})"
+    )
 
 
 async def _limits(node, command):

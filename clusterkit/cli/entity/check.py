@@ -19,7 +19,7 @@ from clusterkit.cli.run.factories import Factories
 from clusterkit.entities.durable.posts.post import event_of
 from clusterkit.errors import BadArguments, ClusterError, ConfigError, NoSuchActor
 from clusterkit.runtime.faults import describe, text_of
-from clusterkit.store.tasks import parse_id
+from clusterkit.store.tasks import parse_id, task_name
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -52,7 +52,7 @@ def _needs_instance(factory: EntityFactory) -> bool:
 
 
 async def check_rows(invocation: Invocation) -> None:
-    """Load each state, entry of a log and result of a step, and bind each waiting post and task.
+    """Load each state, log entry and result of a step or task, and bind each waiting post and task.
 
     Raises:
         Incomplete: The class cannot read some of them.
@@ -90,7 +90,9 @@ async def _check_rows(invocation: Invocation, release: NextRelease) -> None:
                         _check(release, progress, table, row, page)
                 await _check_logs(invocation, release, progress, page)
         if release.tasks:
-            await _check_steps(invocation, release, progress)
+            await _check_results(invocation, release, progress, "steps")
+        if any(spec.is_public for spec in release.cls._clusterkit_tasks.values()):  # noqa: SLF001
+            await _check_results(invocation, release, progress, "results")
     if not (progress.counts.total() or is_hosted or named == kind):
         raise NoSuchActor(
             f"the kind {kind} has neither a host nor a stored key, and is not that of "
@@ -134,18 +136,18 @@ async def _check_logs(
                     progress.add("entries")
 
 
-async def _check_steps(
-    invocation: Invocation, release: NextRelease, progress: Progress
+async def _check_results(
+    invocation: Invocation, release: NextRelease, progress: Progress, table: str
 ) -> None:
     try:
-        async for page in Pages(invocation, progress, "steps"):
+        async for page in Pages(invocation, progress, table):
             with redirect_stdout(sys.stderr):
                 for row in page["rows"]:
-                    _check(release, progress, "steps", row, page)
+                    _check(release, progress, table, row, page)
     except ClusterError as error:
         if error.code != BadArguments.code:  # 0.3.0 has no such pages
             raise
-        for (key, _), task in release.tasks.items():
+        for (key, _), task in release.tasks.items() if table == "steps" else ():
             progress.skip_key(
                 key, f"the steps of {task}", "the host's release sends none"
             )
@@ -164,8 +166,10 @@ def _check(
             what = f"post {row[2]} for {event_of(data):.100}: "
             release.bind_post(data, checks_types=page["checks_arguments"])
         elif table == "tasks":
-            what = f"task {row[2]:.100}: "
+            what = f"task {task_name(row[2]):.100}: "
             release.bind_task(*row)
+        elif table == "results":
+            release.load_result(row[1], data)
         elif table == "steps":
             id_, step, is_open = parse_id(row[1])
             if is_open or (task := release.tasks.get((key, id_))) is None:

@@ -38,6 +38,7 @@ from clusterkit.store.tasks import (
     task_name,
 )
 from clusterkit.wire.codec import Codec
+from clusterkit.wire.state.result import result_codec
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -141,6 +142,12 @@ class NextRelease:
             spec.check(*record.decode(self._store, self._retired))
             if stored.endswith(WITH_STEPS):
                 self.tasks[key, id_] = name
+
+    def load_result(self, task: str, data: bytes) -> None:
+        """Decode the result of a public task, if callers can still ask for it."""
+        if (spec := self.cls._clusterkit_tasks.get(task)) and spec.is_public:  # noqa: SLF001
+            hides = is_secret(self.cls, task)
+            result_codec(spec.function, is_secret=hides).decode(data)
 
     def load_step(self, task: str, data: bytes) -> None:
         """Decode the result of a finished step, by the function that has returned it."""

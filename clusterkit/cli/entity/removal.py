@@ -11,7 +11,7 @@ from clusterkit.cli.errors import UsageError
 if TYPE_CHECKING:
     from clusterkit.cli.entity.invocation import Invocation
 
-_PARTS: Final = ("reminders", "tasks", "posts", "answers", "entries")
+_PARTS: Final = ("reminders", "tasks", "posts", "answers", "entries", "outcomes")
 
 
 async def delete(invocation: Invocation) -> None:

@@ -33,6 +33,9 @@ if TYPE_CHECKING:
 BATCH: Final = 50
 """Tasks that are changed at once. Each may start an entity."""
 
+LOGGED_RETRIES: Final = 10
+"""Further retries are only counted. A cancel cannot be undone, so each has its line."""
+
 _LOGGED: Final = {"retry": "task_retried", "cancel": "task_cancelled"}
 
 
@@ -41,16 +44,18 @@ async def repair_task(request: InspectionRequest, action: Any, id: object) -> bo
     if action not in tuple(_LOGGED) or type(id) is not int:
         raise BadArguments("retry or cancel, and the id of a task are needed")
     request.hosted_kind()
+    burst = LOGGED_RETRIES if action == "retry" else 0
+    log = partial(request.log_change, _LOGGED[action], burst=burst, task_id=id)
     try:
         is_done = await repairs.request(
             request.runtime, request.name, action, id, wait_budget()
         )
     except CallError as error:
         if not has_not_run(error):
-            request.log_change(_LOGGED[action], task_id=id, outcome="unknown")
+            log(outcome="unknown")
         raise
     if is_done:
-        request.log_change(_LOGGED[action], task_id=id)
+        log()
     return is_done
 
 

@@ -6,7 +6,7 @@ from contextlib import suppress
 import pytest
 import trio
 
-from clusterkit import Rejected
+from clusterkit import Middleware, Rejected
 from clusterkit.entities.durable.tasks import repairs
 from tests.durable.tasks.families import Family, nap
 from tests.durable.tasks.sagas import DAY, events, on_both_loops, once
@@ -116,7 +116,7 @@ async def test_a_child_that_is_dropped_fails_its_step(sim):
 
 @pytest.mark.parametrize("erased", [("order", "k"), ("job", "10")])
 @once
-async def test_an_erased_entity_tells_nobody_and_stays_erased(sim, erased):
+async def test_a_key_that_the_store_deletes_tells_nobody_and_stays_deleted(sim, erased):
     family = Family(lambda *at: family.child(*at, 10), nap)
     await family.start(sim)
     await family.parked()
@@ -149,3 +149,42 @@ async def test_a_held_loop_does_not_make_a_cancelled_child_overdue(sim, caplog):
     await family.drained()
     assert family.job_ends == [(str(DAY), "cancelled")]
     assert not events(caplog, "actor_crashed")
+
+
+@pytest.mark.parametrize("erased", ["order", "job"])
+@pytest.mark.parametrize("when", ["posted", "running", "parked"])
+@once
+async def test_an_erasure_cancels_children_and_tells_parents(sim, erased, when):
+    class Outage(Middleware):
+        def incoming(self, message):
+            if message.event == "work" and is_down:
+                raise OSError
+
+    family, is_down = Family(lambda *at: family.child(*at, DAY), nap), when == "posted"
+    await family.start(sim, middleware=[Outage()])
+    await trio.sleep(0.3)
+    if when == "parked":
+        await family.parked()
+    await family.node.erase(erased, "k" if erased == "order" else DAY)
+    is_down = False
+    if erased == "job":
+        assert (await family.end()).error.type == "Cancelled"
+    await family.drained()
+    assert family.job_ends == [(str(DAY), "cancelled")] * (erased == "order")
+    assert (erased,) not in family.store.execute(
+        "select kind from ck_state where value is not null"
+    )
+
+
+@once
+async def test_an_erasure_posts_nothing_to_its_own_key(sim):
+    async def job(entity, run, number):
+        if number == 1:
+            await family.child(entity, run, DAY, key=1)
+        return await nap(entity, run, number)
+
+    family = Family(lambda *at: family.child(*at, 1), job)
+    await family.start(sim)
+    await family.parked()
+    await family.node.erase("job", 1)
+    assert family.store.execute("select kind from ck_post") == [("order",)]

@@ -1,9 +1,13 @@
 """In a partition whose sides all reach the store, one side runs a durable task."""
 
+from collections import Counter
+
 import pytest
 import trio
 
 from clusterkit import DurableEntity, call, task
+from clusterkit.entities import pacer
+from clusterkit.entities.durable.tasks.recovery.takeover import Takeover
 from clusterkit.testing import simulated
 from tests.durable.tasks.test_task_records import STORE
 from tests.waiting import eventually
@@ -222,3 +226,30 @@ async def test_one_side_finishes_a_slow_hook_that_is_all_that_is_left(
                 await world.call(writer, Walk.note)
     assert set(hooks) == {outcome}
     assert len(hooks) <= 4 + bool(writer)  # twice on each side; a write moves it
+
+
+@once
+async def test_many_conflicts_share_a_task_and_poll_in_portions(sim, monkeypatch):
+    world, polls = Sides(sim, 1000), Counter()
+    node = await sim.start("a", entities=[world.cls], store=STORE)
+    walks = [node.entity(world.cls, n) for n in range(40)]
+    for walk in walks:
+        await walk.call(world.cls.begin)
+
+    def is_free(*args, original=Takeover._is_free):
+        polls[trio.current_time()] += 1
+        return original(*args)
+
+    monkeypatch.setattr(Takeover, "_is_free", is_free)
+    monkeypatch.setattr(pacer, "PORTION", 8)
+    await trio.sleep(1)
+    before = trio.lowlevel.current_statistics().tasks_living
+    sim.store(STORE).execute(
+        "update ck_state set version = version + 1 where kind = 'walk'"
+    )
+    async with trio.open_nursery() as nursery:
+        for walk in walks:
+            nursery.start_soon(walk.call, world.cls.show)
+    await eventually(lambda: len(world.begun) == 80, 30)
+    assert max(polls.values()) <= 8
+    assert trio.lowlevel.current_statistics().tasks_living < before + 10

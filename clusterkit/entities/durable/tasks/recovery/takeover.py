@@ -53,6 +53,7 @@ class _Conflict:
         abandoned: The open attempts that no host runs any more.
         is_waiting: Whether this host leaves the tasks alone.
         has_rival: Whether it has seen an attempt of another host.
+        is_polling: Whether a poll waits for the pacer or the store.
         version: The revision at its last poll.
         due: The time of its next poll or heartbeat.
         losses: How often it has lost the tasks since they have made progress here.
@@ -61,7 +62,7 @@ class _Conflict:
 
     def __init__(self) -> None:
         self.abandoned: set[Row] = set()
-        self.is_waiting = self.has_rival = False
+        self.is_waiting = self.has_rival = self.is_polling = False
         self.version: int | None = None
         self.due = self.pause_end = 0.0
         self.losses = 0
@@ -81,6 +82,7 @@ class Takeover:
         self._kind = kind
         self._is_wanted = is_wanted
         self._conflicts: dict[str, _Conflict] = {}
+        self._is_following = False
 
     def __repr__(self) -> str:
         return f"<Takeover for {len(self._conflicts)} of {self._kind.name}>"
@@ -95,9 +97,10 @@ class Takeover:
 
     def begin(self, name: str, own: set[Row]) -> None:
         """Note that an entity was stale, which has ended its `own` attempts."""
-        if (conflict := self._conflicts.get(name)) is None:
-            conflict = self._conflicts[name] = _Conflict()
-            self._durables.host.runtime.spawn(self._follow, name, conflict)
+        conflict = self._conflicts.setdefault(name, _Conflict())
+        if not self._is_following:
+            self._is_following = True
+            self._durables.host.runtime.spawn(self._follow)
         if not conflict.is_waiting:
             conflict.is_waiting, conflict.version = True, None
             conflict.abandoned = own or conflict.abandoned
@@ -131,25 +134,37 @@ class Takeover:
         if (tasks := self._tasks(name)) is not None:
             tasks.take_over()
 
-    async def _follow(self, name: str, conflict: _Conflict) -> None:
-        while self._conflicts.get(name) is conflict:
-            tasks, now = self._tasks(name), trio.current_time()
-            has_work = self._is_wanted(name) or (tasks and tasks.has_records())
-            is_recent = now < conflict.pause_end + LONGEST_PAUSE
-            if not (
-                has_work and (conflict.is_waiting or conflict.has_rival or is_recent)
-            ):
-                self._end(name)
-            elif not conflict.is_waiting:
-                if tasks is not None and conflict.has_rival and now >= conflict.due:
-                    conflict.due = now + HEARTBEAT
-                    tasks.heartbeat()
-            elif now >= conflict.pause_end and (
-                (tasks is not None and tasks.has_fenced_rival())
-                or (now >= conflict.due and await self._is_free(name, conflict))
-            ):
-                self._take_over(name, conflict)
+    async def _follow(self) -> None:
+        """Check all conflicts in one task. An overloaded host may have thousands."""
+        while self._conflicts:
+            now = trio.current_time()
+            for name, conflict in list(self._conflicts.items()):
+                if not conflict.is_polling:
+                    self._check(name, conflict, now)
             await trio.sleep(TICK)
+        self._is_following = False
+
+    def _check(self, name: str, conflict: _Conflict, now: float) -> None:
+        tasks, host = self._tasks(name), self._durables.host
+        has_work = self._is_wanted(name) or (tasks and tasks.has_records())
+        is_recent = now < conflict.pause_end + LONGEST_PAUSE
+        if not (has_work and (conflict.is_waiting or conflict.has_rival or is_recent)):
+            self._end(name)
+        elif not conflict.is_waiting:
+            if tasks is not None and conflict.has_rival and now >= conflict.due:
+                conflict.due = now + HEARTBEAT
+                tasks.heartbeat()
+        elif now >= conflict.pause_end and tasks and tasks.has_fenced_rival():
+            self._take_over(name, conflict)
+        elif now >= max(conflict.pause_end, conflict.due):
+            conflict.is_polling = True
+            host.pacer.submit("retry", host.runtime.spawn, self._poll, name, conflict)
+
+    async def _poll(self, name: str, conflict: _Conflict) -> None:
+        is_free = conflict.is_waiting and await self._is_free(name, conflict)
+        conflict.is_polling = False
+        if is_free and conflict.is_waiting:  # or the conflict has ended meanwhile
+            self._take_over(name, conflict)
 
     async def _is_free(self, name: str, conflict: _Conflict) -> bool:
         """Return whether no other host runs the tasks.
