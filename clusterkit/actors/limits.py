@@ -58,7 +58,8 @@ class Limit:
     Operators see the keys. A class with secrets stores digests, which count as other keys.
 
     The numbers come from the code, and those of the latest step count. So a deploy changes
-    them. A host whose steps use one name with different numbers logs `limit_conflict`.
+    them: after a change of hosts, the step that has waited longest asks again.
+    A host whose steps use one name with different numbers logs `limit_conflict`.
 
     Args:
         name: Steps with the same name share their slots. Like a key, it has 1 to 128 bytes,

@@ -318,16 +318,20 @@ class TaskRun:
 
         Raises:
             Rejected: The child has raised this, or middleware has refused its start with it.
-            StepFailed: The child has failed otherwise, or its start has failed 12 times.
+            StepFailed: The child has failed otherwise.
                 The `type` is `Cancelled` if it was cancelled or its entity deleted. It is
-                `EncodeError` if the parent has no room for the result.
+                `EncodeError` if the parent has no room for the result, and `DecodeError` if
+                it cannot read the result even after `cluster-cli tasks retry`.
             TypeError: The task is not public, or the arguments do not fit it.
             EncodeError, MessageTooLarge: The arguments cannot be stored.
             ConfigError: The name or the place is wrong, as for `step`; or the task has 10,000
                 children. For more, give each child a part of the work to fan out.
 
         Guarantees:
-            The child starts once. The commit of the parent's hook, or its deletion, cancels
+            The child starts once. A start that fails, as after a bad deploy, is repeated
+            without a limit, and logs `post_failed`.
+
+            The commit of the parent's hook, or its deletion, cancels
             its open children, and so theirs. The parent does not wait for that. To let a task
             outlive its starter, post it in `update`.
 

@@ -27,6 +27,10 @@ select min(pause) from (select due - {wall} pause from ck_limit where due > 0 an
 union all select 0 from ck_wait join ck_limit using (name) where ck_wait.expires > 0
   and rate > 0 and state <> 'started' and misses = 0) pauses"""
 
+_OLDEST: Final = "from ck_wait where name = ck_limit.name and state = 'waiting' order by since limit 1"
+_FRONTS: Final = f"""select {", ".join(f"(select {c} {_OLDEST})" for c in Waiter._fields)}
+from ck_limit where waiting > 0"""  # noqa: S608
+
 _OF_ENTITY: Final = """
 select kind, key, task, step, name, owner from ck_wait where kind = :kind and key = :key"""
 
@@ -74,6 +78,11 @@ def erase_waits(kind: str, key: str, transaction: Transaction) -> None:
         )
     if requests:
         serve(transaction, requests, "", (), lambda now, wall: Times(now, wall, 0))
+
+
+def fronts(transaction: Transaction) -> list[Waiter]:
+    """Return the step of each limit that has waited longest."""
+    return [Waiter(*row) for row in transaction.execute(_FRONTS) if row[0]]
 
 
 def is_any_busy(transaction: Transaction) -> bool:

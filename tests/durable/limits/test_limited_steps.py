@@ -240,6 +240,16 @@ async def test_a_line_moves_on_after_a_deploy_has_dropped_its_limit(sim, limit):
     assert sorted(await jobs.drain()) == [*"abck"]
 
 
+@once
+async def test_a_deploy_changes_the_numbers_while_all_steps_are_parked(sim):
+    jobs = Jobs()
+    jobs.limit, jobs.held = Limit("slow", rate=(1, 86_400)), set()
+    await jobs.line_up(sim, "abc", parked=True)
+    jobs.limit = Limit("slow", rate=(1, 1))
+    await jobs.kill()
+    assert await jobs.drain(60) == "kabc"
+
+
 @pytest.mark.parametrize("form", ["trio", "asyncio", "detached"])
 @once
 async def test_a_try_ends_before_its_lease(sim, caplog, form):

@@ -24,7 +24,7 @@ from clusterkit.errors import ConfigError, EncodeError, StepFailed
 from clusterkit.store.tasks import Parent
 from clusterkit.testing import simulated
 from tests.durable.tasks.families import Family, nap
-from tests.durable.tasks.sagas import DAY, STORE, events, on_both_loops, once
+from tests.durable.tasks.sagas import DAY, STORE, Facts, events, on_both_loops, once
 
 
 class NoStock(Rejected):
@@ -159,34 +159,52 @@ async def test_a_stuck_parent_keeps_its_children_and_is_not_woken(
     assert (await family.end()).outcome == "done"
 
 
-@pytest.mark.parametrize(
-    ("side", "error"),
-    [("incoming", NoStock), ("outgoing", NoStock), ("incoming", OSError)],
-)
+@pytest.mark.parametrize("side", ["incoming", "outgoing"])
 @once
-async def test_a_refused_start_is_a_failure_and_leaves_no_post(
-    sim, side, error, monkeypatch
-):
-    monkeypatch.setattr(delivery, "MAX_TRIES", 2)
-
+async def test_a_refused_start_is_a_failure_and_leaves_no_post(sim, side):
     def refuse(_, message):
         if message.event == "work":
-            raise error
+            raise NoStock
         yield
 
     family = one_child()
     await family.start(sim, middleware=[type("Guard", (Middleware,), {side: refuse})()])
     raised = (await family.end()).error
-    assert type(raised) is (NoStock if error is NoStock else StepFailed)
+    assert type(raised) is NoStock
     assert not family.job_ends
 
 
 @once
-async def test_a_host_starts_no_task_that_is_not_public_there(sim, monkeypatch):
-    monkeypatch.setattr(delivery, "MAX_TRIES", 2)
+async def test_a_host_starts_no_task_that_is_not_public_there(sim, caplog):
     family = Family(lambda self, run: run.child("c", self.ref, family.job_cls.work, 1))
     await family.start(sim)
-    assert "Order has no public task 'work'" in str((await family.end()).error)
+    await trio.sleep(1)
+    failure = events(caplog, "post_failed")[0].getMessage()
+    assert "Order has no public task 'work'" in failure
+    assert len(family.records()) == 1
+
+
+@pytest.mark.parametrize("lacking", ["job", "order"])
+@once
+async def test_a_start_and_an_outcome_outlast_a_bad_deploy(sim, lacking, monkeypatch):
+    class Bad(aio.DurableEntity[Facts], kind=lacking):
+        pass
+
+    async def script(entity, run):
+        await run.sleep("before", 3 * (lacking == "job"))
+        return await family.child(entity, run, 3)
+
+    monkeypatch.setattr(delivery, "MAX_TRIES", 3)
+    family = Family(script, nap)
+    good = {"order": family.cls, "job": family.job_cls}
+    await family.start(sim)
+    await trio.sleep(1)
+    await sim.stop("a")
+    await sim.start("b", entities=[*(good | {lacking: Bad}).values()], store=STORE)
+    await trio.sleep(20)
+    await sim.stop("b")
+    await sim.start("c", entities=[*good.values()], store=STORE)
+    assert (await family.end()).result == 3
 
 
 @once
@@ -255,6 +273,27 @@ async def test_a_result_of_another_type_waits_for_a_deploy(sim, caplog):
     work = family.job_cls.work
     await family.kill()
     assert (await family.end()).result == 86420
+    assert len(family.job_ends) == 1
+
+
+@once
+async def test_a_retry_gives_up_a_result_that_no_release_can_read(sim):
+    class Other(aio.DurableEntity[None], kind="job"):
+        @saga(public=True)
+        async def work(self, run, number: int) -> Sum: ...
+
+    async def script(entity, run):
+        with pytest.raises(StepFailed) as failure:
+            await run.child("c", entity.node.entity(family.job_cls, 1), Other.work, 1)
+        await run.sleep("parked", 20)
+        return failure.value.type
+
+    family = Family(script)
+    await family.start(sim)
+    await trio.sleep(20)
+    assert "parked" not in family.steps()
+    await family.repair("retry")
+    assert (await family.end()).result == "DecodeError"
     assert len(family.job_ends) == 1
 
 

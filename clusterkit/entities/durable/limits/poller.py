@@ -11,8 +11,10 @@ from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
+from clusterkit.actors.turn import WAKE
 from clusterkit.errors import StoreError
-from clusterkit.store.limits.transaction import due_within, until_next_start
+from clusterkit.names import OWNER
+from clusterkit.store.limits.transaction import due_within, fronts, until_next_start
 from clusterkit.store.limits.usage import LONGEST, busiest
 from clusterkit.store.schema import exists
 
@@ -20,6 +22,7 @@ if TYPE_CHECKING:
     from clusterkit.entities.durable.limits.broker import Broker
     from clusterkit.entities.host import EntityHost
     from clusterkit.store.engine import Transaction
+    from clusterkit.store.limits.rows import Waiter
 
 POLL: Final = 5.0
 """Seconds between two polls."""
@@ -37,6 +40,7 @@ class LimitPoller:
         self._timers: dict[str, trio.CancelScope] = {}
         self._sleep = trio.CancelScope()
         self._is_running = self._is_needed = False
+        self._hosts_seen = -1
         host.store.database().add_clock_user(self)
 
     def __repr__(self) -> str:
@@ -74,11 +78,25 @@ class LimitPoller:
         del self._timers[name]
         self._broker.visit(name)
 
+    async def _renew_numbers(self, steps: list[Waiter]) -> None:
+        """Let parked steps ask again, since a deploy may have changed their limits."""
+        runtime = self._host.runtime
+        for kind, key, *step in steps:
+            if runtime.router.owner(entity := f"{kind}/{key}") == runtime.name:
+                try:
+                    await runtime.call(OWNER, entity, WAKE, ("slot", *step), {}, POLL)
+                except Exception as error:  # noqa: BLE001 - middleware may raise anything
+                    self._broker.report(error, entity=entity)
+
     async def _run(self) -> None:
         while self._is_needed:
             self._is_needed, self._sleep = False, trio.CancelScope()
             try:
                 due, self._broker.busiest = await self._host.poll.read(_poll, LONGEST)
+                if (changes := self._host.directory.changes) != self._hosts_seen:
+                    steps = await self._host.poll.read(fronts, LONGEST)
+                    self._host.runtime.spawn(self._renew_numbers, steps)
+                    self._hosts_seen = changes
             except StoreError as error:
                 self._broker.report(error)
                 due, self._broker.busiest = {}, []

@@ -241,6 +241,9 @@ class PostDelivery:
     def _fail(self, turn: Turn, error: BaseException) -> None:
         text, is_try = self._text_of(error), counts_as_try(error)
         tries = self._post.tries + is_try
+        if event_of(self._post.data) in (START, CANCEL, OUTCOME):
+            # They wait for a rollback as a stuck saga does, unless they kill hosts.
+            tries = min(tries, MAX_TRIES - 2)
         if tries >= MAX_TRIES or is_final_rejection(error):
             self._give_up(turn, tries, error, text)
             return

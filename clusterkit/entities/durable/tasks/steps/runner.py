@@ -66,6 +66,7 @@ from clusterkit.runtime.faults import is_final_rejection
 from clusterkit.store.rows import check_text
 from clusterkit.store.tasks import (
     CANCELLED,
+    FAILED,
     MAX_NAME,
     OPEN,
     TIMED_OUT,
@@ -565,7 +566,8 @@ class StepRunner:
         """Return or raise the outcome of a finished step.
 
         If that cannot be decoded, it waits for another release. An exception would make
-        the task compensate, only because of a bad deploy.
+        the task compensate, only because of a bad deploy. But a child may have ended under
+        the bad release, so an operator's retry is the last try to read its result.
         """
         await self._keep_order(name)
         while True:
@@ -577,6 +579,10 @@ class StepRunner:
                     self, self.waits.current(name, verb), unreadable
                 )
                 step = step._replace(retry=self.clock.now() + UNREADABLE_PAUSE * SECOND)
+                if "last_try" in step.notes:
+                    step = self.record.steps[name]._replace(
+                        status=FAILED, error_type="DecodeError"
+                    )
                 await self.commits.commit(
                     partial(step_outcomes.save, self, name, step, error=unreadable)
                 )

@@ -33,6 +33,8 @@ def report_step(
     if name in runner.record.steps and step.is_open:
         event, level = "step_unreadable", logging.ERROR
         remedy = "the task waits for a release whose annotation fits the stored result"
+        if step.verb == "child":
+            remedy += "; if the child was wrong, `tasks retry` lets this step fail"
     elif step.is_held and isinstance(error, EncodeError):
         event, level = "step_unstorable", logging.ERROR
         remedy = (
