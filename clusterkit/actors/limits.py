@@ -84,7 +84,7 @@ class Limit:
 
     Cancellation:
         A try keeps its slot until its function has ended. That includes the work that it has
-        awaited with `asyncio.to_thread` or `run_in_executor`, which nothing can cancel. For
+        begun with `asyncio.to_thread` or `run_in_executor`, which nothing can cancel. For
         this, the first step with a limit wraps that method of its loop.
     """
 

@@ -1,7 +1,8 @@
 """Lets a try keep its slot while its work goes on in an executor.
 
-asyncio cancels the wait for a thread or process, but not its work. So the first step with a
-limit wraps the loop's `run_in_executor`, which `asyncio.to_thread` calls, too.
+asyncio cancels the wait for a thread or process, but not its work. `gather` and `shield` can
+leave it behind, too. So the first step with a limit wraps the loop's `run_in_executor`,
+which `asyncio.to_thread` calls, too.
 """
 
 from __future__ import annotations
@@ -36,14 +37,15 @@ def run_watched(
             job.set_result(None)
 
     def note_end(_: object) -> None:
-        if not (job.cancel() or job.done()):
-            slot.jobs.append(job)
+        if job.cancel() or job.done():
+            slot.jobs.discard(job)
 
     if executor is None:  # the loop hides its own, which has threads
         awaited = run_in_executor(None, run)
     else:  # a process could not get `run`
         awaited = run_in_executor(recorder := _Recorder(executor), func, *args)
         job = recorder.job or job
+    slot.jobs.add(job)
     awaited.add_done_callback(note_end)
     return awaited
 

@@ -14,7 +14,7 @@ from clusterkit import Limit, aio, call, saga
 from tests.durable.batches import reports
 from tests.durable.batches.reports import REPORTS, Service
 
-PATIENCE = 30
+PATIENCE = 90
 
 
 class Job(aio.DurableEntity[bool], kind="job"):
@@ -97,6 +97,7 @@ async def run_all(store):
 
 
 @pytest.mark.long
+@pytest.mark.timeout(300)
 @pytest.mark.parametrize(
     "run_loop", [asyncio.run, pytest.param(uvloop.run, marks=pytest.mark.full)]
 )

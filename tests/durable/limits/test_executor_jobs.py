@@ -10,7 +10,7 @@ from multiprocessing import get_context
 import pytest
 import uvloop
 
-from clusterkit import Config, Limit, aio
+from clusterkit import Config, Limit, StepFailed, aio
 from tests.durable.tasks.sagas import Saga
 
 pytestmark = pytest.mark.long
@@ -85,6 +85,50 @@ def test_the_next_step_waits_for_the_job(run_loop, pool, tmp_path):
         ("cancelled", None),
         ("done", False),
     ]
+
+
+async def shielded(job, flag):
+    inner = asyncio.create_task(job)
+    await until(flag.exists)
+    await asyncio.wait_for(asyncio.shield(inner), 0.01)
+
+
+async def beside_a_failure(job, flag):
+    async def fail():
+        await until(flag.exists)
+        raise OSError
+
+    await asyncio.gather(job, fail())
+
+
+@pytest.mark.parametrize("leave", [shielded, beside_a_failure])
+def test_a_job_that_nothing_has_cancelled_keeps_the_slot(leave, tmp_path):
+    async def act() -> None:
+        await leave(asyncio.to_thread(work, flag), flag)
+
+    def overlaps() -> bool:
+        return flag.exists()
+
+    async def script(_, run):
+        with pytest.raises(StepFailed):
+            await run.step("first", act, limit=ONE, tries=1)
+        slots.append(run.steps.slots)
+        return await run.step("next", overlaps, limit=ONE)
+
+    async def main():
+        async with aio.create_cluster(
+            "a", port=0, cookie="test", entities=[saga.cls], store=tmp_path / "app.db"
+        ) as saga.node:
+            try:
+                await saga.call("begin")
+                await until(lambda: "waiting" in repr(slots) or saga.ends)
+            finally:
+                flag.unlink(missing_ok=True)
+            await until(lambda: saga.ends)
+
+    saga, flag, slots = Saga(script, "asyncio", is_saga=True), tmp_path / "flag", []
+    asyncio.run(asyncio.wait_for(main(), 100))
+    assert [run.result for run in saga.ends] == [False]
 
 
 def interrupt():

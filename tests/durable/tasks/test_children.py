@@ -283,8 +283,11 @@ async def test_a_retry_gives_up_a_result_that_no_release_can_read(sim):
         async def work(self, run, number: int) -> Sum: ...
 
     async def script(entity, run):
+        child = run.child("c", entity.node.entity(family.job_cls, 1), Other.work, 1)
+        first, second = asyncio.as_completed([child, run.sleep("later", 2)])
         with pytest.raises(StepFailed) as failure:
-            await run.child("c", entity.node.entity(family.job_cls, 1), Other.work, 1)
+            await first
+        await second
         await run.sleep("parked", 20)
         return failure.value.type
 

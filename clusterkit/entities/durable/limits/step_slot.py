@@ -50,11 +50,11 @@ class StepSlot:
     """The request of one try. Its owner must call `close`.
 
     Attributes:
-        jobs: What the try has cancelled in an executor of asyncio, too late to stop it.
+        jobs: What the try has given to an executor of asyncio, and may still run.
     """
 
     def __init__(self, runner: StepRunner, name: str, limit: Limit) -> None:
-        self.jobs: list[Future[Any]] = []
+        self.jobs: set[Future[Any]] = set()
         self._runner = runner
         self._name = name
         self._limit = limit

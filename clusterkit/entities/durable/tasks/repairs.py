@@ -87,7 +87,8 @@ def _retry(tasks: DurableTasks, turn: Turn, record: TaskRecord) -> bool:
     steps = record.open_steps if record.is_running else {}
     failing = {n: step for n, step in steps.items() if step.is_failing}
     for name, step in failing.items():
-        tasks.steps.save(turn, record, name, step._replace(retry=now))
+        noted = step.noted(last_try=step.verb == "child" or None)
+        tasks.steps.save(turn, record, name, noted._replace(retry=now))
     is_stuck = reopen_overdue(tasks, turn, record) or record.status.state is State.STUCK
     if record.is_running:
         divergence.accept(tasks, turn, record)

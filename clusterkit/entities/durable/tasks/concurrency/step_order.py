@@ -63,7 +63,7 @@ class StepOrder:
     def noted(self, name: str, step: Step, rows: int) -> Step:
         """Return a finished step with its order; its commit has some `rows` before it."""
         is_newest = name == self._newest
-        if (is_newest and self._is_alone) or step.is_open:
+        if (is_newest and self._is_alone) or step.is_open or "order" in step.notes:
             return step
         order = len(self._record.steps)
         # The task has reacted to the outcome before it, if that has led to this step.
