@@ -34,8 +34,8 @@ _POSTS: Final = "from ck_post where kind = wanted.kind and key = wanted.key"
 UNTRIED: Final = LoadSubquery(
     {"id": int},
     f"""select id {_POSTS} and {HAS_FAILED} and tries < 2 and error = '{UNFINISHED}'
-    union all select * from (select id {_POSTS} and due = 0
-      and sender not in (select sender {_POSTS} and {HAS_FAILED}) limit 1) fresh""",  # noqa: S608
+    union all select id from (select id, sender {_POSTS} and due = 0 order by id desc limit 50) newest
+    where sender not in (select sender {_POSTS} and {HAS_FAILED})""",  # noqa: S608
 )
 """Some posts whose first try has not ended, and which no failed post holds back."""
 
