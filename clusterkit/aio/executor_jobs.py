@@ -22,7 +22,7 @@ def run_watched(
     func: Callable[..., Any],
     *args: Any,
 ) -> Any:
-    """Call that method of a loop; tell the current `StepSlot` if the work outlives its wait."""
+    """Call that method of a loop, and tell the slot of the current try of the job."""
     found = current_try()
     if found is None or (slot := found.runner.slots.get(found.name)) is None:
         return run_in_executor(executor, func, *args)

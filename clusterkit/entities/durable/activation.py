@@ -261,9 +261,9 @@ class DurableActivation(Activation):
                 recall = partial(self.answers.recall, turn, attempt)
                 await outcome.run_turn(turn, recall)
                 if isinstance(turn.error, NoSuchEntity) and self.is_missing():
-                    error = await absence.checked(self.durables, self.name, turn.error)
-                    turn.is_repeatable &= error is turn.error  # no final answer
-                    outcome.answer_with(turn, error)
+                    sent = await absence.checked(self.durables, self.name, turn.error)
+                    turn.is_repeatable &= sent is turn.error  # no final answer
+                    outcome.answer_with(turn, sent)
                 self.answers.record(turn, attempt)
             self.end(turn)
         if self.gate.is_full:
