@@ -24,7 +24,7 @@ from tests.waiting import until
 from .hosts import ROOT, Hosts, environment, until_hosted_by
 
 ANSWERS = int(os.environ.get("CLUSTERKIT_TEST_UPGRADE") or 1000)
-"""Stored answers over which the new indexes are built."""
+"""Stored answers that the store has at the start."""
 
 pytestmark = [
     pytest.mark.full,
@@ -34,12 +34,13 @@ pytestmark = [
 HOSTS = ("one", "two")
 CALLERS = {"first": "client", "web": "node", "last": "client"}
 PROBES = [str(number) for number in range(12)]
-INDEXES = {"ck_answer_expires", "ck_post_sql", "ck_task_active", "ck_answer_failing"}
+INDEXES = {"ck_log_number", "ck_post_sql_id", "ck_task_parked", "ck_reminder_alarm"}
 
 FILL = f"""
 insert into ck_answer select 'account', 'idle' || n, 'k' || n,
   (extract(epoch from now()) + 86400) * 1e6, ''::bytea
 from generate_series(1, {ANSWERS}) as n"""
+IN_FLIGHT = "select 1 from ck_task where name = 'checkout/steps'"
 UNFINISHED = """
 select key from ck_post union all select key from ck_task
 union all select key from ck_reminder where every <> -1
@@ -52,7 +53,7 @@ def block_with(page, words):
 
 
 class Deployment:
-    """Two hosts, two clients and a web worker that is a node."""
+    """Two hosts, two clients and a web process that is a node."""
 
     def __init__(self, folder, hosts, client, query, stack):
         self.folder, self.hosts, self.client = folder, hosts, client
@@ -114,6 +115,7 @@ class Deployment:
                 self.start_caller(name, package, code)
             else:
                 [other] = set(HOSTS) - {name}
+                await until(partial(self.query, IN_FLIGHT), 120)
                 await self.hosts.end(name)
                 await self.hosts.start(name, entity, package=package)
                 with trio.fail_after(120):
@@ -136,7 +138,7 @@ class Deployment:
                 posts = (await self.cli("posts", "--limit", "1000"))["posts"]
                 tasks = (await self.cli("tasks", "--limit", "1000"))["tasks"]
                 names = {post["handler"] for post in posts} | {t["name"] for t in tasks}
-                if names.isdisjoint({"order", "checkout"}):
+                if names.isdisjoint({"export", "pack"}):
                     return
 
     async def audit(self):
@@ -168,24 +170,22 @@ class Deployment:
         entries = "select key, array_agg(convert_from(data, 'UTF8') order by number)"
         logs = self.query(f"{entries} from ck_log_entry group by key")
         assert len(logs) == len(books)
-        for key, rows in logs:  # each is the part of a journal that the new code wrote
-            lines, journal = (
-                [json.loads(r)["state"] for r in rows],
-                books[key]["journal"],
-            )
-            assert journal[journal.index(lines[0]) :][: len(lines)] == lines
+        for key, rows in logs:
+            assert [json.loads(row)["state"] for row in rows] == books[key]["journal"]
         repeats = sum("repeats" in request for request in requests)
         figures = f"{len(requests)} requests, {repeats} repeats, {len(sales)} sagas"
         print(f"{figures}, {found.total()} effects")  # noqa: T201
-        assert sales
+        assert {"answer" in r for r in requests if "sells" in r} == {True, False}
+        for log in self.folder.glob("*.log"):
+            assert not re.search(r"host_too_old|_not_kept|limits_wait", log.read_text())
         assert repeats
 
 
 @pytest.mark.parametrize("user", ["postgres", "app"], ids=["owner", "no_ddl"])
 async def test_no_call_fails_and_each_takes_effect_once(
-    tmp_path, postgres, release_without_logs, monkeypatch, user
+    tmp_path, postgres, release_without_sagas, monkeypatch, user
 ):
-    old = release_without_logs
+    old = release_without_sagas
     postgres.execute(f"create database {(database := postgres.fresh_name())}")
     query = partial(postgres.execute, database=database)
     shutil.copytree(Path(__file__).with_name("upgrade"), tmp_path, dirs_exist_ok=True)
@@ -215,6 +215,11 @@ async def test_no_call_fails_and_each_takes_effect_once(
         query(
             "grant select, insert, update, delete on all tables in schema public to app"
         )
+        query(
+            block_with("reference/store-format.md", "exists ck_once").replace(
+                "USER", user
+            )
+        )
 
     with Hosts(tmp_path, os.environ["DATABASE"]) as hosts, ExitStack() as stack:
         for name in HOSTS:
@@ -233,8 +238,6 @@ async def test_no_call_fails_and_each_takes_effect_once(
             if user == "app":
                 commands = block_with("how-to/upgrade.md", "store sql")
                 await as_owner(re.sub(r"(?m)^\$ ", "", commands), ROOT)
-                once = block_with("reference/store-format.md", "exists ck_once")
-                query(once.replace("USER", user))
                 await team.go_on()
                 team.report("the owner's SQL")
             mixed = ["first", "one", "web", "two", "last"]
@@ -244,8 +247,7 @@ async def test_no_call_fails_and_each_takes_effect_once(
             await team.restart(HOSTS, ROOT, entity="new_accounts:Account")
             await team.restart(CALLERS, ROOT, "new")
             valid = "select indexrelid::regclass::text from pg_index where indisvalid"
-            built = INDEXES - {"ck_answer_expires"} if user == "postgres" else INDEXES
-            await until(lambda: built <= {name for (name,) in query(valid)}, 120)
+            await until(lambda: {name for (name,) in query(valid)} >= INDEXES, 120)
             team.report("the new features")
 
             await team.restart(CALLERS, ROOT)

@@ -1,14 +1,29 @@
 """An application of the earlier release. Each effect adds a line to an account's journal."""
 
 import asyncio  # noqa: TID251 - the application runs on it
+import os
 from dataclasses import dataclass, field
 from uuid import UUID, uuid4
 
 from pydantic import BaseModel, Field
+from sqlalchemy import create_engine, text
 
-from clusterkit import Reminder, TaskRun, aio, call, feed, register, task
+from clusterkit import Log, Reminder, TaskRun, aio, call, feed, register, task
 
 KEYS = [*map(str, range(12)), *(str(UUID(int=number)) for number in range(12))]
+
+engine = create_engine(os.environ["DATABASE"].replace(":", "+psycopg:", 1))
+exactly_once = aio.ExactlyOnce(engine)
+
+
+@dataclass
+class Order:
+    text: str
+
+
+def sell(db, line: str) -> str:
+    db.execute(text("insert into sales values (:line)"), {"line": line})
+    return line
 
 
 @register
@@ -27,8 +42,10 @@ class Books:
 
 class Account(aio.DurableEntity[Books], kind="account"):
     idle = 1.0
+    statement = Log(str)
 
-    def write(self, line):
+    def write(self, line: str) -> int:
+        self.statement.append(line)
         self.state.journal.append(line)
         self.lines.publish([len(self.state.journal), line])
         return len(self.state.journal)
@@ -87,6 +104,24 @@ class Account(aio.DurableEntity[Books], kind="account"):
     @work.ended
     def worked(self, run: TaskRun) -> None:
         self.write(f"{run.result} {run.outcome}")
+
+    @call
+    async def order(self, order: Order) -> int:
+        await self.checkout[order.text].start(order.text)
+        return self.write(order.text)
+
+    @task(durable=True)
+    async def checkout(self, run: TaskRun, line: str) -> None:
+        await self.sell_and_ship(run, line)
+
+    async def sell_and_ship(self, run: TaskRun, line: str) -> None:
+        sold = await run.step("sell", self.sell, line)
+        await run.update("sold", self.write, f"{sold} sold")
+        await run.sleep("wait", 10)
+        await run.update("shipped", self.write, f"{sold} shipped")
+
+    async def sell(self, line: str) -> str:
+        return await exactly_once(self.message_id, sell, line)
 
 
 class RolledBack(Account, kind="account", version=3):

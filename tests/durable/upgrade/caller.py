@@ -15,9 +15,9 @@ from itertools import count
 from pathlib import Path
 from uuid import UUID, uuid4
 
-from accounts import KEYS, Account, Note
+from accounts import KEYS, Account, Note, Order, engine
 
-from clusterkit import aio
+from clusterkit import aio, blocking
 
 NAME, ROLE, CODE, *NODES = sys.argv[1:]
 RUN = f"{NAME}-{uuid4().hex[:6]}"
@@ -68,29 +68,34 @@ async def call_without_key(node, key, text):
     record(REQUESTS, answer=answer, lines=[(key, text)])
 
 
-async def use_new_feature(node, key, text):
-    import new_accounts as new
-
-    from clusterkit import blocking
-
+async def order(node, key, text):
     def post():
-        with new.engine.begin() as db:
-            account = blocking.using(db).entity(new.Account, typed_key)
-            account.post(new.Account.order, new.Order(text))
+        with engine.begin() as db:
+            account = blocking.using(db).entity(Account, typed_key)
+            account.post(Account.order, Order(text))
 
     typed_key = int(key) if key.isdigit() else UUID(key)
-    account = node.entity(new.Account, typed_key)
+    account = node.entity(Account, typed_key)
     if random.getrandbits(1):
         await asyncio.to_thread(post)
     else:
-        await account.call(new.Account.order, new.Order(text))
-        assert text in [e.value for e in await account.read(new.Account.statement)]
+        await account.call(Account.order, Order(text))
+        assert text in [e.value for e in await account.read(Account.statement)]
     lines = [(key, text + word) for word in ("", " sold", " shipped")]
     record(REQUESTS, sells=text, lines=lines)
 
 
+async def use_new_feature(node, key, text):
+    import new_accounts as new
+
+    exporter = node.entity(new.Account, text)
+    await exporter.post(new.Account.export, text, key)
+    answer = await exporter.within(100).result(new.Account.export)
+    record(REQUESTS, sells=text, answer=answer, lines=[(key, text)])
+
+
 async def work(node, number, stop):
-    actions = [use_old_feature] * 4 + [repeat, call_without_key]
+    actions = [use_old_feature] * 4 + [repeat, call_without_key, order]
     actions += [use_new_feature] * (CODE == "new")
     loop = asyncio.get_running_loop()
     for serial in count():
