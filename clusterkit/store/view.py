@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from clusterkit.store.logs.anchors import LIVE
+from clusterkit.store.logs.anchors import HAS_ANCHOR
 
 # Indexes hold what these two functions have returned, so a change needs new names.
 _JSON: Final = """\
@@ -71,11 +71,12 @@ create view if not exists ck_entity as
     from ck_state where value is not null and substr(kind, 1, 1) <> '_')"""
 
 # With a join, the planner reads and sorts a whole log for its last entries.
+# Readers of this view may have no rights on `ck_state`, so it goes by the anchor alone.
 _ENTRIES: Final = f"""\
 select kind, key, name as log, number, at, data from ck_log_entry entry
   where (select 1 from ck_log where kind = entry.kind and key = entry.key
     and name = entry.name and generation = entry.generation
-    and entry.number between first and last and {LIVE}) is not null"""  # noqa: S608
+    and entry.number between first and last and {HAS_ANCHOR}) is not null"""  # noqa: S608
 
 _LOG_ROWS: Final = f"""\
 create function ck_log_values() returns table

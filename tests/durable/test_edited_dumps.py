@@ -7,7 +7,6 @@ from contextlib import closing
 
 import pytest
 
-from clusterkit.store.schema import extra_range
 from tests.durable.test_kept_logs import KEPT, NOTES, LaterShop, Shop, stored_entries
 from tests.store.nodes import node_with
 
@@ -32,14 +31,6 @@ async def use_restored(url):
         assert await stored_entries(node) == 6
         # The restored view, like the release that made it, knows only the exact anchor.
         assert await database.read("select count(*) from ck_entity_log") == [(6,)]
-
-        # This is how release 0.2.0 deletes an entity's extra rows.
-        low, high = extra_range("ann")
-        delete = "delete from ck_reminder where key > :low and key < :high"
-        await database.transact(lambda t: t.execute(delete, low=low, high=high))
-        assert await notes(node, "ann") == []
-        await clean(sweeps=True)
-        assert await stored_entries(node) == 2
 
 
 @pytest.mark.parametrize("edit", EDITS.values(), ids=EDITS)

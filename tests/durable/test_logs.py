@@ -193,22 +193,6 @@ async def test_each_deletion_removes_the_entries_also_after_a_crash(
 
 
 @once
-async def test_a_lost_anchor_is_a_deletion_unless_the_control_row_is_lost(sim):
-    node, ref = await started(sim)
-    await ref.call(Journal.add, "a")
-    sim.store(STORE).execute("delete from ck_reminder where key <> 'k'")
-    node, ref = await deployed(sim, Journal)
-    assert await ref.call(Journal.do, "b") == [(1, "b")]
-    await node.store.log_cleaner().clean(sweeps=True)
-    assert values(sim) == "b"
-
-    sim.store(STORE).execute("delete from ck_reminder")
-    node, ref = await deployed(sim, Journal)
-    await node.store.log_cleaner().clean(sweeps=True)
-    assert await ref.call(Journal.do, "c") == [(1, "b"), (2, "c")]
-
-
-@once
 async def test_what_init_appends_to_a_deleted_key_counts_only_with_a_change(sim):
     class Greeter(Journal, kind="diary"):
         def init(self):

@@ -103,6 +103,9 @@ async def test_a_user_who_may_create_nothing_needs_an_administrator(postgres):
             # That host has no rights on the logs.
             await plain.entity(Plain, "k").call(Plain.do, "delete")
             await plain.erase(Plain, "l")
+            for key in "kl":  # a new state does not bring the entries back
+                await plain.store.save_encoded("diary", key, 0, b"{}")
+                assert await node.entity(Journal, key).read(Journal.history) == []
             assert await read("select 1 from ck_entity_log") == []
             await node.store.log_cleaner().clean(sweeps=True)
             assert await read("select 1 from ck_log_entry") == []

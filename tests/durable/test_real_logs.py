@@ -34,11 +34,6 @@ class Chat(DurableEntity[int], kind="chat"):
     def forget(self):
         self.delete()
 
-    @call
-    def start_anew(self):
-        self.delete()
-        self.state = 7
-
 class Planner(Chat, kind="chat"):
     async def handle_reminder(self, reminder):
         pass
@@ -57,7 +52,7 @@ from {__name__} import Chat
 log_cleaner.INTERVAL = 1.0
 """
 
-KEYS = [f"k{number}" for number in range(40)]
+KEYS = [f"k{number}" for number in range(4)]
 LINES = ["one", "two", "three"]
 
 
@@ -106,21 +101,10 @@ class Chats:
 
     async def use_old_host(self):
         """Let it delete keys in each way, and change another."""
-        theirs = [
-            key
-            for key, lines in self.lines.items()
-            if lines and self.client.owner(key, kind="chat").id == "old"
-        ]
-        deleted, reborn, replaced, erased, changed = theirs[:5]
-        for key, *message in [
-            (deleted, "forget"),
-            (reborn, "forget"),
-            (reborn, "say", "only counted"),
-            (replaced, "start_anew"),
-            (changed, "say", "only counted"),
-            (changed, "plan"),
-        ]:
-            await self.client.call(f"chat/{key}", *message)
+        deleted, erased, changed = KEYS[:3]
+        await self.client.call(f"chat/{deleted}", "forget")
+        await self.client.call(f"chat/{changed}", "say", "only counted")
+        await self.client.call(f"chat/{changed}", "plan")
         port = self.hosts.addresses["old"].rpartition(":")[2]
         words = ["-p", port, "entity", "delete", f"chat/{erased}", "--yes"]
         await trio.run_process(
@@ -128,7 +112,7 @@ class Chats:
             env=environment(),
             capture_stdout=True,
         )
-        for key in deleted, reborn, replaced, erased:
+        for key in deleted, erased:
             self.lines[key] = []
 
     async def keys_of(self, table):
@@ -156,7 +140,7 @@ class Chats:
 
 
 @pytest.mark.full_cases
-async def test_its_deletions_hold_in_an_upgrade_and_after_a_rollback(
+async def test_its_deletions_hold_in_a_store_that_it_has_used(
     tmp_path, store, release_without_logs
 ):
     url, execute = store
@@ -172,20 +156,11 @@ async def test_its_deletions_hold_in_an_upgrade_and_after_a_rollback(
             for line in LINES:
                 await chats.say(line)
 
-            await start_old("old:Chat")
-            await chats.are_hosted_by("new", "old")
-            await chats.use_old_host()
-            await chats.check_view()
-            await chats.check_reads()
-            await hosts.end("old")
-            await chats.are_hosted_by("new")
-            await chats.check_turns()
-            await chats.say("after the upgrade")
-
             await hosts.end("new", signal.SIGKILL)
             del hosts.addresses["new"]  # or the next host would try to meet it
             await start_old("old:Planner")
             await chats.are_hosted_by("old")
+            assert "host_too_old" in (tmp_path / "bridge.log").read_text()
             await chats.use_old_host()
             await chats.check_view()
             await hosts.end("old")

@@ -4,6 +4,7 @@ import time
 from dataclasses import dataclass
 from functools import partial
 from operator import methodcaller
+from unittest.mock import patch
 
 import trio
 
@@ -262,6 +263,15 @@ async def _logs(node):
         await node.entity(Order, key).call(Order.note, 3)
     await node.entity(Order, "removed").call(Order.remove)
     await node.erase(Order, "erased")
+    with (  # as a user without rights on the logs
+        patch("clusterkit.store.logs.rows.is_usable", return_value=False),
+        patch.object(
+            node._features.entities.durables.tables, "may_write", return_value=False
+        ),
+    ):
+        await node.entity(Order, "marked").call(Order.note, 3)
+        await node.entity(Order, "marked").call(Order.remove)
+        await node.erase(Order, "marked")
     await node.store.log_cleaner().clean(sweeps=True)
 
 

@@ -60,6 +60,8 @@ async def finish_deletion(turn: Turn) -> None:
         for statement in log_rows.DELETION:
             turn.add(statement, (0,))
         turn.after_commit(activation.durables.log_cleaner.wake)
+    else:
+        turn.add(log_rows.MARKED, (0,))
     turn.after_commit(partial(_after_commit, activation, turn, sorted(rows)))
 
 

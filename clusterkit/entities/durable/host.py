@@ -6,6 +6,7 @@ The host imports it, and with it this package, only if it has a durable kind.
 from __future__ import annotations
 
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING
 
 from clusterkit.actors.logs import logs_of
@@ -28,6 +29,7 @@ from clusterkit.entities.durable.tasks.result_waits import ResultWaits
 from clusterkit.entities.durable.versions import Versions
 from clusterkit.entities.saving.revalidation import BATCH, are_current, revalidate
 from clusterkit.errors import StoreDown
+from clusterkit.store.logs.rows import HEADS, repair_or_discard
 from clusterkit.structured_logging import LogThrottle
 
 if TYPE_CHECKING:
@@ -144,6 +146,10 @@ class DurableHost:
         finally:
             self._loading -= 1
         self.versions.check_loaded(kind, key, loaded.data)
+        for name, generation, *_, is_live in loaded.rows.get(HEADS, ()):
+            if loaded.data is None and not is_live:  # a new state would bring it back
+                head = kind, key, name, generation
+                await self.tables.database.transact(partial(repair_or_discard, head))
         return loaded
 
 

@@ -27,6 +27,7 @@ from clusterkit.store.logs.rows import (
     TRIMMED,
     Head,
     PageRequest,
+    live_heads,
 )
 from clusterkit.structured_logging import log
 
@@ -52,7 +53,7 @@ def load_logs(activation: DurableActivation, loaded: Loaded) -> Logs | None:
     Raises:
         DecodeError: A log seems to be renamed.
     """
-    cls, rows = type(activation.entity), loaded.rows.get(HEADS, [])
+    cls, rows = type(activation.entity), live_heads(loaded.rows.get(HEADS, ()))
     declared = logs_of(cls)
     if not (rows or declared):
         return None

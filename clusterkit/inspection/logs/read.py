@@ -24,7 +24,7 @@ from clusterkit.inspection.search_operations import (
     count_within,
     store_timeout,
 )
-from clusterkit.store.logs.rows import HEADS, PageRequest
+from clusterkit.store.logs.rows import HEADS, PageRequest, live_heads
 
 if TYPE_CHECKING:
     from clusterkit.actors.logs import LogEntry
@@ -85,7 +85,9 @@ async def read_log(
         await tables.prepare()
         rows = await tables.read_log(PageRequest(kind, key, log, after, before, limit))
         if not rows:
-            refuse_renamed(cls, heads := await tables.read(HEADS, kind, key))
+            refuse_renamed(
+                cls, heads := live_heads(await tables.read(HEADS, kind, key))
+            )
             is_unsure = not heads and must_exist(cls)  # a log implies a state
             if is_unsure and (error := await host.durables.absence_of(request.name)):
                 raise error

@@ -1,14 +1,13 @@
-"""Anchors: the rows of `ck_reminder` by which release 0.2.0 deletes logs without knowing them.
+"""Anchors: the rows of `ck_reminder` that reveal a deletion which has left `ck_log` alone.
 
-Each deletion of that release removes the key's extra rows in `ck_reminder`. So every log has
-such a row, its *anchor*. It also has a *control row*, which that deletion leaves. A log is
-deleted if only its control row is left.
+Release 0.2.0 has deleted keys in that way, and a user without rights on the logs still does.
+Each deletion removes the key's extra rows in `ck_reminder`. So every log has such a row, its
+*anchor*. It also has a *control row*, which stays. If both are missing, the reminders were
+dropped or not restored. The control row sorts first, for a drop in steps.
 
-Reminders are also dropped, emptied by hand, or left out of a backup. That takes the control
-row, too, and so the log still counts. The control row sorts first, for a drop in steps.
-
-That deletion needs a line break in the anchor's key, and an edit of a dump can change line
-breaks. So an anchor counts with any of them, and the `cleaner` puts its key right.
+An edit of a dump can damage or lose an anchor, too. So a log without one is deleted only if
+its key has no state, or if the deletion has marked its control row. Otherwise the `cleaner`
+writes the anchor again, since release 0.3.0 and the view `ck_entity_log` go by it alone.
 """
 
 # ruff: noqa: S608 - statements are put together from constants
@@ -34,7 +33,17 @@ INTACT: Final = f"""(({_ROW} = ck_log.key || {ANCHOR_KEY}) is not null
 """The condition for the rows of `ck_log` whose anchor is neither deleted nor edited."""
 
 # No key of an entity has a character below a space.
-LIVE: Final = f"""(({_ROW} > ck_log.key
+HAS_ANCHOR: Final = f"""(({_ROW} > ck_log.key
       and anchor.key < ck_log.key || ' ' order by anchor.key limit 1) is not null
     or {_NO_CONTROL})"""
-"""The condition for the rows of `ck_log` that release 0.2.0 has not deleted."""
+"""As `INTACT`, but the anchor may have any line breaks."""
+
+KEY_LIVES: Final = f"""(({_ROW} = ck_log.key and anchor.stamp = 0) is not null
+    and (select 1 from ck_state living where living.kind = ck_log.kind
+      and living.key = ck_log.key and living.value is not null) is not null)"""
+"""The condition for the rows of `ck_log` with a state, and a control row without a mark."""
+
+# Release 0.3.0 begins a log anew if its anchor is missing. The new head then counts.
+LIVE: Final = f"""({HAS_ANCHOR} or ({KEY_LIVES} and (select count(*) from ck_log twin
+    where twin.kind = ck_log.kind and twin.key = ck_log.key and twin.name = ck_log.name) = 1))"""
+"""The condition for the rows of `ck_log` that can be read."""

@@ -17,7 +17,7 @@ import trio
 
 from clusterkit.errors import StoreError
 from clusterkit.store.logs.anchors import INTACT
-from clusterkit.store.logs.rows import discard_head, is_usable, repair_anchor
+from clusterkit.store.logs.rows import is_usable, repair_or_discard
 from clusterkit.store.statements import given_ctids, to_json
 from clusterkit.store.sweep import STEP, TIMEOUT, Garbage, sweep_table
 from clusterkit.structured_logging import log
@@ -91,7 +91,7 @@ select max(number) from (
 
 
 class _Unanchored(Garbage):
-    """The heads of the entities that release 0.2.0 has deleted, or with an edited anchor."""
+    """The heads whose anchor is missing or damaged."""
 
     def remove(self, rows: str, transaction: Transaction, **parameters: Any) -> int:
         """Repair their anchors, or else hand their entries to the cleaner."""
@@ -103,8 +103,7 @@ class _Unanchored(Garbage):
             **parameters,
         )
         for head in found:
-            if not repair_anchor(head, transaction):
-                discard_head(head, transaction)
+            repair_or_discard(head, transaction)
         return len(found)
 
 

@@ -4,7 +4,7 @@ A *head* is a row of `ck_log`. It names the first and the last entry that can be
 deletion or a trim changes only heads, and notes the hidden entries in `ck_log_removal`
 for the `cleaner`. A log that begins again after a deletion has a new *generation*, so
 its entries do not collide with those that wait for their removal.
-A head no longer counts when release 0.2.0 has removed its anchor; see `anchors`.
+Some deletions leave a head behind; see `anchors`.
 """
 
 # ruff: noqa: S608 - statements are put together from constants
@@ -12,10 +12,17 @@ A head no longer counts when release 0.2.0 has removed its anchor; see `anchors`
 from __future__ import annotations
 
 import json
+from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from clusterkit.config import MIB
-from clusterkit.store.logs.anchors import ANCHOR, ANCHOR_KEY, ANCHOR_KIND, LIVE
+from clusterkit.store.logs.anchors import (
+    ANCHOR,
+    ANCHOR_KEY,
+    ANCHOR_KIND,
+    KEY_LIVES,
+    LIVE,
+)
 from clusterkit.store.schema import LOGS, may_write
 from clusterkit.store.statements import (
     CommitStatement,
@@ -84,13 +91,19 @@ _OF_HEAD: Final = f"""kind = :kind || '{ANCHOR_KIND}' and name = cast(:generatio
 _IS_CONTROL: Final = (
     f"found.kind = given.kind || '{ANCHOR_KIND}' and found.key = given.key"
 )
+_CONTROLS_IN_SQLITE: Final = f"""(kind, key, name) in (select found.kind, found.key, found.name
+  from given cross join ck_reminder found where {_IS_CONTROL})"""
+_ONE_HEAD: Final = (
+    f"ck_log where {_OF_KEY} and name = :name and generation = :generation"
+)
 
 HEADS: Final = LoadSubquery(
-    _HEAD,
-    f"""select {", ".join(_HEAD)} from ck_log
-    where kind = wanted.kind and key = wanted.key and {LIVE}""",
+    {**_HEAD, "is_live": int},
+    f"""select {", ".join(_HEAD)}, cast({LIVE} as integer) as is_live from ck_log
+    where kind = wanted.kind and key = wanted.key""",
 )
-"""The heads of an entity. `declared` lists the logs that its class had at the last write."""
+"""The heads of an entity; see `live_heads`. `declared` lists the logs that its class had at
+the last write."""
 
 # SQLite runs the statements in the order of their names, so those of a deletion are first.
 ABANDONED: Final = CommitStatement(
@@ -109,12 +122,19 @@ UNANCHORED: Final = CommitStatement(
     "log_control_rows",
     {"unused": int},
     f"delete from ck_reminder where {matching_ctids('ck_reminder', _IS_CONTROL)}",
-    sqlite=f"""delete from ck_reminder where (kind, key, name) in (
-    select found.kind, found.key, found.name from given cross join ck_reminder found
-    where {_IS_CONTROL})""",
+    sqlite=f"delete from ck_reminder where {_CONTROLS_IN_SQLITE}",
 )
 DELETION: Final = (ABANDONED, CLEARED, UNANCHORED)
 """They hide all logs that an entity had before this commit. Anchors go with its reminders."""
+
+_MARK: Final = "update ck_reminder set stamp = 1 where"
+MARKED: Final = CommitStatement(
+    "log_marked",
+    {"unused": int},
+    f"{_MARK} {matching_ctids('ck_reminder', _IS_CONTROL)}",
+    sqlite=f"{_MARK} {_CONTROLS_IN_SQLITE}",
+)
+"""Takes the place of `DELETION` for a user without rights on the logs; see `anchors`."""
 
 APPENDED: Final = CommitStatement(
     "log_entries",
@@ -205,6 +225,11 @@ def read_pages(
     return pages[: max(rows[-1][0], 1)] if is_cut else pages
 
 
+def live_heads(rows: Sequence[Row]) -> list[Row]:
+    """Return the rows of `HEADS` that can be read, without their last column."""
+    return [row[:-1] for row in rows if row[-1]]
+
+
 def read_heads(kind: str, key: str, transaction: Transaction) -> dict[str, Head]:
     """Return the heads of an entity by name; none if the store has no logs."""
     if not is_usable(transaction):
@@ -227,10 +252,7 @@ def add_head(
     log = {"kind": kind, "key": key, "name": name, **head._asdict()}
     insert = f"{_INSERT_HEAD} values (:kind, :key, :{', :'.join(_HEAD)})"
     transaction.execute(insert, **log, declared=declared or name)
-    transaction.execute(
-        f"{_INSERT_ANCHOR} ck_log where {_OF_KEY} and generation = :generation",
-        **log,
-    )
+    transaction.execute(f"{_INSERT_ANCHOR} {_ONE_HEAD}", **log)
 
 
 def discard(
@@ -238,6 +260,7 @@ def discard(
 ) -> int:
     """Hide all logs of an entity, or the one with `name`; return how many entries they had."""
     if not is_usable(transaction):
+        transaction.execute(f"{_MARK} {_OF_KEY}", kind=kind + ANCHOR_KIND, key=key)
         return 0
     query = f"select name, generation from ck_log where {_OF_KEY}"
     return sum(
@@ -250,7 +273,7 @@ def discard(
 def discard_head(log: Row, transaction: Transaction) -> int:
     """Hide the log with a kind, key, name and generation; return how many entries it had."""
     values = dict(zip(("kind", "key", *_LOG), log, strict=True))
-    head = f"from ck_log where {_OF_KEY} and name = :name and generation = :generation"
+    head = f"from {_ONE_HEAD}"
     transaction.execute(f"{_QUEUE} {head} and first <= last", **values)
     lengths = transaction.execute(f"delete {head} returning last - first + 1", **values)
     transaction.execute(
@@ -259,17 +282,21 @@ def discard_head(log: Row, transaction: Transaction) -> int:
     return sum(length for (length,) in lengths)
 
 
-def repair_anchor(log: Row, transaction: Transaction) -> bool:
-    """Put the key of a log's anchor right; return False if the log has no anchor."""
+def repair_or_discard(log: Row, transaction: Transaction) -> None:
+    """Write the anchor of a log again, or hide the log if its key was deleted."""
     values = dict(zip(("kind", "key", *_LOG), log, strict=True))
-    update = f"""update ck_reminder set key = :key || {ANCHOR_KEY}
-    where {_OF_HEAD} and key > :key returning 1"""
-    return bool(transaction.execute(update, **values))
+    execute = partial(transaction.execute, **values)
+    for is_live, key_lives in execute(f"select {LIVE}, {KEY_LIVES} from {_ONE_HEAD}"):
+        if is_live:
+            execute(f"delete from ck_reminder where {_OF_HEAD} and key > :key")
+            execute(f"{_INSERT_ANCHOR} {_ONE_HEAD} on conflict do nothing")
+        elif not key_lives:
+            discard_head(log, transaction)
 
 
 def is_usable(transaction: Transaction) -> bool:
     """Return whether the store has logs, and this user has the rights for them.
 
-    A node without logs may lack those. Its deletions still remove the anchors.
+    A node without logs may lack those. Its deletions still count; see `anchors`.
     """
     return may_write(LOGS, transaction)

@@ -71,7 +71,7 @@ class AlarmScheduler(Scheduler):
         args = "alarm", int(name)
         return await self._runtime.call(OWNER, entity, WAKE, args, {}, timeout)
 
-    def _report(self, event: str, error: Exception | str, **fields: Any) -> None:
+    def _report(self, event: str, error: Exception, **fields: Any) -> None:
         event = "tasks_wait" if event == "reminder_failed" else "tasks_not_read"
         super()._report(event, error, entity=fields.get("entity"))
 
