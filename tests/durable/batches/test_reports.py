@@ -86,6 +86,7 @@ async def run_all(store):
                 while trial.early:
                     await asyncio.sleep(0.05)
         assert not trial.early
+        trial.settled = {*trial.results}  # the deploy may cut a step of the others
         for old, new in "ac", "bd":
             await start(new, is_broken=False)
             del nodes[old]
@@ -107,7 +108,7 @@ def test_each_start_gives_the_right_result(run_loop, postgres_url, caplog):
         address: (name, trial.results[name], trial.services[name].calls)
         for name, (address, expected, _) in REPORTS.items()
         if any(result != expected for result in trial.results[name])
-        or max(trial.services[name].calls.values(), default=1) > 1
+        or (name in trial.settled and {*trial.services[name].calls.values()} - {1})
     }
     assert not wrong
     assert not [r.getMessage() for r in caplog.records if r.name == "asyncio"]
