@@ -303,7 +303,7 @@ class TaskRun:
         Middleware sees the start as a post to the task.
 
         The result is stored by the task's return annotation, as for `step`. The parent waits
-        while the child is stuck. If the child is erased, it waits until it is cancelled.
+        while the child is stuck. An erasure of either acts as a deletion.
 
         A waiting parent can be parked. With more than 250 steps and children, it waits in
         memory for up to a day after each outcome, since the next would make it replay all.
