@@ -32,6 +32,9 @@ SETTINGS: Final = {
     "python_use_unqualified_type_names": False,  # or each type has two spellings
 }
 
+first_with: Final[dict[str, str]] = {}
+"""The first name with each long docstring. Clients and fronts repeat those of a node."""
+
 
 def inline(node: nodes.Node) -> str:
     """Return the Markdown for a paragraph or a part of it."""
@@ -71,7 +74,11 @@ def entry(env: BuildEnvironment, node: addnodes.desc) -> Iterator[str]:
     )
     yield f"{'####' if first['class'] else '###'} `{name}`{anchors}"
     yield "\n".join(["```py", *map(signature, signatures), "```"])
-    yield from blocks(env, docstring)
+    text = "\n\n".join(blocks(env, docstring))
+    if len(text) > 2 * WIDTH and first_with.setdefault(text, name) != name:
+        yield f"See [`{first_with[text]}`](#{first_with[text]})."
+    elif text:
+        yield text
 
 
 def blocks(env: BuildEnvironment, parts: Iterable[nodes.Node]) -> Iterator[str]:
