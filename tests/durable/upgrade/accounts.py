@@ -83,7 +83,7 @@ class Account(aio.DurableEntity[Books], kind="account"):
             self.write(f"{reminder.name} due")
             return
         self.state.periods += 1 + reminder.missed
-        self.state.last_due = reminder.due.timestamp()
+        self.state.last_due = reminder.due.timestamp() + reminder.missed
         if self.state.first_due is None:
             self.state.first_due = self.state.last_due - reminder.missed
 
