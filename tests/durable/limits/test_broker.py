@@ -4,6 +4,7 @@ import pytest
 import trio
 
 from clusterkit import Limit
+from clusterkit.entities.durable.limits import broker
 from clusterkit.store.dialect import LIMIT_TABLES, Dialect
 from clusterkit.store.limits.rows import Numbers
 from clusterkit.store.schema import script
@@ -178,3 +179,15 @@ async def test_a_new_host_moves_the_queue_of_a_dead_one_without_any_request(sim)
     await saga.kill()
     await saga.end(within=20)
     assert saga.calls == ["sent"]
+
+
+@once
+async def test_a_waiting_step_whose_row_is_gone_asks_again(sim, monkeypatch):
+    monkeypatch.setattr(broker, "ASK_AGAIN", 5)
+    a = await sim.start("a", entities=ENTITIES, store=STORE)
+    first, second = await reach("held", a, 1), await reach("waiting", a, 2)
+    for _ in range(2):
+        sim.store(STORE).execute("delete from ck_wait where holder = 0")
+        await trio.sleep(6)
+    first.close()
+    await until(lambda: second.is_valid, 1)

@@ -5,6 +5,7 @@ import trio
 
 from clusterkit import DurableEntity, call, task
 from clusterkit.entities.durable.tasks.recovery import unknown_tasks
+from clusterkit.errors import StoreError
 from clusterkit.testing import simulate
 
 
@@ -67,6 +68,25 @@ def test_a_task_that_begins_during_the_deploy(caplog):
         assert not warnings(caplog)
         await sim.stop("old")
         await trio.sleep(10)
+        assert len(warnings(caplog)) == 1
+
+    simulate(main)
+
+
+def test_a_search_that_fails_is_repeated(caplog, monkeypatch):
+    def refuse(*_):
+        raise StoreError("permission denied")
+
+    async def main(sim):
+        old = await sim.start("old", entities=[Old], store="app.db")
+        await old.entity(Old, "a").call(Old.begin)
+        await sim.stop("old")
+        monkeypatch.setattr(unknown_tasks, "_page", refuse)
+        await sim.start("new", entities=[Bare], store="app.db")
+        await trio.sleep(10)
+        monkeypatch.undo()
+        assert not warnings(caplog)
+        await trio.sleep(unknown_tasks.RETRY)
         assert len(warnings(caplog)) == 1
 
     simulate(main)

@@ -250,3 +250,11 @@ def test_an_erasure_leaves_no_key_and_frees_the_slot(transaction):
     assert transaction.execute("select limit_key from ck_limit_line") == [("cid",)]
     assert transaction.execute("select 1 from ck_limit where due > 0")
     assert steps(queue.send()) == [3]
+
+
+def test_an_unsteady_clock_forgets_no_start_and_keeps_few_entries(transaction):
+    queue = Queue(transaction, Numbers(rate=1000, span=SECOND))
+    queue.steady_for = 0
+    for _ in range(110):
+        queue.send(*map(done, queue.send(queue.new(), after=0.1)))
+    assert [n for _, n in queue.limit.starts] == [10] + [1] * 100

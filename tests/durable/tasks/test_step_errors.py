@@ -1,0 +1,94 @@
+"""Errors around a step: in its update, in its stored row, and while it waits."""
+
+import pytest
+import trio
+
+from clusterkit import RetryAfter
+from clusterkit.store.tasks import OPEN
+from tests.durable.tasks.families import Family
+from tests.durable.tasks.sagas import STORE, Saga, once
+
+
+@pytest.mark.parametrize(
+    "spoil", [lambda items: items[7], lambda items: items.append(object())]
+)
+@once
+async def test_a_failed_update_is_undone_and_tried_again(sim, spoil):
+    async def script(order, run):
+        def add() -> None:
+            saga.calls.append("add")
+            order.state.items.append(len(saga.calls))
+            if len(saga.calls) == 1:
+                spoil(order.state.items)
+
+        await run.update("add", add)
+
+    saga = Saga(script, is_saga=True)
+    await saga.start(sim)
+    assert (await saga.end()).outcome == "done"
+    assert saga.row()[1]["items"] == [2]
+
+
+@once
+async def test_a_finished_step_whose_row_is_damaged_does_not_run_again(sim, caplog):
+    async def script(_, run):
+        await run.step("pay", saga.effect, "pay")
+        await saga.sleep(5)
+
+    saga = Saga(script, is_saga=True)
+    await saga.start(sim)
+    await trio.sleep(1)
+    saga.store.execute("update ck_answer set data = x'c1' where id like 's%'")
+    await saga.kill()
+    await saga.call("show")
+    await trio.sleep(20)
+    assert (saga.calls, saga.ends) == (["pay"], [])
+    assert "a step that is damaged" in caplog.text
+
+
+@once
+async def test_a_step_that_is_left_in_its_pause_goes_on_after_a_restart(sim):
+    async def pay() -> str:
+        if len(saga.attempts) == 1:
+            raise RetryAfter(20)
+        return "paid"
+
+    async def script(_, run):
+        async def bug():
+            await saga.sleep(0.5)
+            assert len(saga.attempts) > 1
+
+        await saga.together(lambda: run.step("pay", pay), bug)
+
+    saga = Saga(script, is_saga=True)
+    await saga.start(sim)
+    await trio.sleep(15)
+    assert saga.steps()["pay"].status == OPEN
+    assert (await saga.end()).outcome == "done"
+
+
+@once
+async def test_a_child_needs_a_reference_of_its_parents_node(sim, caplog):
+    async def script(_, run):
+        await run.child("c", other.entity(family.job_cls, 1), family.job_cls.work, 1)
+
+    other, family = await sim.start("b", store=STORE), Family(script, is_saga=False)
+    await family.start(sim)
+    await trio.sleep(1)
+    assert "from a client or another node" in caplog.text
+    assert not family.job_ends
+
+
+@once
+async def test_a_bug_after_a_cancel_does_not_make_a_saga_stuck(sim):
+    async def script(_, run):
+        try:
+            await saga.sleep(60)
+        finally:
+            raise ValueError
+
+    saga = Saga(script, is_saga=True)
+    await saga.start(sim)
+    await trio.sleep(1)
+    await saga.call("cancel")
+    assert (await saga.end(1)).outcome == "cancelled"
