@@ -394,3 +394,15 @@ async def test_middleware_guards_entries(at_foo, ann, guard, import_, before_req
     before_request(refuse)
     ran = await at_foo("entity", "check", "chat", f"{__name__}:Chat")
     assert failures(ran, "key") == [("ann", "log history: not for outsiders")]
+
+
+async def test_short_logs_share_a_page_until_it_is_full(foo):
+    for key in "abc":
+        await foo.entity(Chat, key).call(Chat.say, "one", "two")
+    database = foo.store.database()
+    query = "select key, name, generation, 1, 2 from ck_log order by key"
+    wanted = await database.read(query)
+    parts = await database.read_in_background(
+        lambda t: log_pages._read_parts("chat", wanted, {}, 2**20, t)
+    )
+    assert [(len(part["entries"]), part["next"]) for part in parts] == [(2, 3), (1, 2)]

@@ -448,3 +448,13 @@ async def test_many_retries_are_logged_with_a_count(foo, at_foo, caplog):
     *single, counted = (line for line in caplog.messages if "task_retried" in line)
     assert (len(single), "more=4" in counted) == (10, True)
     assert caplog.text.count("task_cancelled") == 15
+
+
+@pytest.mark.long_cases
+@pytest.mark.parametrize("words", [(), ("--all",)])
+async def test_a_retry_finds_each_failing_task_among_others(foo, at_foo, words):
+    await place(foo, *(f"bad{n}" for n in range(5)))
+    OUTAGE.clear()
+    await place(foo, *(f"bad{n}-mended" for n in range(5)))
+    ran = await at_foo("tasks", "retry", "--of", "order", *words)
+    assert ran.data["changed"] == 5

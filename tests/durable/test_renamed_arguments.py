@@ -283,3 +283,26 @@ async def test_the_stored_answer_of_a_key_is_refused_until_a_rollback(sim):
     with pytest.raises(DecodeError, match="as after a rename"):
         await receipt("cents")
     assert (await receipt("amount")).amount == 500
+
+
+@once
+async def test_a_task_waits_while_a_key_of_its_typed_dict_is_renamed(sim, caplog):
+    seen = []
+
+    class Account(DurableEntity[int], kind="account"):
+        @call
+        async def begin(self):
+            await self.work.start("first", {"amount": 500})
+
+        @task(durable=True, grace=0.1)
+        async def work(self, run, note: str, refund: Refund):
+            seen.append(note)
+            await trio.sleep_forever()
+
+    node = await sim.start("a", entities=[Account], store="app.db")
+    await node.entity(Account, "ann").call(Account.begin)
+    await eventually(lambda: seen)
+    await sim.stop("a")
+    await sim.start("a", entities=[Account], store="app.db")
+    await eventually(lambda: "as after a rename" in caplog.text)
+    assert seen == ["first"]

@@ -39,8 +39,8 @@ def main():
     for mutant in islice(mutants.shuffled(paths, options.seed), options.count):
         verdict, reason = judge(mutant, seconds, options.seconds)
         verdicts[verdict] += 1
-        print(f"{verdict} {mutant}\n    {reason}", flush=True)
-    print(dict(verdicts))
+        print(f"{verdict} {mutant}\n    {reason}", flush=True)  # noqa: T201
+    print(dict(verdicts))  # noqa: T201
 
 
 def parse_arguments():

@@ -39,6 +39,8 @@ class Payout(aio.DurableEntity[list[int]], kind="payout"):
             World.seen.append(self.message_id)
             await asyncio.sleep(1)
             return sale.left
+        if self.key == "update":
+            self.state.append(-1)  # the hold undoes this
         return -1
 
     async def handle_reminder(self, reminder) -> None:

@@ -191,3 +191,14 @@ async def test_a_waiting_step_whose_row_is_gone_asks_again(sim, monkeypatch):
         await trio.sleep(6)
     first.close()
     await until(lambda: second.is_valid, 1)
+
+
+@once
+async def test_an_offer_goes_to_the_latest_try_of_a_step(sim):
+    a = await sim.start("a", entities=ENTITIES, store=STORE)
+    await reach("held", a, 1)
+    former, latest = await reach("waiting", a, 2), await reach("waiting", a, 2)
+    former.close()
+    assert broker_of(a).offer(latest.request.waiter)
+    latest.close()
+    assert not broker_of(a).offer(latest.request.waiter)

@@ -3,6 +3,7 @@
 import asyncio  # noqa: TID251
 from dataclasses import dataclass
 from decimal import Decimal
+from functools import partial
 from itertools import count
 
 import pytest
@@ -21,6 +22,8 @@ from clusterkit.entities.durable.tasks.steps import (
     waits as step_waits,
 )
 from clusterkit.errors import ConfigError, EncodeError, StepFailed
+from clusterkit.inspection.tasks.listing import TaskFilter
+from clusterkit.inspection.tasks.outcomes import ended_timeline
 from clusterkit.store.tasks import Parent
 from clusterkit.testing import simulated
 from tests.durable.tasks.families import Family, nap
@@ -340,3 +343,16 @@ async def test_a_large_batch_is_not_replayed_for_each_outcome(sim, monkeypatch, 
     assert family.records() == [("work/steps", "parked")]
     assert len(family.job_ends) == 20
     assert len(family.attempts) <= 3
+
+
+@once
+async def test_each_ended_child_of_an_entity_is_found_by_its_parent(sim):
+    family = Family(lambda *at: family.gather(*at, [1, 2], key="shared"), nap)
+    await family.start(sim)
+    [(id_,)] = family.store.execute("select id from ck_task where kind = 'order'")
+    await family.end()
+    for step in "c1", "c2":
+        parent = Parent("order/k", id_, step)
+        read = partial(ended_timeline, TaskFilter("job", "shared"), parent, str)
+        found = await family.node.store.database().read_in_background(read)
+        assert found["parent"]["step"] == step

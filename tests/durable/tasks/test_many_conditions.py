@@ -140,3 +140,11 @@ async def test_a_task_is_not_parked_before_its_conditions_see_a_change(sim):
     parking.select()
     assert parking.keeps_entity()
     assert not parking.selected
+
+
+@once
+async def test_a_consumed_fact_costs_the_others_one_more_check(sim, monkeypatch):
+    saga = await waiting(sim, takes_any)
+    checks = calls_of(monkeypatch, conditions.Conditions, "_check")
+    await add(saga, 1)
+    assert len(checks) == 2

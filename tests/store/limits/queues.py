@@ -43,10 +43,10 @@ class Queue:
         waiter = Waiter("job", str(n), 1, "send", self.name)
         return Request("ask", waiter, n, key, 1, self.numbers, is_first=True)
 
-    def send(self, *requests, node="a", after=0):
+    def send(self, *requests, node="a", after=0, behind=0):
         """Run transactions until none is due; return what they have handed out."""
         self.now += round(after * SECOND)
-        times, served = Times(self.now, self.now, self.steady_for), []
+        times, served = Times(self.now, self.now, self.steady_for, behind), []
         for _ in range(100):
             batch = {self.name: requests}
             ledgers, _ = serve(self.transaction, batch, node, NODES, lambda *_: times)

@@ -258,3 +258,13 @@ def test_an_unsteady_clock_forgets_no_start_and_keeps_few_entries(transaction):
     for _ in range(110):
         queue.send(*map(done, queue.send(queue.new(), after=0.1)))
     assert [n for _, n in queue.limit.starts] == [10] + [1] * 100
+
+
+def test_a_start_on_a_clock_that_is_behind_counts_for_a_whole_span(transaction):
+    queue = Queue(transaction, Numbers(rate=1, span=10 * SECOND))
+    [held] = queue.send(queue.new(), queue.new())
+    queue.steady_for = 0
+    queue.send(done(held), after=-60, behind=60 * SECOND)
+    queue.steady_for = LEASE
+    assert queue.send(after=69) == []
+    assert steps(queue.send(after=2)) == [2]

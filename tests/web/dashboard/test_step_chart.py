@@ -34,6 +34,8 @@ def test_the_axis_keeps_the_order_of_times_and_labels_them_truly():
 def test_only_a_gap_that_dwarfs_the_others_is_cut():
     assert Axis([0, 10, 40, 100]).place(40) == 40
     assert Axis([5, 5]).place(5) == 0
+    for unit in 0.001, 0.5, 1000:
+        assert not Axis([0, unit, 2 * unit, 6 * unit]).cuts
     axis = Axis([0, 0.005, 300_000, 300_000.01])
     assert axis.cuts == [(0.005, 300_000)]
     assert (axis.place(0.005), axis.place(300_000)) == (20, 60)
