@@ -406,3 +406,16 @@ async def test_short_logs_share_a_page_until_it_is_full(foo):
         lambda t: log_pages._read_parts("chat", wanted, {}, 2**20, t)
     )
     assert [(len(part["entries"]), part["next"]) for part in parts] == [(2, 3), (1, 2)]
+
+
+@pytest.mark.parametrize("lack", [0, 1])
+async def test_an_entry_is_refused_only_if_it_does_not_fit(foo, ann, lack):
+    await ann.call(Chat.say, "one")
+    database = foo.store.database()
+    wanted = await database.read("select key, name, generation, 1, 1 from ck_log")
+    [(data,)] = await database.read("select data from ck_log_entry")
+    room = len(data) + log_pages.ENTRY_BYTES - lack
+    [part] = await database.read_in_background(
+        lambda t: log_pages._read_parts("chat", wanted, {}, room, t)
+    )
+    assert (len(part["entries"]), len(part["failures"])) == (1 - lack, lack)

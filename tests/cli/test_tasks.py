@@ -458,3 +458,14 @@ async def test_a_retry_finds_each_failing_task_among_others(foo, at_foo, words):
     await place(foo, *(f"bad{n}-mended" for n in range(5)))
     ran = await at_foo("tasks", "retry", "--of", "order", *words)
     assert ran.data["changed"] == 5
+
+
+async def test_a_node_that_refuses_the_list_retries_in_batches(
+    foo, at_foo, monkeypatch
+):
+    async def refuse(_):
+        raise Rejected
+
+    monkeypatch.setattr("clusterkit.cli.tasks.bulk_change.BulkChange.find", refuse)
+    await place(foo, *(f"bad{n}" for n in range(5)))
+    assert (await at_foo("tasks", "retry", "--of", "order")).data["changed"] == 5

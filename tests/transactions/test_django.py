@@ -473,3 +473,11 @@ def test_a_job_on_trio_reconnects(make_site, sqlite_url):
     trio.run(main)
     assert worked == [True, False, True]
     site.wait_until_closed()
+
+
+def test_a_transaction_that_could_not_commit_does_not_begin(make_site):
+    site = make_site()
+    with transaction.atomic(), pytest.raises(RuntimeError, match="durable"):
+        with django_transactions.own_transaction("default"):
+            site.sales.create()
+    assert site.sold == 0

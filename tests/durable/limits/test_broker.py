@@ -1,5 +1,7 @@
 """The brokers of several hosts, with tries that belong to no task."""
 
+from itertools import pairwise
+
 import pytest
 import trio
 
@@ -202,3 +204,12 @@ async def test_an_offer_goes_to_the_latest_try_of_a_step(sim):
     assert broker_of(a).offer(latest.request.waiter)
     latest.close()
     assert not broker_of(a).offer(latest.request.waiter)
+
+
+@pytest.mark.long
+@once
+async def test_a_rate_lets_a_step_start_on_time_between_two_polls(sim):
+    a = await sim.start("a", entities=ENTITIES, store=STORE)
+    numbers = Numbers(rate=1, span=10_300_000)
+    times = [await use(a, step, numbers) for step in range(18)]
+    assert all(10.3 <= later - first < 10.5 for first, later in pairwise(times))

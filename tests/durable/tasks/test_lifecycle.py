@@ -88,3 +88,13 @@ def test_a_task_that_kills_each_host_ends():
                 if allows(status, event):
                     status = transition(status, event, attempts)
         assert status.state is State.ENDED, first
+
+
+def test_a_reload_refunds_the_open_attempt_and_no_earlier_one():
+    deaths = {
+        (before.deaths, after.deaths)
+        for _, before, event, after in walks()
+        if event is Event.RELOAD and before.is_open
+    }
+    assert (1, 1) in deaths
+    assert all(before == after for before, after in deaths)

@@ -4,7 +4,7 @@ import pytest
 import trio
 
 from clusterkit import RetryAfter
-from clusterkit.store.tasks import OPEN
+from clusterkit.store.tasks import OPEN, Step, parse_step
 from tests.durable.tasks.families import Family
 from tests.durable.tasks.sagas import STORE, Saga, once
 
@@ -92,3 +92,9 @@ async def test_a_bug_after_a_cancel_does_not_make_a_saga_stuck(sim):
     await trio.sleep(1)
     await saga.call("cancel")
     assert (await saga.end(1)).outcome == "cancelled"
+
+
+def test_a_step_keeps_its_notes_if_a_later_release_adds_a_field():
+    step = Step(OPEN, "step", 1).noted(order=3)
+    header, newline, result = step.encode().partition(b"\n")
+    assert parse_step(header[:-1] + b',{"new":1}]' + newline + result) == step

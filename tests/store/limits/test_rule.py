@@ -268,3 +268,10 @@ def test_a_start_on_a_clock_that_is_behind_counts_for_a_whole_span(transaction):
     queue.steady_for = LEASE
     assert queue.send(after=69) == []
     assert steps(queue.send(after=2)) == [2]
+
+
+def test_a_former_try_cannot_park_the_row_of_the_latest(transaction):
+    queue = Queue(transaction, Numbers(1))
+    [held] = queue.send(queue.new(), former := queue.new())
+    queue.send(request("ask", former, owner=9), request("park", former))
+    assert [wait.holder for wait in queue.send(done(held))] == [9]
