@@ -1,4 +1,4 @@
-"""Disk access: atomic writes, synced appends and lock files.
+"""Disk access: atomic writes and lock files.
 
 `FileDisk` implements `transport.Disk`. It runs its calls in a thread, one at a time, so
 that two writes never use the same temporary file.
@@ -66,10 +66,6 @@ class FileDisk:
     async def replace_atomically(self, path: str, data: bytes) -> None:
         """Write `data` and sync it; a crash leaves the old or the new content."""
         await self._run(_replace, Path(path), data)
-
-    async def append_synced(self, path: str, data: bytes) -> None:
-        """Append `data` and sync it."""
-        await self._run(_append, Path(path), data)
 
     async def _run(self, function: Callable[..., R], *args: object) -> R:
         return await trio.to_thread.run_sync(function, *args, limiter=self._limiter)
@@ -185,13 +181,6 @@ def _replace(path: Path, data: bytes) -> None:
     fresh.replace(path)
     # The rename survives a crash only after the folder is synced, too.
     sync_folder(path.parent)
-
-
-def _append(path: Path, data: bytes) -> None:
-    with path.open("ab") as out:
-        out.write(data)
-        out.flush()
-        sync(out.fileno())
 
 
 def sync(descriptor: int) -> None:

@@ -163,11 +163,3 @@ class Disk(Protocol):
             OSError: The write failed; the old content is unchanged.
         """
         ...
-
-    async def append_synced(self, path: str, data: bytes) -> None:
-        """Append `data` and sync it.
-
-        Raises:
-            OSError: The write failed; a part of `data` may have been appended.
-        """
-        ...

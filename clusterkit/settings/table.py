@@ -74,7 +74,7 @@ class Row:
         help: What it does; "" for a field of `Config`, which has its own docstring.
         default: Its value when nothing sets it.
         flags: The spellings of its option of `cluster-cli run`, short before long;
-            empty if it has none.
+            empty if it has none. `{}` stands for its name with hyphens.
         word: What the option's value stands for on the command line; None for a
             switch.
         check: Takes a value of the right type; returns it as it is used, or raises
@@ -85,9 +85,13 @@ class Row:
     kind: ValueType
     help: str = ""
     default: Any = None
-    flags: tuple[str, ...] = ()
+    flags: tuple[str, ...] = ("--{}",)
     word: Kind | None = None
     check: Callable[[Any], Any] = _unchanged
+
+    def __post_init__(self) -> None:
+        flags = tuple(flag.format(self.name.replace("_", "-")) for flag in self.flags)
+        object.__setattr__(self, "flags", flags)
 
     @property
     def table(self) -> str:
@@ -217,7 +221,6 @@ _OWN: Final = (
         kind=TEXT,
         help="The address that other nodes dial, as `host` or `host:port`. Required if "
         "`host` is a wildcard address such as 0.0.0.0.",
-        flags=("--advertise",),
         word=Kind.ADVERTISED,
         check=_advertised,
     ),
@@ -226,7 +229,6 @@ _OWN: Final = (
         kind=TEXT,
         help="The ring's name. Nodes of different rings never mix.",
         default="ring",
-        flags=("--ring",),
         word=Kind.RING,
         check=partial(check_name, what="ring name"),
     ),
@@ -236,7 +238,6 @@ _OWN: Final = (
         help="Nodes to meet, each as `id@host:port`; the node tries until it reaches "
         "them. `create_cluster` calls them `seeds`.",
         default=(),
-        flags=("--meet",),
         word=Kind.ADDRESS,
         check=_addresses,
     ),
@@ -246,7 +247,6 @@ _OWN: Final = (
         help="The file that holds the cookie; by default `~/.clusterkit.cookie`. The "
         "variable `CLUSTERKIT_COOKIE`, which holds the cookie itself, overrides this "
         "setting unless it is given as an option or argument.",
-        flags=("--cookie-file",),
         word=Kind.PATH,
     ),
     Row(
@@ -255,7 +255,6 @@ _OWN: Final = (
         help="The file that keeps the ring's members across restarts. By default "
         "`cluster-cli run` uses `$XDG_STATE_HOME/clusterkit/<ring>/<name>.state`, and "
         "`create_cluster` none.",
-        flags=("--state",),
         word=Kind.PATH,
     ),
     Row(
@@ -264,7 +263,6 @@ _OWN: Final = (
         help="The database for state that outlives the nodes: the path of a SQLite file, "
         "or a `postgresql://` URL. Its password is never shown, but other users can read "
         "an option in the list of processes.",
-        flags=("--store",),
         word=Kind.STORE,
     ),
     Row(
@@ -273,7 +271,6 @@ _OWN: Final = (
         help="`stay` or `leave`: whether the node remains a member of the ring after "
         "it shuts down. By default it stays if it has a state file, and leaves without "
         "one.",
-        flags=("--on-exit",),
         word=Kind.WORD,
         check=partial(_one_of, _ON_EXIT),
     ),
@@ -282,7 +279,6 @@ _OWN: Final = (
         kind=WHOLE,
         help="Ring positions of a node without a weight of its own.",
         default=DEFAULT_WEIGHT,
-        flags=("--rfactor",),
         word=Kind.COUNT,
         check=_rfactor,
     ),
@@ -291,7 +287,6 @@ _OWN: Final = (
         kind=WHOLE,
         help="Nodes that hold a copy of a key, besides its owner.",
         default=DEFAULT_PFACTOR,
-        flags=("--pfactor",),
         word=Kind.WHOLE,
         check=_pfactor,
     ),
@@ -300,21 +295,18 @@ _OWN: Final = (
         kind=PATH,
         help="The file with the certificate that encrypts links. TLS needs all three: "
         "`tls_cert`, `tls_key` and `tls_ca`.",
-        flags=("--tls-cert",),
         word=Kind.PATH,
     ),
     Row(
         name="tls_key",
         kind=PATH,
         help="The file with the certificate's private key.",
-        flags=("--tls-key",),
         word=Kind.PATH,
     ),
     Row(
         name="tls_ca",
         kind=PATH,
         help="The file with the CA that signed the certificates of all nodes.",
-        flags=("--tls-ca",),
         word=Kind.PATH,
     ),
     Row(
@@ -322,7 +314,6 @@ _OWN: Final = (
         kind=SWITCH,
         help="Check that the certificate of a dialled node names its host.",
         default=False,
-        flags=("--tls-hostnames",),
     ),
     Row(
         name="discover",
@@ -330,7 +321,6 @@ _OWN: Final = (
         help="Find nodes of the same ring and cookie on the LAN, and be found by them, "
         "with UDP beacons.",
         default=False,
-        flags=("--discover",),
     ),
     Row(
         name="dns",
@@ -338,7 +328,6 @@ _OWN: Final = (
         help="Host names, each as `host` or `host:port`. A node is looked for at every "
         "address of each; without a port, at the port of this node.",
         default=(),
-        flags=("--dns",),
         word=Kind.ADVERTISED,
         check=_hosts,
     ),
@@ -347,7 +336,6 @@ _OWN: Final = (
         kind=TEXTS,
         help="DNS names whose SRV records point at nodes.",
         default=(),
-        flags=("--srv",),
         word=Kind.HOST,
         check=_records,
     ),
@@ -355,7 +343,6 @@ _OWN: Final = (
         name="seed_file",
         kind=PATH,
         help="A file that lists nodes, one `id@host:port` a line.",
-        flags=("--seed-file",),
         word=Kind.PATH,
     ),
     Row(
@@ -364,7 +351,6 @@ _OWN: Final = (
         help="The URL of a JSON list of nodes. The variable "
         "`CLUSTERKIT_MASTER_LIST_AUTH` is sent as the header `Authorization`; it is "
         "never shown.",
-        flags=("--master-list",),
         word=Kind.URL,
         check=check_url,
     ),
@@ -373,7 +359,6 @@ _OWN: Final = (
         kind=TEXT,
         help="Where `cluster-cli run` serves health checks and metrics over HTTP, as "
         "`host:port`; the port may be 0. A program passes it to `web.serve`.",
-        flags=("--http",),
         word=Kind.BIND,
         check=_bound,
     ),
@@ -383,6 +368,7 @@ _OWN: Final = (
         help="Whether `cluster-cli run` serves the dashboard `/ui` at the address "
         "`http`. A program passes it to `web.app`.",
         default=True,
+        flags=(),
     ),
     Row(
         name="operator_secret_file",
@@ -391,7 +377,6 @@ _OWN: Final = (
         "shut it down over HTTP: at least 16 bytes, readable by its owner only. The "
         "variable `CLUSTERKIT_OPERATOR_SECRET` holds the secret itself; it is never "
         "shown.",
-        flags=("--operator-secret-file",),
         word=Kind.PATH,
     ),
     Row(
@@ -429,7 +414,6 @@ _OWN: Final = (
         help="Middleware, the outermost first, each as `module:Class`. A function that "
         "returns one, or an instance, may be named too. Modules are found as for actors.",
         default=(),
-        flags=("--middleware",),
         word=Kind.PLACE,
         check=_middleware,
     ),
@@ -440,7 +424,6 @@ _OWN: Final = (
         "process, which is restarted if it ends. The first is the node as it is set; the "
         "others are called `<name>.2`, `<name>.3` and so on, and have the next ports and "
         "their own state files. By default the node runs in the process itself.",
-        flags=("--workers",),
         word=Kind.COUNT,
         check=_workers,
     ),
@@ -450,7 +433,6 @@ _OWN: Final = (
         help="`text` or `json`: how `cluster-cli run` writes its log. A program uses "
         "`clusterkit.json_logs.JsonFormatter`.",
         default="text",
-        flags=("--log-format",),
         word=Kind.LOG_FORMAT,
         check=partial(_one_of, ("text", "json")),
     ),
@@ -469,6 +451,7 @@ def _config_rows() -> tuple[Row, ...]:
             name=f"{CONFIG}.{field.name}",
             kind=_KINDS.get(str(field.type), TEXT),
             default=field.default,
+            flags=(),
             check=partial(checked, field.name, field.type),
         )
         for field in fields(Config)

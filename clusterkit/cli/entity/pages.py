@@ -51,7 +51,7 @@ class EntryPages:
     """Iterates over the entries of the logs that a page of states names, in parts.
 
     Each item is the key, the name of the log, its last number when the state was read, and
-    a part as `inspection.log_pages.entry_page` returns it. Each log has at least one part.
+    a part as `inspection.logs.pages.entry_page` returns it. Each log has at least one part.
     """
 
     def __init__(

@@ -1,6 +1,6 @@
 """The table of all commands of `cluster-cli`, and the options that they share.
 
-The commands that a node carries out are in `cluster.commands.table`; those that need no
+The commands that a node carries out are in `node.commands.table`; those that need no
 node (`help`, `run`, `cookie`, …) are here. Parsing, help, completion and the reference
 page all follow from the table.
 """
@@ -34,7 +34,6 @@ DEFAULT_TIMEOUT: Final = 5.0
 
 _KEY: Final = Option(
     flags=("-a", "--key"),
-    name="key",
     help="The cookie itself. Other users can read it in the list of processes: prefer "
     "--cookie-file.",
     kind=Kind.COOKIE,
@@ -43,14 +42,12 @@ _KEY: Final = Option(
 OUTPUT_OPTIONS: Final = (
     Option(
         flags=("--json",),
-        name="json",
         help="Print one line of JSON, as is the default when stdout is not a terminal.",
     ),
 )
 TIME_OPTIONS: Final = (
     Option(
         flags=("--timeout",),
-        name="timeout",
         help="How long connecting may take, and how long the answer.",
         kind=Kind.SECONDS,
         default=DEFAULT_TIMEOUT,
@@ -59,13 +56,11 @@ TIME_OPTIONS: Final = (
 CONNECTION_OPTIONS: Final = (
     Option(
         flags=("-I", "--instance"),
-        name="instance",
         help="The name that the node must have; by default any.",
         kind=Kind.NODE,
     ),
     Option(
         flags=("-H", "--hostname"),
-        name="hostname",
         help="The host of the node.",
         kind=Kind.HOST,
         default=DEFAULT_HOST,
@@ -80,7 +75,6 @@ CONNECTION_OPTIONS: Final = (
     _KEY,
     Option(
         flags=("--cookie-file",),
-        name="cookie_file",
         help="The file that holds the cookie. By default the cookie is read from the "
         "variable CLUSTERKIT_COOKIE, then from the file that CLUSTERKIT_COOKIE_FILE "
         "names, then from `~/.clusterkit.cookie`.",
@@ -88,28 +82,24 @@ CONNECTION_OPTIONS: Final = (
     ),
     Option(
         flags=("--tls-cert",),
-        name="tls_cert",
         help="The file with the certificate that encrypts the connection; by default "
         "CLUSTERKIT_TLS_CERT. TLS needs all three files.",
         kind=Kind.PATH,
     ),
     Option(
         flags=("--tls-key",),
-        name="tls_key",
         help="The file with the certificate's private key; by default "
         "CLUSTERKIT_TLS_KEY.",
         kind=Kind.PATH,
     ),
     Option(
         flags=("--tls-ca",),
-        name="tls_ca",
         help="The file with the CA that signed the certificates of all nodes; by "
         "default CLUSTERKIT_TLS_CA.",
         kind=Kind.PATH,
     ),
     Option(
         flags=("--tls-hostnames",),
-        name="tls_hostnames",
         help="Check that the node's certificate names its host.",
     ),
     *TIME_OPTIONS,
@@ -119,7 +109,6 @@ CONNECTION_OPTIONS: Final = (
 _RUN_OPTIONS: Final = {
     "config": Option(
         flags=("--config",),
-        name="config",
         help="The file of settings to read; by default the one that CLUSTERKIT_CONFIG "
         "names, and no file without it.",
         kind=Kind.PATH,
@@ -212,7 +201,6 @@ LOCAL: Final = (
         options=(
             Option(
                 flags=("--reload",),
-                name="reload",
                 help="For development: restart the node when a Python file below the "
                 "current folder, one in a package that the settings name, or the file "
                 "of settings changes. After a mistake, wait for the next change. "
@@ -236,7 +224,6 @@ LOCAL: Final = (
         options=(
             Option(
                 flags=("--ui",),
-                name="ui",
                 help="Show it in a browser: print the address of the dashboard, and "
                 "let a node die and come back until Ctrl-C.",
             ),
@@ -275,7 +262,6 @@ LOCAL: Final = (
         options=(
             Option(
                 flags=("--origin",),
-                name="origin",
                 help="Show where each setting comes from: default, file and line, "
                 "variable, or option.",
                 for_view=True,
@@ -325,7 +311,6 @@ LOCAL: Final = (
             _RUN_OPTIONS["config"],
             Option(
                 flags=("--store",),
-                name="store",
                 help="The store, as for `run`.",
                 kind=Kind.STORE,
             ),
@@ -382,14 +367,12 @@ LOCAL: Final = (
         options=(
             Option(
                 flags=("-f", "--force"),
-                name="force",
                 help="new: replace an existing file, which cuts off the nodes that use "
                 "it. rotate: do not wait for members that have not taken the last "
                 "step.",
             ),
             Option(
                 flags=("--all",),
-                name="all",
                 help="rotate: have every member read its file again, not only this "
                 "node.",
             ),

@@ -157,33 +157,28 @@ ENTITY: Final = Command(
     options=(
         Option(
             flags=("--prefix",),
-            name="prefix",
             help="list: only keys that begin with this.",
             kind=Kind.KEY,
         ),
         Option(
             flags=("--after",),
-            name="after",
             help="list: only keys after this one. find: the word that the page before names.",
             kind=Kind.KEY,
         ),
         Option(
             flags=("--limit",),
-            name="limit",
             help=f"list, find: how many keys, up to {MAX_ROWS}.",
             kind=Kind.COUNT,
             default=PAGE,
         ),
         Option(
             flags=("--revision",),
-            name="revision",
             help="edit: the revision to replace, 0 for a new key. By default that in the file.",
             kind=Kind.WHOLE,
         ),
         YES,
         Option(
             flags=("--overwrite",),
-            name="overwrite",
             help="import: also replace keys that have another state or log.",
         ),
     ),

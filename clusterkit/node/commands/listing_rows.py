@@ -24,7 +24,6 @@ _AFTER: Final = "`after` is the `--after` of the next page, or `null`"
 
 _OF: Final = Option(
     flags=("--of",),
-    name="of",
     help="Only those of this kind, or of this entity.",
     kind=Kind.RECEIVER,
 )
@@ -75,12 +74,10 @@ REMINDERS: Final = Command(
         _OF,
         Option(
             flags=("--failed",),
-            name="failed",
             help="Only reminders whose last delivery has failed.",
         ),
         Option(
             flags=("-f", "--force"),
-            name="force",
             help="Drop them although a member does not answer, which may be their host.",
         ),
         YES,
@@ -175,39 +172,31 @@ TASKS: Final = Command(
         _OF,
         Option(
             flags=("--id",),
-            name="id",
             help="Only this task of the entity.",
             kind=Kind.COUNT,
         ),
         Option(
             flags=("--failed",),
-            name="failed",
             help="Only tasks that are stuck or have a failing step. It adds those that have ended as failed.",
         ),
-        Option(
-            flags=("--active",), name="active", help="Only tasks that are not parked."
-        ),
+        Option(flags=("--active",), help="Only tasks that are not parked."),
         Option(
             flags=("--parent",),
-            name="parent",
             help="Only the children of this entity.",
             kind=Kind.RECEIVER,
         ),
         Option(
             flags=("--waits-for",),
-            name="waits_for",
             help="Only tasks that wait for a slot of this limit.",
             kind=Kind.LIMIT,
         ),
         Option(
             flags=("--group",),
-            name="group",
             help="Only the tasks of this group.",
             kind=Kind.WORD,
         ),
         Option(
             flags=("--all",),
-            name="all",
             help="Count all tasks, or cancel all of `--of`.",
         ),
         YES,
@@ -367,20 +356,18 @@ POSTS: Final = Command(
             help="Only posts to this kind, or to this entity.",
             flags=("--to", "--of"),
         ),
-        Option(flags=("--id",), name="id", help="Only this post.", kind=Kind.COUNT),
-        Option(flags=("--failed",), name="failed", help="Only posts that have failed."),
-        Option(flags=("--all",), name="all", help="Retry or drop posts of any kind."),
+        Option(flags=("--id",), help="Only this post.", kind=Kind.COUNT),
+        Option(flags=("--failed",), help="Only posts that have failed."),
+        Option(flags=("--all",), help="Retry or drop posts of any kind."),
         YES,
         Option(
             flags=("--limit",),
-            name="limit",
             help=f"How many posts, up to {MAX_ROWS}. By default a list has {PAGE}, and a "
             "change takes all.",
             kind=Kind.COUNT,
         ),
         Option(
             flags=("--after",),
-            name="after",
             help="Only posts with a higher id: the next page.",
             kind=Kind.WHOLE,
         ),

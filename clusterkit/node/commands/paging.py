@@ -24,21 +24,18 @@ MAX_ROWS: Final = 1000
 PAGE_OPTIONS: Final = (
     Option(
         flags=("--limit",),
-        name="limit",
         help=f"How many to list, up to {MAX_ROWS}.",
         kind=Kind.COUNT,
         default=PAGE,
     ),
     Option(
         flags=("--after",),
-        name="after",
         help="The next page; the page before names this word.",
         kind=Kind.WORD,
     ),
 )
 PREFIX: Final = Option(
     flags=("--prefix",),
-    name="prefix",
     help="Only names that begin with this.",
     kind=Kind.WORD,
 )

@@ -168,7 +168,7 @@ class Option:
 
     Attributes:
         flags: Its spellings, short before long.
-        name: Its key in the request to the node.
+        name: Its key in the request to the node; by default `waits_for` for `--waits-for`.
         help: Its description.
         kind: How its value is parsed; None for a switch without a value.
         default: The default value that help shows.
@@ -178,13 +178,17 @@ class Option:
     """
 
     flags: tuple[str, ...]
-    name: str
+    name: str = ""
     help: str
     kind: Kind | None = None
     default: str | int | float | None = None
     repeats: bool = False
     for_view: bool = False
     words: tuple[str, ...] = ()
+
+    def __post_init__(self) -> None:
+        name = self.name or self.flags[-1].removeprefix("--").replace("-", "_")
+        object.__setattr__(self, "name", name)
 
     @property
     def usage(self) -> str:
@@ -194,7 +198,7 @@ class Option:
         return f"{shown} …" if self.repeats else shown
 
 
-YES: Final = Option(flags=("-y", "--yes"), name="yes", help="Do not ask first.")
+YES: Final = Option(flags=("-y", "--yes"), help="Do not ask first.")
 
 
 @frozen

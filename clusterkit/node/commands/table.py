@@ -74,18 +74,15 @@ _JSON = Argument(
 )
 _FORCE = Option(
     flags=("-f", "--force"),
-    name="force",
     help="Do not wait for the hooks of earlier changes.",
 )
 _FORCE_OUT = Option(
     flags=("-f", "--force"),
-    name="force",
     help="Do not wait for the hooks of earlier changes, and close links without "
     "sending what is queued.",
 )
 _WEIGHT = Option(
     flags=("-w", "--weight"),
-    name="weight",
     help="Number of positions on the ring, from 1. By default the ring's rfactor.",
     kind=Kind.WEIGHT,
 )
@@ -105,7 +102,6 @@ RING_QUERIES: Final = (
         options=(
             Option(
                 flags=("--points",),
-                name="points",
                 help="List every position on a terminal. JSON always has them.",
                 for_view=True,
             ),
@@ -245,7 +241,6 @@ RING_CHANGES: Final = (
             _FORCE,
             Option(
                 flags=("-w", "--weight"),
-                name="weight",
                 help="The weight, as an option instead of the last argument.",
                 kind=Kind.WEIGHT,
             ),
@@ -353,7 +348,6 @@ OPERATIONS: Final = (
         options=(
             Option(
                 flags=("--watch",),
-                name="watch",
                 help="Keep the table up to date, with the keys of `top`. As JSON, print a "
                 "line for each update.",
                 for_view=True,
@@ -394,7 +388,6 @@ OPERATIONS: Final = (
         options=(
             Option(
                 flags=("--limit",),
-                name="limit",
                 help=f"How many keys to list, up to {MAX_KEYS}.",
                 kind=Kind.COUNT,
                 default=KEYS,
@@ -473,7 +466,6 @@ OPERATIONS: Final = (
         options=(
             Option(
                 flags=("-s", "--seconds"),
-                name="seconds",
                 help=f"Total duration, {MIN_SECONDS:g} to {MAX_SECONDS:g}.",
                 kind=Kind.SECONDS,
                 default=SECONDS,
@@ -501,12 +493,10 @@ OPERATIONS: Final = (
         options=(
             Option(
                 flags=("--all",),
-                name="all",
                 help="Make every member read its own file. Fails if one of them fails.",
             ),
             Option(
                 flags=("-f", "--force"),
-                name="force",
                 help="Accept a file that has none of the current cookies.",
             ),
         ),
@@ -536,7 +526,6 @@ OPERATIONS: Final = (
         options=(
             Option(
                 flags=("--sort",),
-                name="sort",
                 help="The order of the actors: rate, mailbox, time, busy, restarts or name.",
                 kind=Kind.WORD,
                 default="rate",
@@ -545,14 +534,12 @@ OPERATIONS: Final = (
             ),
             Option(
                 flags=("--filter",),
-                name="filter",
                 help="Show only actors with this in their name, node, type or state.",
                 kind=Kind.WORD,
                 for_view=True,
             ),
             Option(
                 flags=("--once",),
-                name="once",
                 help="Print one snapshot as text, as it does without a terminal.",
                 for_view=True,
             ),
@@ -571,13 +558,7 @@ OPERATIONS: Final = (
         '"sender", "duration", "outcome", "error"}`, or `{"left_out"}` with a number, '
         "without `ok` and `data` around it; `time` is in seconds since 1970",
         example=("trace counter@bar", "12:00:01.250  foo  14 µs  call add(5)  ok"),
-        arguments=(
-            Argument(
-                name="target",
-                kind=Kind.TARGET,
-                help="The actor: `name`, `name@node`, or `kind/key` for an entity.",
-            ),
-        ),
+        arguments=SHOW.arguments,
         details="It shows 50 messages a second, and 50 more that fail, and counts the rest. "
         "It slows each message by some microseconds. A node traces up to 16 actors at once. "
         "Replies and timers are not shown. "

@@ -125,10 +125,9 @@ async def test_macos_flushes_the_drive_if_the_file_system_can(
 ):
     synced = as_on_macos(monkeypatch, error)
     await FileDisk().replace_atomically(str(tmp_path / "state"), b"one")
-    await FileDisk().append_synced(str(tmp_path / "state"), b"two")
     write_private(tmp_path / "cookie", b"monster")
     how = "fsync" if error else "full"
-    assert synced == [(how, "file"), (how, "folder"), (how, "file"), (how, "file")]
+    assert synced == [(how, "file"), (how, "folder"), (how, "file")]
 
 
 async def test_a_drive_that_fails_on_macos_is_an_error(tmp_path, monkeypatch):
