@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING
 
 import trio
@@ -44,10 +45,11 @@ async def store_post(
     turn = Turn(activation, record, origin)
     turn.is_call = turn.is_outside_post = turn.has_ended = True
     handler = activation.server._clusterkit_handlers.get(event)  # noqa: SLF001
+    check = None
+    if activation.runtime.middleware.guards:
+        check = partial(_protect_result, activation, event, record, origin)
     try:
-        if activation.runtime.middleware.guards:
-            await _protect_result(activation, event, record, origin)
-        if not await answers.recall(turn, attempt, handler):
+        if not await answers.recall(turn, attempt, handler, check):
             accept_post(turn, record, origin)
     except Exception as raised:  # noqa: BLE001 - no handler has run, so the entity is sound
         if not isinstance(raised, (Refusal, CallError)):

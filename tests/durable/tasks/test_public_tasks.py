@@ -18,6 +18,7 @@ from clusterkit import (
     TaskRun,
     aio,
     call,
+    cast,
     saga,
     task,
 )
@@ -472,3 +473,34 @@ async def test_a_host_needs_the_table_of_outcomes(postgres):
     postgres.execute(parts[5] + grant)
     async with node_with(url, entities=[Job]) as node:
         assert await run(node.entity(Job, 1).within(120), Job.work, "a") == "a"
+
+
+@once
+async def test_no_post_overtakes_one_whose_task_is_searched_for_a_result(sim):
+    delivered = []
+
+    class Recorder(Middleware):
+        def incoming(self, message):
+            delivered.append(message.event)
+
+    class Busy(Job, kind="busy"):
+        @cast
+        async def note(self):
+            pass
+
+        @call
+        async def pause(self, seconds):
+            await trio.sleep(seconds)
+
+    node = await sim.start("a", store=STORE, entities=[Busy], middleware=[Recorder()])
+    job = node.entity(Busy, 1)
+    await job.call(Busy.act, "nothing")
+    sim.store(STORE).latency(0.5)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(job.call, Busy.pause, 0.3)  # it ends during the search
+        await trio.sleep(0.1)
+        nursery.start_soon(job.post, Busy.work, "first")
+        await trio.sleep(0.1)
+        await job.post(Busy.note)
+    await trio.sleep(30)
+    assert delivered == ["act", "pause", "work", "note"]

@@ -52,7 +52,7 @@ from clusterkit.wire import messages as m
 from clusterkit.wire.turn import LINGER, LONGEST_CALL, WrongTime
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
+    from collections.abc import Awaitable, Callable, Mapping, Sequence
 
     from clusterkit.actors.handlers import Handler
     from clusterkit.entities.durable.activation import DurableActivation
@@ -132,9 +132,15 @@ class DeduplicationCache:
     # Before the handler.
 
     async def recall(
-        self, turn: Turn, attempt: CallAttempt, handler: Handler | None
+        self,
+        turn: Turn,
+        attempt: CallAttempt,
+        handler: Handler | None,
+        check: Callable[[], Awaitable[None]] | None = None,
     ) -> bool:
         """Give a turn its stored answer; return False if its handler has to run.
+
+        `check` runs first, and no later attempt overtakes this one meanwhile.
 
         Raises:
             Refusal: The attempt may not run, or the stored answer is an error.
@@ -144,6 +150,8 @@ class DeduplicationCache:
             await self._next_recall.park()
         self._is_recalling = True
         try:
+            if check is not None:
+                await check()
             return await self._recall(turn, attempt, handler)
         finally:  # hand over directly, or the next message of this task would overtake
             self._is_recalling = bool(self._next_recall and self._next_recall.unpark())
