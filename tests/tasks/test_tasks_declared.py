@@ -145,3 +145,24 @@ async def test_a_unit_test_can_call_a_task_without_turns():
     assert await Base.job(Base(), run, 3) == 3
     with pytest.raises(RuntimeError, match="no actor runs the task job"):
         run.turn()
+
+
+@pytest.mark.parametrize("flag", ["durable", "public"])
+def test_a_flag_is_a_bool(flag):
+    with pytest.raises(ConfigError, match=f"{flag} must be True or False"):
+        task(**{flag: "no"})
+
+
+def test_a_second_name_is_a_second_task():
+    class Twice(Base):
+        again = Base.job
+
+    assert (Twice.job.spec.name, Twice.again.spec.name) == ("job", "again")
+    assert Twice._clusterkit_tasks.keys() == {"job", "again"}
+
+
+def test_a_subclass_can_remove_a_task():
+    class Without(Base):
+        job = None
+
+    assert not Without._clusterkit_tasks
