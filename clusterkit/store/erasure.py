@@ -21,6 +21,7 @@ from clusterkit.store.tasks import ALARMS
 
 if TYPE_CHECKING:
     from clusterkit.store.engine import Row, Transaction
+    from clusterkit.store.schema import Addition
 
 # A reminder may have extra rows, for its cron line and its next time.
 _EXTRA_REMINDERS: Final = "delete from ck_reminder where kind in (:cron, :next) and key > :low and key < :high"
@@ -39,12 +40,14 @@ class Erasure:
         key: The key.
         counts: The rows that were removed from each table. If it had logs, `entries` counts
             their entries, which are only hidden so far. `outcomes` is left out if it is 0.
+        skipped: The tables that it has left alone, because the user lacks rights.
     """
 
     def __init__(self, kind: str, key: str) -> None:
         self.kind = kind
         self.key = key
         self.counts = dict.fromkeys(("reminders", "tasks", "posts", "answers"), 0)
+        self.skipped: set[str] = set()
         self._transaction: Transaction | None = None
 
     def __repr__(self) -> str:
@@ -62,9 +65,9 @@ class Erasure:
         self.remove_work(transaction)
         if exists(transaction, "answer"):
             self.counts["answers"] = erase_answers(kind, key, transaction)
-        if may_write(INTENTS, transaction):
+        if self._may_erase(INTENTS, transaction):
             transaction.execute(_INTENTS, kind=kind, key=key)
-        if may_write(OUTCOMES, transaction) and (
+        if self._may_erase(OUTCOMES, transaction) and (
             outcomes := transaction.execute(_OUTCOMES, kind=kind, key=key)
         ):
             self.counts["outcomes"] = len(outcomes)
@@ -74,9 +77,15 @@ class Erasure:
         low, high = extra_range(key)
         extras = {"cron": kind + CRON, "next": kind + NEXT}
         transaction.execute(_EXTRA_REMINDERS, **extras, low=low, high=high)
-        if may_write(LIMITS, transaction):
+        if self._may_erase(LIMITS, transaction):
             erase_waits(kind, key, transaction)
         transaction.erases, self._transaction = True, transaction
+
+    def _may_erase(self, addition: Addition, transaction: Transaction) -> bool:
+        is_allowed = may_write(addition, transaction)
+        if not is_allowed and exists(transaction, addition.tables[0]):
+            self.skipped.update(transaction.dialect.prefix + t for t in addition.tables)
+        return is_allowed
 
     def remove_work(self, transaction: Transaction) -> None:
         """Remove the tasks and posts."""

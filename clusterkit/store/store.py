@@ -260,6 +260,11 @@ class Store:
         )
         if "entries" in erasure.counts:
             self.log_cleaner().wake(erases=True)
+        if tables := ", ".join(sorted(erasure.skipped)):
+            # Not throttled, because the operator needs each key.
+            name = f"{erasure.kind}/{erasure.key}"
+            remedy = f"grant select, insert, update, delete on {tables}; erase again"
+            log(logger, logging.WARNING, "store_rows_kept", entity=name, remedy=remedy)
         if erasure.is_in_log and (more := self._throttle.due("log")) is not None:
             remedy = "another program reads the file; delete again when it has ended"
             log(logger, logging.WARNING, "store_log_kept", remedy=remedy, **more)

@@ -306,3 +306,30 @@ async def test_a_task_waits_while_a_key_of_its_typed_dict_is_renamed(sim, caplog
     await sim.start("a", entities=[Account], store="app.db")
     await eventually(lambda: "as after a rename" in caplog.text)
     assert seen == ["first"]
+
+
+@pytest.mark.parametrize("fields", [["cents"], ["amount", "cents"]])
+@once
+async def test_a_public_task_reads_an_old_senders_message_as_a_handler_does(
+    sim, fields
+):
+    old, new, seen = plain("amount"), plain(*fields), []
+
+    class Account(DurableEntity[int], kind="account"):
+        @call
+        def pay(self, refund):
+            seen.append(refund)
+
+        @task(durable=True, public=True)
+        async def work(self, run, refund) -> None:
+            seen.append(refund)
+
+    host = await sim.start("a", entities=[Account], store="app.db")
+    web = await sim.start("web", seeds=[host.address])
+    await sim.converged()
+    account = web.entity(Account, "ann")
+    await account.call(Account.pay, old(500))
+    await account.post(Account.pay, old(500))
+    await account.post(Account.work, old(500))
+    await eventually(lambda: len(seen) == 3)
+    assert seen == [new(500) if "amount" in fields else new()] * 3

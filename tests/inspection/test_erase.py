@@ -1,12 +1,16 @@
 """`erase` does for a program what `entity delete` does for an operator."""
 
 import pytest
+from trio.to_thread import run_sync
 
 from clusterkit import DurableEntity, Middleware, Rejected, blocking, call
 from clusterkit.errors import ConfigError, NodeDown
 from clusterkit.inspection import deletion
+from clusterkit.store import schema
+from clusterkit.store.dialect import Dialect
 from clusterkit.testing import simulated
 from tests.sim.test_clients import client_of
+from tests.store.nodes import node_with
 
 once = simulated(seeds=[0])
 
@@ -105,3 +109,29 @@ def test_on_threads(tmp_path):
     with blocking.create_cluster("a", port=0, cookie="t", **options) as node:
         node.entity(Till, "ann").call(Till.add, 5)
         assert [node.erase(Till, "ann") for _ in "12"] == [True, False]
+
+
+async def test_an_erasure_names_the_tables_that_it_may_not_write(postgres, caplog):
+    name = postgres.fresh_name()
+    postgres.execute(f"create user {name}")
+    await run_sync(postgres.execute, f"create database {name} owner {name}")
+    async with node_with(postgres.url(name, name)) as node:
+
+        async def warnings():
+            caplog.clear()
+            await node.store.save("till", "ann", 0, 1)
+            assert await node.store.delete("till", "ann")
+            return [line for line in caplog.messages if "store_rows_kept" in line]
+
+        assert await warnings() == []
+        for addition in (schema.INTENTS, schema.OUTCOMES, schema.LIMITS):
+            for statement in addition.statements():
+                postgres.execute(Dialect("postgresql", "ck_").render(statement), name)
+        postgres.execute(f"grant all on all tables in schema public to {name}", name)
+        for table in ("ck_wait", "ck_intent", "ck_task_outcome"):
+            postgres.execute(f"revoke delete on {table} from {name}", name)
+            [warning] = await warnings()
+            assert table in warning
+            assert "till/ann" in warning
+            postgres.execute(f"grant delete on {table} to {name}", name)
+        assert await warnings() == []
