@@ -164,7 +164,7 @@ async def test_without_the_table_only_a_reminders_sql_waits(
 @pytest.mark.long
 @pytest.mark.parametrize(("runs", "result"), [(0, None), (1, 7)])
 async def test_the_manuals_sql_ends_a_hold(postgres, caplog, runs, result):
-    manual = "".join(page.read_text(encoding="utf-8") for page in HOW_TO.glob("*.md"))
+    manual = (HOW_TO.parent / "reference/transactions.md").read_text(encoding="utf-8")
     insert = re.findall(r"(?m)^insert into ck_once .*THE_ID.*", manual)[runs]
     name = postgres.fresh_name()
     url, within = f"{postgres.url()}&schema={name}", f"set search_path = {name}; "
