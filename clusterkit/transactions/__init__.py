@@ -7,4 +7,8 @@ back with it. `drivers` runs such a statement on each supported library.
 application's SQL, in a transaction that `sources` begins and `postgres_guard` protects.
 
 No module imports a driver before the application has done so, and none needs a node.
+
+`post_insert` builds the insert of a post. `sqlalchemy_transactions` and `django_transactions`
+keep a transaction on one connection, and `sql_text` tells whether a statement writes or
+commits. `alembic_plugin` hides the store's tables from migrations.
 """

@@ -18,4 +18,8 @@ While `pg_dump` or a long transaction holds a snapshot, PostgreSQL keeps each ol
 a state and of its answers, and every commit reads past them. With 64 accounts on
 PostgreSQL 15, the server's CPU time for a transfer had doubled after 100 transfers for each
 account, and kept rising.
+
+`deduplication_cache` decides whether a call runs. `caller_row` has the answers of one caller.
+`idempotency_keys` finds a key, and `digest` tells its call from another one.
+`store.answer_rows` has the format of the rows, and their lifetimes.
 """

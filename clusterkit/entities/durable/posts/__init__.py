@@ -11,4 +11,7 @@ wakes them. `sql_poller` does so for the posts that applications insert themselv
 A handler may kill its process, and then nothing could count the failure. So if a post
 has failed before, or may have killed a host, its try is committed as failed before it
 runs.
+
+`post` has a row's format and the number of tries. `reads` has the queries of an inbox, with
+their page sizes. `repairs` lists, retries and drops posts for operators.
 """
