@@ -30,9 +30,15 @@ from clusterkit.actors.class_keywords import (
 )
 from clusterkit.actors.entity import Entity
 from clusterkit.actors.handlers import DecoratedMethod
-from clusterkit.actors.logs import checked_version, declare_logs, entry_codec, logs_of
+from clusterkit.actors.logs import (
+    backend_of,
+    checked_version,
+    declare_logs,
+    entry_codec,
+    logs_of,
+)
 from clusterkit.actors.secrecy import is_secret
-from clusterkit.actors.server import NoProcess, reserve
+from clusterkit.actors.server import reserve
 from clusterkit.errors import ConfigError, NoSuchEntity
 
 if TYPE_CHECKING:
@@ -184,7 +190,7 @@ class DurableEntity(Entity, Generic[S]):
         Raises:
             NoSuchEntity: The class has `must_exist=True`, and this key has no state.
         """
-        value: S = _backend(self, "state").get_state(self)
+        value: S = backend_of(self, "state").get_state(self)
         if value is None:  # this test saves most uses a call
             require_state(self, value)
         return value
@@ -196,7 +202,7 @@ class DurableEntity(Entity, Generic[S]):
                 f"the state of {type(self).__name__} cannot be None, since it has "
                 "must_exist=True; call self.delete() to remove it"
             )
-        _backend(self, "state").set_state(self, value)
+        backend_of(self, "state").set_state(self, value)
 
     def initial(self) -> S:
         """Return the state of a key that has none: `S()`, or None for `S | None`.
@@ -243,7 +249,7 @@ class DurableEntity(Entity, Generic[S]):
         and the outcomes of ended tasks stay for up to 30 days. `ClusterNode.erase` removes all
         these at once, and all posts.
         """
-        _backend(self, "delete").delete_state(self)
+        backend_of(self, "delete").delete_state(self)
 
     async def committed(self) -> None:
         """Wait until the store confirms that this turn has begun with the latest state.
@@ -260,7 +266,7 @@ class DurableEntity(Entity, Generic[S]):
         Cancellation:
             Ends the wait.
         """
-        backend = _backend(self, "committed")
+        backend = backend_of(self, "committed")
         await self._clusterkit_runner.ask(self, backend.wait_committed, self)
 
     @property
@@ -274,7 +280,7 @@ class DurableEntity(Entity, Generic[S]):
         These are the same in each try and run, and differ for each `start`. In a bare
         `run.turn()` it is random, and its use logs `message_id_random`.
         """
-        return _backend(self, "message_id").message_id(self)
+        return backend_of(self, "message_id").message_id(self)
 
     async def save(self) -> None:
         """Raise a `ConfigError`: each turn of a durable entity commits by itself.
@@ -311,7 +317,7 @@ def exists(entity: DurableEntity[Any], /) -> bool:
             "exists() takes the self of a DurableEntity with must_exist=True, not an "
             f"instance of {type(entity).__name__}"
         )
-    return _backend(entity, "state").get_state(entity) is not None
+    return backend_of(entity, "state").get_state(entity) is not None
 
 
 def require_state(entity: DurableEntity[Any], state: object) -> None:
@@ -407,17 +413,6 @@ def later_refused(entity: DurableEntity[Any]) -> ConfigError:
         f"{type(entity).__name__} cannot use later() or caller.reply(): an answer leaves "
         "with the commit of its turn. Return it, and go on with a @task, a post or a reminder"
     )
-
-
-def _backend(entity: DurableEntity[Any], name: str) -> DurableBackend:
-    # Not through `__dict__`, which would take memory for as long as the entity lives.
-    backend: DurableBackend = object.__getattribute__(entity, "_clusterkit_process")
-    if isinstance(backend, NoProcess):
-        raise NoProcess(type(entity), is_entity=True).error(
-            f"{type(entity).__name__}.{name} exists only in a turn on a node, not in "
-            "__init__; return the first state from initial()"
-        )
-    return backend
 
 
 def _state_type(cls: type[DurableEntity[Any]]) -> Any:

@@ -5,7 +5,7 @@ This is only what users write. `entities.durable.logs` runs it.
 
 from __future__ import annotations
 
-from datetime import UTC, datetime, timedelta
+from datetime import datetime, timedelta
 from functools import cached_property
 from inspect import getattr_static
 from typing import (
@@ -22,7 +22,8 @@ from typing import (
 
 from clusterkit.actors.callables import is_async
 from clusterkit.actors.secrecy import is_secret
-from clusterkit.actors.server import NoProcess
+from clusterkit.actors.server import GenServer, NoProcess
+from clusterkit.clock import EPOCH
 from clusterkit.errors import ConfigError, DecodeError
 from clusterkit.errors.refused_input import out_of_range
 from clusterkit.frozen import frozen
@@ -46,8 +47,6 @@ MAX_NAME: Final = 200
 
 MAX_VERSION: Final = 1_000_000
 """The highest version of a state or an entry."""
-
-_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 @frozen
@@ -269,16 +268,7 @@ class BoundLog(Generic[T]):
         return entries_of(entry_codec(type(entity), name), rows)
 
     def _backend(self) -> DurableBackend:
-        cls = type(self._entity)
-        backend: DurableBackend = object.__getattribute__(
-            self._entity, "_clusterkit_process"
-        )
-        if isinstance(backend, NoProcess):
-            raise NoProcess(cls, is_entity=True).error(
-                f"{cls.__name__}.{self._name} exists only in a turn on a node, not in "
-                "__init__; use it in init"
-            )
-        return backend
+        return backend_of(self._entity, self._name, "use it in init")
 
 
 def logs_of(cls: type) -> Mapping[str, Log[Any]]:
@@ -334,7 +324,7 @@ def codec_of(log: Log[Any]) -> EntryCodec:
 def entries_of(codec: EntryCodec, rows: Iterable[Sequence[Any]]) -> list[LogEntry[Any]]:
     """Return the entries for rows with a number, a time in microseconds and the data."""
     return [
-        LogEntry(number, _EPOCH + timedelta(microseconds=at), codec.decode(data))
+        LogEntry(number, EPOCH + timedelta(microseconds=at), codec.decode(data))
         for number, at, data in rows
     ]
 
@@ -376,3 +366,16 @@ def refuse_renamed(cls: type, heads: Sequence[Sequence[Any]]) -> None:
                 f"log {min(new)!r} instead; a log cannot be renamed, so declare {name!r} "
                 "again. Its entries are still there"
             )
+
+
+def backend_of(
+    entity: GenServer, name: str, remedy: str = "return the first state from initial()"
+) -> DurableBackend:
+    """Return what runs an entity. `name` and `remedy` are for the error if nothing does."""
+    backend: DurableBackend = object.__getattribute__(entity, "_clusterkit_process")
+    if isinstance(backend, NoProcess):
+        raise NoProcess(type(entity), is_entity=True).error(
+            f"{type(entity).__name__}.{name} exists only in a turn on a node, not in "
+            f"__init__; {remedy}"
+        )
+    return backend

@@ -10,6 +10,7 @@ from datetime import UTC, datetime, time, timedelta, timezone, tzinfo
 from itertools import takewhile
 from typing import TYPE_CHECKING, Final, TypeAlias
 
+from clusterkit.clock import EPOCH, MICROSECOND
 from clusterkit.errors import ConfigError
 from clusterkit.frozen import frozen
 from clusterkit.locks.cron_line import parse_cron_line
@@ -24,8 +25,6 @@ Every: TypeAlias = str | time | float | timedelta | None
 MIN_INTERVAL: Final = 0.1
 MAX_INTERVAL: Final = 3_660 * 86_400.0
 
-_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
-_MICROSECOND: Final = timedelta(microseconds=1)
 _TIME_OF_DAY: Final = re.compile(r"([01]?[0-9]|2[0-3])(:[0-5][0-9]){1,2}")
 _WRAPPING: Final = " \t\r\n\xa0\u200b\ufeff\"'`\u2018\u2019\u201c\u201d\u201e"
 """Blanks, byte-order mark and quotes, which files and shells leave around a value."""
@@ -132,12 +131,12 @@ Schedule: TypeAlias = Interval | Calendar | None
 
 def as_moment(local: datetime) -> int:
     """Return a `datetime` with a zone as microseconds since 1970."""
-    return (local - _EPOCH) // _MICROSECOND
+    return (local - EPOCH) // MICROSECOND
 
 
 def as_datetime(moment: int, zone: tzinfo) -> datetime:
     """Return a moment as the clocks of a zone show it."""
-    return (_EPOCH + moment * _MICROSECOND).astimezone(zone)
+    return (EPOCH + moment * MICROSECOND).astimezone(zone)
 
 
 def as_text(moment: int) -> str:

@@ -76,7 +76,7 @@ class Row:
         flags: The spellings of its option of `cluster-cli run`, short before long;
             empty if it has none. `{}` stands for its name with hyphens.
         word: What the option's value stands for on the command line; None for a
-            switch.
+            switch. A `PATH` needs none.
         check: Takes a value of the right type; returns it as it is used, or raises
             `ConfigError`.
     """
@@ -92,6 +92,8 @@ class Row:
     def __post_init__(self) -> None:
         flags = tuple(flag.format(self.name.replace("_", "-")) for flag in self.flags)
         object.__setattr__(self, "flags", flags)
+        if self.kind is PATH:
+            object.__setattr__(self, "word", Kind.PATH)
 
     @property
     def table(self) -> str:
@@ -247,7 +249,6 @@ _OWN: Final = (
         help="The file that holds the cookie; by default `~/.clusterkit.cookie`. The "
         "variable `CLUSTERKIT_COOKIE`, which holds the cookie itself, overrides this "
         "setting unless it is given as an option or argument.",
-        word=Kind.PATH,
     ),
     Row(
         name="state",
@@ -255,7 +256,6 @@ _OWN: Final = (
         help="The file that keeps the ring's members across restarts. By default "
         "`cluster-cli run` uses `$XDG_STATE_HOME/clusterkit/<ring>/<name>.state`, and "
         "`create_cluster` none.",
-        word=Kind.PATH,
     ),
     Row(
         name="store",
@@ -295,19 +295,16 @@ _OWN: Final = (
         kind=PATH,
         help="The file with the certificate that encrypts links. TLS needs all three: "
         "`tls_cert`, `tls_key` and `tls_ca`.",
-        word=Kind.PATH,
     ),
     Row(
         name="tls_key",
         kind=PATH,
         help="The file with the certificate's private key.",
-        word=Kind.PATH,
     ),
     Row(
         name="tls_ca",
         kind=PATH,
         help="The file with the CA that signed the certificates of all nodes.",
-        word=Kind.PATH,
     ),
     Row(
         name="tls_hostnames",
@@ -343,7 +340,6 @@ _OWN: Final = (
         name="seed_file",
         kind=PATH,
         help="A file that lists nodes, one `id@host:port` a line.",
-        word=Kind.PATH,
     ),
     Row(
         name="master_list",
@@ -377,7 +373,6 @@ _OWN: Final = (
         "shut it down over HTTP: at least 16 bytes, readable by its owner only. The "
         "variable `CLUSTERKIT_OPERATOR_SECRET` holds the secret itself; it is never "
         "shown.",
-        word=Kind.PATH,
     ),
     Row(
         name="actors",

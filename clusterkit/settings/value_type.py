@@ -58,28 +58,26 @@ def _path(value: object) -> str:
     return full_path(value)
 
 
+def _wrong_type(wanted: str, value: object, read: Callable[[str], Any]) -> ConfigError:
+    return ConfigError(f"must be {wanted}, not {quoted(value)}{_hint(value, read)}")
+
+
 def _whole(value: object) -> int:
     if isinstance(value, int) and not isinstance(value, bool):
         return value
-    raise ConfigError(
-        f"must be a whole number, not {quoted(value)}{_hint(value, _read_whole)}"
-    )
+    raise _wrong_type("a whole number", value, _read_whole)
 
 
 def _number(value: object) -> int | float:
     if isinstance(value, (int, float)) and not isinstance(value, bool):
         return value
-    raise ConfigError(
-        f"must be a number, not {quoted(value)}{_hint(value, _read_number)}"
-    )
+    raise _wrong_type("a number", value, _read_number)
 
 
 def _switch(value: object) -> bool:
     if isinstance(value, bool):
         return value
-    raise ConfigError(
-        f"must be true or false, not {quoted(value)}{_hint(value, _read_switch)}"
-    )
+    raise _wrong_type("true or false", value, _read_switch)
 
 
 def _texts(value: object) -> tuple[str, ...]:

@@ -15,9 +15,10 @@ import json
 import re
 from base64 import b64decode, b64encode
 from contextlib import suppress
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime
 from typing import Any, Final, NamedTuple
 
+from clusterkit.clock import EPOCH, MICROSECOND
 from clusterkit.errors import ConfigError
 from clusterkit.names import entity_name
 from clusterkit.text.escapes import escaped
@@ -43,8 +44,6 @@ _LONG_INTEGER: Final = re.compile(r'"(?:[^"\\]++|\\.)*+"|(?<![\d.])(\d{16,}+)(?!
 
 _LONG_DIGITS: Final = re.compile(r"\d{16}")
 
-_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
-_MICROSECOND: Final = timedelta(microseconds=1)
 
 _json_of: Final = json.JSONEncoder(
     ensure_ascii=False, allow_nan=False, separators=(",", ":")
@@ -126,7 +125,7 @@ def log_line_of(kind: str, key: str, log: str, first: int, last: int) -> str:
 def entry_line_of(kind: str, entry: EntryLine) -> str:
     """Return the line for an entry, like `line_of`."""
     key, log, number, at, row = entry
-    time = (_EPOCH + at * _MICROSECOND).isoformat(timespec="microseconds")
+    time = (EPOCH + at * MICROSECOND).isoformat(timespec="microseconds")
     names = {"kind": kind, "key": key, "log": log, "number": number, "at": time}
     return _line_with_row(names, row, "value")
 
@@ -213,7 +212,7 @@ def _time_in(text: Any) -> int:
     try:
         time = datetime.fromisoformat(text)
         if time.tzinfo is not None:
-            return (time.astimezone(UTC) - _EPOCH) // _MICROSECOND
+            return (time.astimezone(UTC) - EPOCH) // MICROSECOND
     except (ValueError, TypeError, OverflowError):
         raise ConfigError(
             f'"at" must be a time such as "2030-01-31T12:00:00Z", not {text!r:.60}'

@@ -28,6 +28,8 @@ if TYPE_CHECKING:
 
     from clusterkit.settings.table import Row
 
+_ACTION: Final = Argument(name="action", kind=Kind.WORD, help="What to do.")
+
 DEFAULT_HOST: Final = "127.0.0.1"
 DEFAULT_PORT: Final = 7022
 DEFAULT_TIMEOUT: Final = 5.0
@@ -246,12 +248,7 @@ LOCAL: Final = (
         "`null`",
         example=("config show --origin", "port  7022  clusterkit.toml:3"),
         arguments=(
-            Argument(
-                name="action",
-                kind=Kind.WORD,
-                help="What to do.",
-                words=("show", "check"),
-            ),
+            replace(_ACTION, words=("show", "check")),
             Argument(
                 name="what",
                 kind=Kind.PATH,
@@ -293,12 +290,7 @@ LOCAL: Final = (
         "behind a pooler",
         example=("store check app.db", "ok app.db: format 1, id 5f0c…"),
         arguments=(
-            Argument(
-                name="action",
-                kind=Kind.WORD,
-                help="What to do.",
-                words=("sql", "check"),
-            ),
+            replace(_ACTION, words=("sql", "check")),
             Argument(
                 name="store",
                 kind=Kind.STORE,
@@ -350,12 +342,7 @@ LOCAL: Final = (
             "step 1 of 3: the new cookie is accepted by bar, foo",
         ),
         arguments=(
-            Argument(
-                name="action",
-                kind=Kind.WORD,
-                help="What to do.",
-                words=("new", "rotate"),
-            ),
+            replace(_ACTION, words=("new", "rotate")),
             Argument(
                 name="path",
                 kind=Kind.PATH,

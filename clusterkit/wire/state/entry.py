@@ -41,7 +41,7 @@ class EntryCodec(StateCodec):
             with errors_without_values() if self.has_secrets else nullcontext():
                 data = self.write(value, {})
         except EncodeError as error:
-            text = f"an entry of {self.name} cannot be stored: {_in_entry(error)}"
+            text = f"an entry of {self.name} cannot be stored: {error_text('entry', error)}"
             raise past_limit(EncodeError(text), limit_of(error)) from error.__cause__
         if len(data) > MAX_ENTRY:
             refusal = EncodeError(
@@ -81,7 +81,7 @@ class EntryCodec(StateCodec):
                 remedy = "raise the log's version=, and " * (version == self.version)
                 raise DecodeError(
                     f"{self.name} cannot read an entry of version {version}: "
-                    f"{_in_entry(cause)}; {remedy}convert it in the log's migrate="
+                    f"{error_text('entry', cause)}; {remedy}convert it in the log's migrate="
                 ) from cause
         return value, context.unknown
 
@@ -89,8 +89,8 @@ class EntryCodec(StateCodec):
         return f"migrate(old, {version}) of {self.name}"
 
 
-def _in_entry(error: Exception) -> str:
-    """Return the text of an error. The path to a field begins with `entry` there."""
+def error_text(subject: str, error: Exception) -> str:
+    """Return the text of a codec's error, with `subject` in place of "state"."""
     if isinstance(error, Mismatch | EncodeError):
-        return f"entry{str(error).removeprefix('state')}"
+        return f"{subject}{str(error).removeprefix('state')}"
     return f"{type(error).__name__}: {error}"

@@ -12,9 +12,10 @@ from weakref import WeakKeyDictionary
 
 from clusterkit.errors import ConfigError, DecodeError, EncodeError
 from clusterkit.introspection import signature_of
+from clusterkit.wire.state.entry import error_text
 from clusterkit.wire.state.flags import has_flags
 from clusterkit.wire.state.row import MAX_ROW, StateCodec, parse_json_row
-from clusterkit.wire.state.schema import Mismatch, errors_without_values, redacted
+from clusterkit.wire.state.schema import errors_without_values, redacted
 from clusterkit.wire.values.declared_types import evaluated
 
 if TYPE_CHECKING:
@@ -59,7 +60,7 @@ class ResultCodec(StateCodec):
             if self.is_plain:
                 remedy = "use a def with a return annotation that names its type"
             raise EncodeError(
-                f"{self._subject} cannot be stored: {_in_result(error)}; {remedy}"
+                f"{self._subject} cannot be stored: {error_text('result', error)}; {remedy}"
             ) from error.__cause__
         if len(data) > MAX_RESULT:
             raise EncodeError(
@@ -83,7 +84,7 @@ class ResultCodec(StateCodec):
                 cause = redacted(error)
                 raise DecodeError(
                     f"the stored result does not fit {self._owner.__name__}: "
-                    f"{_in_result(cause)}"
+                    f"{error_text('result', cause)}"
                 ) from cause
 
 
@@ -160,10 +161,3 @@ def _codec(annotation: Any, name: str, module: str | None, hides: bool) -> Resul
     codec = ResultCodec(annotation, owner, is_secret=hides)
     codec.check()
     return codec
-
-
-def _in_result(error: Exception) -> str:
-    """Return the text of an error. The path to a field begins with `result` there."""
-    if isinstance(error, Mismatch | EncodeError):
-        return f"result{str(error).removeprefix('state')}"
-    return f"{type(error).__name__}: {error}"

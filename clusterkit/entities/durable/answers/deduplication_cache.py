@@ -44,6 +44,7 @@ from clusterkit.entities.durable.answers.statements import (
 )
 from clusterkit.entities.durable.encoded_answer import error_in, unless_renamed
 from clusterkit.entities.durable.outcome import Refusal
+from clusterkit.entities.durable.posts.post import SECOND
 from clusterkit.errors import ActorDown, KeyReused, NotSaved, StoreError
 from clusterkit.runtime.faults import is_final_rejection
 from clusterkit.runtime.process.mailbox import abandoned
@@ -63,14 +64,13 @@ if TYPE_CHECKING:
     from clusterkit.store.statements import CommitStatement
     from clusterkit.wire.turn import CallHeader
 
-_SECOND: Final = 1_000_000
 
-FURTHEST_END: Final = int(LONGEST_CALL + 2 * LINGER) * _SECOND
+FURTHEST_END: Final = int(LONGEST_CALL + 2 * LINGER) * SECOND
 """How far ahead the end of a call may be, in microseconds. `LINGER` is the time for
 which an answer is kept after its call's deadline. A later end comes from a clock that
 is ahead, and would keep its row for too long."""
 
-PRUNE_INTERVAL: Final = 300 * _SECOND
+PRUNE_INTERVAL: Final = 300 * SECOND
 """Microseconds between two searches of an entity's memory for expired callers."""
 
 
