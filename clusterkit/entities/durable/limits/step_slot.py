@@ -187,14 +187,8 @@ class StepSlot:
 
     def _report(self, event: str, remedy: str | None = None) -> None:
         tasks, record = self._runner.tasks, self._runner.record
-        tasks.recovery.report(
-            event,
-            record.spec.name,
-            entity=tasks.activation.name,
-            task=record.label,
-            step=self._name,
-            limit=self._limit.name,
-            remedy=remedy,
+        tasks.report_task(
+            event, record, step=self._name, limit=self._limit.name, remedy=remedy
         )
 
 

@@ -321,6 +321,13 @@ class DurableTasks(Tasks):
         """Begin a turn for a task or its hook; the log of a crash names the `event`."""
         return self.activation.begin([CALLBACK, None, event])
 
+    def report_task(
+        self, event: str, record: TaskRecord, *kind: str, **fields: Any
+    ) -> None:
+        """Log an event with the names of its entity and task; see `TaskRecovery.report`."""
+        fields = {"entity": self.activation.name, "task": record.label, **fields}
+        self.recovery.report(event, record.spec.name, *kind, **fields)
+
     def random_id(self, record: TaskRecord) -> str:
         """Return the `message_id` of a `run.turn()`, with a warning."""
         self.recovery.report_random_id(self.activation.name, record.spec.name)

@@ -63,13 +63,11 @@ def _report_restart(
     level, reason = logging.INFO, "its entity has moved or started anew"
     if status.cause == "failure":
         level, reason = logging.WARNING, "it has crashed, or its host has died"
-    tasks.recovery.report(
+    tasks.report_task(
         "task_restarted",
-        record.spec.name,
+        record,
         reason,
         level=level,
-        entity=tasks.activation.name,
-        task=record.label,
         attempt=status.attempt,
         reason=reason,
     )

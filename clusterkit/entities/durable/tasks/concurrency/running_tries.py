@@ -50,11 +50,9 @@ class RunningTries:
         with trio.move_on_after(WARN_AFTER):
             await barrier.wait()
         if not barrier.is_set():
-            self._tasks.recovery.report(
+            self._tasks.report_task(
                 "step_left_running",
-                self._record.spec.name,
-                entity=self._tasks.activation.name,
-                task=self._record.label,
+                self._record,
                 step=next(iter(self._groups)),
                 remedy="a later step or the hook waits for this try; cancel its branch, "
                 "as a task group does, or give the step a timeout=",

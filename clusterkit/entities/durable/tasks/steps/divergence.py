@@ -227,13 +227,6 @@ def report_divergence(
 
 
 def _log(runner: StepRunner, name: str, what: str, remedy: str) -> None:
-    record = runner.record
-    runner.tasks.recovery.report(
-        "task_diverged",
-        record.spec.name,
-        entity=runner.tasks.activation.name,
-        task=record.label,
-        step=name,
-        reason=f"it {what}",
-        remedy=remedy,
+    runner.tasks.report_task(
+        "task_diverged", runner.record, step=name, reason=f"it {what}", remedy=remedy
     )

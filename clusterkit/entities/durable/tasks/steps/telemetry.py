@@ -48,13 +48,11 @@ def report_step(
         )
     elif step.is_open:
         event = "step_retried"
-    runner.tasks.recovery.report(
+    runner.tasks.report_task(
         event,
-        runner.record.spec.name,
+        runner.record,
         step.error_type,
         level=level,
-        entity=runner.tasks.activation.name,
-        task=runner.record.label,
         step=name,
         # Secrets may hide the error's text, which names this id.
         message_id=step_message_id(runner, name) if step.is_held else None,
