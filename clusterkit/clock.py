@@ -12,6 +12,9 @@ if TYPE_CHECKING:
 EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 MICROSECOND: Final = timedelta(microseconds=1)
 
+SECOND: Final = 1_000_000
+"""Stored times and durations are microseconds."""
+
 simulated_clock: Final[ContextVar[Callable[[], float] | None]] = ContextVar(
     "simulated_clock", default=None
 )

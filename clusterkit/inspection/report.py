@@ -20,10 +20,10 @@ from clusterkit.actors.durable import DurableEntity
 from clusterkit.actors.logs import entry_codec, logs_of
 from clusterkit.actors.secrecy import is_secret
 from clusterkit.actors.server import GenServer
+from clusterkit.clock import SECOND
 from clusterkit.cluster.reserved_names import COMMAND
 from clusterkit.entities.activation import Activation
 from clusterkit.entities.reminders import sql
-from clusterkit.entities.reminders.schedule import SECOND
 from clusterkit.errors import NoSuchActor, StoreError
 from clusterkit.inspection.activity import MAX_ROWS, activity_of
 from clusterkit.inspection.failed_posts import failed_posts

@@ -23,7 +23,8 @@ from clusterkit import (
 from clusterkit.cli.entity import check, import_, progress
 from clusterkit.cli.entity.invocation import Invocation
 from clusterkit.cli.main import main
-from clusterkit.entities.durable.posts.post import SECOND, SET_ASIDE, Content
+from clusterkit.clock import SECOND
+from clusterkit.entities.durable.posts.post import SET_ASIDE, Content
 from clusterkit.entities.retry_pause import LONGEST_PAUSE
 from clusterkit.errors import CallTimeout, Rejected
 from clusterkit.inspection import pages

@@ -4,8 +4,9 @@ from functools import partial
 
 import pytest
 
+from clusterkit.clock import SECOND
 from clusterkit.entities.reminders import sql
-from clusterkit.entities.reminders.schedule import SECOND, Schedule
+from clusterkit.entities.reminders.schedule import Schedule
 from clusterkit.store.schema import CRON
 from tests.durable.test_tables import opened
 

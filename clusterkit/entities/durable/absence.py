@@ -10,8 +10,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from clusterkit.actors.durable import no_such_entity
+from clusterkit.clock import SECOND
 from clusterkit.entities.durable.posts.delivery import UNFINISHED
-from clusterkit.entities.durable.posts.post import SECOND
 from clusterkit.entities.durable.posts.reads import HAS_FAILED
 from clusterkit.entities.durable.tasks.statements import TASK_RECORDS
 from clusterkit.errors import (

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Final
 
-from clusterkit.entities.durable.posts.post import SECOND
+from clusterkit.clock import SECOND
 from clusterkit.entities.durable.tasks.steps.step_try import current_try
 from clusterkit.errors import ConfigError
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 from datetime import datetime, time
 from typing import TYPE_CHECKING, Any, Final, cast as typed
 
-from clusterkit.entities.reminders.schedule import SECOND, Timing, calendar_of
+from clusterkit.clock import SECOND
+from clusterkit.entities.reminders.schedule import Timing, calendar_of
 from clusterkit.errors import ConfigError
 from clusterkit.errors.refused_input import out_of_range, past_limit
 from clusterkit.locks.schedule import as_moment, encode_calendar, parse_schedule

@@ -13,9 +13,10 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
+from clusterkit.clock import SECOND
 from clusterkit.entities.reminders import sql
 from clusterkit.entities.reminders.repairs import row_kinds
-from clusterkit.entities.reminders.schedule import SECOND, corrected
+from clusterkit.entities.reminders.schedule import corrected
 from clusterkit.errors import StoreError
 from clusterkit.store.batch import BATCH
 from clusterkit.store.clock_guard import TOLERANCE, horizon

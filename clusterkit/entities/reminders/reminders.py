@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 import trio
 
 from clusterkit.actors.entity import Entity
+from clusterkit.clock import SECOND
 from clusterkit.entities.reminders.arguments import checked_name
 from clusterkit.entities.reminders.delivery import ReminderDelivery, expect_running
 from clusterkit.entities.reminders.schedule import (
-    SECOND,
     STAMP_BITS,
     ensured,
     replaced,

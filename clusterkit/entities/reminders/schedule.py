@@ -12,12 +12,11 @@ from functools import lru_cache
 from typing import Final, NamedTuple
 
 from clusterkit.actors.entity import Reminder
+from clusterkit.clock import SECOND
 from clusterkit.entities.retry_pause import LONGEST_PAUSE
 from clusterkit.errors import ConfigError
 from clusterkit.locks.schedule import as_datetime, decode_calendar
 from clusterkit.store.clock_guard import JUMP
-
-SECOND: Final = 1_000_000
 
 LEASE: Final = 10.0
 """Seconds after which another host may claim a reminder, unless the claim is renewed."""

@@ -13,8 +13,8 @@ import json
 from math import inf
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
+from clusterkit.clock import SECOND
 from clusterkit.entities.reminders.rows import COUNTS, Row, rows_of, schedule_of
-from clusterkit.entities.reminders.schedule import SECOND
 from clusterkit.entities.retry_pause import LONGEST_PAUSE
 from clusterkit.entities.saving.revalidation import read_versions
 from clusterkit.store.schema import CRON, NEXT, SEPARATOR

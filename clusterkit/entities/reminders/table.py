@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
+from clusterkit.clock import SECOND
 from clusterkit.entities.reminders import sql
 from clusterkit.entities.reminders.arguments import checked_timing
 from clusterkit.entities.reminders.clock_watch import ClockWatch
-from clusterkit.entities.reminders.schedule import SECOND
 from clusterkit.store.batch import BatchQueue
 from clusterkit.store.clock_guard import JUMP, ClockGuard
 from clusterkit.store.store_clock import StoreClock

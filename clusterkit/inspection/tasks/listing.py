@@ -10,8 +10,8 @@ import json
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from clusterkit.clock import SECOND
 from clusterkit.entities.durable.tasks.lifecycle import RUNNING
-from clusterkit.entities.reminders.schedule import SECOND
 from clusterkit.errors import DecodeError
 from clusterkit.inspection.activity import MAX_NAME, MAX_ROWS
 from clusterkit.locks.schedule import as_text

@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from clusterkit.entities.reminders.schedule import SECOND
+from clusterkit.clock import SECOND
 from clusterkit.errors import BadArguments
 from clusterkit.inspection.tasks.listing import TaskFilter, timeline_of
 from clusterkit.inspection.tasks.live import runs_of

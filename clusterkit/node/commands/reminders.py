@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
+from clusterkit.clock import SECOND
 from clusterkit.entities.reminders import repairs
 from clusterkit.entities.reminders.repairs import FullName, ReminderFilter
-from clusterkit.entities.reminders.schedule import SECOND
 from clusterkit.errors import ConfigError, NoSuchActor
 from clusterkit.inspection.known_kind import require_known_kind
 from clusterkit.locks.schedule import as_text

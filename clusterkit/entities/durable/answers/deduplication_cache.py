@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
+from clusterkit.clock import SECOND
 from clusterkit.entities.durable.answers.caller_row import (
     AnswerPage,
     CallerRow,
@@ -44,7 +45,6 @@ from clusterkit.entities.durable.answers.statements import (
 )
 from clusterkit.entities.durable.encoded_answer import error_in, unless_renamed
 from clusterkit.entities.durable.outcome import Refusal
-from clusterkit.entities.durable.posts.post import SECOND
 from clusterkit.errors import ActorDown, KeyReused, NotSaved, StoreError
 from clusterkit.runtime.faults import is_final_rejection
 from clusterkit.runtime.process.mailbox import abandoned

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
+from clusterkit.clock import SECOND
 from clusterkit.entities.durable.limits.parked_steps import (
     NOTE_PREFIX,
     awaited_limit,
@@ -21,7 +22,6 @@ from clusterkit.entities.durable.limits.parked_steps import (
 )
 from clusterkit.entities.durable.tasks.concurrency.running_tries import WARN_AFTER
 from clusterkit.entities.durable.tasks.steps import outcomes as step_outcomes
-from clusterkit.entities.durable.tasks.steps.waits import SECOND
 from clusterkit.store.limits.rows import Numbers
 
 if TYPE_CHECKING:

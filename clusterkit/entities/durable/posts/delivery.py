@@ -18,13 +18,13 @@ from math import inf
 from typing import TYPE_CHECKING, Final
 
 from clusterkit.actors.secrecy import is_secret
+from clusterkit.clock import SECOND
 from clusterkit.entities.contention import UNCOUNTED_ERRORS
 from clusterkit.entities.durable.intents import OF_POST, Intent, forget
 from clusterkit.entities.durable.outcome import run_turn
 from clusterkit.entities.durable.posts.post import (
     AT_ONCE,
     MAX_TRIES,
-    SECOND,
     SET_ASIDE,
     Content,
     event_of,

@@ -21,8 +21,9 @@ from __future__ import annotations
 from collections import deque
 from typing import TYPE_CHECKING, Final
 
+from clusterkit.clock import SECOND
 from clusterkit.entities.durable.posts.delivery import PostDelivery
-from clusterkit.entities.durable.posts.post import AT_ONCE, BEGUN, SECOND
+from clusterkit.entities.durable.posts.post import AT_ONCE, BEGUN
 from clusterkit.entities.durable.posts.read_ahead import ReadAhead
 from clusterkit.entities.durable.posts.statements import POSTPONED_NEW
 from clusterkit.store.store_clock import StoreClock

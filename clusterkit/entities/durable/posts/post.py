@@ -20,7 +20,6 @@ if TYPE_CHECKING:
     from clusterkit.store.store import Store
     from clusterkit.wire.state.schema import Retired
 
-SECOND: Final = 1_000_000
 
 AT_ONCE: Final = 0
 """The `due` of a post that has not failed. After a failure, `due` is the next try's time."""

@@ -15,13 +15,8 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from clusterkit.entities.durable.posts.post import (
-    AT_ONCE,
-    BEGUN,
-    SECOND,
-    SET_ASIDE,
-    Post,
-)
+from clusterkit.clock import SECOND
+from clusterkit.entities.durable.posts.post import AT_ONCE, BEGUN, SET_ASIDE, Post
 from clusterkit.entities.retry_pause import LONGEST_PAUSE
 
 if TYPE_CHECKING:

@@ -14,14 +14,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from clusterkit.clock import SECOND
 from clusterkit.entities.durable.posts.delivery import UNFINISHED
-from clusterkit.entities.durable.posts.post import (
-    AT_ONCE,
-    HURRIED,
-    SECOND,
-    SET_ASIDE,
-    event_of,
-)
+from clusterkit.entities.durable.posts.post import AT_ONCE, HURRIED, SET_ASIDE, event_of
 from clusterkit.entities.retry_pause import LONGEST_PAUSE
 from clusterkit.locks.schedule import as_text
 from clusterkit.store.schema import exists

@@ -14,7 +14,8 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from clusterkit.entities.durable.posts.post import AT_ONCE, SECOND, SET_ASIDE
+from clusterkit.clock import SECOND
+from clusterkit.entities.durable.posts.post import AT_ONCE, SET_ASIDE
 from clusterkit.entities.durable.posts.reads import HAS_FAILED, MAX_DELAY
 
 if TYPE_CHECKING:

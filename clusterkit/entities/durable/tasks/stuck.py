@@ -15,10 +15,10 @@ from typing import TYPE_CHECKING, Final, Literal
 
 from clusterkit.actors.limits import is_limit_error
 from clusterkit.actors.secrecy import as_logged, is_secret
+from clusterkit.clock import SECOND
 from clusterkit.entities.durable.limits.parked_steps import withdraw_all
 from clusterkit.entities.durable.tasks.lifecycle import STUCK_PAUSE, Event
 from clusterkit.entities.durable.tasks.steps.runner import runner_of
-from clusterkit.entities.durable.tasks.steps.waits import SECOND
 from clusterkit.entities.durable.tasks.task_errors import (
     is_bug,
     stored_error,

@@ -12,9 +12,10 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
+from clusterkit.clock import SECOND
 from clusterkit.entities.durable.tasks.children.outbox import cancel_child
 from clusterkit.entities.durable.tasks.steps.divergence import report_divergence
-from clusterkit.entities.durable.tasks.steps.waits import SECOND, SETTLED
+from clusterkit.entities.durable.tasks.steps.waits import SETTLED
 from clusterkit.store.tasks import CANCELLED, Step
 
 if TYPE_CHECKING:

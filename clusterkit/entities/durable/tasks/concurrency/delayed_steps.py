@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from clusterkit.entities.durable.tasks.steps.waits import SECOND
+from clusterkit.clock import SECOND
 
 if TYPE_CHECKING:
     from clusterkit.entities.durable.tasks.steps.runner import StepRunner

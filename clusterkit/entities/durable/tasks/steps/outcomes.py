@@ -7,14 +7,15 @@ from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.actors.durable import state_codec
 from clusterkit.actors.logs import entry_codec, logs_of
+from clusterkit.clock import SECOND
 from clusterkit.entities.durable.encoded_answer import encode_error, error_in
 from clusterkit.entities.durable.tasks.steps.quota import refusal_of
 from clusterkit.entities.durable.tasks.steps.telemetry import (
     report_changes,
     report_step,
 )
-from clusterkit.entities.durable.tasks.steps.times import checked_expiry
-from clusterkit.entities.durable.tasks.steps.waits import LONGEST_PAUSE, SECOND
+from clusterkit.entities.durable.tasks.steps.time_arguments import checked_expiry
+from clusterkit.entities.durable.tasks.steps.waits import LONGEST_PAUSE
 from clusterkit.entities.durable.tasks.task_errors import stored_error, stored_line
 from clusterkit.entities.retry_pause import retry_pause
 from clusterkit.errors import (

@@ -25,6 +25,7 @@ from clusterkit.actors.callables import result_of
 from clusterkit.actors.limits import Limit, marking_errors
 from clusterkit.actors.ref import with_answer_type
 from clusterkit.actors.secrecy import is_secret
+from clusterkit.clock import SECOND
 from clusterkit.entities.durable.limits.parked_steps import withdraw_all
 from clusterkit.entities.durable.limits.step_slot import StepSlot, leave_former_limit
 from clusterkit.entities.durable.tasks.children.child_step import ChildStep
@@ -42,13 +43,12 @@ from clusterkit.entities.durable.tasks.steps.function import with_function
 from clusterkit.entities.durable.tasks.steps.quota import StepQuota, refusal_of
 from clusterkit.entities.durable.tasks.steps.replay import Replay
 from clusterkit.entities.durable.tasks.steps.step_try import StepTry, current_try
-from clusterkit.entities.durable.tasks.steps.times import NO_EXPIRY, checked_expiry
-from clusterkit.entities.durable.tasks.steps.turn import StepTurn
-from clusterkit.entities.durable.tasks.steps.waits import (
-    SECOND,
-    UNREADABLE_PAUSE,
-    StepWaits,
+from clusterkit.entities.durable.tasks.steps.time_arguments import (
+    NO_EXPIRY,
+    checked_expiry,
 )
+from clusterkit.entities.durable.tasks.steps.turn import StepTurn
+from clusterkit.entities.durable.tasks.steps.waits import UNREADABLE_PAUSE, StepWaits
 from clusterkit.entities.durable.tasks.waits.conditions import (
     Condition,
     is_missing_fact,

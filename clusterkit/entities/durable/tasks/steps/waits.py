@@ -7,9 +7,10 @@ from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
+from clusterkit.clock import SECOND
 from clusterkit.entities.durable.tasks import attempts
 from clusterkit.entities.durable.tasks.concurrency.deadline_order import DeadlineOrder
-from clusterkit.entities.durable.tasks.steps.times import NO_EXPIRY, Expiry
+from clusterkit.entities.durable.tasks.steps.time_arguments import NO_EXPIRY, Expiry
 from clusterkit.entities.retry_pause import full_pause
 from clusterkit.store.clock_guard import RECHECK, TOLERANCE, horizon
 from clusterkit.store.tasks import (
@@ -28,7 +29,6 @@ if TYPE_CHECKING:
     from clusterkit.entities.durable.tasks.task_record import TaskRecord
     from clusterkit.entities.durable.tasks.waits.volatile_state import VolatileState
 
-SECOND: Final = 1_000_000
 
 LONGEST_PAUSE: Final = 3600
 """The most seconds between two tries of a step."""

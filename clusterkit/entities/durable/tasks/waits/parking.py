@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from clusterkit.clock import SECOND
 from clusterkit.entities.durable.tasks import attempts
 from clusterkit.entities.durable.tasks.lifecycle import (
     Event,
@@ -19,7 +20,7 @@ from clusterkit.entities.durable.tasks.lifecycle import (
     allows,
 )
 from clusterkit.entities.durable.tasks.steps.runner import runner_of
-from clusterkit.entities.durable.tasks.steps.waits import DAY, SECOND
+from clusterkit.entities.durable.tasks.steps.waits import DAY
 from clusterkit.entities.durable.tasks.waits.conditions import Conditions
 from clusterkit.store.logs.rows import MOVED
 from clusterkit.store.tasks import OPEN
