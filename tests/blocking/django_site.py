@@ -21,7 +21,7 @@ member = blocking.process_node("member-{pid}", port=0, rfactor=1, seeds=[HUB])
 
 def add(request, n):
     return JsonResponse(
-        {"total": client.call(COUNTER, "add", n), "worker": client.name}
+        {"total": client.call(COUNTER, "add", n), "process": client.name}
     )
 
 
@@ -36,7 +36,7 @@ def add_in_a_thread(request, n):
 
 
 def join(request):
-    return JsonResponse({"worker": member.name})
+    return JsonResponse({"process": member.name})
 
 
 urlpatterns = [
