@@ -1,9 +1,12 @@
 """Errors around a step: in its update, in its stored row, and while it waits."""
 
+from concurrent.futures import Future
+
 import pytest
 import trio
 
-from clusterkit import RetryAfter
+from clusterkit import Limit, Rejected, RetryAfter
+from clusterkit.entities.durable.limits.step_slot import WARN_AFTER
 from clusterkit.store.tasks import OPEN, Step, parse_step
 from tests.durable.tasks.families import Family
 from tests.durable.tasks.sagas import STORE, Saga, once
@@ -98,3 +101,59 @@ def test_a_step_keeps_its_notes_if_a_later_release_adds_a_field():
     step = Step(OPEN, "step", 1).noted(order=3)
     header, newline, result = step.encode().partition(b"\n")
     assert parse_step(header[:-1] + b',{"new":1}]' + newline + result) == step
+
+
+@once
+async def test_a_turn_cannot_be_entered_twice(sim):
+    async def script(order, run):
+        turn = run.turn()
+        async with turn:
+            order.state.items.append(1)
+        with pytest.raises(RuntimeError, match="used already"):
+            async with turn:
+                order.state.items.append(2)
+
+    saga = Saga(script, is_saga=False)
+    await saga.start(sim)
+    assert (await saga.end()).outcome == "done"
+    assert saga.row()[1]["items"] == [1]
+
+
+@once
+async def test_a_rejection_leaves_a_turn_without_its_exception_group(sim):
+    async def script(order, run):
+        with pytest.raises(Rejected, match="sold out"):
+            await reject(order, run)
+        async with run.turn():
+            order.state.items.append(2)
+
+    async def reject(order, run):
+        async with run.turn():
+            order.state.items.append(1)
+            raise ExceptionGroup("of a nursery", [Rejected("sold out")])
+
+    saga = Saga(script, is_saga=False)
+    await saga.start(sim)
+    assert (await saga.end()).outcome == "done"
+    assert saga.row()[1]["items"] == [2]
+
+
+@pytest.mark.long
+@once
+async def test_a_try_warns_at_intervals_while_its_job_keeps_the_slot(sim, caplog):
+    async def script(_, run):
+        async def leave_job() -> None:
+            run.steps.slots["s"].jobs.add(job)
+
+        await run.step("s", leave_job, limit=Limit("one", concurrency=1))
+
+    def warnings():
+        return sum("step_left_running" in text for text in caplog.messages)
+
+    saga, job = Saga(script, is_saga=True), Future()
+    await saga.start(sim)
+    await trio.sleep(2.5 * WARN_AFTER)
+    assert warnings() == 2
+    job.set_result(None)
+    await trio.sleep(WARN_AFTER)
+    assert warnings() == 2
