@@ -3,6 +3,7 @@
 import json
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
+from functools import partial
 
 import pytest
 import trio
@@ -10,9 +11,10 @@ import trio
 from clusterkit import Config, DurableEntity, Log, Middleware, call
 from clusterkit.cli.entity import check, logs as log_import
 from clusterkit.cli.entity.invocation import Invocation
-from clusterkit.errors import CallTimeout, Rejected
+from clusterkit.errors import BadArguments, CallTimeout, Rejected
 from clusterkit.inspection.logs import pages as log_pages
 from tests.hostile_text import HOSTILE, assert_is_only_text
+from tests.inspection.repairs import request
 from tests.marks import some_long
 
 ENGINES = some_long(["sqlite", "postgres"], "postgres")
@@ -419,3 +421,101 @@ async def test_an_entry_is_refused_only_if_it_does_not_fit(foo, ann, lack):
         lambda t: log_pages._read_parts("chat", wanted, {}, room, t)
     )
     assert (len(part["entries"]), len(part["failures"])) == (1 - lack, lack)
+
+
+async def execute(node, statement, **values):
+    await node.store.database().transact(lambda t: t.execute(statement, **values))
+
+
+async def test_malformed_requests_store_nothing(foo):
+    take = partial(request, foo, "take_entries", "chat/ann", overwrite=False)
+    write = partial(request, foo, "write_with_logs", "chat/ann", overwrite=False)
+    rewrite = partial(request, foo, "rewrite_entries", "chat/")
+    head = ["history", 1, 1, 1]
+    for send, values, text in [
+        (take, {"logs": [head[:3]], "parts": []}, "each log needs"),
+        (take, {"logs": [head], "parts": [head]}, "parts of logs"),
+        (take, {"logs": [head], "parts": [[*head, [[1, 1, "a"]]]]}, "parts of logs"),
+        (write, {"logs": None, "data": b""}, "each log needs"),
+        (write, {"logs": [head], "data": "0"}, "a row as bytes"),
+        (rewrite, {"wanted": []}, "no ranges"),
+        (rewrite, {"wanted": [head]}, "no ranges"),
+    ]:
+        with pytest.raises(BadArguments, match=text):
+            await send(**values)
+    assert [key async for key in foo.store.keys("chat")] == []
+
+
+async def test_another_state_gets_no_log_without_overwrite(ann, import_):
+    await import_([state(value=5)])
+    [(_, error)] = failures(await import_(chat(1, 2)))
+    assert "--overwrite" in error
+    assert await texts(ann) == []
+
+
+async def test_an_import_replaces_a_damaged_entry(foo, ann, import_):
+    await import_(chat(1, 1))
+    await execute(foo, "update ck_log_entry set data = :data", data=b"{]")
+    assert (await import_(chat(1, 1), "--overwrite")).data["replaced"] == 1
+    assert await texts(ann) == ["line 1"]
+
+
+async def test_an_import_stops_at_the_first_part_after_an_expiry(
+    foo, import_, before_request
+):
+    async def expire(_):
+        await execute(foo, "update ck_log_removal set due = 0")
+        await foo.store.log_cleaner().clean(sweeps=False)
+
+    before_request(expire)
+    [(_, error)] = failures(await import_(chat(1, 7)))
+    assert "has paused too long" in error
+    await no_entries_remain(foo)
+
+
+@pytest.mark.parametrize("config", [{"max_message": 100_000}])
+async def test_an_import_names_the_log_that_fits_no_message(ann, import_):
+    lines = [state(), log(1, 1), entry(1, value="x" * 200_000)]
+    [(line, error)] = failures(await import_(lines))
+    assert (line, "max_message" in error) == (2, True), error
+    assert await texts(ann) == []
+
+
+async def test_a_page_tells_why_entries_are_missing(foo, ann):
+    async def page(generation, first, last):
+        wanted = [["ann", "history", generation, first, last]]
+        [part] = await request(foo, "rewrite_entries", "chat/", wanted=wanted)
+        return part["first"], *part["failures"]
+
+    await ann.call(Chat.say, *"abcde")
+    await ann.call(Chat.forget, "history", 4)
+    await execute(foo, "delete from ck_log_entry where number < 5")
+    [(generation,)] = await foo.store.database().read("select generation from ck_log")
+    assert await page(generation, 1, 2) == (3,)
+    assert await page(generation, 4, 5) == (4, "the store lacks entry 4")
+    assert await page(generation + 1, 5, 5) == (
+        5,
+        "it was deleted or replaced meanwhile",
+    )
+
+
+async def test_a_rewrite_names_an_undeclared_log_once(at_foo, foo, ann):
+    await ann.call(Chat.say, *"abcde")
+    for table in "ck_log", "ck_log_entry":
+        await execute(foo, f"update {table} set name = 'gone'")
+    [(key, error)] = failures(await at_foo("entity", "rewrite", "chat"), "key")
+    assert (key, "no log 'gone'" in error) == ("ann", True)
+
+
+async def test_a_large_entry_waits_for_the_next_page(foo, ann):
+    await ann.call(Chat.say, "short")
+    await foo.entity(Chat, "bob").call(Chat.say, "x" * 1500)
+    database = foo.store.database()
+    wanted = await database.read(
+        "select key, name, generation, 1, 1 from ck_log order by key"
+    )
+    for rest in wanted, wanted[1:]:
+        [part] = await database.read_in_background(
+            partial(log_pages._read_parts, "chat", rest, {}, 2000)
+        )
+        assert len(part["entries"]) == 1

@@ -11,13 +11,14 @@ from clusterkit import Config, DurableEntity, Middleware, call, task
 from clusterkit.cli.client import Client
 from clusterkit.cli.entity import check, question
 from clusterkit.entities.durable.tasks.steps import outcomes as step_outcomes
-from clusterkit.errors import Rejected
+from clusterkit.errors import ConfigError, Rejected
 from clusterkit.inspection.tasks import listing as task_list
 from clusterkit.node.commands import tasks as command
 from clusterkit.store import tasks as step_rows
 from clusterkit.store.index_build import build
 from clusterkit.store.tasks import Step, step_id
 from tests.hostile_text import HOSTILE, assert_is_only_text
+from tests.inspection.repairs import request
 from tests.integration.nodes import PATIENT
 from tests.marks import some_long
 
@@ -469,3 +470,19 @@ async def test_a_node_that_refuses_the_list_retries_in_batches(
     monkeypatch.setattr("clusterkit.cli.tasks.bulk_change.BulkChange.find", refuse)
     await place(foo, *(f"bad{n}" for n in range(5)))
     assert (await at_foo("tasks", "retry", "--of", "order")).data["changed"] == 5
+
+
+async def test_tasks_beyond_the_shown_ones_are_counted(foo, monkeypatch):
+    await place(foo, "a")
+    await foo.entity(Order, "a").call(Order.nap)
+    monkeypatch.setattr(task_list, "MAX_ROWS", 1)
+    work = partial(task_list.steps_of, {}, "order", "a", str)
+    shown, count = await foo.store.database().read_in_background(work)
+    assert (len(shown), count) == (1, 2)
+
+
+async def test_an_import_with_logs_spares_a_task_with_steps(foo):
+    await place(foo, "a")
+    values = {"data": b'{"version":1,"state":{}}', "logs": [], "overwrite": True}
+    with pytest.raises(ConfigError, match="checkout has stored steps"):
+        await request(foo, "write_with_logs", "order/a", **values)

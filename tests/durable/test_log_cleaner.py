@@ -1,10 +1,12 @@
 """The cleaner removes many ranges with few statements, in transactions of a bounded size."""
 
 from functools import partial
+from pathlib import Path
 
 import pytest
 
 from clusterkit.store.engine import Transaction
+from clusterkit.store.logs import cleaner
 from clusterkit.store.logs.cleaner import _START, MAX_BYTES, MAX_ENTRIES, _remove_some
 from clusterkit.store.schema import LOGS, prepare_addition
 from tests.store.nodes import node_with
@@ -95,3 +97,21 @@ async def test_only_the_range_of_an_import_waits_for_its_time(store_url):
         await database.transact(lambda t: t.execute(ahead))
         await node.store.log_cleaner().clean(sweeps=False)
         assert await database.read("select id from ck_log_removal") == [(-3,)]
+
+
+async def test_erased_entries_leave_the_files_before_a_backlog_ends(
+    sqlite_url, monkeypatch
+):
+    def look_and_remove(after, transaction):
+        sizes.append(Path(f"{sqlite_url}-wal").stat().st_size)
+        return _remove_some(after, transaction)
+
+    sizes = []
+    monkeypatch.setattr(cleaner, "DELAY", 3600)
+    monkeypatch.setattr(cleaner, "ERASE_INTERVAL", -1)
+    monkeypatch.setattr(cleaner, "_remove_some", look_and_remove)
+    async with node_with(sqlite_url) as node:
+        await node.store.database().transact(partial(fill, sqlite_url, 600, 1, 1))
+        node.store.log_cleaner().wake(erases=True)
+        await node.store.log_cleaner().clean(sweeps=False)
+    assert sizes[-1] < sizes[0]

@@ -355,3 +355,9 @@ def test_only_a_turn_of_a_durable_entity_has_a_log():
         Cart().history.append("a")
     with pytest.raises(AttributeError, match="plain object"):
         Journal().history.append("a")
+
+
+@pytest.mark.parametrize("before", [True, 2.0, "2", None])
+def test_a_trim_needs_a_whole_number(before):
+    with pytest.raises(ConfigError, match="before must be a whole number"):
+        Journal().history.trim(before=before)

@@ -17,7 +17,7 @@ from clusterkit.cli.output.tasks import tasks_text
 from clusterkit.cli.tasks import bulk_change
 from clusterkit.cli.tasks.dispatch import carry_out_tasks
 from clusterkit.entities.durable.tasks.steps import outcomes as step_outcomes
-from clusterkit.errors import ClusterError, ConfigError
+from clusterkit.errors import BadArguments, CallError, ClusterError, ConfigError
 from clusterkit.inspection.sender import EarlierRelease
 from clusterkit.inspection.tasks import (
     groups as task_groups,
@@ -373,3 +373,101 @@ async def test_a_node_without_groups_gets_no_change_of_a_group():
         await carry_out_tasks(ask, retry | {"group": "f01234567"}, Output())
     await carry_out_tasks(ask, retry, Output())
     assert sent == ["list", "list", "retry"]
+
+
+@once
+async def test_malformed_changes_are_refused(sim):
+    web = await cluster(sim)
+    for values, text in (
+        ({"action": "pause"}, "expected list, retry or cancel"),
+        ({"action": "cancel", "among": ""}, "a batch needs"),
+        ({"action": "cancel", "among": "payments", "of": "cart"}, "a batch needs"),
+    ):
+        with pytest.raises(ConfigError, match=text):
+            await send(web, values)
+    for action, id_ in ("pause", 1), (["retry"], 1), ("cancel", "1"), ("cancel", True):
+        with pytest.raises(BadArguments, match="the id of a task"):
+            await request(web, "repair_task", action=action, id=id_)
+
+
+@once
+async def test_a_change_with_an_unknown_outcome_is_logged(sim, caplog):
+    web = await cluster(sim)
+    await begin(web, "ann", "order", 1)
+    [task] = (await send(web, {}))["tasks"]
+    sim.store("app.db").down()
+    with pytest.raises(CallError):
+        await request(web, "repair_task", action="cancel", id=task["id"])
+    sim.store("app.db").up()
+    [line] = (line for line in caplog.messages if "task_cancelled" in line)
+    assert "outcome=unknown" in line
+
+
+@once
+async def test_a_retry_that_runs_out_of_time_says_where_to_go_on(sim, monkeypatch):
+    monkeypatch.setattr("clusterkit.node.commands.tasks.BATCH", 2)
+    monkeypatch.setattr(TasksCommand, "_left", lambda _: 2)
+    web, retry = await cluster(sim), {"action": "retry", "of": "payments"}
+    await begin(web, "a", "order", 3)
+    with pytest.raises(Rejected, match="again: 2; there are more") as caught:
+        await send(web, retry)
+    after = str(caught.value).partition("--after ")[2]
+    assert (await send(web, retry | {"after": after}))["changed"] == 1
+
+
+@once
+async def test_the_cursor_names_no_key_of_a_refused_kind(sim):
+    guard = Guard(lambda message: RULES["name"](message) and message.role == "tool")
+    web = await cluster(sim, middleware=[guard])
+    await begin(web, "ann", "fine", 3)
+    page = await send(web, {"limit": 1})
+    assert (page["tasks"], "ann" in page["after"]) == ([], False)
+    assert (await send(web, {"limit": 1, "after": page["after"]}))["after"] is None
+
+
+@once
+async def test_a_change_of_running_tasks_needs_the_word_of_their_host(sim):
+    web = await cluster(sim, "ab")
+    await begin(web, key := key_at(web, "b"), "hang", 1)
+    [task] = (await send(web, {}))["tasks"]
+    order = {"action": "cancel", "group": task["group"], "tasks": [[key, task["id"]]]}
+    sim.pause("b")
+    done = await send(web, order | {"among": "payments"})
+    sim.resume("b")
+    [failure] = done["failures"]
+    assert "has not said what runs there" in failure["error"]
+    assert (await request(web, "repair_group", "payments/", **order))["changed"] == 1
+
+
+@once
+async def test_active_groups_leave_out_parked_tasks(sim):
+    web = await cluster(sim)
+    await begin(web, "a", "fine", 1)
+    await sim.skip(1200)
+    await begin(web, "b", "hang", 1)
+    assert counts(await groups(web, active=True)) == [("running", 1)]
+
+
+@once
+async def test_the_text_says_what_it_leaves_out(sim):
+    web = await cluster(sim)
+    await begin(web, "a", "order", 1)
+    data = await tasks(web, "groups")
+    text = tasks_text(data | {"groups": data["groups"] * 12, "more": True}, Style())
+    assert text.count("1 retrying") == 10
+    assert "2 smaller groups of payments work" in text
+    assert "not all parked or ended tasks are counted" in text
+
+
+@once
+async def test_a_change_names_the_other_entities_that_fail(sim, capsys):
+    async def refuse():
+        refused.extend(("payments/a", "payments/b"))
+
+    refused = []
+    web = await cluster(sim, middleware=[Guard(lambda m: m.actor in refused)])
+    for key in "ab":
+        await begin(web, key, "order", 1)
+    with pytest.raises(Rejected, match="tried again: 0; 2 not"):
+        await tasks(web, "retry", of="payments", before_change=refuse)
+    assert "payments/b: " in capsys.readouterr().err

@@ -440,3 +440,43 @@ def test_importing_clusterkit_imports_no_driver():
         "('sqlalchemy', 'django', 'asyncpg', 'psycopg', 'aiosqlite'))))"
     )
     assert subprocess.check_output([sys.executable, "-c", program]).strip() == b""
+
+
+@with_each(SHORT)
+async def test_a_rollback_in_sql_leaves_the_id_unused(shop):
+    async with shop.open() as once:
+        with pytest.raises(ConfigError, match="must not roll back"):
+            await once("a", shop.selling(lambda db: shop.run(db, "rollback")))
+        assert shop.stock == 10
+        await once("a", shop.selling())
+    assert shop.stock == 9
+
+
+@with_each(["engine-pysqlite"])
+async def test_another_kind_of_database_is_refused(shop):
+    async with shop.open() as once:
+        shop.db.dialect.name = "mysql"
+        with pytest.raises(ConfigError, match="does not support mysql"):
+            await once("a", shop.selling())
+    assert shop.runs == 0
+
+
+@with_each(["engine-pysqlite"])
+async def test_the_database_says_why_it_cannot_create_the_table(shop):
+    from sqlalchemy.exc import OperationalError
+
+    shop.sql("create index ck_once on stock (n)")
+    async with shop.open() as once:
+        with pytest.raises(OperationalError, match="already an index named ck_once"):
+            await once("a", shop.selling())
+    assert shop.runs == 0
+
+
+@with_each(SHORT)
+async def test_a_function_that_loses_its_claim_commits_nothing(shop):
+    async with shop.open() as once:
+        with pytest.raises(ConfigError, match="must not roll back"):
+            await once(
+                "a", shop.selling(lambda db: shop.run(db, "delete from ck_once"))
+            )
+    assert (shop.stock, shop.sql("select id from ck_once")) == (10, [])

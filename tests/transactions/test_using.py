@@ -7,6 +7,7 @@ import subprocess
 import sys
 import time
 from contextlib import closing, suppress
+from unittest import mock
 
 import msgpack
 import pytest
@@ -248,3 +249,32 @@ def test_importing_the_fronts_imports_no_driver():
     loaded = subprocess.run(command, capture_output=True, text=True, check=True).stdout
     drivers = {"sqlalchemy", "django", "asyncpg", "psycopg", "psycopg2", "sqlite3"}
     assert not drivers.intersection(loaded.split())
+
+
+def test_a_post_begins_the_transaction_of_a_fresh_connection(request):
+    import sqlalchemy as sa
+
+    database = Database("sqlite", request)
+    engine = sa.create_engine(
+        f"sqlite:///{database.url}",
+        poolclass=sa.NullPool,
+        connect_args={"isolation_level": None},
+    )
+    sa.event.listen(engine, "begin", lambda db: db.exec_driver_sql("begin"))
+    with engine.connect() as db:
+        for key, end in ("undone", db.rollback), ("kept", db.commit):
+            blocking.using(db).entity(Basket, key).post(Basket.add, 1)
+            end()
+    assert database.rows("key") == [("kept",)]
+
+
+def test_an_unknown_driver_below_sqlalchemy_is_refused():
+    import sqlalchemy as sa
+
+    engine = sa.create_engine(
+        "sqlite://",
+        poolclass=sa.NullPool,
+        creator=lambda: mock.Mock(wraps=sqlite3.connect(":memory:")),
+    )
+    with engine.begin() as db, pytest.raises(ConfigError, match="support the driver"):
+        blocking.using(db).entity(Basket, "k").post(Basket.add, 1)

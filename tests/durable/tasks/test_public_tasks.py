@@ -29,15 +29,18 @@ from clusterkit.errors import (
     ConfigError,
     DecodeError,
     MessageTooLarge,
+    NodeDown,
     NoSuchHandler,
     StoreError,
 )
+from clusterkit.inspection.sender import ask
 from clusterkit.metrics import Metrics
 from clusterkit.store.dialect import Dialect
 from clusterkit.store.schema import script as store_sql
 from clusterkit.store.sweep import sweep
 from tests.durable.tasks.sagas import DAY, STORE, events, once
 from tests.inspection.orders import client_of
+from tests.inspection.repairs import TOOL
 from tests.metrics.samples import labels
 from tests.store.nodes import node_with
 
@@ -504,3 +507,37 @@ async def test_no_post_overtakes_one_whose_task_is_searched_for_a_result(sim):
         await job.post(Busy.note)
     await trio.sleep(30)
     assert delivered == ["act", "pause", "work", "note"]
+
+
+@once
+async def test_a_wait_names_an_outage_of_the_store_and_outlasts_it(sim):
+    job = await job_on(sim)
+    await run(job, Job.work, "done")
+    sim.store(STORE).down()
+    with pytest.raises(CallTimeout, match="no result within 90 s; last, "):
+        await job.within(90).result(Job.work)
+    sim.store(STORE).up()
+    assert await job.result(Job.work) == "done"
+
+
+@once
+async def test_a_request_for_a_result_cannot_avoid_the_guards(sim):
+    node = await sim.start(
+        "a", entities=[Job], store=STORE, config=Config(show_values=False)
+    )
+    assert await run(node.entity(Job, "k"), Job.work, "done") == "done"
+    arguments = {"task": "work", "key": "", "hold": 0, "room": 10_000}
+    request = node._runtime, "result", "job/k", arguments
+    with pytest.raises(BadArguments, match="must name the task"):
+        await ask(*request, action="result:repeat")
+    with pytest.raises(Rejected, match="show_values"):
+        await ask(*request, action="result:work", requester=TOOL)
+
+
+@once
+async def test_a_closed_client_does_not_wait(sim):
+    node = await sim.start("a", entities=[Job], store=STORE)
+    async with client_of(sim, node) as client:
+        job = client.entity(Job, "k").within(600)
+    with pytest.raises(NodeDown):
+        await job.result(Job.work)
