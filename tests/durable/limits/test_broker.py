@@ -213,3 +213,14 @@ async def test_a_rate_lets_a_step_start_on_time_between_two_polls(sim):
     numbers = Numbers(rate=1, span=10_300_000)
     times = [await use(a, step, numbers) for step in range(18)]
     assert all(10.3 <= later - first < 10.5 for first, later in pairwise(times))
+
+
+@once
+async def test_the_span_of_a_rate_begins_while_the_try_still_runs(sim):
+    a, b = await two_hosts(sim)
+    numbers = Numbers(rate=1, span=2_000_000)
+    first = await reach("held", a, 1, numbers)
+    first.start()
+    second = await reach("waiting", b, 2, numbers)
+    await until(lambda: second.is_valid, 4)
+    assert first.is_valid

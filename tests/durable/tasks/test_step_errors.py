@@ -1,13 +1,14 @@
 """Errors around a step: in its update, in its stored row, and while it waits."""
 
 from concurrent.futures import Future
+from datetime import date
 
 import pytest
 import trio
 
 from clusterkit import Limit, Rejected, RetryAfter
 from clusterkit.entities.durable.limits.step_slot import WARN_AFTER
-from clusterkit.store.tasks import OPEN, Step, parse_step
+from clusterkit.store.tasks import NEVER, OPEN, Step, parse_step
 from tests.durable.tasks.families import Family
 from tests.durable.tasks.sagas import STORE, Saga, once
 
@@ -157,3 +158,28 @@ async def test_a_try_warns_at_intervals_while_its_job_keeps_the_slot(sim, caplog
     job.set_result(None)
     await trio.sleep(WARN_AFTER)
     assert warnings() == 2
+
+
+@once
+async def test_a_step_that_only_waits_is_not_stored_as_failing(sim):
+    saga = Saga(lambda _, run: run.sleep("rest", 60), is_saga=True)
+    await saga.start(sim)
+    await trio.sleep(1)
+    assert not saga.steps()["rest"].is_failing
+    found = saga.store.execute("select expires from ck_answer where id like 's%'")
+    assert found == [(NEVER,)]
+
+
+@once
+async def test_only_a_condition_may_return_a_date_without_an_annotation(sim, caplog):
+    async def script(_, run):
+        await run.until("condition", lambda: date(2030, 1, 1))
+        saga.calls.append("condition")
+        await run.update("update", lambda: date(2030, 1, 1))
+        saga.calls.append("update")
+
+    saga = Saga(script, is_saga=True)
+    await saga.start(sim)
+    await trio.sleep(1)
+    assert set(saga.calls) == {"condition"}
+    assert "EncodeError" in caplog.text

@@ -471,3 +471,19 @@ async def test_a_try_that_gather_has_left_behind_ends_with_a_cut_saga(sim):
     await saga.call("remove")
     await trio.sleep(10)
     assert saga.calls == []
+
+
+@once
+async def test_a_step_notes_that_it_follows_the_one_before_it_in_its_branch(sim):
+    async def script(_, run):
+        async def branch():
+            await saga.sleep(0.1)
+            for name in "abc":
+                await run.step(name, saga.effect, name)
+
+        await saga.together(lambda: run.sleep("beside", 60), branch)
+
+    saga = Saga(script, is_saga=True)
+    await saga.start(sim)
+    await trio.sleep(1)
+    assert all("follows" in saga.steps()[name].notes for name in "bc")

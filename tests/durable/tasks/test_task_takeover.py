@@ -253,3 +253,16 @@ async def test_many_conflicts_share_a_task_and_poll_in_portions(sim, monkeypatch
     await eventually(lambda: len(world.begun) == 80, 30)
     assert max(polls.values()) <= 8
     assert trio.lowlevel.current_statistics().tasks_living < before + 10
+
+
+@once
+async def test_one_stale_commit_without_a_rival_starts_no_heartbeats(sim):
+    world, store = await Sides(sim, 400).part("a"), sim.store(STORE)
+    await trio.sleep(1)
+    store.execute("update ck_state set version = version + 1")
+    await world.call("a", world.cls.note)
+    await trio.sleep(5)
+    assert world.begun == ["a", "a"]
+    before = store.execute("select version from ck_state")
+    await trio.sleep(30)
+    assert store.execute("select version from ck_state") == before
