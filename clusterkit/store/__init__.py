@@ -19,4 +19,7 @@ which gives a row its *position*: bytes that sort as its fields do. So a page of
 one range of positions (`pages`). The database parses the whole state at each change, on
 PostgreSQL once for each index. There any index also ends the updates in place for all
 kinds, which gives the vacuum more work.
+
+`sql_views` has the views `ck_entity` and `ck_entity_log`. `tasks` has the format of a step's
+row.
 """

@@ -9,7 +9,7 @@ from __future__ import annotations
 import hashlib
 from typing import TYPE_CHECKING, Final
 
-from clusterkit.store.view import statements
+from clusterkit.store.sql_views import statements
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping

@@ -12,7 +12,7 @@ import re
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from clusterkit.errors import StoreError, StoreReadOnly
-from clusterkit.store import sequences, view
+from clusterkit.store import sequences, sql_views as view
 from clusterkit.store.dialect import (
     DURABLE_TABLES,
     INTENT_TABLES,

@@ -7,7 +7,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from clusterkit.locks.listing import lock_page
-from clusterkit.node.commands.listing_rows import MAX_CLAIMS
+from clusterkit.node.commands.listing_specs import MAX_CLAIMS
 from clusterkit.node.commands.other_nodes import ask_members
 from clusterkit.node.commands.paging import cursor, cursor_in, limit_in, prefix_in
 

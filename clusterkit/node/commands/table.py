@@ -1,7 +1,7 @@
 """The command table: one row for each command that a node answers.
 
 The prompt, the one-shot command line, `--json`, help, completion and the reference
-page are made from these rows and from those of `cli.command_table`, which need no
+page are made from these rows and from those of `cli.parsing.command_table`, which need no
 node. `CommandServer` has one handler for each row, with the row's name.
 """
 
@@ -12,7 +12,7 @@ from typing import Final
 from clusterkit.node.commands.bench import MIN_SECONDS, SECONDS
 from clusterkit.node.commands.bench_target import MAX_SECONDS
 from clusterkit.node.commands.entity_row import ENTITY, SHOW
-from clusterkit.node.commands.listing_rows import LISTINGS, POSTS
+from clusterkit.node.commands.listing_specs import LISTINGS, POSTS
 from clusterkit.node.commands.spec import Argument, Command, Kind, Option, View
 
 KEYS: Final = 100

@@ -8,4 +8,6 @@ not repeat them. In a test, `simulated_restarts` starts a saga again after each 
 runs an update or a condition. `outcomes` decides whether a failed try is repeated, and when.
 `waits` has the bounds of that pause, and decides whether a task may be parked. `telemetry` has
 the log lines and metrics.
+
+`store.tasks` has the fields and the format of a step's row.
 """
