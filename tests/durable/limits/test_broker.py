@@ -11,7 +11,7 @@ from clusterkit.store.dialect import LIMIT_TABLES, Dialect
 from clusterkit.store.limits.rows import Numbers
 from clusterkit.store.schema import script
 from tests.durable.limits.tries import ONE, broker_of, reach, until, use
-from tests.durable.tasks.sagas import STORE, Saga, once
+from tests.durable.tasks.sagas import STORE, Saga, events, once
 from tests.marks import few_seeds
 from tests.store.nodes import node_with, together
 
@@ -224,3 +224,45 @@ async def test_the_span_of_a_rate_begins_while_the_try_still_runs(sim):
     second = await reach("waiting", b, 2, numbers)
     await until(lambda: second.is_valid, 4)
     assert first.is_valid
+
+
+@once
+async def test_a_restarted_host_gives_back_the_grant_for_a_try_that_it_has_lost(sim):
+    a, b = await two_hosts(sim)
+    first = await reach("held", a, 1)
+    await reach("waiting", b, 2)
+    third = await reach("waiting", a, 3)
+    await sim.crash("b")
+    await sim.restart("b")
+    await sim.converged()
+    await trio.sleep(2)
+    first.close()
+    await until(lambda: third.is_valid, 3)  # well within a lease
+
+
+@once
+async def test_a_grant_does_not_keep_a_try_in_line_that_has_just_left(sim):
+    a, store = await sim.start("a", entities=ENTITIES, store=STORE), sim.store(STORE)
+    await reach("held", a, 1)
+    slot = await reach("waiting", a, 2)
+    [(expires,)] = store.execute("select max(expires) from ck_wait")
+    slot.close()
+    broker_of(a).take_grants([[*slot.request.waiter, slot.request.owner, expires]])
+    await trio.sleep(1)
+    assert store.execute("select step from ck_wait") == [("1",)]
+
+
+@once
+async def test_an_offer_is_repeated_until_its_entity_starts(sim, caplog):
+    class Fragile(ENTITIES[0], kind="order"):
+        async def init(self):
+            if not events(caplog, "limits_wait"):
+                raise OSError
+
+    a = await sim.start("a", entities=[Fragile], store=STORE)
+    first, second = await reach("held", a, 1), await reach("waiting", a, 2)
+    second.close(keeps_place=True)
+    third = await reach("waiting", a, 3)
+    first.close()
+    await until(lambda: third.is_valid, 10)
+    assert events(caplog, "limits_wait")[0].fields["entity"] == "order/k"

@@ -356,3 +356,24 @@ async def test_each_ended_child_of_an_entity_is_found_by_its_parent(sim):
         read = partial(ended_timeline, TaskFilter("job", "shared"), parent, str)
         found = await family.node.store.database().read_in_background(read)
         assert found["parent"]["step"] == step
+
+
+@once
+async def test_a_repaired_parent_waits_again_for_the_child_that_it_has_left(sim):
+    async def script(entity, run):
+        async def bug():
+            await run.sleep("soon", 1)
+            assert is_repaired
+
+        await family.together(bug, lambda: family.child(entity, run, 10))
+
+    family, is_repaired = Family(script, nap), False
+    await family.start(sim)
+    await trio.sleep(1.2)
+    assert family.steps()["c10"].status == "cancelled"
+    is_repaired = True
+    await family.kill()
+    await trio.sleep(5)
+    assert family.steps()["c10"].status == "open"
+    assert (await family.end()).outcome == "done"
+    assert family.job_ends == [("10", "done")]

@@ -4,6 +4,7 @@ from functools import partial
 
 import pytest
 
+from clusterkit import GenServer, call
 from clusterkit.entities.durable.tasks.steps.function import (
     find_function,
     with_function,
@@ -36,3 +37,10 @@ def test_a_callable_is_noted_as_the_function_that_it_calls(given, name, found):
 
 def test_a_lambda_is_found_and_has_no_result_type():
     assert find_function("lambda", Charge).__annotations__ == {}
+
+
+def test_a_handler_is_found_as_its_function():
+    def pay(self) -> int: ...
+
+    till = type("Till", (GenServer,), {"pay": call(pay)})
+    assert find_function("self.pay", till) is pay

@@ -117,3 +117,22 @@ async def test_a_divergence_beside_a_timer_names_the_remedy(sim, caplog):
     await trio.sleep(20)
     assert "use run.sleep()" in events(caplog, "task_stuck")[0].getMessage()
     assert saga.calls == ["pack", "apologize"]
+
+
+@once
+async def test_a_wait_for_a_step_that_a_deploy_has_removed_trips_no_timeout(sim):
+    async def deliver(run):
+        return [await take(saga, run, "step", name, 2) for name in "abc"]
+
+    async def old(order, run):
+        await by_shield(partial(deliver, run), 5)
+        await take(saga, run, "step", "apologize", 0)
+        await run.sleep("rest", 10)
+
+    saga = Saga(old, "asyncio")
+    await saga.start(sim)
+    await trio.sleep(7)
+    assert saga.calls == ["a", "b", "apologize", "c"]
+    saga.script = lambda _, run: by_timeout(partial(deliver, run), 7)
+    await saga.kill()
+    assert (await saga.end()).result == ["a", "b", "c"]

@@ -541,3 +541,12 @@ async def test_a_closed_client_does_not_wait(sim):
         job = client.entity(Job, "k").within(600)
     with pytest.raises(NodeDown):
         await job.result(Job.work)
+
+
+@once
+async def test_a_request_that_the_host_holds_for_long_is_no_failure(sim):
+    job = await job_on(sim)
+    await job.post(Job.work, "a", DAY)
+    with pytest.raises(CallTimeout, match="has not ended") as late:
+        await job.within(25).result(Job.work)
+    assert late.value.outcome == "pending"

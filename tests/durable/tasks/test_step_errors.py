@@ -183,3 +183,15 @@ async def test_only_a_condition_may_return_a_date_without_an_annotation(sim, cap
     await trio.sleep(1)
     assert set(saga.calls) == {"condition"}
     assert "EncodeError" in caplog.text
+
+
+@once
+async def test_a_task_whose_stored_arguments_are_damaged_does_not_run(sim, caplog):
+    saga = Saga(lambda *_: saga.sleep(60), is_saga=True)
+    await saga.start(sim)
+    await trio.sleep(1)
+    saga.store.execute("update ck_task set data = :x", x=saga.node.store.encode(7))
+    await saga.kill()
+    await trio.sleep(10)
+    assert (saga.attempts, saga.ends, len(saga.records())) == ([1], [], 1)
+    assert "holds no arguments" in caplog.text

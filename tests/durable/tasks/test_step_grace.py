@@ -11,7 +11,7 @@ import trio
 from tests.durable.hosts import Hosts, until_hosted_by
 from tests.waiting import eventually, until
 
-from .sagas import STORE, Saga, on_both_loops, once
+from .sagas import STORE, Saga, events, on_both_loops, once
 
 KEYS = [f"k{n}" for n in range(50)]
 
@@ -209,3 +209,19 @@ async def test_sigterm_repeats_no_step(tmp_path, base):
             (tmp_path / "answer").touch()
         await until(lambda: "2" in paid.read_text())
     assert paid.read_text() == "0a 1b 2b "
+
+
+@once
+async def test_a_shutdown_goes_on_if_the_store_refuses_to_release_attempts(sim, caplog):
+    saga = Saga(lambda _, run: saga.sleep(1000 * (run.attempt == 1)), grace=1)
+    await saga.start(sim)
+    await trio.sleep(1)
+    saga.store.execute(
+        "create trigger refuse before update on ck_task "
+        "begin select raise(abort, 'read only'); end"
+    )
+    await sim.stop("a")
+    assert events(caplog, "attempts_not_refunded")[0].fields["n"] == 1
+    saga.store.execute("drop trigger refuse")
+    await sim.restart("a")
+    assert (await saga.end()).outcome == "done"

@@ -266,3 +266,17 @@ async def test_one_stale_commit_without_a_rival_starts_no_heartbeats(sim):
     before = store.execute("select version from ck_state")
     await trio.sleep(30)
     assert store.execute("select version from ck_state") == before
+
+
+@once
+async def test_a_loser_that_cannot_read_the_store_leaves_the_task_alone(sim):
+    world = await Sides(sim, 3).part()
+    winner, loser = await world.winner_and_loser()
+    begun = len(world.begun)
+    sim.store(STORE).down(loser)
+    await trio.sleep(30)
+    sim.store(STORE).up(loser)
+    await trio.sleep(15)
+    assert (world.running, len(world.begun)) == ([winner], begun)
+    await sim.crash(winner)
+    await eventually(lambda: world.running == [loser], 30)

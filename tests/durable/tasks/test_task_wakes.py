@@ -1,0 +1,70 @@
+"""An alarm or a repair that finds its task in another state than its sender has seen."""
+
+import pytest
+import trio
+
+from clusterkit import DurableEntity, task
+from clusterkit.actors.turn import WAKE
+from clusterkit.names import OWNER
+from tests.durable.tasks.sagas import DAY, STORE, Facts, Saga, once
+
+
+class Bare(DurableEntity[Facts], kind="order"):
+    pass
+
+
+class Renamed(Bare, kind="order"):
+    @task(durable=True)
+    async def toil(self, run): ...
+
+
+async def parked_saga(sim):
+    saga = Saga(lambda _, run: run.sleep("rest", DAY))
+    await saga.start(sim)
+    await saga.parked()
+    return saga
+
+
+async def ring_alarm(saga):
+    [(id_,)] = saga.store.execute("select id from ck_task")
+    await saga.node._runtime.call(OWNER, "order/k", WAKE, ("alarm", id_), {}, 5)
+
+
+@pytest.mark.parametrize("cls", [Bare, Renamed])
+@once
+async def test_a_release_without_the_task_keeps_its_record_and_its_alarm(sim, cls):
+    saga = await parked_saga(sim)
+    await sim.stop("a")
+    saga.node = await sim.start("b", entities=[cls], store=STORE)
+    await ring_alarm(saga)
+    assert not await saga.repair("retry")
+    assert saga.records() == [("work/steps", "parked")]
+    assert len(saga.alarms()) == 1
+
+
+@once
+async def test_an_alarm_that_is_left_over_goes_and_restarts_nothing(sim):
+    saga = await parked_saga(sim)
+    saga.store.execute("create table backup as select * from ck_reminder")
+    saga.script = lambda *_: saga.sleep(DAY)
+    await ring_alarm(saga)
+    await trio.sleep(1)
+    saga.store.execute("insert into ck_reminder select * from backup")
+    assert (len(saga.alarms()), len(saga.attempts)) == (1, 2)
+    await ring_alarm(saga)
+    await trio.sleep(1)
+    assert (len(saga.alarms()), len(saga.attempts)) == (0, 2)
+
+
+@once
+async def test_a_second_cancel_changes_nothing(sim):
+    async def script(*_):
+        with trio.CancelScope(shield=True):
+            await trio.sleep(2)
+
+    saga = Saga(script)
+    await saga.start(sim)
+    await trio.sleep(1)
+    assert [await saga.repair("cancel") for _ in range(2)] == [True, False]
+    await saga.end()
+    assert not saga.ends
