@@ -7,6 +7,7 @@ import sys
 from contextlib import asynccontextmanager, contextmanager, nullcontext
 from functools import partial, wraps
 from typing import TYPE_CHECKING, Annotated, Optional
+from unittest.mock import Mock
 
 import pytest
 import trio
@@ -152,14 +153,14 @@ def options(*entities, **actors):
     ],
 )
 async def test_an_entity_gets_its_pool_which_closes_after_the_node(name):
-    async with _running(*options(name)) as node:
+    async with _running(*options(name), freezer=Mock()) as node:
         assert await node.call("cart/1", "get") == "pool"
     closes = name not in {"instance", "plain", "coroutine", "returns_manager", "alias"}
     assert steps == ["terminate", *["closed"] * closes]
 
 
 async def test_kinds_share_a_factory_and_an_actor_has_its_own():
-    async with _running(*options("several", prices="prices")) as node:
+    async with _running(*options("several", prices="prices"), freezer=Mock()) as node:
         for target in ("cart/1", "order/1", "prices"):
             assert await node.call(target, "get") == "pool"
     assert steps == ["opened", *["terminate"] * 3, "closed"]
@@ -180,7 +181,7 @@ def loosely_annotated() -> Callable[..., object]:
 
 @pytest.mark.parametrize("name", ["decorated", "loosely_annotated"])
 async def test_a_plain_function_that_names_no_class_builds_an_actor(name):
-    async with _running(*options(prices=name)) as node:
+    async with _running(*options(prices=name), freezer=Mock()) as node:
         assert await node.call("prices", "get") == "pool"
 
 
