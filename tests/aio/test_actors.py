@@ -19,6 +19,7 @@ import trio
 import clusterkit
 from clusterkit import Config, aio, call, cast, later, stream
 from clusterkit.aio import handler_runner
+from clusterkit.entities.saving.stored_value import StoredValue
 from clusterkit.errors import (
     BadArguments,
     CallingSelf,
@@ -717,7 +718,12 @@ async def test_a_handler_takes_a_lock_and_starts_a_job_that_calls_it(tmp_path):
 
 
 @on_asyncio
-async def test_a_save_that_asyncio_cancels_ends_the_entity(tmp_path):
+async def test_a_save_that_asyncio_cancels_ends_the_entity(tmp_path, monkeypatch):
+    async def write(*_):  # a real one may end before the cancellation reaches it
+        await trio.sleep_forever()
+
+    monkeypatch.setattr(StoredValue, "write", write)
+
     class Saves(aio.Entity):
         def dump(self):
             return "value"
