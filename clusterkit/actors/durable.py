@@ -98,7 +98,9 @@ class DurableEntity(Entity, Generic[S]):
     - `must_exist=True` gives a new key no state. Until a handler assigns `state`, each use
       of it or of a `Log` raises `NoSuchEntity`; see `exists`. The state is stored as that of
       `S | None` is. Before a call, a subscription or a `read` gets that error, it waits for
-      the first try of each stored post, and for the first 3 s of a durable task.
+      the first try of each stored post, and for the first 3 s of a durable task. For a
+      saga or public task it waits until its own timeout, and a view then answers 503. That
+      excludes one that waits for the state itself, and a private saga after a deletion.
 
     A subclass inherits the keywords and the type of the state. A base class may be
     generic, as in `class Stack(DurableEntity[list[T]])`.

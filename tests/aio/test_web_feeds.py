@@ -15,7 +15,7 @@ import pydantic
 import pytest
 from fastapi import BackgroundTasks, Depends, FastAPI, WebSocket
 
-from clusterkit import ActorRef, aio, call, feed, register
+from clusterkit import ActorRef, aio, call, feed, register, saga
 from clusterkit.aio import web
 from clusterkit.aio.web import event_stream, messages, websocket
 from clusterkit.errors import Rejected, StoreDown
@@ -275,6 +275,28 @@ async def test_a_browser_that_reconnects_to_a_host_without_the_feed_tries_again(
         await old.view
         assert (old.sent[0]["status"], old.body) == (200, b"retry: 1000\n\n")
         assert (await site.http.get("/a")).status_code == 500
+
+
+@pytest.mark.long
+@on_asyncio
+async def test_a_page_outlasts_a_saga_that_has_not_assigned_the_state(tmp_path):
+    class Late(aio.DurableEntity[int], kind="late", must_exist=True):
+        @saga(public=True)
+        async def work(self, run) -> None:
+            await run.sleep("wait", 3600)
+
+        @feed
+        def size(self) -> int:
+            return self.state
+
+    lifespan = web.lifespan("late", **HERE, entities=[Late], store=tmp_path / "db")
+    app = FastAPI(lifespan=lifespan, exception_handlers=web.ERRORS)
+    app.get("/")(lambda: web.EventStream(late.within(0.5), Late.size))
+    async with serving(app) as site:
+        await (late := site.node.entity(Late, 1)).post(Late.work)
+        while (answer := await site.http.get("/")).status_code == 504:
+            pass  # a busy host has not answered yet
+        assert (answer.status_code, answer.text) == (200, "retry: 1000\n\n")
 
 
 @pytest.mark.parametrize(("error", "status"), [(StoreDown, 504), (OSError, 500)])

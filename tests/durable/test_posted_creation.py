@@ -6,7 +6,18 @@ import pytest
 import trio
 from trio.to_thread import run_sync
 
-from clusterkit import DurableEntity, Log, NoSuchEntity, Rejected, call, feed, saga
+from clusterkit import (
+    DurableEntity,
+    Log,
+    NoSuchEntity,
+    Rejected,
+    call,
+    exists,
+    feed,
+    saga,
+    task,
+)
+from clusterkit.errors import NodeDown, NoSuchActor
 from tests.store.nodes import node_with
 from tests.transactions.applications import LIBRARIES
 
@@ -26,6 +37,33 @@ class Batch(DurableEntity[int], kind="batch", must_exist=True):
         await run.sleep("wait", seconds)
         await run.update("create", self.submit, 0)
         return 7
+
+    @call
+    async def begin(self, seconds: float, name: str = "private") -> None:
+        await getattr(self, name).start(seconds)
+
+    @call
+    async def close(self) -> None:
+        self.delete()
+        await self.private.start(3600)
+
+    @saga
+    async def private(self, run, seconds: float) -> None:
+        await run.step("slow", self.pause, seconds)
+        await run.update("create", self.submit, 0)
+
+    async def pause(self, seconds: float) -> None:
+        await trio.sleep(seconds)
+
+    @task(durable=True)
+    async def plain(self, run, seconds: float) -> None:
+        await run.sleep("wait", seconds)
+
+    @saga(public=True)
+    async def amend(self, run, waits: bool) -> None:
+        if waits:
+            await run.until("created", lambda: exists(self))
+        await run.update("add", self.add)
 
     @call
     def refuse(self) -> None:
@@ -70,7 +108,8 @@ USES = calls, calls_with_key, watches, reads
 async def test_a_request_waits_for_the_creation(sim, use):
     await host(sim, Batch)
     node = await host(sim, Batch, "b")
-    cases = (Batch.submit, 0), (Batch.submit, 8), (Batch.process, 0), (Batch.process, 1)
+    cases = (Batch.submit, 0), (Batch.submit, 8), (Batch.begin, 8)
+    cases += (Batch.process, 0), (Batch.process, 8)
     for key, (handler, seconds) in enumerate(cases):
         await (batch := node.entity(Batch, key)).post(handler, seconds)
         await use(batch)
@@ -80,12 +119,24 @@ async def test_a_request_waits_for_the_creation(sim, use):
 @once
 async def test_posts_that_create_nothing_leave_the_entity_missing(sim):
     node = await host(sim, Batch)
-    posts = [Batch.add], [Batch.refuse], [Batch.ignore], [Batch.process, 3600]
+    posts = [Batch.add], [Batch.refuse], [Batch.ignore], [Batch.close]
+    posts += [Batch.begin, 3600, "plain"], [Batch.amend, False], [Batch.amend, True]
     for key, (use, post) in enumerate(product(USES, posts)):
         await (batch := node.entity(Batch, key)).post(*post)
         await batch.post(Batch.ignore)  # a failing post holds it back
         with pytest.raises(NoSuchEntity):
             await use(batch)
+
+
+@once
+async def test_a_request_that_ends_before_the_creation_may_be_repeated(sim):
+    batch = (await host(sim, Batch)).entity(Batch, 1).within(5)
+    await batch.post(Batch.process, 3600)
+    for use in USES:
+        with pytest.raises((NodeDown, NoSuchActor), match="no state yet"):
+            await use(batch)
+    await sim.skip(3600)
+    await calls_with_key(batch)
 
 
 @pytest.mark.long

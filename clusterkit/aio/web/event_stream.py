@@ -17,7 +17,8 @@ from starlette.responses import Response
 from clusterkit.aio.web import messages
 from clusterkit.aio.web.shutdown import server_shutdown
 from clusterkit.aio.web.statuses import log_failure
-from clusterkit.errors import EncodeError, NoSuchEntity, Rejected
+from clusterkit.errors import EncodeError, NoSuchActor, NoSuchEntity, Rejected
+from clusterkit.names import OWNER
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -70,7 +71,8 @@ class EventStream(Response):
     But an `EventSource` gives up at an error status, and most errors end with an outage or
     a deploy. So a request with the id of an earlier update gets such a status only for
     `Rejected`. After any other error it gets an empty stream, and the browser tries again
-    after a second. `NoSuchEntity` also ends an open stream, and the next request gets 404.
+    after a second. So does any request for an entity whose saga has yet to assign the state.
+    `NoSuchEntity` also ends an open stream, and the next request gets 404.
 
     After 15 seconds of silence it sends a comment, so that proxies keep the connection. The
     stream ends if the browser leaves, and when uvicorn or Hypercorn begins to shut down for
@@ -139,7 +141,8 @@ class EventStream(Response):
         try:
             return await stack.enter_async_context(updates)
         except Exception as error:  # outgoing middleware may raise any
-            if not last or isinstance(error, Rejected):
+            is_early = isinstance(error, NoSuchActor) and self._ref.node == OWNER
+            if not (last or is_early) or isinstance(error, Rejected):
                 raise
             log_failure(connection, error)
             return None

@@ -7,13 +7,13 @@ state pays for these reads.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.actors.durable import no_such_entity
 from clusterkit.clock import SECOND
 from clusterkit.entities.durable.posts.delivery import UNFINISHED
 from clusterkit.entities.durable.posts.reads import HAS_FAILED
-from clusterkit.entities.durable.tasks.statements import TASK_RECORDS
+from clusterkit.entities.durable.tasks.statements import STEPS, TASK_RECORDS
 from clusterkit.errors import (
     DecodeError,
     NodeDown,
@@ -22,13 +22,15 @@ from clusterkit.errors import (
     StoreError,
 )
 from clusterkit.store.statements import LoadSubquery
+from clusterkit.store.tasks import OPEN, parse_id, parse_step, task_name
 from clusterkit.wire.state.row import parse_row
 
 if TYPE_CHECKING:
     from clusterkit.entities.durable.host import DurableHost
+    from clusterkit.entities.durable.tables import Loaded
 
 NEW_TASK: Final = 3 * SECOND
-"""How long requests wait for a task that has just begun, since it may assign the state."""
+"""How long requests wait for any durable task, since it may assign the state."""
 
 _POSTS: Final = "from ck_post where kind = wanted.kind and key = wanted.key"
 UNTRIED: Final = LoadSubquery(
@@ -50,16 +52,34 @@ async def absence_of(durables: DurableHost, name: str) -> Exception | None:
     # The posts come first, since a commit turns a post into a task or a state.
     if posts := await durables.tables.read(UNTRIED, kind, key):
         durables.posts.wake(name)
-    row, codec = (
-        await durables.tables.load(kind, key),
-        durables.host.runtime.kernel.codec,
-    )
+    row, cls = await durables.tables.load(kind, key), durables.host.kinds[kind].cls
+    codec = durables.host.runtime.kernel.codec
     if row.data and parse_row(row.data, codec)[1] is not None:
         return None
-    starts = (task[0] for task in row.rows.get(TASK_RECORDS, ()))
-    if posts or any(abs(row.now - start) < NEW_TASK for start in starts):
+    if posts or _may_create(cls, row):
         return NodeDown(f"{name} has no state yet", "not sent")
-    return no_such_entity(durables.host.kinds[kind].cls, key)
+    return no_such_entity(cls, key)
+
+
+def _may_create(cls: Any, row: Loaded) -> bool:
+    """Return whether a task may still assign the state.
+
+    A saga that cleans up after a deletion does not count, nor one that waits for the state
+    itself: its creator may first ask whether the entity exists.
+    """
+    creators = set()
+    for start, name, *_ in row.rows.get(TASK_RECORDS, ()):
+        if abs(row.now - start) < NEW_TASK:
+            return True
+        spec = cls._clusterkit_tasks.get(task_name(name))
+        if spec and (spec.is_public or (spec.is_saga and not row.is_deleted)):
+            creators.add(start)
+    for row_id, data in row.rows.get(STEPS, ()):
+        step = parse_step(data)
+        needs_state = step.verb == "until" or step.error_type == NoSuchEntity.__name__
+        if step.status == OPEN and needs_state:
+            creators.discard(parse_id(row_id)[0])
+    return bool(creators)
 
 
 async def checked(durables: DurableHost, name: str, error: Exception) -> Exception:
