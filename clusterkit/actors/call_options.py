@@ -16,7 +16,7 @@ from clusterkit.actors.turn import current_turn
 from clusterkit.errors import ConfigError
 from clusterkit.errors.refused_input import past_limit
 from clusterkit.names import OWNER, check_timeout, key_text
-from clusterkit.wire.turn import why_no_key
+from clusterkit.wire.durable_call import why_no_key
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -53,7 +53,7 @@ if TYPE_CHECKING:
     from clusterkit.cluster.cookies.follower import CookieFollower
     from clusterkit.names import Address
     from clusterkit.net.transport import Transport
-    from clusterkit.node.commands.spec import Command
+    from clusterkit.node.commands.specs.command import Command
     from clusterkit.wire.messages import Record
 
 POLL: Final = 20.0

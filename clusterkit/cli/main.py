@@ -30,7 +30,7 @@ from clusterkit.cli.parsing.parser import PROGRAM, parse
 from clusterkit.cli.startup import INTERRUPTED, loaded
 from clusterkit.errors import ClusterError
 from clusterkit.node import early_signals
-from clusterkit.node.commands.spec import Where
+from clusterkit.node.commands.specs.command import Where
 from clusterkit.text.tracebacks import escaped_traceback
 from clusterkit.wire.messages import PROTOCOL
 

@@ -17,12 +17,12 @@ from clusterkit.cli.parsing.command_table import (
     OUTPUT_OPTIONS,
 )
 from clusterkit.cli.parsing.parser import PROGRAM
-from clusterkit.node.commands.spec import Where
+from clusterkit.node.commands.specs.command import Where
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
-    from clusterkit.node.commands.spec import Command, Option
+    from clusterkit.node.commands.specs.command import Command, Option
 
 _HEAD: Final = f"""\
 # cluster-cli

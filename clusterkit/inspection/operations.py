@@ -49,7 +49,7 @@ class Operation(NamedTuple):
 
 OPERATIONS: Final = {
     "admit": Operation("inspection.request:admit", "kind"),
-    "show": Operation("inspection.report:show", "actor"),
+    "show": Operation("inspection.show:show", "actor"),
     "list_keys": Operation("inspection.search_operations:list_keys", "kind"),
     "failed_posts": Operation("inspection.failed_posts:failed_posts", "kind"),
     **{
@@ -72,7 +72,7 @@ OPERATIONS: Final = {
     ),
     **{
         name: Operation(
-            f"inspection.key_search:{name}", "kind", feature="`entity find`"
+            f"inspection.operator_search:{name}", "kind", feature="`entity find`"
         )
         for name in ("find_keys", "query_words")
     },
@@ -96,8 +96,8 @@ OPERATIONS: Final = {
     "read": Operation("inspection.rows:read", "entity"),
     "write": Operation("inspection.rows:write", "entity", changes=True),
     "rewrite": Operation("inspection.rows:rewrite", "entity", changes=True),
-    "page_with_logs": Operation("inspection.pages:page", "kind"),
-    "outdated_with_logs": Operation("inspection.pages:outdated", "kind"),
+    "page_with_logs": Operation("inspection.export_pages:page", "kind"),
+    "outdated_with_logs": Operation("inspection.export_pages:outdated", "kind"),
     "rewrite_entries": Operation(
         "inspection.logs.pages:rewrite_entries", "kind", changes=True
     ),
@@ -115,7 +115,7 @@ OPERATIONS: Final = {
     ),
     **{
         name: Operation(
-            f"inspection.tasks.operations:{name}",
+            f"inspection.tasks.dashboard_groups:{name}",
             "kind",
             changes=name == "repair_group",
             feature="groups of tasks",

@@ -17,7 +17,8 @@ from clusterkit.entities.durable.tasks.statements import TASK_RECORDS
 from clusterkit.errors import BadArguments, ConfigError, DecodeError, NewerState, Stale
 from clusterkit.inspection.exclusion import renew_feeds, start_blocked, wait_for_entity
 from clusterkit.inspection.field_changes import FieldChanges, field_changes
-from clusterkit.store.tasks import WITH_STEPS, make_alarms_due, task_name
+from clusterkit.store.tasks.alarm_rows import make_alarms_due
+from clusterkit.store.tasks.record_rows import WITH_STEPS, task_name
 from clusterkit.text.lines import listed
 from clusterkit.wire.state.row import MAX_ROW
 from clusterkit.wire.state.schema import Mismatch, errors_without_values

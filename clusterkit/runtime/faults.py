@@ -26,7 +26,7 @@ from clusterkit.runtime.crash_barrier import is_crash, leaves
 from clusterkit.text.passwords import safe_head
 from clusterkit.text.tracebacks import MAX_TRACEBACK
 from clusterkit.wire import messages as m
-from clusterkit.wire.turn import Answered, WrongTime
+from clusterkit.wire.durable_call import Answered, WrongTime
 from clusterkit.wire.validation import MAX_DEPTH, holds_undecodable, too_deep
 from clusterkit.wire.values.registration import same_source
 

@@ -12,12 +12,7 @@ from dataclasses import fields
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from clusterkit.config import (
-    DEFAULT_PFACTOR,
-    DEFAULT_WEIGHT,
-    Config,
-    check_knob,
-)
+from clusterkit.config import DEFAULT_PFACTOR, DEFAULT_WEIGHT, Config, check_knob
 from clusterkit.errors import ConfigError
 from clusterkit.frozen import frozen
 from clusterkit.names import (
@@ -29,7 +24,7 @@ from clusterkit.names import (
     check_url,
     is_place,
 )
-from clusterkit.node.commands.spec import Kind
+from clusterkit.node.commands.specs.command import Kind
 from clusterkit.node.options import checked_factors
 from clusterkit.settings.value_type import (
     LOCATION,

@@ -12,7 +12,7 @@ retry recognises that its first attempt has taken effect. A deleted value leaves
 
 A durable entity uses the same rows. Its commit is a save that also changes other tables,
 each by a `CommitStatement`, in the same transaction. Its load is one query that also
-reads other tables, each by a `LoadSubquery` (`snapshots`).
+reads other tables, each by a `LoadSubquery` (`load_query`).
 
 A commit does not know of `indexes`. Each is the database's own index on one expression,
 which gives a row its *position*: bytes that sort as its fields do. So a page of `find` is

@@ -18,8 +18,8 @@ from typing import TYPE_CHECKING, Final
 
 from clusterkit.errors import RemoteFault
 from clusterkit.wire import messages as m
+from clusterkit.wire.durable_call import CALLER_BYTES
 from clusterkit.wire.frame import pack, unpack
-from clusterkit.wire.turn import CALLER_BYTES
 from clusterkit.wire.values.undecodable import UNDECODABLE
 
 if TYPE_CHECKING:

@@ -17,7 +17,7 @@ from clusterkit.store.schema import (
     extra_range,
     may_write,
 )
-from clusterkit.store.tasks import ALARMS
+from clusterkit.store.tasks.alarm_rows import ALARMS
 
 if TYPE_CHECKING:
     from clusterkit.store.engine import Row, Transaction

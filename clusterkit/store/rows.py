@@ -29,7 +29,7 @@ from clusterkit.store.compare_and_set import (
     stamp_for,
 )
 from clusterkit.store.engine import OneStatement
-from clusterkit.store.snapshots import read_snapshots
+from clusterkit.store.load_query import read_snapshots
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -23,7 +23,7 @@ from clusterkit.store.dialect import (
     TASK_TABLES,
 )
 from clusterkit.store.indexes import TableIndex, partial_index
-from clusterkit.store.tasks import (
+from clusterkit.store.tasks.indexes import (
     ACTIVE_INDEX,
     ALARM_INDEX,
     FAILING_INDEX,

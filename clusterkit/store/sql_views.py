@@ -1,10 +1,10 @@
-"""The views `ck_entity` and `ck_entity_log`, and the functions for them and for indexes."""
+"""The view `ck_entity`, the functions for it and for indexes, and the list of all views."""
 
 from __future__ import annotations
 
 from typing import Final
 
-from clusterkit.store.logs.anchors import HAS_ANCHOR
+from clusterkit.store.logs.view import LOG_OBJECTS
 
 # Indexes hold what these two functions have returned, so a change needs new names.
 _JSON: Final = """\
@@ -70,36 +70,6 @@ create view if not exists ck_entity as
         cast(value as text), null) as stored
     from ck_state where value is not null and substr(kind, 1, 1) <> '_')"""
 
-# With a join, the planner reads and sorts a whole log for its last entries.
-# Readers of this view may have no rights on `ck_state`, so it goes by the anchor alone.
-_ENTRIES: Final = f"""\
-select kind, key, name as log, number, at, data from ck_log_entry entry
-  where (select 1 from ck_log where kind = entry.kind and key = entry.key
-    and name = entry.name and generation = entry.generation
-    and entry.number between first and last and {HAS_ANCHOR}) is not null"""  # noqa: S608
-
-_LOG_ROWS: Final = f"""\
-create function ck_log_values() returns table
-  (kind text, key text, log text, number bigint, at bigint, data bytea) language sql stable as $$
-  {_ENTRIES} $$"""
-
-_POSTGRES_LOG_VIEW: Final = """\
-create view ck_entity_log as
-  select kind collate "C", key collate "C", log collate "C", number,
-    timestamptz 'epoch' + at * interval '1 microsecond' as at,
-    case when stored ->> 'version' ~ '^[0-9]+$' then (stored ->> 'version')::numeric end
-      as version, stored -> 'state' as value
-  from ck_log_values(), ck_json(data) stored"""
-
-_SQLITE_LOG_VIEW: Final = f"""\
-create view if not exists ck_entity_log as
-  select kind, key, log, number,
-    strftime('%Y-%m-%d %H:%M:%f', at / 1e6, 'unixepoch') as at,
-    json_extract(stored, '$.version') as version,
-    iif(stored is null, null, json_quote(json_extract(stored, '$.state'))) as value
-  from (select *, iif(json_valid(cast(data as text)), cast(data as text), null) as stored
-    from ({_ENTRIES}))"""  # noqa: S608
-
 _OBJECTS: Final = {
     "sqlite": {"entity": _SQLITE_VIEW},
     "postgresql": {
@@ -109,16 +79,6 @@ _OBJECTS: Final = {
         "entity": _POSTGRES_VIEW,
     },
 }
-_LOG_OBJECTS: Final = {
-    "sqlite": {"entity_log": _SQLITE_LOG_VIEW},
-    "postgresql": {"log_values": _LOG_ROWS, "entity_log": _POSTGRES_LOG_VIEW},
-}
-
-LOG_REPLACEMENT: Final = {
-    "sqlite": ("drop view ck_entity_log", _SQLITE_LOG_VIEW),
-    "postgresql": (_LOG_ROWS.replace("create", "create or replace", 1),),
-}
-"""Replaces an older `ck_entity_log`. Grants and the views that read it stay."""
 
 FOUND: Final = """
 select nspname, has_schema_privilege(home.oid, 'create') and (select count(*) = 2
@@ -142,7 +102,7 @@ end $add$"""
 
 def objects(engine: str, *, with_logs: bool) -> dict[str, str]:
     """Return the templates of the views and functions, by the names of what they create."""
-    return _OBJECTS[engine] | (_LOG_OBJECTS[engine] if with_logs else {})
+    return _OBJECTS[engine] | (LOG_OBJECTS[engine] if with_logs else {})
 
 
 def statements(engine: str, *, with_logs: bool) -> list[str]:

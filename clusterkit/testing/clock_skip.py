@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final, cast as typed
 
 import trio
 
-from clusterkit.entities.durable.tasks.steps.waits import SETTLED
+from clusterkit.entities.durable.tasks.waits.step_waits import SETTLED
 from clusterkit.entities.passivation import update_usage
 
 if TYPE_CHECKING:

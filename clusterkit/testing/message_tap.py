@@ -23,8 +23,8 @@ from clusterkit.runtime.faults import describe, from_fault
 from clusterkit.runtime.send.streams import ClientEnd
 from clusterkit.testing.recording import Kind, Moment, Recording, shown, shown_call
 from clusterkit.wire import messages as m
+from clusterkit.wire.durable_call import TURN, Answered, unwrap
 from clusterkit.wire.frame import MAX_FRAME, array_header
-from clusterkit.wire.turn import TURN, Answered, unwrap
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence

@@ -19,7 +19,8 @@ from clusterkit.names import Duration, to_seconds
 from clusterkit.store.dialect import Dialect
 from clusterkit.store.engine import READS, Attempt, Unavailable
 from clusterkit.store.sqlite import run_work
-from clusterkit.store.tasks import FAILING, STUCK, parse_id, parse_step, task_name
+from clusterkit.store.tasks.record_rows import task_name
+from clusterkit.store.tasks.step_rows import FAILING, STUCK, parse_id, parse_step
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

@@ -22,7 +22,7 @@ from clusterkit.cli.errors import UsageError
 from clusterkit.cli.parsing.values import read
 from clusterkit.errors import BadArguments, NodeDown
 from clusterkit.node.commands.arguments import typed_arguments
-from clusterkit.node.commands.spec import Kind
+from clusterkit.node.commands.specs.command import Kind
 
 T = TypeVar("T")
 

@@ -27,7 +27,7 @@ from clusterkit.clock import SECOND
 from clusterkit.entities.durable.posts.post import SET_ASIDE, Content
 from clusterkit.entities.retry_pause import LONGEST_PAUSE
 from clusterkit.errors import CallTimeout, Rejected
-from clusterkit.inspection import pages
+from clusterkit.inspection import export_pages
 from tests.cli.conftest import Terminal
 from tests.hostile_text import HOSTILE, assert_is_only_text
 from tests.marks import some_long
@@ -135,7 +135,7 @@ def config():
 
 @pytest.fixture
 async def foo(start_node, url, guard, config, monkeypatch):
-    monkeypatch.setattr(pages, "PAGE", 2)
+    monkeypatch.setattr(export_pages, "PAGE", 2)
     monkeypatch.setattr(import_, "BATCH", 2)
     monkeypatch.setattr(check, "_checked", set())
     async with start_node(

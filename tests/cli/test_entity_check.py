@@ -10,7 +10,7 @@ from clusterkit import Config, DurableEntity, Log, aio, call, task
 from clusterkit.cli.entity import check as command
 from clusterkit.entities.durable import logs
 from clusterkit.errors import EncodeError
-from clusterkit.inspection import pages
+from clusterkit.inspection import export_pages
 from clusterkit.wire.state import entry
 from tests.cli import test_tasks
 from tests.cli.test_tasks import both, eventually
@@ -101,7 +101,7 @@ def failed_steps(ran):
 
 @both
 async def test_results_are_read_by_their_functions(foo, check, monkeypatch):
-    monkeypatch.setattr(pages, "PAGE", 4)
+    monkeypatch.setattr(export_pages, "PAGE", 4)
     await begin(foo, "a", "b")
     same = await check()
     assert (same.data["steps"], same.data["unchecked"]) == (12, 2)
@@ -130,7 +130,7 @@ async def test_a_lambda_is_read_by_the_types_of_the_state(foo, check):
 
 async def test_a_host_without_pages_of_steps(foo, check, monkeypatch):
     await begin(foo, "a")
-    monkeypatch.delitem(pages.TABLES, "steps")
+    monkeypatch.delitem(export_pages.TABLES, "steps")
     ran = await check()
     assert ran.data["unchecked"] == 1
     assert "did not check the steps of work" in ran.err

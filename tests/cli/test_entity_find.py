@@ -15,7 +15,7 @@ from clusterkit.actors.durable import indexes_of
 from clusterkit.cli.entity.stored_names import stored_names
 from clusterkit.cli.prompt.completion import Snapshot, offers
 from clusterkit.errors import ConfigError
-from clusterkit.inspection import key_search
+from clusterkit.inspection import operator_search
 from clusterkit.inspection.operations import OPERATIONS
 from clusterkit.inspection.query_text import conditions_in, value_of
 from tests.integration.nodes import PATIENT
@@ -128,7 +128,7 @@ async def put(node, key, **values):
 @pytest.fixture
 async def foo(start_node, sqlite_url, guard, config, monkeypatch):
     monkeypatch.setattr("clusterkit.entities.durable.indexes.PATIENCE", 60)
-    monkeypatch.setattr(key_search, "LEAST_ROWS", 1)
+    monkeypatch.setattr(operator_search, "LEAST_ROWS", 1)
     options = {"store": sqlite_url, "middleware": [guard], "config": config}
     async with start_node("foo", entities=[Parcel, Diary], **options) as node:
         for key in "abcd":

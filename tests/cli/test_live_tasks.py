@@ -15,7 +15,8 @@ from clusterkit.inspection.operations import OPERATIONS
 from clusterkit.inspection.sender import EarlierRelease, ask
 from clusterkit.inspection.tasks import listing as task_list
 from clusterkit.metrics import Metrics
-from clusterkit.store.tasks import LAST_FAILURES, Parent
+from clusterkit.store.tasks.record_rows import Parent
+from clusterkit.store.tasks.step_rows import LAST_FAILURES
 from clusterkit.text.tasks import (
     FAILING_STATES,
     OPEN_STATES,

@@ -9,7 +9,7 @@ import pytest
 from clusterkit import Config, DurableEntity, GenServer, call, events, task, web
 from clusterkit.cli.parsing.command_table import GROUPS
 from clusterkit.errors import ClusterError, Rejected
-from clusterkit.node.commands.table import COMMANDS
+from clusterkit.node.commands.specs.table import COMMANDS
 from clusterkit.node.overview.event_log import QUOTES_ERROR
 from tests.cli.test_tasks import eventually
 from tests.web.dashboard.clusters import OPERATOR, SECRET

@@ -14,9 +14,10 @@ from clusterkit.entities.durable.tasks.steps import outcomes as step_outcomes
 from clusterkit.errors import ConfigError, Rejected
 from clusterkit.inspection.tasks import listing as task_list
 from clusterkit.node.commands import tasks as command
-from clusterkit.store import tasks as step_rows
 from clusterkit.store.index_build import build
-from clusterkit.store.tasks import Step, step_id
+from clusterkit.store.tasks import step_rows
+from clusterkit.store.tasks.indexes import FAILING_INDEX
+from clusterkit.store.tasks.step_rows import Step, step_id
 from tests.hostile_text import HOSTILE, assert_is_only_text
 from tests.inspection.repairs import request
 from tests.integration.nodes import PATIENT
@@ -319,7 +320,7 @@ async def test_pages_of_failing_tasks_are_the_same_with_their_index(foo):
         assert await pages(failing(None, None)) == expected
         assert await pages(failing("x", "a")) == expected[:3]
         assert await pages(failing("x", "a", 12)) == [("a", 12)]
-        await build(step_rows.FAILING_INDEX, database)
+        await build(FAILING_INDEX, database)
 
 
 @pytest.mark.long

@@ -44,7 +44,7 @@ TIGHT = {
     "answers.idempotency_keys.MAX_KNOWN": 2,
     "committer.BATCH": 2,
     "output_gate.MAX_TURNS": 3,
-    "tables.PRUNE_INTERVAL": 2.0,
+    "answers.expiry.PRUNE_INTERVAL": 2.0,
 }
 """Limits that a small bank reaches only if they are lowered."""
 

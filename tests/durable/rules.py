@@ -24,8 +24,8 @@ from clusterkit.client.partition import Choice
 from clusterkit.entities.contention import Contention
 from clusterkit.entities.durable import (
     activation,
+    dispatch,
     host,
-    outcome,
     reminders,
     tables,
 )
@@ -209,7 +209,7 @@ def write_retries_again(patch):
 
 
 def encode_answers_when_they_leave(patch):
-    values, keep_answer, release = {}, outcome.keep_answer, OutputGate.release
+    values, keep_answer, release = {}, dispatch.keep_answer, OutputGate.release
 
     def remember(turn, value):
         keep_answer(turn, values.setdefault(turn, value))
@@ -221,8 +221,8 @@ def encode_answers_when_they_leave(patch):
             )
         release(gate, turn)
 
-    patch.setattr(outcome, "renew_state", lambda _: None)
-    patch.setattr(outcome, "keep_answer", remember)
+    patch.setattr(dispatch, "renew_state", lambda _: None)
+    patch.setattr(dispatch, "keep_answer", remember)
     patch.setattr(OutputGate, "release", encode)
 
 
@@ -231,7 +231,7 @@ def read_reminders_at_once(patch):
 
 
 def keep_undone_changes(patch):
-    patch.setattr(outcome, "renew_state", lambda _: None)
+    patch.setattr(dispatch, "renew_state", lambda _: None)
     patch.setattr(State, "undo", lambda _: None)
 
 
@@ -560,7 +560,7 @@ RULES = {
         options={"lengths": (0, 50), "fates": ("crashes",), "seconds": 3, "works": 6},
     ),
     "a rejection from a task group is no crash": WorkRule(
-        replaces(outcome, "ungrouped", lambda error: error),
+        replaces(dispatch, "ungrouped", lambda error: error),
         "answers",
         mix="call",
         options=QUICK,

@@ -26,7 +26,7 @@ from math import inf
 from typing import NamedTuple
 
 from clusterkit.actors.tasks.methods import ATTEMPTS
-from clusterkit.store.tasks import DONE, TIMED_OUT, Step
+from clusterkit.store.tasks.step_rows import DONE, TIMED_OUT, Step
 
 from .audit import Violation
 from .workshop_audit import ORDERLY, RECOVERY, REPEATS

@@ -22,19 +22,16 @@ from clusterkit.entities.durable.tasks.concurrency.cancelled_steps import Cancel
 from clusterkit.entities.durable.tasks.concurrency.step_order import StepOrder
 from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
 from clusterkit.entities.durable.tasks.recovery.takeover import Takeover
-from clusterkit.entities.durable.tasks.steps import (
-    commits as step_commits,
-    step_try,
-    waits as step_waits,
-)
+from clusterkit.entities.durable.tasks.steps import commits as step_commits, step_try
 from clusterkit.entities.durable.tasks.steps.runner import StepRunner
 from clusterkit.entities.durable.tasks.steps.stored_steps import StoredSteps
+from clusterkit.entities.durable.tasks.waits import step_waits
 from clusterkit.entities.durable.tasks.waits.alarms import AlarmScheduler
 from clusterkit.entities.durable.tasks.waits.parking import Parking, tasks_of
 from clusterkit.entities.durable.tasks.waits.volatile_state import VolatileState
 from clusterkit.entities.reminders.clock_watch import ClockWatch
 from clusterkit.store.clock_guard import ClockGuard
-from clusterkit.store.tasks import DONE, parse_step
+from clusterkit.store.tasks.step_rows import DONE, parse_step
 
 from . import saga_world
 from .rules import Rule, around, replaces, returns, returns_later

@@ -20,7 +20,7 @@ import trio
 from clusterkit.errors import ClusterError
 from clusterkit.inspection.tasks.listing import TaskFilter, select
 from clusterkit.store.engine import READS
-from clusterkit.store.tasks import parse_id, parse_step
+from clusterkit.store.tasks.step_rows import parse_id, parse_step
 from clusterkit.testing import simulate
 
 from .checkouts import BUGS, Ledger, Saga, order_class

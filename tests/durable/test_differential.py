@@ -5,7 +5,7 @@ For more programs: `CLUSTERKIT_TEST_LONG=1 bin/test tests/durable/test_different
 
 import pytest
 
-from clusterkit.entities.durable import creation, deletion, outcome
+from clusterkit.entities.durable import creation, deletion, dispatch
 from clusterkit.entities.durable.logs import Logs
 from clusterkit.entities.durable.tasks.steps.stored_steps import StoredSteps
 from clusterkit.testing import ClusterSimulation
@@ -30,7 +30,7 @@ def forget_the_watchers(activation, *_):
 
 FAULTS = {
     "a read revives a deleted key": (
-        ("clusterkit.store.snapshots.DELETED", 1 << 63),
+        ("clusterkit.store.load_query.DELETED", 1 << 63),
         r"the store differs.*\n\['states'\]",
     ),
     "a watcher creates a row": (
@@ -42,7 +42,7 @@ FAULTS = {
         "the watcher of",
     ),
     "a state is shared between keys": (
-        (outcome, "refuse_shared", lambda _: None),
+        (dispatch, "refuse_shared", lambda _: None),
         "is None, not 'RemoteFault'",
     ),
     "a key with only a log has no state": (
@@ -88,7 +88,7 @@ def test_the_programs_reveal_a_fault(fault, monkeypatch):
 
 @pytest.mark.long
 def test_a_simulator_that_copies_each_state_differs(sqlite_url, monkeypatch):
-    monkeypatch.setattr(outcome, "has_alias", lambda _: True)
+    monkeypatch.setattr(dispatch, "has_alias", lambda _: True)
     steps = [("assign_leaf", ("id", "ann"), 0)]
     with pytest.raises(Difference, match="the real node differs from the simulator"):
         compare(steps, in_simulator(steps), on_sqlite(steps, sqlite_url))

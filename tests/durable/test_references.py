@@ -17,7 +17,7 @@ from clusterkit.errors import (
 )
 from clusterkit.runtime.faults import from_fault
 from clusterkit.testing import simulated
-from clusterkit.wire.turn import CallHeader, may_be_post_or_repeat, unwrap
+from clusterkit.wire.durable_call import CallHeader, may_be_post_or_repeat, unwrap
 
 from .tills import STORE, Money, PlainTill, Seen, Till, cluster, script
 

@@ -8,7 +8,7 @@ import trio
 
 from clusterkit import DurableEntity, Entity, Middleware, Rejected, call, cast
 from clusterkit.wire import messages as m
-from clusterkit.wire.turn import TURN, unwrap
+from clusterkit.wire.durable_call import TURN, unwrap
 
 STORE = "tills.db"
 

@@ -6,7 +6,7 @@ import trio
 
 from clusterkit import DurableEntity, call
 from clusterkit.errors import ClusterError, Rejected
-from clusterkit.wire.turn import TURN, Answered, CallHeader
+from clusterkit.wire.durable_call import TURN, Answered, CallHeader
 
 STORE = "app.db"
 HOUR = 3600

@@ -24,9 +24,9 @@ from clusterkit import (
 )
 from clusterkit.actors.display.values import FORBIDDEN
 from clusterkit.errors import NoSuchActor, RemoteFault
-from clusterkit.inspection.report import STORE_WAIT, TURN_WAIT
 from clusterkit.inspection.requester import Requester
 from clusterkit.inspection.sender import ask
+from clusterkit.inspection.show import STORE_WAIT, TURN_WAIT
 from clusterkit.testing import simulated
 from clusterkit.text.passwords import HIDDEN
 from tests.waiting import until

@@ -20,9 +20,9 @@ from clusterkit.entities.durable.tasks.steps import outcomes as step_outcomes
 from clusterkit.errors import BadArguments, CallError, ClusterError, ConfigError
 from clusterkit.inspection.sender import EarlierRelease
 from clusterkit.inspection.tasks import (
+    dashboard_groups as group_operations,
     groups as task_groups,
     listing as task_list,
-    operations as group_operations,
 )
 from clusterkit.node.commands.tasks import TasksCommand
 from clusterkit.testing import simulated

@@ -2,7 +2,7 @@
 
 import trio
 
-from clusterkit.cli.output.store_lists import _waiters
+from clusterkit.cli.output.locks import _waiters
 from clusterkit.node.commands.locks import run_locks
 from clusterkit.testing import simulated
 

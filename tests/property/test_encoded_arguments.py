@@ -3,9 +3,9 @@
 from hypothesis import given, strategies as st
 
 from clusterkit.wire.codec import Codec
+from clusterkit.wire.durable_call import TURN
 from clusterkit.wire.frame import array_header
 from clusterkit.wire.messages import CALL, CAST
-from clusterkit.wire.turn import TURN
 from clusterkit.wire.values.encoded import EncodedArguments
 
 numbers = st.integers(0, 2**63)

@@ -10,8 +10,8 @@ import trio
 
 from clusterkit import DurableEntity, Entity, Log, call, feed, task
 from clusterkit.actors.turn import current_turn
-from clusterkit.entities.durable.absence import UNTRIED
 from clusterkit.entities.durable.answers.expiry import prune
+from clusterkit.entities.durable.missing_key import UNTRIED
 from clusterkit.entities.durable.once_ids import confirm_turn
 from clusterkit.entities.durable.posts import reads, scan
 from clusterkit.entities.durable.posts.interrupted import INTERRUPTED
@@ -21,7 +21,7 @@ from clusterkit.entities.reminders import clock_watch
 from clusterkit.entities.reminders.sql import ahead
 from clusterkit.entities.saving import revalidation
 from clusterkit.errors import Rejected, Stale
-from clusterkit.inspection import pages
+from clusterkit.inspection import export_pages
 from clusterkit.inspection.sender import ask
 from clusterkit.locks import queue_sql
 from clusterkit.locks.owner import Owner
@@ -30,10 +30,11 @@ from clusterkit.metrics import Metrics
 from clusterkit.node.overview.overview import overview_of
 from clusterkit.store.compare_and_set import Save, find_saved
 from clusterkit.store.limits.rows import Numbers
+from clusterkit.store.load_query import read_subquery
 from clusterkit.store.pages import read_kinds
-from clusterkit.store.snapshots import read_subquery
 from clusterkit.store.sweep import sweep
-from clusterkit.store.tasks import ALARM_INDEX, make_alarms_due
+from clusterkit.store.tasks.alarm_rows import make_alarms_due
+from clusterkit.store.tasks.indexes import ALARM_INDEX
 from clusterkit.web.dashboard.choices import Choices
 from clusterkit.web.dashboard.kind_page import details_of
 from clusterkit.web.health import why_not_ready
@@ -464,7 +465,7 @@ async def _operators(node, command, folder):
     assert (await entity("check", "parcel", f"{__name__}:Parcel"))["steps"]
     for kind in ("order", "gone"):  # with many answers, and with many steps
         start = {"kind": kind, "key": "", "id": "s"}
-        read = partial(pages._read, pages.TABLES["steps"], start, 100_000)
+        read = partial(export_pages._read, export_pages.TABLES["steps"], start, 100_000)
         await node.store.database().read_in_background(read)
     await entity("delete", "order/o1", "--yes")
     await entity("delete", "cart/planner", "--yes")

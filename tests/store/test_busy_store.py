@@ -13,8 +13,8 @@ from clusterkit.entities.durable.tasks.statements import TASK_RECORDS
 from clusterkit.errors import StoreDown
 from clusterkit.store import batch
 from clusterkit.store.engine import Attempt
+from clusterkit.store.load_query import read_snapshots
 from clusterkit.store.pool import Pool
-from clusterkit.store.snapshots import read_snapshots
 from clusterkit.testing import simulated
 from tests.store.nodes import node_with, together
 from tests.waiting import until

@@ -20,7 +20,7 @@ from sqlalchemy.ext.asyncio import async_sessionmaker
 from clusterkit import aio, call, task
 from clusterkit.entities.durable.tasks import repairs
 from clusterkit.errors import ConfigError
-from clusterkit.store.tasks import parse_step
+from clusterkit.store.tasks.step_rows import parse_step
 from clusterkit.testing import simulate
 from tests.durable.saga_world import insist
 from tests.durable.world import CLIENTS, FAULTS, World, play_seeds

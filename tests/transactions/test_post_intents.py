@@ -11,7 +11,8 @@ from trio.to_thread import run_sync
 
 from clusterkit import DurableEntity, aio, call
 from clusterkit.entities.durable.posts.delivery import UNFINISHED
-from clusterkit.entities.durable.posts.post import MAX_TRIES, SET_ASIDE
+from clusterkit.entities.durable.posts.post import SET_ASIDE
+from clusterkit.entities.durable.posts.retries import MAX_TRIES
 from clusterkit.store.dialect import Dialect
 from clusterkit.store.schema import script
 from tests.store.nodes import node_with

@@ -17,7 +17,7 @@ from clusterkit.cli.output.printer import OK, result_line
 from clusterkit.cli.parsing.command_table import COMMANDS
 from clusterkit.cli.parsing.parser import look_up, look_up_action
 from clusterkit.errors import ClusterError, NotInRing
-from clusterkit.node.commands.spec import Kind, View
+from clusterkit.node.commands.specs.command import Kind, View
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from clusterkit.cli.client import Client, Destination
     from clusterkit.cli.output.printer import Output
     from clusterkit.cli.parsing.parser import Request
-    from clusterkit.node.commands.spec import Command
+    from clusterkit.node.commands.specs.command import Command
 
 
 async def perform_once(request: Request, to: Destination, output: Output) -> int:

@@ -10,12 +10,12 @@ from typing import TYPE_CHECKING, Any
 from clusterkit.cli.errors import Incomplete
 from clusterkit.cli.output.printer import Failure
 from clusterkit.errors import ClusterError
-from clusterkit.node.commands.spec import View
+from clusterkit.node.commands.specs.command import View
 
 if TYPE_CHECKING:
     from clusterkit.cli.output.printer import Output
     from clusterkit.cli.tasks.listing import Ask
-    from clusterkit.node.commands.spec import Command
+    from clusterkit.node.commands.specs.command import Command
 
 
 async def ask_until_done(

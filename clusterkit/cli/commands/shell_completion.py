@@ -17,7 +17,7 @@ from clusterkit.cli.parsing.command_table import (
     CONNECTION_OPTIONS,
     OUTPUT_OPTIONS,
 )
-from clusterkit.node.commands.spec import Kind, Option, Where
+from clusterkit.node.commands.specs.command import Kind, Option, Where
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -19,7 +19,8 @@ from clusterkit.cli.run.factories import Factories
 from clusterkit.entities.durable.posts.post import event_of
 from clusterkit.errors import BadArguments, ClusterError, ConfigError, NoSuchActor
 from clusterkit.runtime.faults import describe, text_of
-from clusterkit.store.tasks import parse_id, task_name
+from clusterkit.store.tasks.record_rows import task_name
+from clusterkit.store.tasks.step_rows import parse_id
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

@@ -20,7 +20,7 @@ from clusterkit.cli.entity.spool import Spool
 from clusterkit.cli.errors import UsageError
 from clusterkit.errors import ClusterError, ConfigError, MessageTooLarge
 from clusterkit.inspection.rows import EXISTS
-from clusterkit.node.commands.entity_row import BATCH
+from clusterkit.node.commands.specs.entity import BATCH
 from clusterkit.text.json_lines import ObjectReader, TooLong
 
 if TYPE_CHECKING:

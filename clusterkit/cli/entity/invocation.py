@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from clusterkit.cli.output.printer import result_line
 from clusterkit.frozen import frozen
-from clusterkit.node.commands.entity_row import ENTITY
+from clusterkit.node.commands.specs.entity import ENTITY
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

@@ -27,16 +27,14 @@ from clusterkit.entities.durable.tasks.steps.outcomes import codec_in
 from clusterkit.entities.durable.tasks.task_record import TaskRecord
 from clusterkit.errors import DecodeError, NoSuchHandler
 from clusterkit.store.store import Store
-from clusterkit.store.tasks import (
-    DONE,
+from clusterkit.store.tasks.record_rows import (
     PARKED,
-    REJECTED,
     WITH_STEPS,
     Parent,
     is_child,
-    parse_step,
     task_name,
 )
+from clusterkit.store.tasks.step_rows import DONE, REJECTED, parse_step
 from clusterkit.wire.codec import Codec
 from clusterkit.wire.state.result import result_codec
 

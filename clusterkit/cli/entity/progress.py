@@ -6,7 +6,7 @@ from collections import Counter
 from typing import TYPE_CHECKING, Any, Final, Self
 
 from clusterkit.cli.errors import Incomplete
-from clusterkit.cli.output.status_line import StatusLine
+from clusterkit.cli.output.progress_line import ProgressLine
 from clusterkit.errors import ClusterError
 
 if TYPE_CHECKING:
@@ -16,7 +16,7 @@ MOST_NAMED: Final = 100
 """Failures that an action names. It counts the others."""
 
 
-class Progress(StatusLine):
+class Progress(ProgressLine):
     """Counts outcomes by name, and shows them in one line if stderr is a terminal.
 
     If its block ends by an error or Ctrl-C, it notes how far the action has come.

@@ -15,7 +15,7 @@ from clusterkit.text.escapes import escaped
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from clusterkit.node.commands.spec import Command
+    from clusterkit.node.commands.specs.command import Command
 
 _POLL: Final = 0.05
 _ANSWERS: Final = {"y": True, "yes": True, "n": False, "no": False}

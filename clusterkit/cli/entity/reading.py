@@ -9,7 +9,7 @@ from clusterkit.cli.entity.row_lines import ROUNDED, has_big_integer
 from clusterkit.cli.output.printer import result_line
 from clusterkit.cli.output.tables import NOTHING, Style, table
 from clusterkit.errors import ClusterError
-from clusterkit.node.commands.entity_row import ACTIONS
+from clusterkit.node.commands.specs.entity import ACTIONS
 from clusterkit.text.escapes import escaped
 from clusterkit.wire.state.json_text import plain_of
 

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from clusterkit.cli.entity.pages import EntryPages, Pages
 from clusterkit.cli.entity.progress import Progress
-from clusterkit.node.commands.entity_row import BATCH
+from clusterkit.node.commands.specs.entity import BATCH
 
 if TYPE_CHECKING:
     from clusterkit.cli.entity.invocation import Invocation

@@ -15,7 +15,7 @@ from clusterkit.cli.live.trace import trace
 from clusterkit.cli.output.printer import OK, Failure
 from clusterkit.cli.prompt.persistent_connection import PersistentConnection
 from clusterkit.errors import ClusterError
-from clusterkit.node.commands.spec import View
+from clusterkit.node.commands.specs.command import View
 from clusterkit.node.exception_groups import collapsed_groups
 
 if TYPE_CHECKING:

@@ -6,7 +6,7 @@ import json
 from textwrap import indent
 from typing import TYPE_CHECKING, Any, Final
 
-from clusterkit.cli.output.store_lists import post_parts
+from clusterkit.cli.output.posts import post_parts
 from clusterkit.cli.output.tables import Style, span_cell, table, time_cell
 from clusterkit.cli.output.tasks import (
     step_error,

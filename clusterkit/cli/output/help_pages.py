@@ -16,7 +16,7 @@ from clusterkit.cli.parsing.parser import PROGRAM, usage
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
-    from clusterkit.node.commands.spec import Command, Option
+    from clusterkit.node.commands.specs.command import Command, Option
 
 STATUSES: Final = {
     0: "success",

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
 
-from clusterkit.cli.output.store_lists import page_text, refusals
+from clusterkit.cli.output.paging import page_text, refusals
 from clusterkit.cli.output.tables import NOTHING, Style, table
 from clusterkit.text.units import age
 

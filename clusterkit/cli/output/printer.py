@@ -20,7 +20,7 @@ from clusterkit.cli.output.tables import Style
 from clusterkit.cli.parsing.parser import PROGRAM
 from clusterkit.errors import ClusterError, ConfigError, Rejected
 from clusterkit.frozen import frozen
-from clusterkit.node.commands.spec import View
+from clusterkit.node.commands.specs.command import View
 from clusterkit.text.escapes import continued, escaped
 from clusterkit.text.passwords import without_passwords
 
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from clusterkit.cli.parsing.parser import Request
-    from clusterkit.node.commands.spec import Command
+    from clusterkit.node.commands.specs.command import Command
 
 OK: Final = 0
 REFUSED: Final = 1

@@ -13,19 +13,17 @@ from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.cli.output.actor_report import actor_report, with_values_as_text
 from clusterkit.cli.output.bench_picture import bench_picture
+from clusterkit.cli.output.jobs import job_list
 from clusterkit.cli.output.limits import limit_list
+from clusterkit.cli.output.locks import lock_list
+from clusterkit.cli.output.posts import post_list
+from clusterkit.cli.output.reminders import reminder_list
 from clusterkit.cli.output.ring_picture import BAR, WIDTH, bar, draw, marks
-from clusterkit.cli.output.store_lists import (
-    job_list,
-    lock_list,
-    post_list,
-    reminder_list,
-)
 from clusterkit.cli.output.tables import NOTHING, Style, fits, table
 from clusterkit.cli.output.tasks import tasks_text
 from clusterkit.frozen import frozen
 from clusterkit.names import NodeInfo
-from clusterkit.node.commands.spec import View
+from clusterkit.node.commands.specs.command import View
 from clusterkit.text.escapes import escaped
 from clusterkit.text.units import long_age
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from typing import TYPE_CHECKING, Any, Final
 
-from clusterkit.cli.output.store_lists import DONE, page_text, refusals
+from clusterkit.cli.output.paging import DONE, page_text, refusals
 from clusterkit.cli.output.tables import NOTHING, Style, table, time_cell
 from clusterkit.inspection.tasks.groups import ACTIVE, ENDED, FAILING, list_of
 from clusterkit.text.tasks import current_step

@@ -1,6 +1,6 @@
 """The table of all commands of `cluster-cli`, and the options that they share.
 
-The commands that a node carries out are in `node.commands.table`; those that need no
+The commands that a node carries out are in `node.commands.specs.table`; those that need no
 node (`help`, `run`, `cookie`, …) are here. Parsing, help, completion and the reference
 page all follow from the table.
 """
@@ -12,8 +12,8 @@ from dataclasses import replace
 from functools import cache
 from typing import TYPE_CHECKING, Final
 
-from clusterkit.node.commands import table as node_commands
-from clusterkit.node.commands.spec import (
+from clusterkit.node.commands.specs import table as node_commands
+from clusterkit.node.commands.specs.command import (
     Action,
     Argument,
     Command,

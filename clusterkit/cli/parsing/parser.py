@@ -25,8 +25,7 @@ from clusterkit.cli.parsing.values import read
 from clusterkit.errors import ConfigError
 from clusterkit.frozen import frozen
 from clusterkit.names import NodeInfo, check_name, entity_name, is_place
-from clusterkit.node.commands.entity_row import ACTIONS, ENTITY
-from clusterkit.node.commands.spec import (
+from clusterkit.node.commands.specs.command import (
     Argument,
     Command,
     Kind,
@@ -34,6 +33,7 @@ from clusterkit.node.commands.spec import (
     View,
     Where,
 )
+from clusterkit.node.commands.specs.entity import ACTIONS, ENTITY
 from clusterkit.text.spelling import did_you_mean
 
 if TYPE_CHECKING:

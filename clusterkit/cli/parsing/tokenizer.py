@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 from clusterkit.cli.errors import UsageError
 from clusterkit.cli.parsing.command_table import COMMANDS
-from clusterkit.node.commands.spec import Kind
+from clusterkit.node.commands.specs.command import Kind
 from clusterkit.text.syntax_hints import STRAIGHT, TYPOGRAPHIC, json_mistake
 
 if TYPE_CHECKING:

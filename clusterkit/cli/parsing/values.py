@@ -18,7 +18,7 @@ from clusterkit.names import (
     check_port,
     split_target,
 )
-from clusterkit.node.commands.spec import Kind
+from clusterkit.node.commands.specs.command import Kind
 from clusterkit.text.quotes import trimmed
 from clusterkit.text.syntax_hints import json_mistake
 

@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Any, Final
 from clusterkit.cli.parsing.command_table import COMMANDS, OUTPUT_OPTIONS, TIME_OPTIONS
 from clusterkit.cluster.reserved_names import COMMAND
 from clusterkit.frozen import frozen
-from clusterkit.node.commands.entity_row import ACTIONS
-from clusterkit.node.commands.spec import Argument, Command, Kind, View
+from clusterkit.node.commands.specs.command import Argument, Command, Kind, View
+from clusterkit.node.commands.specs.entity import ACTIONS
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping, Sequence

@@ -10,7 +10,7 @@ from clusterkit.cli.output.printer import OK, Output
 from clusterkit.cli.parsing.parser import parse_line
 from clusterkit.cli.parsing.tokenizer import split
 from clusterkit.errors import ClusterError
-from clusterkit.node.commands.spec import Where
+from clusterkit.node.commands.specs.command import Where
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -13,7 +13,7 @@ import trio
 
 from clusterkit.cli.entity import question
 from clusterkit.cli.output.printer import Failure
-from clusterkit.cli.output.status_line import StatusLine
+from clusterkit.cli.output.progress_line import ProgressLine
 from clusterkit.cli.tasks.listing import Listing
 from clusterkit.errors import ClusterError, ConfigError, Rejected
 from clusterkit.inspection.tasks import groups as lists
@@ -106,7 +106,7 @@ class BulkChange:
                 f"no task is in {group} now; `tasks groups` lists the groups"
             )
         try:
-            with closing(StatusLine()) as line:
+            with closing(ProgressLine()) as line:
                 await self._change_all(line)
         except ClusterError as error:
             cause = Failure.of(error).message
@@ -133,7 +133,7 @@ class BulkChange:
             self._kind = task["kind"]
             self._left.append((task["key"], task["id"]))
 
-    async def _change_all(self, line: StatusLine) -> None:
+    async def _change_all(self, line: ProgressLine) -> None:
         """The tasks of an entity that does not answer go to the end of the queue."""
         values, left, total = self._values, self._left, len(self._left)
         # Release 0.3.0 would ignore `tasks`, but it refuses a change without `of`.

@@ -6,7 +6,7 @@ from contextlib import closing
 from math import inf
 from typing import TYPE_CHECKING, Any
 
-from clusterkit.cli.output.status_line import StatusLine
+from clusterkit.cli.output.progress_line import ProgressLine
 from clusterkit.inspection.sender import EarlierRelease
 from clusterkit.inspection.tasks import groups as lists
 from clusterkit.node.commands.paging import cursor, limit_in
@@ -96,7 +96,7 @@ class Listing:
             request["active" if source == lists.ACTIVE else "failed"] = True
         if is_ended:
             request.setdefault("after", cursor("", "", f"{lists.ENDED}0"))
-        with closing(StatusLine()) as line:
+        with closing(ProgressLine()) as line:
             while count < most:
                 page = await self._ask(request)
                 require_upgraded(page, "no groups of tasks")

@@ -17,10 +17,10 @@ instance ends.
 `complete`.
 
 1. `activation` begins a `Turn`, and puts it into a context variable (`actors.turn`).
-2. `outcome` runs middleware and the handler. A call that has run before gets its stored
+2. `dispatch` runs middleware and the handler. A call that has run before gets its stored
    answer instead (`answers`).
-3. If the handler returns, `outcome` encodes the answer and the state. If it raises,
-   `outcome` restores the state, and the error becomes the answer.
+3. If the handler returns, `dispatch` encodes the answer and the state. If it raises,
+   `dispatch` restores the state, and the error becomes the answer.
 4. The turn waits at the entity's *output gate* (`OutputGate`), which holds back its
    answer. The entity takes its next message meanwhile, unless the gate is full.
 

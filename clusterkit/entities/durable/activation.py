@@ -25,7 +25,13 @@ from clusterkit.actors.runner import call_method, run_method
 from clusterkit.actors.server import Caller, GenServer
 from clusterkit.actors.turn import WAKE, current_turn
 from clusterkit.entities.activation import Activation
-from clusterkit.entities.durable import absence, creation, intents, outcome, reminders
+from clusterkit.entities.durable import (
+    creation,
+    dispatch,
+    intents,
+    missing_key,
+    reminders,
+)
 from clusterkit.entities.durable.answers.call_attempt import unwrap
 from clusterkit.entities.durable.answers.deduplication_cache import DeduplicationCache
 from clusterkit.entities.durable.edit_turn import EditTurn
@@ -185,7 +191,7 @@ class DurableActivation(Activation):
                 resumption.resume(tasks, turn, records, loaded.rows[STEPS])
             with in_scopes(self):
                 await run_method(self.server, self.server.init)
-            await outcome.finish(turn)
+            await dispatch.finish(turn)
         except BaseException:
             turn.drop_effects()
             if self.tasks is not None and self.runtime.ending is None:
@@ -255,15 +261,17 @@ class DurableActivation(Activation):
             turn = self.begin(record, origin)
             turn.is_call, turn.is_cast = is_call, not is_call
             if attempt is None:
-                await outcome.run_turn(turn)
+                await dispatch.run_turn(turn)
             else:  # it runs unless its answer is cached
                 turn.message_id = partial(attempt.message_id, self.name)
                 recall = partial(self.answers.recall, turn, attempt)
-                await outcome.run_turn(turn, recall)
+                await dispatch.run_turn(turn, recall)
                 if isinstance(turn.error, NoSuchEntity) and self.is_missing():
-                    sent = await absence.checked(self.durables, self.name, turn.error)
+                    sent = await missing_key.checked(
+                        self.durables, self.name, turn.error
+                    )
                     turn.is_repeatable &= sent is turn.error  # no final answer
-                    outcome.answer_with(turn, sent)
+                    dispatch.answer_with(turn, sent)
                 self.answers.record(turn, attempt)
             self.end(turn)
         if self.gate.is_full:
@@ -284,7 +292,7 @@ class DurableActivation(Activation):
     async def _handle_internal(self, record: list[Any]) -> None:
         if record[m.KIND] == INFO and not self.is_merge(record):
             turn = self.begin(record)
-            await outcome.run_info(turn, partial(super()._handle_internal, record))
+            await dispatch.run_info(turn, partial(super()._handle_internal, record))
             self.end(turn)
         else:
             await super()._handle_internal(record)
@@ -430,7 +438,7 @@ class DurableActivation(Activation):
         turn = self.begin()
         turn.is_snapshot = True
         value = read()
-        outcome.undo(turn)  # no commit would store what `read` has changed
+        dispatch.undo(turn)  # no commit would store what `read` has changed
         turn.after_commit(confirmed)
         self.end(turn)
         return value
@@ -439,7 +447,7 @@ class DurableActivation(Activation):
         """Make the turn of `read_in_turn` read-only, and call a function in it."""
         turn: Turn = current_turn.get()
         turn.is_read_only = True
-        with outcome.expect_no_change(turn):
+        with dispatch.expect_no_change(turn):
             return read()
 
     async def edit_row(self, edit: RowEdit) -> tuple[int, int] | None:
@@ -543,7 +551,7 @@ class DurableActivation(Activation):
         if self.turn is None:
             super().answer_crash(record, origin, fault)
         else:
-            outcome.answer_with(self.turn, fault)
+            dispatch.answer_with(self.turn, fault)
 
     def end_unconfirmed(self, error: StoreError | None) -> None:
         """End this run, since the store has not confirmed its version.

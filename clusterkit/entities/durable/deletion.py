@@ -20,7 +20,7 @@ from clusterkit.entities.durable.tasks import statements as task_rows
 from clusterkit.errors import StoreError
 from clusterkit.store.logs import rows as log_rows
 from clusterkit.store.schema import LOGS, TASKS
-from clusterkit.store.tasks import id_range
+from clusterkit.store.tasks.step_rows import id_range
 from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:

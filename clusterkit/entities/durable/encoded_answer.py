@@ -15,8 +15,8 @@ from clusterkit.errors import EncodeError, MessageTooLarge, RemoteFault
 from clusterkit.runtime.faults import fault_forms, from_fault
 from clusterkit.runtime.local_peer import LocalPeer
 from clusterkit.wire import messages as m
+from clusterkit.wire.durable_call import Answered
 from clusterkit.wire.state.rename_detector import RenameDetector
-from clusterkit.wire.turn import Answered
 from clusterkit.wire.validation import Undecodable
 from clusterkit.wire.values.stored_values import decode_stored
 from clusterkit.wire.values.stream_values import decode_value

@@ -10,7 +10,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from clusterkit.actors.logs import logs_of
-from clusterkit.entities.durable import absence
+from clusterkit.entities.durable import missing_key
 from clusterkit.entities.durable.activation import DurableActivation
 from clusterkit.entities.durable.committer import Committer
 from clusterkit.entities.durable.field_history import FieldHistory
@@ -55,7 +55,7 @@ class DurableHost:
         task_recoveries: Resume interrupted durable tasks; one for each kind that has such tasks.
     """
 
-    absence_of, checked_absence = absence.absence_of, absence.checked
+    absence_of, checked_absence = missing_key.absence_of, missing_key.checked
 
     def __init__(self, host: EntityHost) -> None:
         self.host = host

@@ -11,14 +11,14 @@ from typing import TYPE_CHECKING
 
 from clusterkit.entities.durable.answers.call_attempt import header_of
 from clusterkit.runtime.process.mailbox import Mailbox
+from clusterkit.wire.durable_call import may_be_post_or_repeat
 from clusterkit.wire.messages import ARGS, CALL, KIND
-from clusterkit.wire.turn import may_be_post_or_repeat
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from clusterkit.runtime.process.mailbox import Item
-    from clusterkit.wire.turn import CallHeader
+    from clusterkit.wire.durable_call import CallHeader
 
 
 class DurableMailbox(Mailbox):

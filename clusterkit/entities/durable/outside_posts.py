@@ -20,7 +20,7 @@ import trio
 
 from clusterkit.actors.turn import current_turn
 from clusterkit.entities.durable.answers.call_attempt import unwrap
-from clusterkit.entities.durable.outcome import Refusal, answer_with
+from clusterkit.entities.durable.dispatch import Refusal, answer_with
 from clusterkit.entities.durable.posts.sending import accept_post
 from clusterkit.entities.durable.turn import Turn
 from clusterkit.errors import CallError, Rejected, StoreError

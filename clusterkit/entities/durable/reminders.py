@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from clusterkit.actors.entity import REMIND, Entity
 from clusterkit.actors.runner import run_method
-from clusterkit.entities.durable import intents, outcome
+from clusterkit.entities.durable import dispatch, intents
 from clusterkit.entities.durable.answers.call_attempt import message_id
 from clusterkit.entities.reminders.arguments import checked_name
 from clusterkit.entities.reminders.reminders import listed, name_in
@@ -236,7 +236,7 @@ def repeat_first(activation: DurableActivation, name: str) -> None:
         record = [m.CALL, activation.name, REMIND, [name], {}, 0, None, None]
         origin = LocalPeer(activation.runtime.name, "member")
         activation.current = record, origin, 0, inf
-        await outcome.run_turn(turn := activation.begin(record, origin))
+        await dispatch.run_turn(turn := activation.begin(record, origin))
         if turn.crash is not None and activation.exit_reason is None:
             # A restart would deliver it again, and starve the mailbox.
             activation.state, activation.crash, turn.crash = "running", None, None

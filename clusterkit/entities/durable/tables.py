@@ -19,11 +19,12 @@ from clusterkit.entities.durable.answers.statements import CALLERS, KEYS, PAGES
 from clusterkit.entities.durable.intents import STORED_INTENTS
 from clusterkit.entities.durable.tasks.statements import STEPS, TASK_RECORDS
 from clusterkit.errors import StoreDown, StoreError
-from clusterkit.store import view_upgrade
 from clusterkit.store.batch import BatchQueue
 from clusterkit.store.clock_guard import ClockGuard
 from clusterkit.store.compare_and_set import Save, holds, stamp_for
 from clusterkit.store.engine import OneStatement
+from clusterkit.store.load_query import read_snapshots, read_subquery, read_versions
+from clusterkit.store.logs import view_upgrade
 from clusterkit.store.logs.rows import HEADS, read_pages
 from clusterkit.store.rows import MAX_KIND, check_text
 from clusterkit.store.schema import (
@@ -37,7 +38,6 @@ from clusterkit.store.schema import (
     may_write,
     prepare_addition,
 )
-from clusterkit.store.snapshots import read_snapshots, read_subquery, read_versions
 from clusterkit.store.statements import to_json
 from clusterkit.structured_logging import log
 
@@ -46,15 +46,12 @@ if TYPE_CHECKING:
     from random import Random
 
     from clusterkit.store.engine import Row, Transaction
+    from clusterkit.store.load_query import Snapshot
     from clusterkit.store.logs.rows import PageRequest
-    from clusterkit.store.snapshots import Snapshot
     from clusterkit.store.statements import CommitStatement, LoadSubquery
     from clusterkit.store.store import Store
 
 logger = logging.getLogger("clusterkit.entities")
-
-PRUNE_INTERVAL: Final = 300.0
-"""Seconds between two removals of expired answers by a host."""
 
 _ENTRY_SIZE: Final = 1_000
 """The bytes that a batch of reads expects of each entry of a log."""
@@ -210,7 +207,7 @@ class Tables:
                     fields = {"reason": missing[OUTCOMES], "remedy": _OUTCOMES_REMEDY}
                     log(logger, logging.WARNING, "outcomes_not_kept", **fields)
                 self._additions = [a for a in self._additions if a not in missing]
-                database.spawn(prune_regularly, database, self.clock, PRUNE_INTERVAL)
+                database.spawn(prune_regularly, database, self.clock)
                 if has_old_view:
                     database.spawn(view_upgrade.upgrade, database)
             self._is_prepared = True

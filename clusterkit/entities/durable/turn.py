@@ -46,7 +46,7 @@ class Turn:
     Attributes:
         is_call: Whether `origin` waits for an answer.
         is_cast: Whether the message is lost if the turn is not committed.
-        is_repeatable: Whether the caller may repeat the call; see `wire.turn`. An error
+        is_repeatable: Whether the caller may repeat the call; see `wire.durable_call`. An error
             then travels as `Answered`, which ends the repeats.
         is_outside_post: Whether it only stores a post, which later turns cannot see.
         is_read_only: Whether its handler or feed has `read_only=True`. The turn may still

@@ -18,7 +18,8 @@ from clusterkit.entities.reminders.rows import COUNTS, Row, rows_of, schedule_of
 from clusterkit.entities.retry_pause import LONGEST_PAUSE
 from clusterkit.entities.saving.revalidation import read_versions
 from clusterkit.store.schema import CRON, NEXT, SEPARATOR
-from clusterkit.store.tasks import ALARM_INDEX, ALARMS, IS_ALARM, PAUSE_END
+from clusterkit.store.tasks.alarm_rows import ALARMS
+from clusterkit.store.tasks.indexes import ALARM_INDEX, IS_ALARM, PAUSE_END
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence

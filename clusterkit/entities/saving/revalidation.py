@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from clusterkit.errors import StoreError
-from clusterkit.store import snapshots
+from clusterkit.store import load_query
 from clusterkit.store.compare_and_set import holds
 
 if TYPE_CHECKING:
@@ -117,7 +117,7 @@ async def are_current(
         return []
     if kind.is_durable:
         keys = [(kind.name, key) for key in versions]
-        rows = await host.poll.read(partial(snapshots.read_versions, keys), len(keys))
+        rows = await host.poll.read(partial(load_query.read_versions, keys), len(keys))
         pairs = zip(versions.values(), rows, strict=True)
         # `holds` also accepts the versions that stand for a missing row.
         return [holds(version, stored, now) for version, (now, stored) in pairs]

@@ -44,7 +44,7 @@ from clusterkit.inspection.rows import (
     refuse_resets,
 )
 from clusterkit.store.logs.rows import Head, add_head, discard, read_heads
-from clusterkit.store.tasks import make_alarms_due
+from clusterkit.store.tasks.alarm_rows import make_alarms_due
 from clusterkit.wire.state.entry import MAX_ENTRY
 
 if TYPE_CHECKING:

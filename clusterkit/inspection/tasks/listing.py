@@ -16,8 +16,10 @@ from clusterkit.errors import DecodeError
 from clusterkit.inspection.activity import MAX_NAME, MAX_ROWS
 from clusterkit.locks.schedule import as_text
 from clusterkit.runtime.faults import error_line, text_of
-from clusterkit.store import tasks as rows
 from clusterkit.store.schema import EXPIRING, exists
+from clusterkit.store.tasks import step_rows as rows
+from clusterkit.store.tasks.indexes import FAILING_INDEX, IS_FAILING, NOT_PARKED
+from clusterkit.store.tasks.record_rows import PARKED, Parent, is_child, task_name
 from clusterkit.text.passwords import without_passwords
 from clusterkit.text.tasks import FAILING_STATES, OPEN_STATES
 
@@ -44,14 +46,14 @@ with failing as {{how}} (
   select kind, key, id as step, cast(substr(id, 2, {{find}}(id, '+') - 2) as bigint) as id
   from ck_answer as found where {{is_failing}} and not exists (
     select 1 from ck_answer where kind = found.kind and key = found.key and id < found.id
-    and id > substr(found.id, 1, {{find}}(found.id, '+')) and {rows.IS_FAILING}))
+    and id > substr(found.id, 1, {{find}}(found.id, '+')) and {IS_FAILING}))
 select {_COLUMNS} from failing {{join}} ck_task using (kind, key, id)
 where {{where}} order by kind, key, step limit :limit"""  # noqa: S608
 _ENGINE_WORDS: Final = {
     "sqlite": {"find": "instr", "join": "cross join"},
     "postgresql": {"find": "strpos", "join": "join"},
 }
-_WITH_INDEX: Final = {"how": "", "is_failing": rows.IS_FAILING}
+_WITH_INDEX: Final = {"how": "", "is_failing": IS_FAILING}
 # This reads all failing steps. Else the filter would lead to a scan of the primary key.
 _WITHOUT_INDEX: Final = {
     "how": "materialized",
@@ -190,15 +192,15 @@ def steps_of(
     return tasks, count
 
 
-def shown_parent(task_key: str) -> rows.Parent | None:
+def shown_parent(task_key: str) -> Parent | None:
     """Return the parent that a task key names, with its step as operators see that."""
-    parent = rows.Parent.parse(task_key)
+    parent = Parent.parse(task_key)
     return parent and parent._replace(step=without_passwords(parent.step))
 
 
 def timeline_of(
     which: TaskFilter,
-    parent: rows.Parent | None,
+    parent: Parent | None,
     runs: Mapping[int, LiveRun],
     show_error: ShowError,
     transaction: Transaction,
@@ -264,15 +266,11 @@ def _records(
     if by_step:
         values["step"] = rows.id_range(last[2])[1]
     if which.only_failed:
-        words = (
-            _WITH_INDEX if rows.FAILING_INDEX.is_valid(transaction) else _WITHOUT_INDEX
-        )
+        words = _WITH_INDEX if FAILING_INDEX.is_valid(transaction) else _WITHOUT_INDEX
         words = words | _ENGINE_WORDS[transaction.dialect.engine]
         query = _NEXT_FAILING.format(**words, where=where)
     else:
-        query = _NEXT_TASKS.format(
-            where + f" and {rows.NOT_PARKED}" * which.only_active
-        )
+        query = _NEXT_TASKS.format(where + f" and {NOT_PARKED}" * which.only_active)
     return transaction.execute_by_index(query, **values, limit=limit)
 
 
@@ -369,19 +367,19 @@ def _task(
     record: Row, steps: Sequence[_StoredStep], run: LiveRun | None = None
 ) -> dict[str, Any]:
     kind, key, id_, name, task_key, stored, attempt = record
-    states, is_parked = {step.state for step in steps}, stored == rows.PARKED
+    states, is_parked = {step.state for step in steps}, stored == PARKED
     if stored != RUNNING and not is_parked and "stuck" not in states:
         state = stored.replace(" ", "_")
     elif urgent := states & _URGENCY.keys():
         state = max(urgent, key=_URGENCY.__getitem__)
     else:
         state = "waiting" if is_parked or "waiting" in states else "running"
-    parent = shown_parent(task_key) if rows.is_child(name) else None
+    parent = shown_parent(task_key) if is_child(name) else None
     return {
         "kind": kind,
         "key": key,
         "id": id_,
-        "name": rows.task_name(name),
+        "name": task_name(name),
         "task_key": text_of(parent.key if parent else task_key, MAX_NAME),
         "state": state,
         "parked": is_parked,

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from clusterkit.inspection.activity import Rows
     from clusterkit.inspection.tasks.listing import ShowError, TaskFilter
     from clusterkit.store.engine import Row, Transaction
-    from clusterkit.store.tasks import Parent
+    from clusterkit.store.tasks.record_rows import Parent
 
 _COLUMNS: Final = (
     "kind, key, id, name, task_key, outcome, at, error_type, error_message"

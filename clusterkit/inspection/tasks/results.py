@@ -13,6 +13,7 @@ from weakref import WeakKeyDictionary
 import trio
 
 from clusterkit.actors.secrecy import is_secret
+from clusterkit.entities.durable.tasks.result_waits import HOLD, POLL
 from clusterkit.entities.durable.tasks.task_result import Result
 from clusterkit.errors import (
     ActorDown,
@@ -40,12 +41,6 @@ if TYPE_CHECKING:
     from clusterkit.inspection.request import InspectionRequest
     from clusterkit.names import Duration
     from clusterkit.runtime.runtime import Runtime
-
-HOLD: Final = 20.0
-"""Seconds for which the owner of the key holds a request. Its own commit ends that early."""
-
-POLL: Final = 1.0
-"""The same for another host, which learns of no commit; and the pause after a failure."""
 
 FIRST_READ: Final = 1.0
 """Seconds for an answer under a shorter timeout, so that `within(0)` finds a stored result."""

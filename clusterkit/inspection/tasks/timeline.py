@@ -10,7 +10,7 @@ from clusterkit.errors import BadArguments
 from clusterkit.inspection.tasks.listing import TaskFilter, timeline_of
 from clusterkit.inspection.tasks.live import runs_of
 from clusterkit.inspection.tasks.outcomes import ended_timeline
-from clusterkit.store.tasks import Parent
+from clusterkit.store.tasks.record_rows import Parent
 from clusterkit.text.passwords import HIDDEN
 
 if TYPE_CHECKING:

@@ -18,7 +18,7 @@ from clusterkit.cluster.reserved_names import COMMAND
 from clusterkit.errors import ClusterError, Rejected
 from clusterkit.inspection.operations import EVENT
 from clusterkit.inspection.request import Forbidden
-from clusterkit.node.commands.table import COMMANDS
+from clusterkit.node.commands.specs.table import COMMANDS
 from clusterkit.runtime.drop_counts import MAX_TEXT
 from clusterkit.runtime.faults import text_of
 from clusterkit.runtime.local_peer import LocalPeer

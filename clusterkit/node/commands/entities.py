@@ -8,16 +8,10 @@ from typing import TYPE_CHECKING, Any
 import trio
 
 from clusterkit.cluster.reserved_names import NODE
-from clusterkit.errors import (
-    CallError,
-    ConfigError,
-    LinkError,
-    NodeDown,
-    NoSuchActor,
-)
+from clusterkit.errors import CallError, ConfigError, LinkError, NodeDown, NoSuchActor
 from clusterkit.names import OWNER
 from clusterkit.node.commands.other_nodes import TIMEOUT
-from clusterkit.node.commands.table import MAX_KEYS
+from clusterkit.node.commands.specs.table import MAX_KEYS
 from clusterkit.node.multi_call import gather
 from clusterkit.runtime.faults import from_fault
 from clusterkit.runtime.send.entity_router import LOCATE

@@ -20,7 +20,7 @@ from clusterkit.errors import (
 )
 from clusterkit.inspection.sender import EarlierRelease, ask
 from clusterkit.names import check_name, entity_name
-from clusterkit.node.commands.entity_row import BATCH
+from clusterkit.node.commands.specs.entity import BATCH
 from clusterkit.node.multi_call import gather
 
 if TYPE_CHECKING:
@@ -56,7 +56,7 @@ class _Asker:
 async def read_page(
     runtime: Runtime, requester: Requester, values: Mapping[str, Any]
 ) -> Any:
-    """Return a page for `export` or `check`; see `inspection.pages.page`."""
+    """Return a page for `export` or `check`; see `inspection.export_pages.page`."""
     room = runtime.config.max_message
     if type(values.get("room")) is int:
         room = min(room, values["room"])

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from clusterkit.errors import BadArguments, CallError
 from clusterkit.node.commands.rows import MAX_HANDLERS
-from clusterkit.node.commands.table import MAX_KEYS
+from clusterkit.node.commands.specs.table import MAX_KEYS
 from clusterkit.runtime.faults import to_fault
 
 if TYPE_CHECKING:

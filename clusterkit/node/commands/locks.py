@@ -7,9 +7,9 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from clusterkit.locks.listing import lock_page
-from clusterkit.node.commands.listing_specs import MAX_CLAIMS
 from clusterkit.node.commands.other_nodes import ask_members
 from clusterkit.node.commands.paging import cursor, cursor_in, limit_in, prefix_in
+from clusterkit.node.commands.specs.locks import MAX_CLAIMS
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence

@@ -11,7 +11,7 @@ from urllib.parse import quote, unquote
 
 from clusterkit.errors import ConfigError
 from clusterkit.names import check_name, entity_name
-from clusterkit.node.commands.spec import Kind, Option
+from clusterkit.node.commands.specs.command import Kind, Option
 from clusterkit.store.rows import check_text
 
 if TYPE_CHECKING:

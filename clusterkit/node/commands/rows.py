@@ -1,7 +1,7 @@
 """Rows of the tables that the command server returns, as JSON objects.
 
 One function for each of the commands `members`, `state`, `links`, `actors` and `tree`.
-Their columns are described in `commands.table`.
+Their columns are described in `commands.specs.table`.
 """
 
 from __future__ import annotations

@@ -42,7 +42,7 @@ from clusterkit.node.commands.rows import (
     state_rows,
     task_rows,
 )
-from clusterkit.node.commands.table import KEYS
+from clusterkit.node.commands.specs.table import KEYS
 from clusterkit.node.overview.event_log import QUOTES_ERROR
 from clusterkit.node.overview.overview import overview_of
 from clusterkit.node.overview.queries import QUERIES
@@ -66,7 +66,7 @@ _MAX_USER: Final = 200
 
 
 class CommandServer(CommandDispatcher):
-    """Carries out the commands in `commands.table`.
+    """Carries out the commands in `commands.specs.table`.
 
     Each handler returns what the command line prints as JSON. The reply to a change
     of the ring comes after the change took effect on this node.
@@ -478,7 +478,7 @@ class CommandServer(CommandDispatcher):
 
     @command
     async def show(self, target: str, timeout: float) -> Any:
-        """Return the report of an actor or entity; see `inspection.report`."""
+        """Return the report of an actor or entity; see `inspection.show`."""
         runtime, tool = self._runtime, self._operator("show")
         actor, node = parse_target(self._node.kernel, target)
         return await ask(

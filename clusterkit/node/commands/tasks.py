@@ -36,7 +36,7 @@ from clusterkit.node.commands.paging import (
 )
 from clusterkit.runtime.redaction import redact
 from clusterkit.store.rows import check_text
-from clusterkit.store.tasks import Parent
+from clusterkit.store.tasks.record_rows import Parent
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

@@ -17,7 +17,7 @@ from clusterkit.entities.reminders import sql
 from clusterkit.errors import StoreError
 from clusterkit.inspection.tasks.listing import count_failing
 from clusterkit.node.overview.snapshot import MAX_COUNTED, KindRow, LimitRow
-from clusterkit.store.tasks import ALARMS
+from clusterkit.store.tasks.alarm_rows import ALARMS
 
 if TYPE_CHECKING:
     from clusterkit.entities.durable.host import DurableHost

@@ -13,8 +13,8 @@ from __future__ import annotations
 from math import inf
 from typing import TYPE_CHECKING, Any, Protocol
 
+from clusterkit.wire.durable_call import TURN
 from clusterkit.wire.messages import CALL
-from clusterkit.wire.turn import TURN
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence

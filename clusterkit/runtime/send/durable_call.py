@@ -34,7 +34,7 @@ from clusterkit.errors import (
 )
 from clusterkit.names import OWNER
 from clusterkit.runtime.faults import describe
-from clusterkit.wire.turn import LINGER, LONGEST_CALL, Answered, WrongTime
+from clusterkit.wire.durable_call import LINGER, LONGEST_CALL, Answered, WrongTime
 from clusterkit.wire.values.undecodable import UNDECODABLE
 
 if TYPE_CHECKING:
@@ -127,7 +127,7 @@ class DurableCall:
         return max(0.0, self._deadline - now)
 
     def header(self) -> list[Any]:
-        """Return the fields of `wire.turn.CallHeader` for a try."""
+        """Return the fields of `wire.durable_call.CallHeader` for a try."""
         calls, options = self._calls, self._options
         fields = [
             self.event,

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import trio
 
 from clusterkit.runtime.send.turn_posts import TurnPost
-from clusterkit.wire.turn import CALLER_BYTES
+from clusterkit.wire.durable_call import CALLER_BYTES
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from clusterkit.names import OWNER
 from clusterkit.runtime.send.pending_calls import Pending
+from clusterkit.wire.durable_call import TURN
 from clusterkit.wire.messages import EVENT
-from clusterkit.wire.turn import TURN
 from clusterkit.wire.values.encoded import EncodedArguments
 
 if TYPE_CHECKING:

@@ -3,10 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import Final, Literal, NamedTuple, TypeAlias
-
-LEASE: Final = 15_000_000
-"""For how long a slot stays offered, or held without a renewal."""
+from typing import Literal, NamedTuple, TypeAlias
 
 Action: TypeAlias = Literal["ask", "renew", "leave", "park", "delivered", "withdraw"]
 Search: TypeAlias = Literal["step", "leases", "key", "turns", "line", "lines", "counts"]

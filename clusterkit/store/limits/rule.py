@@ -12,7 +12,7 @@ from math import inf
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from clusterkit.store.clock_guard import PROBATION
-from clusterkit.store.limits.rows import LEASE, HostCounts, Wait
+from clusterkit.store.limits.rows import HostCounts, Wait
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Generator, Sequence
@@ -20,6 +20,10 @@ if TYPE_CHECKING:
     from clusterkit.store.engine import Row
     from clusterkit.store.limits.ledger import Ledger
     from clusterkit.store.limits.rows import Line, Request, Search, StoredLimit, Times
+
+
+LEASE: Final = 15_000_000
+"""For how long a slot stays offered, or held without a renewal."""
 
 Wanted: TypeAlias = "list[tuple[Search, Row]]"
 Searches: TypeAlias = "Generator[Wanted, list[list[Any]], None]"

@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.store.limits import rule, statements
 from clusterkit.store.limits.ledger import Ledger
-from clusterkit.store.limits.rows import LEASE, Request, Times, Waiter
+from clusterkit.store.limits.rows import Request, Times, Waiter
+from clusterkit.store.limits.rule import LEASE
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Mapping, Sequence

@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING, Any, Final
 import trio
 
 from clusterkit.errors import ClusterError, ConfigError, NoSuchActor, StoreError
-from clusterkit.inspection.report import NOT_RUNNING
 from clusterkit.inspection.requester import Requester
 from clusterkit.inspection.sender import EarlierRelease, ask
+from clusterkit.inspection.show import NOT_RUNNING
 from clusterkit.names import entity_name
 from clusterkit.node.messaging import runtime_of
 from clusterkit.wire.state.json_text import plain_of

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import trio
 
-from clusterkit.inspection.report import NOT_RUNNING
+from clusterkit.inspection.show import NOT_RUNNING
 from clusterkit.node.overview.figures import Figures
 from clusterkit.text.escapes import escaped
 from clusterkit.text.tasks import FAILING_STATES

@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import msgpack
 
+from clusterkit.wire.durable_call import TURN
 from clusterkit.wire.frame import array_header
 from clusterkit.wire.messages import ARGS, CALL, CAST, KWARGS
-from clusterkit.wire.turn import TURN
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence

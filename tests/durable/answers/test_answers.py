@@ -24,7 +24,7 @@ from clusterkit.errors import (
     RemoteFault,
 )
 from clusterkit.testing import simulated
-from clusterkit.wire.turn import CallHeader, WrongTime, why_no_key
+from clusterkit.wire.durable_call import CallHeader, WrongTime, why_no_key
 from tests.durable.tries import HOUR, STORE, Short, Tries, till_with
 from tests.store.nodes import node_with, together
 

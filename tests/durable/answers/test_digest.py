@@ -16,7 +16,7 @@ from clusterkit import call, register
 from clusterkit.entities.durable.answers.digest import digests_of
 from clusterkit.errors import BadArguments
 from clusterkit.wire.codec import Codec
-from clusterkit.wire.turn import CallHeader
+from clusterkit.wire.durable_call import CallHeader
 
 MISSING = object()
 

@@ -15,7 +15,7 @@ from clusterkit.entities.durable.answers.digest import digests_of
 from clusterkit.errors import KeyReused, RemoteFault
 from clusterkit.testing import simulated
 from clusterkit.wire.codec import Codec
-from clusterkit.wire.turn import CallHeader
+from clusterkit.wire.durable_call import CallHeader
 
 
 class DrawnPart(BaseModel):

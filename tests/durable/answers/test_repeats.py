@@ -28,7 +28,7 @@ from clusterkit.runtime.send.durable_calls import DurableKinds
 from clusterkit.runtime.send.entity_router import LOCATE
 from clusterkit.testing import simulated
 from clusterkit.testing.recording import Kind
-from clusterkit.wire.turn import LINGER, LONGEST_CALL, WrongTime
+from clusterkit.wire.durable_call import LINGER, LONGEST_CALL, WrongTime
 from tests.durable.tills import (
     STORE,
     Money,

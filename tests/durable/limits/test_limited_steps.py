@@ -11,7 +11,7 @@ import trio
 from clusterkit import GenServer, Limit, RetryAfter, call, task
 from clusterkit.entities.durable.limits import broker
 from clusterkit.entities.durable.tasks import stuck
-from clusterkit.entities.durable.tasks.steps import waits as step_waits
+from clusterkit.entities.durable.tasks.waits import parking
 from clusterkit.errors import ConfigError, StoreDown, StoreError
 from tests.durable.tasks.sagas import IDLE, STORE, Saga, events, on_both_loops, once
 
@@ -379,7 +379,7 @@ async def test_a_wide_task_is_not_replayed_for_each_slot(sim, monkeypatch):
         step = partial(run.step, limit=Limit("slow", rate=(1, IDLE * 3)))
         await jobs.together(*(partial(step, key, jobs.act, key) for key in "abc"))
 
-    monkeypatch.setattr(step_waits, "LARGE_BATCH", 2)
+    monkeypatch.setattr(parking, "LARGE_BATCH", 2)
     jobs = Jobs(is_saga=False)
     jobs.script = script
     await jobs.start(sim)

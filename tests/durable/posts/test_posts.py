@@ -13,7 +13,8 @@ import trio
 
 from clusterkit import Config, DurableEntity, Middleware, call, cast, create_client
 from clusterkit.entities.durable.posts import post_poller, reads
-from clusterkit.entities.durable.posts.post import MAX_TRIES, SET_ASIDE
+from clusterkit.entities.durable.posts.post import SET_ASIDE
+from clusterkit.entities.durable.posts.retries import MAX_TRIES
 from clusterkit.errors import (
     BadArguments,
     EncodeError,

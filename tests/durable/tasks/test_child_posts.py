@@ -8,7 +8,7 @@ from clusterkit.entities.durable.posts.post import Content
 from clusterkit.entities.durable.tasks.children.inbox import parts_of
 from clusterkit.entities.durable.tasks.children.outbox import CANCEL, OUTCOME, START
 from clusterkit.errors import DecodeError
-from clusterkit.store.tasks import Parent
+from clusterkit.store.tasks.record_rows import Parent
 from tests.durable.tasks.families import Family, nap
 from tests.durable.tasks.sagas import DAY, STORE, Facts, events, once
 

@@ -19,12 +19,12 @@ from clusterkit.entities.durable.posts import delivery
 from clusterkit.entities.durable.tasks.steps import (
     quota as step_quota,
     simulated_restarts,
-    waits as step_waits,
 )
+from clusterkit.entities.durable.tasks.waits import parking
 from clusterkit.errors import ConfigError, EncodeError, StepFailed
 from clusterkit.inspection.tasks.listing import TaskFilter
 from clusterkit.inspection.tasks.outcomes import ended_timeline
-from clusterkit.store.tasks import Parent
+from clusterkit.store.tasks.record_rows import Parent
 from clusterkit.testing import simulated
 from tests.durable.tasks.families import Family, nap
 from tests.durable.tasks.sagas import DAY, STORE, Facts, events, on_both_loops, once
@@ -322,7 +322,7 @@ async def test_an_open_child_on_another_entity_is_a_divergence(sim, caplog):
 @pytest.mark.parametrize("window", [1, 20])
 @once
 async def test_a_large_batch_is_not_replayed_for_each_outcome(sim, monkeypatch, window):
-    monkeypatch.setattr(step_waits, "LARGE_BATCH", 2)
+    monkeypatch.setattr(parking, "LARGE_BATCH", 2)
     monkeypatch.setattr(simulated_restarts, "MAX_RESTARTS", 0)
 
     async def script(entity, run):

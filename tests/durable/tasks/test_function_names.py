@@ -9,7 +9,7 @@ from clusterkit.entities.durable.tasks.steps.function import (
     find_function,
     with_function,
 )
-from clusterkit.store.tasks import OPEN, Step
+from clusterkit.store.tasks.step_rows import OPEN, Step
 
 
 class Charge:

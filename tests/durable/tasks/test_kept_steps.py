@@ -18,7 +18,7 @@ from clusterkit import DurableEntity, StepFailed, call, task
 from clusterkit.entities.durable.tasks import repairs
 from clusterkit.entities.durable.tasks.steps import outcomes as step_outcomes
 from clusterkit.errors import Rejected
-from clusterkit.store.tasks import parse_id, parse_step
+from clusterkit.store.tasks.step_rows import parse_id, parse_step
 from tests.durable.test_kept_format import ORDER, Order, main
 from tests.store.nodes import node_with
 

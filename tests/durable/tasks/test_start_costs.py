@@ -7,7 +7,7 @@ from clusterkit.entities.reminders import sql
 from clusterkit.entities.reminders.rows import COUNTS
 from clusterkit.store.index_build import build
 from clusterkit.store.schema import ADDITIONS, prepare_addition
-from clusterkit.store.tasks import ACTIVE_INDEX, ALARM_INDEX, PARKED_INDEX
+from clusterkit.store.tasks.indexes import ACTIVE_INDEX, ALARM_INDEX, PARKED_INDEX
 from tests.store.nodes import node_with
 
 NOW, PARKED = 10**15, 3000

@@ -6,9 +6,9 @@ import trio
 from clusterkit import DurableEntity, call, task
 from clusterkit.entities.durable.tasks import repairs
 from clusterkit.entities.durable.tasks.recovery import task_recovery
-from clusterkit.entities.durable.tasks.steps import waits as step_waits
+from clusterkit.entities.durable.tasks.waits import step_waits
 from clusterkit.errors import Rejected
-from clusterkit.store.tasks import ACTIVE_INDEX
+from clusterkit.store.tasks.indexes import ACTIVE_INDEX
 from tests.store.nodes import node_with
 
 KEY = 'ключ "\\'

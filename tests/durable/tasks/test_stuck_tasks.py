@@ -17,7 +17,7 @@ from clusterkit.entities.durable.tasks import stuck, stuck_count
 from clusterkit.errors import ConfigError, Rejected, StepFailed
 from clusterkit.inspection.tasks.listing import TaskFilter, select
 from clusterkit.metrics import Metrics
-from clusterkit.store.tasks import OPEN, STUCK, Step, step_id
+from clusterkit.store.tasks.step_rows import OPEN, STUCK, Step, step_id
 from tests.aio.running import HERE, until
 from tests.durable.tasks.sagas import STORE, Facts, Saga, events, on_both_loops, once
 from tests.metrics.samples import total

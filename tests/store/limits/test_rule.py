@@ -8,7 +8,8 @@ from random import Random
 import pytest
 
 from clusterkit.store.limits import rule
-from clusterkit.store.limits.rows import LEASE, Numbers
+from clusterkit.store.limits.rows import Numbers
+from clusterkit.store.limits.rule import LEASE
 from clusterkit.store.limits.transaction import erase_waits
 from tests.marks import LONG
 from tests.store.limits.queues import (

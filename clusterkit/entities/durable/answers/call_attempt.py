@@ -1,6 +1,6 @@
 """`CallAttempt`: one attempt of a call to a durable entity, as its host sees it.
 
-Such a call travels as the event `_turn`, with a header after its arguments (`wire.turn`).
+Such a call travels as the event `_turn`, with a header after its arguments (`wire.durable_call`).
 `unwrap` takes the header off, so that middleware and the handler see an ordinary call.
 
 A caller repeats a call whose answer it has not received. All *attempts* of a call have
@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final
 
 from clusterkit.entities.durable.answers.digest import Digests
 from clusterkit.errors import BadArguments
-from clusterkit.wire import messages as m, turn
+from clusterkit.wire import durable_call, messages as m
 
 if TYPE_CHECKING:
     from clusterkit.wire.messages import Record
@@ -36,7 +36,7 @@ class CallAttempt:
 
     __slots__ = ("digests", "found", "header", "is_duplicate", "renewed", "takes_key")
 
-    def __init__(self, header: turn.CallHeader) -> None:
+    def __init__(self, header: durable_call.CallHeader) -> None:
         self.header = header
         self.digests = _NO_DIGESTS
         self.found: bytes | None = None
@@ -62,21 +62,21 @@ def unwrap(record: Record) -> CallAttempt | None:
     """
     if not _is_turn(record):
         return None
-    header, record[m.ARGS] = turn.unwrap(record[m.ARGS])
+    header, record[m.ARGS] = durable_call.unwrap(record[m.ARGS])
     record[m.EVENT] = header.event
     return CallAttempt(header)
 
 
-def header_of(record: Record) -> turn.CallHeader | None:
+def header_of(record: Record) -> durable_call.CallHeader | None:
     """Return the header of a `_turn` in the mailbox; None without a valid one."""
     try:
-        return turn.unwrap(record[m.ARGS])[0] if _is_turn(record) else None
+        return durable_call.unwrap(record[m.ARGS])[0] if _is_turn(record) else None
     except BadArguments:  # it is refused when it is taken
         return None
 
 
 def _is_turn(record: Record) -> bool:
-    return bool(record[m.KIND] == m.CALL and record[m.EVENT] == turn.TURN)
+    return bool(record[m.KIND] == m.CALL and record[m.EVENT] == durable_call.TURN)
 
 
 def message_id(*parts: str | int) -> str:

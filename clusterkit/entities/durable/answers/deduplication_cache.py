@@ -43,14 +43,14 @@ from clusterkit.entities.durable.answers.statements import (
     KEYS,
     PAGES,
 )
+from clusterkit.entities.durable.dispatch import Refusal
 from clusterkit.entities.durable.encoded_answer import error_in, unless_renamed
-from clusterkit.entities.durable.outcome import Refusal
 from clusterkit.errors import ActorDown, KeyReused, NotSaved, StoreError
 from clusterkit.runtime.faults import is_final_rejection
 from clusterkit.runtime.process.mailbox import abandoned
 from clusterkit.store.answer_rows import KEY_LIFE, MARGIN, TASK_KEY_LIFE
 from clusterkit.wire import messages as m
-from clusterkit.wire.turn import LINGER, LONGEST_CALL, WrongTime
+from clusterkit.wire.durable_call import LINGER, LONGEST_CALL, WrongTime
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -62,7 +62,7 @@ if TYPE_CHECKING:
     from clusterkit.entities.durable.turn import Turn
     from clusterkit.store.engine import Row
     from clusterkit.store.statements import CommitStatement
-    from clusterkit.wire.turn import CallHeader
+    from clusterkit.wire.durable_call import CallHeader
 
 
 FURTHEST_END: Final = int(LONGEST_CALL + 2 * LINGER) * SECOND

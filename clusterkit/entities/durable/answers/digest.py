@@ -42,7 +42,7 @@ if TYPE_CHECKING:
 
     from clusterkit.actors.handlers import Handler
     from clusterkit.wire.codec import Codec
-    from clusterkit.wire.turn import CallHeader
+    from clusterkit.wire.durable_call import CallHeader
 
 _LEVELS: Final = 2 * MAX_DEPTH + 4
 """The deepest nesting. An instance and its content take a level each."""

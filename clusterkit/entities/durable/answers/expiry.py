@@ -21,6 +21,10 @@ if TYPE_CHECKING:
     from clusterkit.store.clock_guard import ClockGuard
     from clusterkit.store.database import Database
 
+
+PRUNE_INTERVAL: Final = 300.0
+"""Seconds between two removals of expired answers by a host."""
+
 logger = logging.getLogger("clusterkit.store")
 
 _EXPIRED: Final = Garbage(
@@ -29,13 +33,11 @@ _EXPIRED: Final = Garbage(
 """Describes the expired rows for the store's sweep. `{wall}` is the store's time."""
 
 
-async def prune_regularly(
-    database: Database, clock: ClockGuard, interval: float
-) -> None:
-    """Prune about every `interval` seconds until cancelled, and add the index."""
+async def prune_regularly(database: Database, clock: ClockGuard) -> None:
+    """Prune about every `PRUNE_INTERVAL` seconds until cancelled, and add the index."""
     is_first = True
     while True:
-        await trio.sleep(interval * database.rng.uniform(0.9, 1.1))
+        await trio.sleep(PRUNE_INTERVAL * database.rng.uniform(0.9, 1.1))
         try:
             await clock.read()
             if clock.is_steady and not await prune(database) and is_first:

@@ -21,7 +21,8 @@ from clusterkit.entities.durable.limits.poller import LimitPoller
 from clusterkit.entities.durable.limits.slot import Slot
 from clusterkit.errors import StoreDown, StoreError
 from clusterkit.runtime.faults import describe
-from clusterkit.store.limits.rows import LEASE, Request, Times, Waiter
+from clusterkit.store.limits.rows import Request, Times, Waiter
+from clusterkit.store.limits.rule import LEASE
 from clusterkit.store.limits.transaction import is_any_busy, serve
 from clusterkit.store.schema import LIMITS, may_write, prepare_addition
 from clusterkit.structured_logging import LogThrottle, log

@@ -16,7 +16,8 @@ from clusterkit.cluster.reserved_names import ENTITIES
 from clusterkit.entities.handover.protocol import MAX_KEYS
 from clusterkit.errors import ClusterError
 from clusterkit.names import OWNER
-from clusterkit.store.limits.rows import LEASE, Request
+from clusterkit.store.limits.rows import Request
+from clusterkit.store.limits.rule import LEASE
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

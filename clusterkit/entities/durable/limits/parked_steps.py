@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 from clusterkit.entities.durable.tasks.lifecycle import State
 from clusterkit.store.limits.rows import Waiter
-from clusterkit.store.tasks import OPEN
+from clusterkit.store.tasks.step_rows import OPEN
 
 if TYPE_CHECKING:
     from collections.abc import Container

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from clusterkit.actors.limits import Limit
     from clusterkit.entities.durable.tasks.steps.runner import StepRunner
     from clusterkit.entities.durable.turn import Turn
-    from clusterkit.store.tasks import Step
+    from clusterkit.store.tasks.step_rows import Step
 
 NOTE_AFTER: Final = 1.0
 """Seconds after which a wait gets its note, and after which a running try loses it."""

@@ -20,14 +20,13 @@ from typing import TYPE_CHECKING, Final
 from clusterkit.actors.secrecy import is_secret
 from clusterkit.clock import SECOND
 from clusterkit.entities.contention import UNCOUNTED_ERRORS
+from clusterkit.entities.durable.dispatch import run_turn
 from clusterkit.entities.durable.intents import OF_POST, Intent, forget
-from clusterkit.entities.durable.outcome import run_turn
-from clusterkit.entities.durable.posts.post import (
-    AT_ONCE,
+from clusterkit.entities.durable.posts.post import AT_ONCE, SET_ASIDE, Content, event_of
+from clusterkit.entities.durable.posts.retries import (
+    DEPLOY_FAILURES,
     MAX_TRIES,
-    SET_ASIDE,
-    Content,
-    event_of,
+    counts_as_try,
 )
 from clusterkit.entities.durable.posts.statements import POSTPONED, POSTPONED_NEW, TAKEN
 from clusterkit.entities.durable.tasks.children import inbox
@@ -41,14 +40,7 @@ from clusterkit.entities.durable.tasks.children.outbox import (
 from clusterkit.entities.durable.tasks.task_outcome import keep_refusal
 from clusterkit.entities.durable.turn import Turn
 from clusterkit.entities.retry_pause import retry_pause
-from clusterkit.errors import (
-    ClusterError,
-    DecodeError,
-    NewerState,
-    NoSuchHandler,
-    NotSaved,
-    Stale,
-)
+from clusterkit.errors import ClusterError, DecodeError, NoSuchHandler, NotSaved, Stale
 from clusterkit.events import PostSetAside
 from clusterkit.runtime.faults import describe, is_final_rejection, text_of
 from clusterkit.runtime.local_peer import LocalPeer
@@ -64,10 +56,6 @@ if TYPE_CHECKING:
 
 MAX_ERROR: Final = 1000
 """Characters of an error that are stored."""
-
-DEPLOY_FAILURES: Final = 4
-"""After a failure that a deploy has caused, such as a renamed field, a post waits as
-long as after this many tries."""
 
 _NO_CONTEXT: Final = nullcontext()
 
@@ -315,8 +303,3 @@ class PostDelivery:
         activation.runtime.notify(
             PostSetAside(kind, activation.key, post.id, handler, post.sender, error)
         )
-
-
-def counts_as_try(error: BaseException) -> bool:
-    """Return whether an error counts against the post; those of a deploy do not."""
-    return not isinstance(error, (NewerState, RenamedField))

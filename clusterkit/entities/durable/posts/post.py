@@ -34,9 +34,6 @@ past. Unlike `AT_ONCE`, it holds back the later posts of the same sender."""
 BEGUN: Final = ""
 """The `error` of an overdue post that a host may have begun without counting its try."""
 
-MAX_TRIES: Final = 12
-"""Tries after which a post is set aside."""
-
 
 class Post(NamedTuple):
     """A post, as its receiver has read it.

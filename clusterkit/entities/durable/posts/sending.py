@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any
 from clusterkit.actors.entity import REMIND
 from clusterkit.actors.handler_errors import unknown_handler
 from clusterkit.actors.metadata import metadata_of
-from clusterkit.entities.durable.outcome import Refusal, keep_answer
+from clusterkit.entities.durable.dispatch import Refusal, keep_answer
 from clusterkit.entities.durable.posts.post import Content
 from clusterkit.entities.durable.posts.statements import POSTED
 from clusterkit.errors import CallError, EncodeError, MessageTooLarge

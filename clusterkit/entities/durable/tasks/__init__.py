@@ -8,6 +8,6 @@ that has met a bug. The outcome of a public task has its `task_result`, which `r
 `repairs` handles what reaches a task from outside: its alarm, a slot, a retry or a cancel.
 Each of `steps`, `waits`, `concurrency`, `children` and `recovery` names its own parts.
 
-`task_errors` says which errors are bugs, and `stuck_count` counts stuck tasks for a metric.
+`stored_errors` says which errors are bugs, and `stuck_count` counts stuck tasks for a metric.
 `task_queues` holds the records, `statements` has their SQL, and `task_turn` is `run.turn()`.
 """

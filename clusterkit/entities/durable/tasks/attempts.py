@@ -11,17 +11,14 @@ from typing import TYPE_CHECKING
 
 from clusterkit.entities.durable.tasks.children.outbox import failure, tell_parent
 from clusterkit.entities.durable.tasks.lifecycle import (
-    STUCK_PAUSE,
     Event,
     TaskStatus,
     allows,
     transition,
 )
+from clusterkit.entities.durable.tasks.stuck_rule import STUCK_PAUSE
 from clusterkit.entities.durable.tasks.task_outcome import keep_outcome
-from clusterkit.entities.durable.tasks.task_record import (
-    TaskRecord,
-    attempt_of,
-)
+from clusterkit.entities.durable.tasks.task_record import TaskRecord, attempt_of
 from clusterkit.entities.durable.turn import Turn
 from clusterkit.entities.retry_pause import LONGEST_PAUSE
 from clusterkit.errors import TaskGaveUp

@@ -31,10 +31,7 @@ from clusterkit.entities.durable.tasks.steps.runner import runner_of
 from clusterkit.entities.durable.tasks.steps.stored_steps import StoredSteps
 from clusterkit.entities.durable.tasks.task_outcome import has_result, keep_outcome
 from clusterkit.entities.durable.tasks.task_queues import TaskQueues
-from clusterkit.entities.durable.tasks.task_record import (
-    TaskRecord,
-    rows_for,
-)
+from clusterkit.entities.durable.tasks.task_record import TaskRecord, rows_for
 from clusterkit.entities.durable.tasks.task_turn import DurableTaskTurn, SagaTurn
 from clusterkit.entities.durable.tasks.waits.parking import Parking
 from clusterkit.entities.durable.turn import Turn
@@ -43,7 +40,7 @@ from clusterkit.errors import TaskRunning
 from clusterkit.runtime.process.loop import CALLBACK
 from clusterkit.runtime.process.tasks.actor_tasks import Tasks
 from clusterkit.store.rows import check_text
-from clusterkit.store.tasks import PARKED
+from clusterkit.store.tasks.record_rows import PARKED
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 from clusterkit.actors.durable import DurableEntity
 from clusterkit.actors.logs import logs_of
 from clusterkit.actors.runner import run_method
-from clusterkit.entities.durable import outcome
+from clusterkit.entities.durable import dispatch
 from clusterkit.entities.durable.answers.call_attempt import message_id
 from clusterkit.entities.durable.intents import OF_HOOK, Intent
 from clusterkit.entities.durable.tasks import attempts, stuck
@@ -17,11 +17,7 @@ from clusterkit.entities.durable.tasks.children.outbox import (
     outcome_of,
     tell_parent,
 )
-from clusterkit.entities.durable.tasks.lifecycle import (
-    CANCELLED,
-    Event,
-    TaskStatus,
-)
+from clusterkit.entities.durable.tasks.lifecycle import CANCELLED, Event, TaskStatus
 from clusterkit.entities.durable.tasks.task_outcome import keep_outcome
 from clusterkit.entities.durable.tasks.task_result import encode_returned
 
@@ -29,9 +25,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
-    from clusterkit.entities.durable.tasks.task_record import (
-        TaskRecord,
-    )
+    from clusterkit.entities.durable.tasks.task_record import TaskRecord
     from clusterkit.entities.durable.turn import Turn
     from clusterkit.runtime.process.tasks.run import Run
 
@@ -95,7 +89,7 @@ async def _call_hook(turn: Turn, record: TaskRecord, run: Run, name: str) -> Non
     hook: Callable[[], Any] = partial(run_method, server, getattr(server, name), run)
     if spec.durable:
         hook = partial(Intent(f"{OF_HOOK}{record.id}").run, turn, hook)
-    await outcome.run_info(turn, hook, may_crash=not spec.is_saga)
+    await dispatch.run_info(turn, hook, may_crash=not spec.is_saga)
 
 
 def _note_retry(

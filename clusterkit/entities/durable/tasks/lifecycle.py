@@ -25,7 +25,7 @@ from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
 from clusterkit.actors.tasks.methods import ATTEMPTS
 from clusterkit.entities.retry_pause import retry_pause
-from clusterkit.store.tasks import PARKED
+from clusterkit.store.tasks.record_rows import PARKED
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -35,9 +35,6 @@ RUNNING: Final = "running"
 CANCELLED: Final = "cancelled"
 GAVE_UP: Final = "gave up"
 """The values of the column `state`, beside `PARKED`."""
-
-STUCK_PAUSE: Final = 600
-"""The most seconds for which a task stays stuck, until it starts again."""
 
 _NO_ROW: Final = ""
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final, Literal
 
 from clusterkit.actors.turn import WAKE
-from clusterkit.entities.durable import outcome
+from clusterkit.entities.durable import dispatch
 from clusterkit.entities.durable.limits.parked_steps import answer_offer
 from clusterkit.entities.durable.tasks import attempts
 from clusterkit.entities.durable.tasks.concurrency.cancelled_steps import reopen_overdue
@@ -60,7 +60,7 @@ def handle(activation: DurableActivation, message: Record, origin: Any) -> None:
         ):
             answer = _DONE if _act(turn, action, task) else _NOTHING
     turn.record, turn.origin, turn.is_call = message, origin, True
-    outcome.keep_answer(turn, answer)
+    dispatch.keep_answer(turn, answer)
     activation.end(turn)
 
 

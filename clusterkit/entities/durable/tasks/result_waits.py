@@ -12,16 +12,24 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from clusterkit.entities.durable.posts.post import MAX_TRIES, SET_ASIDE
+from clusterkit.entities.durable.posts.post import SET_ASIDE
+from clusterkit.entities.durable.posts.retries import MAX_TRIES
 from clusterkit.entities.durable.tasks.task_result import Result
 from clusterkit.store.batch import BatchQueue
 from clusterkit.store.engine import OneStatement
 from clusterkit.store.statements import to_json
-from clusterkit.store.tasks import WITH_STEPS
+from clusterkit.store.tasks.record_rows import WITH_STEPS
 
 if TYPE_CHECKING:
     from clusterkit.entities.durable.host import DurableHost
     from clusterkit.store.engine import Row, Transaction
+
+
+HOLD: Final = 20.0
+"""Seconds for which the owner of the key holds a request. Its own commit ends that early."""
+
+POLL: Final = 1.0
+"""The same for another host, which learns of no commit; and the pause after a failure."""
 
 TaskName = tuple[str, str, str, str]
 """The kind and the key of an entity, and the name and the key of its task."""

@@ -14,7 +14,7 @@ from clusterkit.store.statements import (
     given_ctids,
     matching_ctids,
 )
-from clusterkit.store.tasks import ALARMS
+from clusterkit.store.tasks.alarm_rows import ALARMS
 
 _PROGRESS: Final = {"state": str, "attempt": int, "unfinished": int, "crashes": int}
 _COLUMNS: Final = {"id": int, "name": str, "task_key": str, **_PROGRESS, "data": bytes}
@@ -61,7 +61,7 @@ STEPS: Final = LoadSubquery(
     """select id, data from ck_answer where kind = wanted.kind
     and key = wanted.key and id >= 's' and id < 't'""",
 )
-"""The steps of all tasks of an entity; see `store.tasks`."""
+"""The steps of all tasks of an entity; see `store.tasks.step_rows`."""
 
 _IS_IN_RANGE: Final = """found.kind = given.kind and found.key = given.key
   and found.id >= given.low and found.id < given.high"""

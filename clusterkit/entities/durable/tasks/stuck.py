@@ -11,25 +11,26 @@ from __future__ import annotations
 
 import logging
 from functools import partial
-from typing import TYPE_CHECKING, Final, Literal
+from typing import TYPE_CHECKING, Literal
 
 from clusterkit.actors.limits import is_limit_error
 from clusterkit.actors.secrecy import as_logged, is_secret
 from clusterkit.clock import SECOND
 from clusterkit.entities.durable.limits.parked_steps import withdraw_all
-from clusterkit.entities.durable.tasks.lifecycle import STUCK_PAUSE, Event
+from clusterkit.entities.durable.tasks.lifecycle import Event
 from clusterkit.entities.durable.tasks.steps.runner import runner_of
-from clusterkit.entities.durable.tasks.task_errors import (
+from clusterkit.entities.durable.tasks.stored_errors import stored_error, stored_line
+from clusterkit.entities.durable.tasks.stuck_rule import (
+    BACKOFF_RESET,
+    STUCK_PAUSE,
     is_bug,
-    stored_error,
-    stored_line,
 )
 from clusterkit.entities.retry_pause import retry_pause
 from clusterkit.errors import DecodeError
 from clusterkit.runtime.faults import error_line
 from clusterkit.runtime.process.crash_hints import hint_for
 from clusterkit.runtime.process.tasks.run import failures_in
-from clusterkit.store.tasks import NEVER, OPEN, Step
+from clusterkit.store.tasks.step_rows import NEVER, OPEN, Step
 from clusterkit.wire.state.rename_detector import RenamedField
 
 if TYPE_CHECKING:
@@ -37,9 +38,6 @@ if TYPE_CHECKING:
     from clusterkit.entities.durable.tasks.task_record import TaskRecord
     from clusterkit.entities.durable.turn import Turn
     from clusterkit.runtime.process.tasks.run import Run
-
-BACKOFF_RESET: Final = 3600 * SECOND
-"""If a task was last stuck longer ago than this, its pauses begin anew."""
 
 
 def bug_of(run: Run) -> BaseException | None:

@@ -10,7 +10,7 @@ from clusterkit.actors.secrecy import is_secret
 from clusterkit.entities.durable.tasks.task_result import Result, failure_of
 from clusterkit.store.schema import OUTCOMES
 from clusterkit.store.statements import CommitStatement, matching_ctids, to_json
-from clusterkit.store.tasks import CANCELLED, Step
+from clusterkit.store.tasks.step_rows import CANCELLED, Step
 
 if TYPE_CHECKING:
     from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks

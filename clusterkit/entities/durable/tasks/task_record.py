@@ -27,7 +27,8 @@ from clusterkit.entities.durable.tasks.statements import (
     UPDATED,
 )
 from clusterkit.errors import DecodeError, TaskGaveUp
-from clusterkit.store.tasks import CHILD, PARKED, WITH_STEPS, id_range
+from clusterkit.store.tasks.record_rows import CHILD, PARKED, WITH_STEPS
+from clusterkit.store.tasks.step_rows import id_range
 from clusterkit.wire.state.rename_detector import RenameDetector, refuse_renamed_keys
 
 if TYPE_CHECKING:
@@ -38,7 +39,8 @@ if TYPE_CHECKING:
     from clusterkit.store.engine import Row
     from clusterkit.store.statements import CommitStatement
     from clusterkit.store.store import Store
-    from clusterkit.store.tasks import Parent, Step
+    from clusterkit.store.tasks.record_rows import Parent
+    from clusterkit.store.tasks.step_rows import Step
     from clusterkit.wire.state.schema import Retired
 
     Arguments = tuple[Sequence[Any], Mapping[str, Any]]

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from clusterkit.actors.secrecy import is_secret
 from clusterkit.entities.durable.encoded_answer import encode_error, error_in
-from clusterkit.entities.durable.tasks.task_errors import stored_error
+from clusterkit.entities.durable.tasks.stored_errors import stored_error
 from clusterkit.errors import DecodeError, Rejected, StepFailed, rebuilt
 from clusterkit.runtime.crash_barrier import leaves
 from clusterkit.runtime.faults import ungrouped

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 import trio
 
 from clusterkit.actors.turn import current_turn
-from clusterkit.entities.durable import outcome
+from clusterkit.entities.durable import dispatch
 from clusterkit.entities.durable.tasks import attempts
 from clusterkit.entities.durable.tasks.steps.runner import runner_of
 from clusterkit.entities.durable.tasks.steps.step_try import current_try
@@ -95,14 +95,14 @@ class DurableTaskTurn(TaskTurn):
         tasks.activation.end(turn)
 
     async def _run_in(self, turn: Turn) -> None:
-        await outcome.run_info(turn, self._lend_block)
+        await dispatch.run_info(turn, self._lend_block)
 
     async def _lend_block(self) -> None:
         try:
             await super().run_block()
         except Rejected:
             assert self._turn is not None  # noqa: S101 - `run_block` has begun it
-            outcome.undo(self._turn)
+            dispatch.undo(self._turn)
 
     def _settle(self, error: NotSaved | None) -> None:
         self._has_succeeded = self._has_succeeded and error is None
@@ -132,10 +132,10 @@ class SagaTurn(DurableTaskTurn):
             await TaskTurn.run_block(self)
             if self._is_bare:
                 self._refuse_changes(turn)
-            await outcome.finish(turn)
+            await dispatch.finish(turn)
         except Exception as error:  # noqa: BLE001 - it is raised in the saga
             self._late_error = error
-            outcome.undo(turn)
+            dispatch.undo(turn)
 
     def _refuse_changes(self, turn: Turn) -> None:
         kept = turn.activation.kept

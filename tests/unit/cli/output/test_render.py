@@ -7,7 +7,7 @@ import pytest
 from clusterkit.cli.output.render import Result, Style, render, render_event
 from clusterkit.core import HashRing
 from clusterkit.node.commands.ring_shares import shares
-from clusterkit.node.commands.spec import View
+from clusterkit.node.commands.specs.command import View
 
 RING = HashRing.of({"foo@127.0.0.1:7022": 3, "bar@[::1]:7023": 3}, rfactor=3)
 NODES = [node.to_json() for node in RING.nodes()]

@@ -13,8 +13,8 @@ from clusterkit.cli.parsing.command_table import (
 )
 from clusterkit.errors import ConfigError
 from clusterkit.node.commands.server import CommandServer
-from clusterkit.node.commands.spec import Kind, Where
-from clusterkit.node.commands.table import (
+from clusterkit.node.commands.specs.command import Kind, Where
+from clusterkit.node.commands.specs.table import (
     MEMBER_QUERIES,
     OPERATIONS,
     RING_CHANGES,

@@ -17,7 +17,8 @@ from clusterkit.entities.pacer import PORTION
 from clusterkit.errors import ConfigError, Rejected
 from clusterkit.runtime.send.turn_posts import outgoing_post, require_same_store
 from clusterkit.store.rows import check_text
-from clusterkit.store.tasks import CANCELLED, OPEN, Parent, Step
+from clusterkit.store.tasks.record_rows import Parent
+from clusterkit.store.tasks.step_rows import CANCELLED, OPEN, Step
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence

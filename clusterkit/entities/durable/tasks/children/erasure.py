@@ -9,14 +9,15 @@ from clusterkit.entities.durable.posts.post import Content
 from clusterkit.entities.durable.posts.statements import POSTED
 from clusterkit.entities.durable.tasks.children import outbox
 from clusterkit.errors import DecodeError
-from clusterkit.store import tasks
 from clusterkit.store.erasure import Erasure
+from clusterkit.store.tasks import step_rows
+from clusterkit.store.tasks.record_rows import Parent, is_child
 from clusterkit.wire.frame import pack, unpack
 
 if TYPE_CHECKING:
     from clusterkit.store.engine import Transaction
 
-_STEPS: Final = f"""select id, substr(data, 1, {tasks.HEADER_BYTES}) from ck_answer
+_STEPS: Final = f"""select id, substr(data, 1, {step_rows.HEADER_BYTES}) from ck_answer
 where kind = :kind and key = :key and id > 's' and id < 't'"""  # noqa: S608
 
 _IF_START: Final = "case when substr(data, 2, length(:start)) = :start then data end"
@@ -39,19 +40,19 @@ class TaskErasure(Erasure):
                 posts.append((*to.split("/", 1), sender, data))
 
         records = self.remove(transaction, "task", "name, task_key")
-        keys = [key for name, key in records if tasks.is_child(name)]
+        keys = [key for name, key in records if is_child(name)]
         rows = self.remove(transaction, "post", _IF_START, start=start)
         for data in filter(None, (row[0] for row in rows)):
             with suppress(ValueError, TypeError, LookupError):
                 keys.append(str(Content(*unpack(data)[:6]).args[0]))
-        for parent in filter(None, map(tasks.Parent.parse, keys)):
+        for parent in filter(None, map(Parent.parse, keys)):
             post(parent.entity, outbox.OUTCOME, parent.key, _CANCELLED)
         steps = records and transaction.execute(_STEPS, kind=self.kind, key=self.key)
         for row_id, data in steps:
             with suppress(DecodeError, ValueError):
-                task, step, is_open = tasks.parse_id(row_id)
-                if is_open and (child := tasks.parse_step(data).notes.get("child")):
-                    parent = tasks.Parent(sender, task, step)
+                task, step, is_open = step_rows.parse_id(row_id)
+                if is_open and (child := step_rows.parse_step(data).notes.get("child")):
+                    parent = Parent(sender, task, step)
                     post(child[0], outbox.CANCEL, parent.key, child[1])
         if posts and transaction.dialect.engine == "sqlite":
             POSTED.run_in_sqlite([("", "", 0, *row) for row in posts], transaction)

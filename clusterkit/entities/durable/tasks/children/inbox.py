@@ -10,18 +10,16 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from clusterkit.actors.secrecy import is_secret
+from clusterkit.entities.durable.dispatch import Refusal, keep_value
 from clusterkit.entities.durable.encoded_answer import error_in
-from clusterkit.entities.durable.outcome import Refusal, keep_value
-from clusterkit.entities.durable.tasks.children.outbox import (
-    CANCEL,
-    failure,
-)
+from clusterkit.entities.durable.tasks.children.outbox import CANCEL, failure
 from clusterkit.entities.durable.tasks.lifecycle import State
 from clusterkit.entities.durable.tasks.steps.quota import refusal_of
 from clusterkit.entities.durable.tasks.steps.runner import runner_of
 from clusterkit.errors import CallError, DecodeError, NoSuchHandler
 from clusterkit.runtime.process.dispatch import handler_for
-from clusterkit.store.tasks import DONE, REJECTED, Parent, Step, parse_step
+from clusterkit.store.tasks.record_rows import Parent
+from clusterkit.store.tasks.step_rows import DONE, REJECTED, Step, parse_step
 from clusterkit.wire import messages as m
 
 if TYPE_CHECKING:

@@ -11,7 +11,8 @@ from clusterkit.actors.secrecy import is_secret
 from clusterkit.entities.durable.posts.post import Content
 from clusterkit.entities.durable.posts.sending import add_post
 from clusterkit.entities.durable.tasks.task_result import failure_of
-from clusterkit.store.tasks import DONE, FAILED, REJECTED, Parent, Step
+from clusterkit.store.tasks.record_rows import Parent
+from clusterkit.store.tasks.step_rows import DONE, FAILED, REJECTED, Step
 
 if TYPE_CHECKING:
     from clusterkit.entities.durable.activation import DurableActivation

@@ -15,8 +15,8 @@ import trio
 from clusterkit.clock import SECOND
 from clusterkit.entities.durable.tasks.children.outbox import cancel_child
 from clusterkit.entities.durable.tasks.steps.divergence import report_divergence
-from clusterkit.entities.durable.tasks.steps.waits import SETTLED
-from clusterkit.store.tasks import CANCELLED, Step
+from clusterkit.entities.durable.tasks.waits.step_waits import SETTLED
+from clusterkit.store.tasks.step_rows import CANCELLED, Step
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -13,7 +13,7 @@ from weakref import WeakSet
 import trio
 
 if TYPE_CHECKING:
-    from clusterkit.entities.durable.tasks.steps.waits import StepWaits
+    from clusterkit.entities.durable.tasks.waits.step_waits import StepWaits
 
 
 class QueuedSteps:

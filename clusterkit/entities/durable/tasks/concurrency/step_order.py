@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from clusterkit.actors.runner import Event, Runner
     from clusterkit.entities.durable.tasks.steps.replay import Replay
     from clusterkit.entities.durable.tasks.task_record import TaskRecord
-    from clusterkit.store.tasks import Step
+    from clusterkit.store.tasks.step_rows import Step
 
 PASSES: Final = 24
 """Passes of the loop between two outcomes. Each nested `gather` or task group needs 2 or 3."""

@@ -6,17 +6,14 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from clusterkit.entities.durable.tasks import attempts, stuck
-from clusterkit.entities.durable.tasks.lifecycle import (
-    Event,
-    transition,
-)
+from clusterkit.entities.durable.tasks.lifecycle import Event, transition
 from clusterkit.entities.durable.tasks.task_record import (
     TaskRecord,
     attempt_of,
     status_of,
 )
 from clusterkit.errors import Stale
-from clusterkit.store.tasks import Parent, is_child, task_name
+from clusterkit.store.tasks.record_rows import Parent, is_child, task_name
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -30,7 +30,8 @@ from clusterkit.entities.durable.tasks.waits.alarms import AlarmScheduler
 from clusterkit.entities.durable.tasks.waits.timers import TaskTimers
 from clusterkit.errors import StoreError
 from clusterkit.runtime.faults import describe
-from clusterkit.store.tasks import NOT_PARKED, task_name
+from clusterkit.store.tasks.indexes import NOT_PARKED
+from clusterkit.store.tasks.record_rows import task_name
 
 if TYPE_CHECKING:
     from clusterkit.entities.durable.activation import DurableActivation

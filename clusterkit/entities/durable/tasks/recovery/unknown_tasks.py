@@ -17,7 +17,8 @@ import trio
 from clusterkit.errors import StoreError
 from clusterkit.runtime.faults import describe
 from clusterkit.store.schema import TASKS, may_write
-from clusterkit.store.tasks import IS_PARKED, NOT_PARKED, PARKED_INDEX, task_name
+from clusterkit.store.tasks.indexes import IS_PARKED, NOT_PARKED, PARKED_INDEX
+from clusterkit.store.tasks.record_rows import task_name
 from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:

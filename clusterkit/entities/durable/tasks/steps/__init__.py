@@ -9,5 +9,5 @@ runs an update or a condition. `outcomes` decides whether a failed try is repeat
 `waits` has the bounds of that pause, and decides whether a task may be parked. `telemetry` has
 the log lines and metrics.
 
-`store.tasks` has the fields and the format of a step's row.
+`store.tasks.step_rows` has the fields and the format of a step's row.
 """

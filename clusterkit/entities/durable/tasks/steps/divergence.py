@@ -19,10 +19,10 @@ from typing import TYPE_CHECKING, Any, Final
 import trio
 
 from clusterkit.entities.durable.tasks.steps.arguments import digest
-from clusterkit.entities.durable.tasks.task_errors import is_bug
+from clusterkit.entities.durable.tasks.stuck_rule import is_bug
 from clusterkit.errors import ConfigError
 from clusterkit.runtime.crash_barrier import leaves
-from clusterkit.store.tasks import CANCELLED
+from clusterkit.store.tasks.step_rows import CANCELLED
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Iterable, Sequence
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from clusterkit.entities.durable.tasks.steps.runner import StepRunner
     from clusterkit.entities.durable.tasks.task_record import TaskRecord
     from clusterkit.entities.durable.turn import Turn
-    from clusterkit.store.tasks import Step
+    from clusterkit.store.tasks.step_rows import Step
 
 REMEDY: Final = (
     "code outside of steps runs at each start, so take the time, random values and each "

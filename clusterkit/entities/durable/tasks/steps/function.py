@@ -16,7 +16,7 @@ from clusterkit.actors.tasks.methods import TaskMethod
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from clusterkit.store.tasks import Step
+    from clusterkit.store.tasks.step_rows import Step
 
 MAX_NAME: Final = 120
 """The most bytes of a name. The header of a step has little room."""

@@ -3,33 +3,34 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
 from clusterkit.actors.durable import state_codec
 from clusterkit.actors.logs import entry_codec, logs_of
 from clusterkit.clock import SECOND
 from clusterkit.entities.durable.encoded_answer import encode_error, error_in
 from clusterkit.entities.durable.tasks.steps.quota import refusal_of
+from clusterkit.entities.durable.tasks.steps.retry_times import (
+    LONGEST_PAUSE,
+    requested_retry,
+)
 from clusterkit.entities.durable.tasks.steps.telemetry import (
     report_changes,
     report_step,
 )
-from clusterkit.entities.durable.tasks.steps.time_arguments import checked_expiry
-from clusterkit.entities.durable.tasks.steps.waits import LONGEST_PAUSE
-from clusterkit.entities.durable.tasks.task_errors import stored_error, stored_line
+from clusterkit.entities.durable.tasks.stored_errors import stored_error, stored_line
 from clusterkit.entities.retry_pause import retry_pause
 from clusterkit.errors import (
     ConfigError,
     DecodeError,
     KeyReused,
     Rejected,
-    RetryAfter,
     StepFailed,
     rebuilt,
 )
 from clusterkit.runtime.crash_barrier import leaves
 from clusterkit.runtime.faults import is_final_rejection, ungrouped
-from clusterkit.store.tasks import (
+from clusterkit.store.tasks.step_rows import (
     CANCELLED,
     DONE,
     FAILED,
@@ -44,13 +45,10 @@ from clusterkit.wire.state.condition import ConditionCodec
 from clusterkit.wire.state.result import ResultCodec, result_codec
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
+    from collections.abc import Callable
 
     from clusterkit.entities.durable.tasks.steps.runner import StepRunner
     from clusterkit.entities.durable.turn import Turn
-
-SHORTEST_PAUSE: Final = SECOND // 10
-"""The least pause after a `RetryAfter`, so that a time that has passed makes no busy loop."""
 
 
 def codec_for(
@@ -101,7 +99,7 @@ def conclude(
     errors = leaves(outcome)
     error = errors[0] if len(errors) == 1 else ungrouped(outcome)
     try:
-        retry = _requested_retry(errors, runner.clock.now())
+        retry = requested_retry(errors, runner.clock.now())
     except ConfigError as mistake:
         retry, error = 0, mistake.with_traceback(error.__traceback__)
     step = with_error(runner, step, error)
@@ -117,20 +115,6 @@ def conclude(
         pause = retry_pause(step.tries, runner.runtime.kernel.rng, LONGEST_PAUSE)
         step = step._replace(retry=retry or runner.clock.now() + round(pause * SECOND))
     save(runner, name, step, turn, error)
-
-
-def _requested_retry(errors: Iterable[BaseException], now: int) -> int:
-    """Return the latest time that a `RetryAfter` names; 0 without one."""
-    times = [
-        checked_expiry(error.when, "RetryAfter.when").deadline(now)
-        for error in errors
-        if isinstance(error, RetryAfter)
-    ]
-    if not all(times):
-        raise ConfigError(
-            "RetryAfter.when must be finite; raise Rejected to end the tries"
-        )
-    return max(now + SHORTEST_PAUSE, *times) if times else 0
 
 
 def hold(

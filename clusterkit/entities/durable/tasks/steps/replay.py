@@ -4,12 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from clusterkit.errors import (
-    ConfigError,
-)
-from clusterkit.store.tasks import (
-    NEVER,
-)
+from clusterkit.errors import ConfigError
+from clusterkit.store.tasks.step_rows import NEVER
 
 if TYPE_CHECKING:
     from clusterkit.entities.durable.tasks.task_record import TaskRecord

@@ -42,29 +42,25 @@ from clusterkit.entities.durable.tasks.steps.divergence import DivergenceCheck
 from clusterkit.entities.durable.tasks.steps.function import with_function
 from clusterkit.entities.durable.tasks.steps.quota import StepQuota, refusal_of
 from clusterkit.entities.durable.tasks.steps.replay import Replay
+from clusterkit.entities.durable.tasks.steps.retry_times import UNREADABLE_PAUSE
 from clusterkit.entities.durable.tasks.steps.step_try import StepTry, current_try
 from clusterkit.entities.durable.tasks.steps.time_arguments import (
     NO_EXPIRY,
     checked_expiry,
 )
 from clusterkit.entities.durable.tasks.steps.turn import StepTurn
-from clusterkit.entities.durable.tasks.steps.waits import UNREADABLE_PAUSE, StepWaits
 from clusterkit.entities.durable.tasks.waits.conditions import (
     Condition,
     is_missing_fact,
 )
+from clusterkit.entities.durable.tasks.waits.step_waits import StepWaits
 from clusterkit.entities.durable.tasks.waits.volatile_state import VolatileState
-from clusterkit.errors import (
-    ConfigError,
-    DecodeError,
-    EncodeError,
-    Rejected,
-)
+from clusterkit.errors import ConfigError, DecodeError, EncodeError, Rejected
 from clusterkit.names import check_seconds
 from clusterkit.runtime.crash_barrier import leaves
 from clusterkit.runtime.faults import is_final_rejection
 from clusterkit.store.rows import check_text
-from clusterkit.store.tasks import (
+from clusterkit.store.tasks.step_rows import (
     CANCELLED,
     FAILED,
     MAX_NAME,

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from clusterkit.entities.durable.activation import DurableActivation
     from clusterkit.entities.durable.tasks.steps.runner import StepRunner
     from clusterkit.entities.durable.turn import Turn
-    from clusterkit.store.tasks import Step
+    from clusterkit.store.tasks.step_rows import Step
 
 _current: Final[ContextVar[StepTry | None]] = ContextVar("step", default=None)
 

@@ -15,7 +15,7 @@ from clusterkit.entities.durable.tasks.statements import (
 from clusterkit.entities.durable.tasks.waits.parking import tasks_of
 from clusterkit.entities.durable.turn import Turn
 from clusterkit.errors import DecodeError
-from clusterkit.store.tasks import (
+from clusterkit.store.tasks.step_rows import (
     CANCELLED,
     OPEN,
     STUCK,

@@ -12,11 +12,11 @@ from clusterkit.actors.time_limits import raising_line
 from clusterkit.entities.durable.tasks.steps.step_try import step_message_id
 from clusterkit.errors import EncodeError, Rejected
 from clusterkit.runtime.faults import changed_attributes, error_line
-from clusterkit.store.tasks import FAILED
+from clusterkit.store.tasks.step_rows import FAILED
 
 if TYPE_CHECKING:
     from clusterkit.entities.durable.tasks.steps.runner import StepRunner
-    from clusterkit.store.tasks import Step
+    from clusterkit.store.tasks.step_rows import Step
 
 STUCK_TRIES: Final = 10
 """Failed tries from which `step_stuck_retries_total` counts. They take 4 to 9 minutes."""

@@ -9,7 +9,7 @@ from typing import Any, Final, NamedTuple
 from clusterkit.entities.reminders.arguments import checked_moment
 from clusterkit.errors import ConfigError
 from clusterkit.names import to_seconds
-from clusterkit.store.tasks import NEVER
+from clusterkit.store.tasks.step_rows import NEVER
 
 
 class Expiry(NamedTuple):

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from clusterkit.actors.turn import current_turn
-from clusterkit.entities.durable import outcome
+from clusterkit.entities.durable import dispatch
 from clusterkit.runtime.process.tasks.turn import TaskTurn
 
 if TYPE_CHECKING:
@@ -81,11 +81,11 @@ class StepTurn(TaskTurn):
         await super().run_block()
         if isinstance(self._outcome, bytes):
             try:
-                await outcome.finish(turn)
+                await dispatch.finish(turn)
             except Exception as error:  # noqa: BLE001 - the state cannot be stored
                 self._outcome = error
         if not isinstance(self._outcome, bytes):
-            outcome.undo(turn)
+            dispatch.undo(turn)
         if self._has_outcome:
             self._conclude(turn, self._outcome)
             self._is_gated = self._outcome is not None or turn.has_effects

@@ -18,7 +18,7 @@ import trio
 
 from clusterkit.actors.runner import call_method
 from clusterkit.actors.turn import current_turn
-from clusterkit.entities.durable import outcome
+from clusterkit.entities.durable import dispatch
 from clusterkit.errors import ENDS_PROGRAM, Rejected
 from clusterkit.runtime.process.loop import CALLBACK
 
@@ -197,5 +197,5 @@ def _undo(turn: Turn) -> bool:
     """Undo a turn, and return whether it had changed anything."""
     state = turn.activation.kept
     value, had_effects = state.value, turn.has_effects or turn.deleted is not None
-    outcome.undo(turn)
+    dispatch.undo(turn)
     return had_effects or state.value is not value

@@ -10,26 +10,51 @@ A task stays in memory while it has `volatile_state`.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from clusterkit.clock import SECOND
 from clusterkit.entities.durable.tasks import attempts
-from clusterkit.entities.durable.tasks.lifecycle import (
-    Event,
-    State,
-    allows,
-)
+from clusterkit.entities.durable.tasks.lifecycle import Event, State, allows
 from clusterkit.entities.durable.tasks.steps.runner import runner_of
-from clusterkit.entities.durable.tasks.steps.waits import DAY
 from clusterkit.entities.durable.tasks.waits.conditions import Conditions
 from clusterkit.store.logs.rows import MOVED
-from clusterkit.store.tasks import OPEN
+from clusterkit.store.tasks.step_rows import OPEN
 
 if TYPE_CHECKING:
     from clusterkit.entities.durable.activation import DurableActivation
     from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
+    from clusterkit.entities.durable.tasks.steps.runner import StepRunner
     from clusterkit.entities.durable.tasks.task_record import TaskRecord
     from clusterkit.entities.durable.turn import Turn
+
+
+LARGE_BATCH: Final = 250
+"""Steps above which a task stays in memory between its children's outcomes, or its slots. Each
+makes a parked task replay all its steps, so the cost would be quadratic."""
+
+DAY: Final = 86_400 * SECOND
+"""A parked task wakes within this time. So it notices a change of its conditions by a deploy,
+and a change of its state by an older host."""
+
+
+def may_park(runner: StepRunner) -> bool:
+    """Return whether a task only waits, and a new start would be cheap and lose nothing."""
+    return (
+        runner.record.is_running
+        and not _is_amid_batch(runner)
+        and runner.waits.is_at_rest
+        and not runner.waits.would_lose()
+    )
+
+
+def _is_amid_batch(runner: StepRunner) -> bool:
+    """Return whether a large task has got an outcome or a slot within a day, and awaits more."""
+    record, names = runner.record, runner.waits.open
+    return (
+        len(names) + len(record.steps) > LARGE_BATCH
+        and runner.clock.now() - record.last_progress < DAY
+        and any("waits_for" in record.notes_of(name) for name in names)
+    )
 
 
 class Parking:
@@ -66,8 +91,7 @@ class Parking:
     def keeps_entity(self) -> bool:
         """Return whether there is a task that is not parked, and cannot be parked now."""
         return bool(self.conditions.unchecked) or not all(
-            record.is_parked
-            or ((runner := runner_of(record.run)) and runner.waits.may_park)
+            record.is_parked or ((runner := runner_of(record.run)) and may_park(runner))
             for record in tasks_of(self._activation).records
         )
 
@@ -77,7 +101,7 @@ class Parking:
         self.selected = {
             one.record: one.waits.due
             for one in runners
-            if one.waits.may_park and not self.conditions.unchecked
+            if may_park(one) and not self.conditions.unchecked
         }
 
     def park(self, turn: Turn, record: TaskRecord) -> None:

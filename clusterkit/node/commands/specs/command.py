@@ -1,6 +1,6 @@
 """The columns of the command table: names, arguments, options and help of a command.
 
-The rows are in `commands.table` and `cli.command_table`. The command line parses and
+The rows are in `commands.specs.table` and `cli.parsing.command_table`. The command line parses and
 renders commands by them, and the command server checks requests.
 """
 

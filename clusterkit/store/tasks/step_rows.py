@@ -1,69 +1,28 @@
-"""The format of the stored steps of durable tasks, and of the alarms of parked tasks.
+"""The format of the stored steps of durable tasks.
 
 A step is a row of `ck_answer` that never expires. Its id is `s`, the id of its task, a
 separator and its name. The separator is a space for a finished step. It is `+` for an *open*
 step, which waits or is being retried, so that a query finds those without reading the others.
 The column `data` has one line of JSON, and then the result.
-
-An alarm is a row of `ck_reminder`, under a kind that no scheduler of reminders reads. Its
-name is the id of its task.
 """
 
 from __future__ import annotations
 
 import json
-from contextlib import suppress
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from clusterkit.errors import DecodeError
-from clusterkit.store.indexes import partial_index
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from clusterkit.store.engine import Transaction
-
-WITH_STEPS: Final = "/steps"
-"""Follows the name in the record of a task that has stored steps. Release 0.2.0 would run
-those steps again, but it leaves a task with an unknown name alone."""
-
-CHILD: Final = "/child"
-"""Follows the name in the record of a child, before `WITH_STEPS`. Release 0.3.0 would not tell
-its parent, but it leaves this name alone, too."""
-
-PARKED: Final = "parked"
-"""The state in the record of a task that waits in the store, and on no host."""
-
-ALARMS: Final = "/tasks"
-"""Follows an entity's kind in the rows of its alarms."""
 
 NEVER: Final = 1 << 62
 """The column `expires` of a step. The index for expired answers leaves it out."""
 
 FAILING: Final = NEVER - 1
 """The same for a step that `is_failing`. That index has it, so a query finds all of these."""
-
-NOT_PARKED: Final = f"state <> '{PARKED}'"
-IS_FAILING: Final = f"expires + 0 = {FAILING}"
-
-ACTIVE_INDEX: Final = partial_index("task", "task_active", "kind, key, id", NOT_PARKED)
-FAILING_INDEX: Final = partial_index(
-    "answer", "answer_failing", "kind, key, id", IS_FAILING
-)
-"""With these, a sweep skips the parked tasks, and a list reads only a page of the failing
-steps. A query must have the index's condition. A host builds them when it sees an alarm."""
-
-IS_PARKED: Final = f"state || '' = '{PARKED}'"
-IS_ALARM: Final = f"substr(kind, length(kind) - {len(ALARMS) - 1}) = '{ALARMS}'"
-PAUSE_END: Final = "(case when retry > due then retry else 0 end)"
-
-PARKED_INDEX: Final = partial_index("task", "task_parked", "kind, name", IS_PARKED)
-ALARM_INDEX: Final = partial_index(
-    "reminder", "reminder_alarm", f"kind, {PAUSE_END}, stamp", IS_ALARM
-)
-"""Likewise. With these, a host that starts need not read the parked tasks to find unknown
-names, nor their alarms to find those of a wrong clock."""
 
 DONE: Final = "done"
 REJECTED: Final = "rejected"
@@ -79,13 +38,6 @@ MAX_NAME: Final = 256
 STUCK: Final = "(stuck)".ljust(MAX_NAME + 1)  # so no step of a task has this name
 """The name of the open step that holds the error of a stuck task. Its verb is `task` or
 `hook`, and its note `at` has the file and line. It is cancelled when the task starts again."""
-
-MAX_TYPE: Final = 100
-MAX_MESSAGE: Final = 500
-"""The characters that are stored of an error's class and text."""
-
-MAX_LINE: Final = 200
-"""The characters that are stored of an error's file and line, from their end."""
 
 LAST_FAILURES: Final = 10
 """The failed tries whose times the note `failed` has."""
@@ -166,10 +118,10 @@ class Step(NamedTuple):
         header = [*self.header, dict(self.notes)]
         while len(header) > 3 and not header[-1]:
             header.pop()
-        return b"%s\n%s" % (_to_json(header).encode(), self.result)
+        return b"%s\n%s" % (compact_json(header).encode(), self.result)
 
 
-_to_json: Final = json.JSONEncoder(
+compact_json: Final = json.JSONEncoder(
     ensure_ascii=False, check_circular=False, separators=(",", ":")
 ).encode
 _TYPES: Final = [str, str, int, int, int, int, int, str, str]
@@ -213,56 +165,3 @@ def id_range(task: int) -> tuple[str, str]:
 def open_range(task: int) -> tuple[str, str]:
     """Return what `id_range` does, for the open steps alone."""
     return f"s{task}+", f"s{task},"
-
-
-def task_name(stored: str) -> str:
-    """Return the name of the method, from the column `name` of a task record."""
-    return stored.removesuffix(WITH_STEPS).removesuffix(CHILD)
-
-
-def is_child(stored: str) -> bool:
-    """Return whether that column belongs to a child."""
-    return stored.removesuffix(WITH_STEPS).endswith(CHILD)
-
-
-class Parent(NamedTuple):
-    """The step that has started a child.
-
-    Attributes:
-        entity: The parent's entity, as `kind/key`.
-        task: The id of its task record. So a later run gets no outcome of an earlier one.
-        step: The name of the step.
-    """
-
-    entity: str
-    task: int
-    step: str
-
-    @property
-    def key(self) -> str:
-        """The task key of the child."""
-        return _to_json(self)
-
-    @staticmethod
-    def prefix(entity: str) -> str:
-        """Return how the task keys of all children of an entity begin."""
-        return f"[{_to_json(entity)},"
-
-    @classmethod
-    def parse(cls, key: str) -> Parent | None:
-        """Return the parent that a task key names; None for any other key."""
-        with suppress(ValueError):
-            match json.loads(key):
-                case [str(entity), int(task), str(step)]:
-                    return cls(entity, task, step)
-        return None
-
-
-def make_alarms_due(kind: str, key: str, transaction: Transaction) -> None:
-    """Wake the parked tasks of an entity soon, since its state was changed in the store."""
-    transaction.execute(
-        "update ck_reminder set due = {wall}, retry = {wall} "
-        "where kind = :kind and key = :key",
-        kind=kind + ALARMS,
-        key=key,
-    )

@@ -1,4 +1,4 @@
-"""`StatusLine`: one line on stderr that shows how far a long command has come."""
+"""`ProgressLine`: one line on stderr that shows how far a long command has come."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ REDRAW: Final = 0.2
 _BAR: Final = 30
 
 
-class StatusLine:
+class ProgressLine:
     """A line that replaces itself.
 
     Attributes:

@@ -11,9 +11,14 @@ from typing import Final
 
 from clusterkit.node.commands.bench import MIN_SECONDS, SECONDS
 from clusterkit.node.commands.bench_target import MAX_SECONDS
-from clusterkit.node.commands.entity_row import ENTITY, SHOW
-from clusterkit.node.commands.listing_specs import LISTINGS, POSTS
-from clusterkit.node.commands.spec import Argument, Command, Kind, Option, View
+from clusterkit.node.commands.specs.command import Argument, Command, Kind, Option, View
+from clusterkit.node.commands.specs.entity import ENTITY, SHOW
+from clusterkit.node.commands.specs.jobs import JOBS
+from clusterkit.node.commands.specs.limits import LIMITS
+from clusterkit.node.commands.specs.locks import LOCKS
+from clusterkit.node.commands.specs.posts import POSTS
+from clusterkit.node.commands.specs.reminders import REMINDERS
+from clusterkit.node.commands.specs.tasks import TASKS
 
 KEYS: Final = 100
 MAX_KEYS: Final = 5000
@@ -567,8 +572,7 @@ OPERATIONS: Final = (
     ),
     SHOW,
     ENTITY,
-    POSTS,
-    *LISTINGS,
+    *(POSTS, REMINDERS, TASKS, LIMITS, JOBS, LOCKS),
 )
 
 

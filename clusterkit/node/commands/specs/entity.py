@@ -6,7 +6,7 @@ from functools import partial
 from typing import Final
 
 from clusterkit.node.commands.paging import MAX_ROWS, PAGE
-from clusterkit.node.commands.spec import (
+from clusterkit.node.commands.specs.command import (
     YES,
     Action,
     Argument,

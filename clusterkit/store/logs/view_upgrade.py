@@ -10,8 +10,8 @@ import logging
 from typing import TYPE_CHECKING, Final
 
 from clusterkit.errors import StoreError
-from clusterkit.store import sql_views as view
 from clusterkit.store.index_build import build_unless_blocking
+from clusterkit.store.logs import view
 from clusterkit.store.schema import NUMBER_INDEX, lock_creation
 from clusterkit.structured_logging import log
 

@@ -33,7 +33,7 @@ from clusterkit.runtime.process.dispatch import (
 )
 from clusterkit.trio_internals import DONE
 from clusterkit.wire import messages as m
-from clusterkit.wire.turn import Answered
+from clusterkit.wire.durable_call import Answered
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterator

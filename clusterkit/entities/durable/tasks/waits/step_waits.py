@@ -1,4 +1,4 @@
-"""`StepWaits`: the deadlines and pauses of one run of a task, and whether it can be parked."""
+"""`StepWaits`: the deadlines and pauses of one run of a task."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ import trio
 from clusterkit.clock import SECOND
 from clusterkit.entities.durable.tasks import attempts
 from clusterkit.entities.durable.tasks.concurrency.deadline_order import DeadlineOrder
+from clusterkit.entities.durable.tasks.steps.retry_times import (
+    LONGEST_PAUSE,
+    UNREADABLE_PAUSE,
+)
 from clusterkit.entities.durable.tasks.steps.time_arguments import NO_EXPIRY, Expiry
 from clusterkit.entities.retry_pause import full_pause
 from clusterkit.store.clock_guard import RECHECK, TOLERANCE, horizon
-from clusterkit.store.tasks import (
-    NEVER,
-    OPEN,
-    Step,
-)
+from clusterkit.store.tasks.step_rows import NEVER, OPEN, Step
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection
@@ -29,13 +29,6 @@ if TYPE_CHECKING:
     from clusterkit.entities.durable.tasks.task_record import TaskRecord
     from clusterkit.entities.durable.tasks.waits.volatile_state import VolatileState
 
-
-LONGEST_PAUSE: Final = 3600
-"""The most seconds between two tries of a step."""
-
-UNREADABLE_PAUSE: Final = 600
-"""Seconds after which a task tries again to decode a stored result."""
-
 CLOCK_CHECK: Final = 60.0
 """Seconds after which a wait compares its deadline with the store's clock again."""
 
@@ -45,14 +38,6 @@ MOVE_CHECK: Final = 1.0
 SETTLED: Final = 1.0
 """Seconds for which a task must only wait, until it can be parked. A branch that is between
 two steps needs a moment to begin the next one."""
-
-LARGE_BATCH: Final = 250
-"""Steps above which a task stays in memory between its children's outcomes, or its slots. Each
-makes a parked task replay all its steps, so the cost would be quadratic."""
-
-DAY: Final = 86_400 * SECOND
-"""A parked task wakes within this time. So it notices a change of its conditions by a deploy,
-and a change of its state by an older host."""
 
 
 class StepWaits:
@@ -313,30 +298,19 @@ class StepWaits:
         return len(names) + self._order.count_behind(names) == len(self.open)
 
     @property
-    def may_park(self) -> bool:
-        """Whether it has only waited for a while, no wait is over, and nothing would be lost."""
+    def is_at_rest(self) -> bool:
+        """Whether it has only waited for a while, and no wait is over or needs memory."""
         return (
-            self._has_settled()
+            self.is_waiting
+            and abs(self._now() - self._changed_at) >= SETTLED * SECOND
             and not self._staying
-            and not self._is_amid_batch()
             and self._clock.is_steady
             and all(self._time_left(name) > 0 for name in self._waiting)
-            and self._record.is_running
             and self._are_all(self._blocked)
             and not any(woken.is_set() for woken in self._blocked.values())
-            and not self._would_lose()
         )
 
-    def _is_amid_batch(self) -> bool:
-        """Return whether a large task has got an outcome or a slot within a day, and awaits more."""
-        record = self._record
-        return (
-            len(self.open) + len(record.steps) > LARGE_BATCH
-            and self._now() - record.last_progress < DAY
-            and any("waits_for" in record.notes_of(name) for name in self.open)
-        )
-
-    def _would_lose(self) -> bool:
+    def would_lose(self) -> bool:
         """Return whether the run has volatile state; warn once that has outlasted `idle`."""
         if (loss := self._volatile.loss()) is not None:
             self._had_loss = True
@@ -355,11 +329,6 @@ class StepWaits:
     def due(self) -> int:
         """When the first of its waits ends by itself."""
         return min(self._record.open_steps[name].due for name in self._waiting)
-
-    def _has_settled(self) -> bool:
-        return (
-            self.is_waiting and abs(self._now() - self._changed_at) >= SETTLED * SECOND
-        )
 
     def _note_change(self) -> None:
         self._changed_at = changed_at = self._now()

@@ -22,7 +22,8 @@ from clusterkit.errors import (
     StoreError,
 )
 from clusterkit.store.statements import LoadSubquery
-from clusterkit.store.tasks import OPEN, parse_id, parse_step, task_name
+from clusterkit.store.tasks.record_rows import task_name
+from clusterkit.store.tasks.step_rows import OPEN, parse_id, parse_step
 from clusterkit.wire.state.row import parse_row
 
 if TYPE_CHECKING:

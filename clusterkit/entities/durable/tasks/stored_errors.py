@@ -1,16 +1,19 @@
-"""Which errors of a saga are bugs, and what the store keeps of a task's error."""
+"""What the store keeps of a task's error."""
 
 from __future__ import annotations
 
+from typing import Final
+
 from clusterkit.actors.time_limits import raising_line
-from clusterkit.errors import Rejected, StepFailed
 from clusterkit.runtime.faults import text_of
-from clusterkit.store.tasks import MAX_LINE, MAX_MESSAGE, MAX_TYPE
 
+MAX_TYPE: Final = 100
+MAX_MESSAGE: Final = 500
+"""The characters that are stored of an error's class and text. They count towards the
+`HEADER_BYTES` of a step's row."""
 
-def is_bug(error: BaseException) -> bool:
-    """Return whether an error makes a saga stuck, instead of ending it."""
-    return not isinstance(error, Rejected | StepFailed)
+MAX_LINE: Final = 200
+"""The characters that are stored of an error's file and line, from their end."""
 
 
 def stored_line(error: BaseException) -> str | None:

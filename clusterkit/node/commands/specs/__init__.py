@@ -1,0 +1,1 @@
+"""The command table: the arguments, options, defaults and help of each command of a node."""

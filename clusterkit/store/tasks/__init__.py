@@ -1,0 +1,1 @@
+"""The store's side of durable tasks: the formats of their rows."""
