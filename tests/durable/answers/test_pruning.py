@@ -52,10 +52,11 @@ async def test_only_expired_answers_go(store_url, monkeypatch, is_indexed):
         assert left == [(key, f"k{n}") for key in ("", "a") for n in (0, 2, 4)]
 
 
-async def test_a_host_adds_the_index_to_an_older_store(store_url):
+async def test_a_host_adds_the_index_to_an_older_store(store_url, monkeypatch):
     async with opened(store_url) as (_, database):
         await drop_index(database)
-        database.spawn(expiry.prune_regularly, database, ClockGuard(database), 0.01)
+        monkeypatch.setattr(expiry, "PRUNE_INTERVAL", 0.01)
+        database.spawn(expiry.prune_regularly, database, ClockGuard(database))
         with trio.fail_after(60):
             while not await prune(database):
                 await trio.sleep(0.01)
@@ -114,12 +115,13 @@ def test_sqlite_reads_no_live_answer_to_find_the_expired():
 
 
 @simulated(seeds=[0])
-async def test_no_answer_goes_while_the_clock_is_briefly_ahead(sim):
+async def test_no_answer_goes_while_the_clock_is_briefly_ahead(sim, monkeypatch):
     shop = await Shop.open(sim)
     await shop.send(1, "add")
     [node] = sim.nodes.values()
     database = node.store.database()
-    database.spawn(expiry.prune_regularly, database, ClockGuard(database), 1)
+    monkeypatch.setattr(expiry, "PRUNE_INTERVAL", 1)
+    database.spawn(expiry.prune_regularly, database, ClockGuard(database))
     shop.store.set_clock(86_400)
     await trio.sleep(10)
     assert shop.store.execute("select id from ck_answer")
