@@ -136,7 +136,7 @@ class SameThreadBridge(Bridge):
         return task
 
     def _nursery(self, owner: trio.lowlevel.Task) -> trio.Nursery:
-        """Return the nursery for the trio tasks of a request in the name of `owner`."""
+        """Return the nursery for the trio tasks of a request that `owner` makes."""
         nursery = self._thread.nursery
         if owner is self._root_task:
             return nursery

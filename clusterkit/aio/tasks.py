@@ -2,7 +2,7 @@
 
 A loop does not list its timers. So the first durable task wraps the loop's `call_at` and
 `call_later`, and the last node on that loop takes the wrappers off. They move no timer.
-That node also takes off the wrapper of `executor_jobs`.
+That node also takes off the wrapper of `executor_work`.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Final
 import trio
 
 from clusterkit.actors.tasks.methods import current_run
-from clusterkit.aio.executor_jobs import run_watched
+from clusterkit.aio.executor_work import run_watched
 from clusterkit.entities.durable.tasks.steps.runner import runner_of
 from clusterkit.entities.durable.tasks.steps.step_try import stems_from_try
 
@@ -45,7 +45,7 @@ def watch_timers(loop: asyncio.AbstractEventLoop, runtime: Runtime) -> bool:
 
 
 def watch_executors(loop: asyncio.AbstractEventLoop) -> None:
-    """Add the wrapper of `executor_jobs` to a loop that is wrapped."""
+    """Add the wrapper of `executor_work` to a loop that is wrapped."""
     if (wrappers := _wrapped.get(loop)) is not None:
         wrappers.add_executors()
 

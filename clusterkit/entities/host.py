@@ -205,7 +205,7 @@ class EntityHost:
             self.last_misrouted_at = runtime.now()
         if not self.make_room():
             raise self.no_room(name)
-        # Messages start entities without the pacer, so the ends must outrun them.
+        # Messages start entities without the pacer, so each start ends two idle ones.
         self.pacer.expedite("idle", 2)
         return self.add(kind, name)
 

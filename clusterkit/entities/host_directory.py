@@ -9,8 +9,8 @@ leaving, but it may still have some. A holder is *settled* when it has handed ov
 that belong to others. It announces that with the digest of its placement.
 
 A host that is *cut off* from the store stops announcing the kinds that need the store.
-Meanwhile the host counts as a holder of every
-kind, because it may still have keys of the kinds that it has given up.
+Meanwhile the host counts as a holder of every kind, because it may still have keys of the
+kinds that it has given up.
 
 An *announcement* is a key that a node publishes in `node.state`, whose size is limited. With
 `use_reserve`, one still fits when the program has filled it. Callbacks get the `suffix` of

@@ -4,8 +4,8 @@ A call waits for all tasks that are ready in a pass of the loop, and for all ent
 commit. So the next portion begins when the loop and the store have caught up. The pacer
 does not wait for the work's end, so work that is slow or hangs holds up no other.
 
-Under many callers the store never catches up, while their calls cause more work. So recent
-calls earn *credit*, with which each new piece of work lets the oldest of its lane begin.
+Under many callers the store never catches up, while their calls cause more work. So each
+call adds *credit*. While there is credit, new work lets the oldest work of its lane begin.
 """
 
 from __future__ import annotations
@@ -85,7 +85,7 @@ class Pacer:
             self._is_running, self._credit = True, 0
             self._context.copy().run(self._runtime.spawn, self._run)
         self._lanes.setdefault(lane, OrderedDict())[function, args] = None
-        if self._credit and lane != "idle":  # the starts of entities pay for that lane
+        if self._credit and lane != "idle":  # each start of an entity expedites "idle"
             self._credit -= 1
             self.expedite(lane, 1)
 

@@ -67,6 +67,7 @@ OPERATIONS: Final = {
         "inspection.stored_state:edit_stored", "entity", changes=True
     ),
     "find": Operation("inspection.search_operations:find", "kind", is_for_clients=True),
+    # Release 0.3.0 sends a `find` with bounds under this name.
     "find_range": Operation(
         "inspection.search_operations:find", "kind", is_for_clients=True
     ),

@@ -32,11 +32,14 @@ DIGEST_BYTES: Final = 16
 FIRST_CALL: Final = Struct(f">{DIGEST_BYTES}s{CALLER_BYTES}sQ")
 """What the row of a key has before its answer: a digest, a caller and a number."""
 
-KEY_LIFE: Final = 86_400_000_000
+_DAY: Final = 86_400_000_000
+
+KEY_LIFE: Final = _DAY
 """Microseconds for which an idempotency key stays after the end of its first call."""
 
-TASK_KEY_LIFE: Final = 30 * KEY_LIFE
-"""The same for a key that a durable task sends, counted from its last call."""
+TASK_KEY_LIFE: Final = 30 * _DAY
+"""The same for a key that a durable task sends, counted from its last call. It must be
+well over twice `KEY_LIFE`, because `_KEY_END` tells the two apart by their expiry."""
 
 MARGIN: Final = 10_000_000
 """Microseconds for which a caller's row stays after the end of its last call. A load

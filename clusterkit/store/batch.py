@@ -72,7 +72,7 @@ class BatchLimit:
             self._share = min(self._share * 2, 1.0)
 
 
-class _Job(Generic[Q, A]):
+class _Item(Generic[Q, A]):
     __slots__ = ("answer", "done", "request", "since", "size")
 
     answer: A | StoreError
@@ -109,7 +109,7 @@ class BatchQueue(Generic[Q, A]):
         self._run = run
         self.limit = BatchLimit(database)
         self._fitting = BATCH  # twice what `run` could lately answer at once
-        self._queue: OrderedDict[_Job[Q, A], None] = OrderedDict()
+        self._queue: OrderedDict[_Item[Q, A], None] = OrderedDict()
         self._bytes = 0
         self._idle = trio.lowlevel.ParkingLot()
         database.spawn(self._serve)
@@ -132,30 +132,30 @@ class BatchQueue(Generic[Q, A]):
             Withdraws the request, unless its batch has begun.
         """
         await trio.lowlevel.checkpoint_if_cancelled()
-        job: _Job[Q, A] = _Job(request, size)
+        item: _Item[Q, A] = _Item(request, size)
         if self._database.is_closed:
-            self._fail([job], self._database.closed_error(in_doubt=False))
+            self._fail([item], self._database.closed_error(in_doubt=False))
         elif self.waiting >= QUEUE or self._bytes >= QUEUE_BYTES:
             text = (
                 f"{self.waiting} requests with {self._bytes} bytes wait for the store "
                 f"{self._database.location}; send fewer at a time"
             )
-            self._fail([job], StoreDown(text, "not done"))
+            self._fail([item], StoreDown(text, "not done"))
         else:
-            self._queue[job] = None
+            self._queue[item] = None
             self._bytes += size
             if self._idle:
                 self._idle.unpark()
         try:
-            await job.done.wait()
+            await item.done.wait()
         finally:
-            self._remove(job)
-        if isinstance(job.answer, StoreError):
-            raise copy(job.answer)  # each caller needs a traceback of its own
-        return job.answer
+            self._remove(item)
+        if isinstance(item.answer, StoreError):
+            raise copy(item.answer)  # each caller needs a traceback of its own
+        return item.answer
 
     async def _serve(self) -> None:
-        batch: list[_Job[Q, A]] = []
+        batch: list[_Item[Q, A]] = []
         try:
             while True:
                 while not self._queue:
@@ -171,21 +171,21 @@ class BatchQueue(Generic[Q, A]):
             self._fail(batch, self._database.closed_error(in_doubt=True))
             self._fail(self._queue, self._database.closed_error(in_doubt=False))
 
-    def _take(self) -> list[_Job[Q, A]]:
+    def _take(self) -> list[_Item[Q, A]]:
         batch, size = [], 0
         most = min(self.limit.of(BATCH), self._fitting)
-        for job in list(islice(self._queue, most)):
-            self._remove(job)
-            batch.append(job)
-            size += job.size
+        for item in list(islice(self._queue, most)):
+            self._remove(item)
+            batch.append(item)
+            size += item.size
             if size >= self.limit.of(BATCH_BYTES):
                 break
         return batch
 
-    async def _answer(self, batch: list[_Job[Q, A]]) -> None:
+    async def _answer(self, batch: list[_Item[Q, A]]) -> None:
         self.batches += 1
         try:
-            answers = await self._run([job.request for job in batch])
+            answers = await self._run([item.request for item in batch])
         except (StoreDown, StoreReadOnly):
             raise
         except StoreError as error:
@@ -193,45 +193,45 @@ class BatchQueue(Generic[Q, A]):
                 self._fail(batch, error)
                 return
         else:
-            for job, answer in zip(batch, answers, strict=False):
-                self._finish(job, answer)
+            for item, answer in zip(batch, answers, strict=False):
+                self._finish(item, answer)
             self._put_back(batch[len(answers) :])
             fitted = len(answers) if len(answers) < len(batch) else self._fitting
             self._fitting = min(2 * fitted, BATCH)
             return
-        for job in batch:  # one by one, so that only the request at fault fails
-            await self._answer([job])
+        for item in batch:  # one by one, so that only the request at fault fails
+            await self._answer([item])
 
-    def _put_back(self, jobs: list[_Job[Q, A]]) -> None:
-        for job in reversed(jobs):
-            self._queue[job] = None
-            self._queue.move_to_end(job, last=False)
-            self._bytes += job.size
+    def _put_back(self, items: list[_Item[Q, A]]) -> None:
+        for item in reversed(items):
+            self._queue[item] = None
+            self._queue.move_to_end(item, last=False)
+            self._bytes += item.size
 
-    def _fail_overdue(self, batch: list[_Job[Q, A]], error: StoreError) -> None:
+    def _fail_overdue(self, batch: list[_Item[Q, A]], error: StoreError) -> None:
         self._fail(batch, error)
         database = self._database
         before = trio.current_time() - database.timeout
         text = f"the store {database.location} was not available for {database.timeout:g} s"
-        overdue = takewhile(lambda job: job.since <= before, self._queue)
+        overdue = takewhile(lambda item: item.since <= before, self._queue)
         is_down = isinstance(error, StoreDown)
         self._fail(overdue, StoreDown(text, "not done") if is_down else error)
 
-    def _fail(self, jobs: Iterable[_Job[Q, A]], error: StoreError) -> None:
-        for job in list(jobs):
-            self._remove(job)
-            if not job.done.is_set():
-                self._finish(job, error)
+    def _fail(self, items: Iterable[_Item[Q, A]], error: StoreError) -> None:
+        for item in list(items):
+            self._remove(item)
+            if not item.done.is_set():
+                self._finish(item, error)
 
-    def _finish(self, job: _Job[Q, A], answer: A | StoreError) -> None:
+    def _finish(self, item: _Item[Q, A], answer: A | StoreError) -> None:
         if isinstance(answer, StoreError):
             self.failed += 1
         else:
             self.answered += 1
-        job.answer = answer
-        job.done.set()
+        item.answer = answer
+        item.done.set()
 
-    def _remove(self, job: _Job[Q, A]) -> None:
-        if job in self._queue:
-            del self._queue[job]
-            self._bytes -= job.size
+    def _remove(self, item: _Item[Q, A]) -> None:
+        if item in self._queue:
+            del self._queue[item]
+            self._bytes -= item.size

@@ -16,11 +16,11 @@ if TYPE_CHECKING:
     from types import TracebackType
 
 BRIEF: Final = 0.3
-"""Most seconds before a limit is armed. Any more were a stall, and do not count."""
+"""Most seconds before a limit is armed. A longer delay is a stall, and does not count."""
 
 
 class TimeLimit:
-    """Works as an `AwakeTimeout`. A long, lazy one interrupts only the waits after `arm`."""
+    """An `AwakeTimeout` that, if it is lazy and long, interrupts no wait before `arm`."""
 
     __slots__ = ("_began", "_is_cancelled", "_seconds", "_timeout")
 

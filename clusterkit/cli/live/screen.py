@@ -113,10 +113,10 @@ class Screen:
         self._signal = number
         self._scope.cancel()
 
-    def _suspend(self, *, whole_job: bool) -> None:
+    def _suspend(self, *, whole_group: bool) -> None:
         self._taken.close()
         handler = signal.signal(signal.SIGTSTP, signal.SIG_DFL)
-        os.kill(0 if whole_job else os.getpid(), signal.SIGTSTP)
+        os.kill(0 if whole_group else os.getpid(), signal.SIGTSTP)
         signal.signal(signal.SIGTSTP, handler)
         self._take()
 
@@ -125,7 +125,7 @@ class Screen:
             if number in ENDING:
                 self._end(number)
             elif number == signal.SIGTSTP:
-                self._suspend(whole_job=False)
+                self._suspend(whole_group=False)
             elif number == signal.SIGCONT:  # a shell has had the terminal meanwhile
                 self._taken.close()
                 self._take()
@@ -151,4 +151,4 @@ class Screen:
         if self._board.is_closed or key in _SIGNAL_KEYS:
             self._end(_SIGNAL_KEYS.get(key, 0))
         elif key == "c-z":
-            self._suspend(whole_job=True)
+            self._suspend(whole_group=True)

@@ -1,11 +1,11 @@
 """Carries out the effects of the ring's state machine: save, send, publish, close.
 
-Each step of the state machine (`Membership`) returns a list of effects. They become a
-`Job`, and one task works through the jobs in order. A change is on disk before any peer
+Each step of the state machine (`Membership`) returns a list of effects. They become an
+`EffectBatch`, and one task works through the batches in order. A change is on disk before any peer
 or subscriber learns of it, so a crash cannot undo what they know.
 
-If the disk refuses a change, its command fails, and the job waits together with all
-later ones. Saving is tried again with every job, and once a second.
+If the disk refuses a change, its command fails, and the batch waits together with all
+later ones. Saving is tried again with every batch, and once a second.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ published together with the next one. Steps that close links or hand over a stat
 always held back, and not limited."""
 
 
-class Job:
+class EffectBatch:
     """The effects of one step.
 
     Attributes:
@@ -62,7 +62,7 @@ class Job:
             failed.
         done: Set when all effects are carried out, or saving has failed.
         error: The error if saving has failed.
-        is_leave: Whether the job ends with a `Left` event.
+        is_leave: Whether the batch ends with a `Left` event.
         handed_to: The member that has confirmed the handoff.
     """
 
@@ -77,7 +77,7 @@ class Job:
         self.handed_to: str | None = None
 
     def __repr__(self) -> str:
-        return f"<Job {len(self.todo)} left{' forced' if self.force else ''}>"
+        return f"<EffectBatch {len(self.todo)} left{' forced' if self.force else ''}>"
 
     @property
     def only_reports(self) -> bool:
@@ -86,13 +86,13 @@ class Job:
         return all(isinstance(effect, reports) for effect in self.todo)
 
     def finish(self) -> None:
-        """Wake all tasks that wait for the job."""
+        """Wake all tasks that wait for the batch."""
         self.applied.set()
         self.done.set()
 
 
 class RingEffects:
-    """Carries out jobs in order.
+    """Carries out batches in order.
 
     Args:
         membership: The state machine, whose state is saved.
@@ -145,13 +145,13 @@ class RingEffects:
         self._hooks = hooks
         self._notify = notify
         self._wall_clock = wall_clock
-        self._jobs: deque[Job] = deque()
-        self._held: deque[Job] = deque()
+        self._batches: deque[EffectBatch] = deque()
+        self._held: deque[EffectBatch] = deque()
         self._arrived = trio.lowlevel.ParkingLot()
         self._unsaved = False
         self._failing = False
         self._is_reporting = True
-        self._handlers: dict[type, Callable[[Any, Job], None]] = {
+        self._handlers: dict[type, Callable[[Any, EffectBatch], None]] = {
             effects.Send: self._send,
             effects.HandedOver: self._handed_over,
             effects.Changed: self._changed,
@@ -163,7 +163,7 @@ class RingEffects:
         }
 
     def __repr__(self) -> str:
-        return f"<RingEffects {self.name or '(no ring)'} jobs={len(self._jobs)}>"
+        return f"<RingEffects {self.name or '(no ring)'} batches={len(self._batches)}>"
 
     def current_ring(self) -> HashRing:
         """Return the present members as a hash ring; the same object until they change.
@@ -176,16 +176,16 @@ class RingEffects:
             self._members = members
         return self._current
 
-    def submit(self, todo: list[effects.Effect], *, force: bool = False) -> Job:
+    def submit(self, todo: list[effects.Effect], *, force: bool = False) -> EffectBatch:
         """Queue the effects of one step.
 
-        Cancelling a task that waits for the job does not stop the job. A job without
-        effects is done when all jobs before it are.
+        Cancelling a task that waits for the batch does not stop the batch. A batch without
+        effects is done when all batches before it are.
         """
-        job = Job(todo, force=force)
-        self._jobs.append(job)
+        batch = EffectBatch(todo, force=force)
+        self._batches.append(batch)
         self._arrived.unpark()
-        return job
+        return batch
 
     def report_leave(self) -> HashRing | None:
         """Report this node's leave ahead of time, and no change after it.
@@ -201,15 +201,15 @@ class RingEffects:
         return alone
 
     async def caught_up(self) -> None:
-        """Wait until all jobs submitted so far are saved and carried out.
+        """Wait until all batches submitted so far are saved and carried out.
 
         Raises:
             StateError: Saving failed.
         """
-        job = self.submit([])
-        await job.done.wait()
-        if job.error is not None:
-            raise job.error
+        batch = self.submit([])
+        await batch.done.wait()
+        if batch.error is not None:
+            raise batch.error
 
     async def save(self) -> None:
         """Write the state file now.
@@ -222,41 +222,43 @@ class RingEffects:
             await self._file.save(self.name, plain)
 
     async def run(self) -> None:
-        """Carry out jobs until cancelled; log and skip an effect that fails."""
+        """Carry out batches until cancelled; log and skip an effect that fails."""
         while True:
-            job = await self._next_job()
-            if not await self._save(job):
-                self._hold(job)
+            batch = await self._next_batch()
+            if not await self._save(batch):
+                self._hold(batch)
                 continue
             while self._held:
                 self._carry_out(self._held.popleft())
-            self._carry_out(job)
+            self._carry_out(batch)
 
     # Save the change before anything else.
 
-    async def _next_job(self) -> Job:
-        """Wait for a job; after a failed save, return an empty one in time to retry."""
-        if self._jobs:
-            return self._jobs.popleft()
+    async def _next_batch(self) -> EffectBatch:
+        """Wait for a batch; after a failed save, return an empty one in time to retry."""
+        if self._batches:
+            return self._batches.popleft()
         if not self._unsaved:
             await self._arrived.park()
         else:
             with trio.move_on_after(SAVE_AGAIN):
                 await self._arrived.park()
-        return self._jobs.popleft() if self._jobs else Job([], force=False)
+        return (
+            self._batches.popleft() if self._batches else EffectBatch([], force=False)
+        )
 
-    async def _save(self, job: Job) -> bool:
-        """Save the state if needed; return whether the job may go on."""
-        if job.todo and isinstance(job.todo[0], effects.Persist):
-            job.todo.popleft()
+    async def _save(self, batch: EffectBatch) -> bool:
+        """Save the state if needed; return whether the batch may go on."""
+        if batch.todo and isinstance(batch.todo[0], effects.Persist):
+            batch.todo.popleft()
             self._unsaved = True
         if not self._unsaved:
             return True
-        job.error = await self._failure_to_save()
-        failing, self._failing = self._failing, job.error is not None
+        batch.error = await self._failure_to_save()
+        failing, self._failing = self._failing, batch.error is not None
         self._unsaved = self._failing
         if self._failing and not failing:  # logged once, not at every attempt
-            log(logger, logging.ERROR, "state_not_saved", error=job.error)
+            log(logger, logging.ERROR, "state_not_saved", error=batch.error)
         elif failing and not self._failing:
             log(logger, logging.INFO, "state_saved_again")
         return not self._failing
@@ -271,44 +273,44 @@ class RingEffects:
             return StateError(f"the state could not be saved: {error!r}")
         return None
 
-    def _hold(self, job: Job) -> None:
+    def _hold(self, batch: EffectBatch) -> None:
         """Keep the effects that are still needed once saving works again.
 
         Messages are dropped. Gossip repeats what was not sent, and outdated messages
         are useless.
         """
-        for effect in job.todo:
+        for effect in batch.todo:
             if isinstance(effect, effects.Dropped):
-                self._drop(effect, job)
-        job.todo = deque(
+                self._drop(effect, batch)
+        batch.todo = deque(
             effect
-            for effect in job.todo
+            for effect in batch.todo
             if not isinstance(effect, effects.Send | effects.Dropped)
         )
-        if job.todo:
-            self._held.append(job)
+        if batch.todo:
+            self._held.append(batch)
         if len(self._held) > HELD:
-            old = next((job for job in self._held if job.only_reports), None)
+            old = next((batch for batch in self._held if batch.only_reports), None)
             if old is not None:
                 self._held.remove(old)
-        job.finish()
+        batch.finish()
 
     # Carry out the effects.
 
-    def _carry_out(self, job: Job) -> None:
-        """Carry out a job's effects. A handoff goes on beside the next jobs."""
-        while job.todo:
-            effect = job.todo.popleft()
+    def _carry_out(self, batch: EffectBatch) -> None:
+        """Carry out a batch's effects. A handoff goes on beside the next batches."""
+        while batch.todo:
+            effect = batch.todo.popleft()
             if isinstance(effect, effects.HandOver):
-                self._kernel.spawn(self._hand_over, effect, job)
-                job.applied.set()
+                self._kernel.spawn(self._hand_over, effect, batch)
+                batch.applied.set()
                 return
             with self._barrier(effect):
-                self._handlers[type(effect)](effect, job)
-        if job.is_leave:
-            log(logger, logging.INFO, "left_ring", told=job.handed_to)
-            self._notify(Left(job.handed_to))
-        job.finish()
+                self._handlers[type(effect)](effect, batch)
+        if batch.is_leave:
+            log(logger, logging.INFO, "left_ring", told=batch.handed_to)
+            self._notify(Left(batch.handed_to))
+        batch.finish()
 
     @contextmanager
     def _barrier(self, effect: effects.Effect) -> Iterator[None]:
@@ -320,7 +322,7 @@ class RingEffects:
             kind = type(effect).__name__
             log(logger, logging.ERROR, "ring_effect_failed", error, effect=kind)
 
-    def _send(self, effect: effects.Send, job: Job) -> None:
+    def _send(self, effect: effects.Send, batch: EffectBatch) -> None:
         self._send_message(effect.to, effect.message)
 
     def _send_message(self, to: str, message: tuple[Any, ...]) -> bool:
@@ -330,24 +332,24 @@ class RingEffects:
         """Send a state that is handed over, also to members of a former ring."""
         return self._sender.send(self.name, to, message, dial=True)
 
-    async def _hand_over(self, effect: effects.HandOver, job: Job) -> None:
+    async def _hand_over(self, effect: effects.HandOver, batch: EffectBatch) -> None:
         """Offer a state to members until one has saved it.
 
-        The job goes on after the first round of offers.
+        The batch goes on after the first round of offers.
         """
 
         def resume(handed_to: str | None) -> None:
-            job.handed_to = handed_to
-            self._carry_out(job)
+            batch.handed_to = handed_to
+            self._carry_out(batch)
 
         with self._barrier(effect):
             await self._handoff.hand_over(effect, resume)
-        job.finish()
+        batch.finish()
 
-    def _handed_over(self, effect: effects.HandedOver, job: Job) -> None:
+    def _handed_over(self, effect: effects.HandedOver, batch: EffectBatch) -> None:
         self._handoff.confirm(effect.ticket, effect.by)
 
-    def _changed(self, effect: effects.Changed, job: Job) -> None:
+    def _changed(self, effect: effects.Changed, batch: EffectBatch) -> None:
         old, is_latest = self.ring, effect.new is self._membership.members
         self.ring = self.current_ring() if is_latest else apply(old, effect.new)
         self.neighbourhood.set_members(effect.new)
@@ -365,24 +367,24 @@ class RingEffects:
             self._notify(change)
             self._hooks.put(change.old, change.new)
 
-    def _conflict(self, effect: effects.Conflict, job: Job) -> None:
+    def _conflict(self, effect: effects.Conflict, batch: EffectBatch) -> None:
         ours, theirs = (_shown(effect.name, e) for e in (effect.ours, effect.theirs))
         # Nodes that meet for the first time have often entered the same member.
         level = logging.DEBUG if ours == theirs else logging.WARNING
         log(logger, level, "ring_conflict", peer=effect.peer, member=effect.name)
         self._notify(RingConflict(effect.peer, ours, theirs, effect.name))
 
-    def _left(self, effect: effects.LeftRing, job: Job) -> None:
-        job.is_leave = True  # the event comes last, since it names the new holder
+    def _left(self, effect: effects.LeftRing, batch: EffectBatch) -> None:
+        batch.is_leave = True  # the event comes last, since it names the new holder
 
-    def _removed(self, effect: effects.RemovedFromRing, job: Job) -> None:
+    def _removed(self, effect: effects.RemovedFromRing, batch: EffectBatch) -> None:
         log(logger, logging.WARNING, "removed_from_ring", by=effect.by)
         self._notify(Removed(effect.by))
 
-    def _close_links(self, effect: effects.CloseLinks, job: Job) -> None:
-        self.stray_links.close(effect.peers, force=job.force)
+    def _close_links(self, effect: effects.CloseLinks, batch: EffectBatch) -> None:
+        self.stray_links.close(effect.peers, force=batch.force)
 
-    def _drop(self, effect: effects.Dropped, job: Job) -> None:
+    def _drop(self, effect: effects.Dropped, batch: EffectBatch) -> None:
         self.dropped[effect.what] += effect.count
 
 

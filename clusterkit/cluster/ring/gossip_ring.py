@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
     from clusterkit.cluster.platform import Platform
-    from clusterkit.cluster.ring.effects import Job, RingEffects
+    from clusterkit.cluster.ring.effects import EffectBatch, RingEffects
     from clusterkit.cluster.ring.hooks import Hook, ProcessHooks
     from clusterkit.config import Policy
     from clusterkit.core import HashRing, VectorClock
@@ -542,10 +542,10 @@ class GossipRing(GenServer):
         async with self._command_lock:
             await self._hooks.idle()
             self._check_in_ring()
-            job = self._effects.submit(operation())
-            # Applying the job queues its hooks. The next command must wait for those.
-            await job.applied.wait()
-        return await self._wait_for(job)
+            batch = self._effects.submit(operation())
+            # Applying the batch queues its hooks. The next command must wait for those.
+            await batch.applied.wait()
+        return await self._wait_for(batch)
 
     async def _remove(
         self, operation: Callable[[], list[Effect]], *, force: bool
@@ -556,13 +556,13 @@ class GossipRing(GenServer):
             log(logger, logging.WARNING, "removed_by_minority", remedy=warning)
         return changed
 
-    async def _wait_for(self, job: Job) -> bool:
-        await job.done.wait()
-        if job.error is not None:
-            raise job.error
-        if job.is_leave:
-            self.is_leave_unconfirmed = job.handed_to is None
-        return job.changes
+    async def _wait_for(self, batch: EffectBatch) -> bool:
+        await batch.done.wait()
+        if batch.error is not None:
+            raise batch.error
+        if batch.is_leave:
+            self.is_leave_unconfirmed = batch.handed_to is None
+        return batch.changes
 
     def _enter_new_ring(self, ring: str) -> list[Effect]:
         self._runtime.registry.alias(ring, self._clusterkit_process)

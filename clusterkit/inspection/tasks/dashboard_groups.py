@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from clusterkit.inspection.request import InspectionRequest
 
 _MOST: Final = 20_000
-"""Failing tasks, and active ones, that `groups` counts."""
+"""Failing tasks, and active ones, that `task_groups` counts."""
 
 
 async def task_groups(request: InspectionRequest) -> dict[str, Any]:

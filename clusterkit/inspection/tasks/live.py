@@ -83,7 +83,7 @@ async def with_live(
 
 
 async def live_tasks(request: InspectionRequest, keys: Any = ()) -> list[list[Any]]:
-    """The operation `live`: returns the key, id and `LiveRun` of each working task."""
+    """The operation `live_tasks`: returns the key, id and `LiveRun` of each working task."""
     refused = await admit(request, keys)
     return [
         [key, id_, *run]

@@ -4,7 +4,6 @@ Messages carry nothing for this. The caller's node follows the call instead: it 
 node of the called actor which calls hold that one up, then the nodes of those, and so on.
 That is a wait-for graph, built on demand. It only explains the `CallTimeout`, and
 ends no call sooner: a call in the cycle may have a shorter timeout, and so break it.
-
 """
 
 from __future__ import annotations

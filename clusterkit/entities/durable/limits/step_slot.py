@@ -42,7 +42,7 @@ PATIENCE: Final = 15.0
 """Seconds after which a try returns a slot that it cannot use, as behind a slow handler.
 They double each time, so the step of an entity that is always busy still runs."""
 
-JOB_CHECK: Final = 0.05
+EXECUTOR_POLL: Final = 0.05
 """Seconds between two looks at the work that a try has left in an executor."""
 
 
@@ -50,11 +50,11 @@ class StepSlot:
     """The request of one try. Its owner must call `close`.
 
     Attributes:
-        jobs: What the try has given to an executor of asyncio, and may still run.
+        futures: What the try has given to an executor of asyncio, and may still run.
     """
 
     def __init__(self, runner: StepRunner, name: str, limit: Limit) -> None:
-        self.jobs: set[Future[Any]] = set()
+        self.futures: set[Future[Any]] = set()
         self._runner = runner
         self._name = name
         self._limit = limit
@@ -111,16 +111,16 @@ class StepSlot:
         """Leave the line, or return the slot as soon as the try has no work left."""
         runner = self._runner
         self._timer.cancel()
-        if self.jobs:
-            self._close_after_jobs(runner.runtime.now() + WARN_AFTER)
+        if self.futures:
+            self._close_after_work(runner.runtime.now() + WARN_AFTER)
             return
         is_deferred = not self._has_started and runner.waits.is_entity_leaving
         asks_again = runner.record.is_running and (runner.run.is_cut or is_deferred)
         self._slot.close(keeps_place=asks_again, is_used=self._has_started)
 
-    def _close_after_jobs(self, warn_at: float) -> None:
+    def _close_after_work(self, warn_at: float) -> None:
         runtime = self._runner.runtime
-        if all(job.done() for job in self.jobs):
+        if all(future.done() for future in self.futures):
             self._slot.close()
             return
         if runtime.now() >= warn_at:
@@ -130,7 +130,9 @@ class StepSlot:
                 "work a timeout of its own"
             )
             self._report("step_left_running", remedy=remedy)
-        runtime.timers.call_after(JOB_CHECK, partial(self._close_after_jobs, warn_at))
+        runtime.timers.call_after(
+            EXECUTOR_POLL, partial(self._close_after_work, warn_at)
+        )
 
     def _on_change(self) -> None:
         if not self._slot.is_pending or self._is_noted:  # it may go on, or park

@@ -230,7 +230,8 @@ class PostDelivery:
         text, is_try = self._text_of(error), counts_as_try(error)
         tries = self._post.tries + is_try
         if event_of(self._post.data) in (START, CANCEL, OUTCOME):
-            # They wait for a rollback as a stuck saga does, unless they kill hosts.
+            # A post between a parent and its child must outlast a bad deploy. So only
+            # tries that kill their host count towards the last two.
             tries = min(tries, MAX_TRIES - 2)
         if tries >= MAX_TRIES or is_final_rejection(error):
             self._give_up(turn, tries, error, text)

@@ -70,7 +70,7 @@ async def run_hook(tasks: DurableTasks, run: Run) -> None:
 
 
 def _remove_empty_state(tasks: DurableTasks, turn: Turn, record: TaskRecord) -> None:
-    """Let the last task remove a state of None, if it is public; or each run leaves a row."""
+    """Remove a state of None if the last task is public, so that its key leaves no row."""
     activation, cls = tasks.activation, type(tasks.activation.entity)
     logs = activation.logs
     if (

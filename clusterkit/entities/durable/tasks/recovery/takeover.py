@@ -163,7 +163,7 @@ class Takeover:
     async def _poll(self, name: str, conflict: _Conflict) -> None:
         is_free = conflict.is_waiting and await self._is_free(name, conflict)
         conflict.is_polling = False
-        if is_free and conflict.is_waiting:  # or the conflict has ended meanwhile
+        if is_free and conflict.is_waiting:  # the conflict may have ended meanwhile
             self._take_over(name, conflict)
 
     async def _is_free(self, name: str, conflict: _Conflict) -> bool:

@@ -22,30 +22,30 @@ def run_watched(
     func: Callable[..., Any],
     *args: Any,
 ) -> Any:
-    """Call that method of a loop, and tell the slot of the current try of the job."""
+    """Call that method of a loop, and note the work in the current try's slot."""
     found = current_try()
     if found is None or (slot := found.runner.slots.get(found.name)) is None:
         return run_in_executor(executor, func, *args)
-    job: Future[Any] = Future()
+    future: Future[Any] = Future()
 
     def run() -> Any:
-        if not job.set_running_or_notify_cancel():
+        if not future.set_running_or_notify_cancel():
             return None
         try:
             return func(*args)
         finally:
-            job.set_result(None)
+            future.set_result(None)
 
     def note_end(_: object) -> None:
-        if job.cancel() or job.done():
-            slot.jobs.discard(job)
+        if future.cancel() or future.done():
+            slot.futures.discard(future)
 
     if executor is None:  # the loop hides its own, which has threads
         awaited = run_in_executor(None, run)
     else:  # a process could not get `run`
         awaited = run_in_executor(recorder := _Recorder(executor), func, *args)
-        job = recorder.job or job
-    slot.jobs.add(job)
+        future = recorder.future or future
+    slot.futures.add(future)
     awaited.add_done_callback(note_end)
     return awaited
 
@@ -55,8 +55,8 @@ class _Recorder(Executor):
 
     def __init__(self, executor: Executor) -> None:
         self._executor = executor
-        self.job: Future[Any] | None = None
+        self.future: Future[Any] | None = None
 
     def submit(self, fn: Any, /, *args: Any, **kwargs: Any) -> Future[Any]:
-        self.job = self._executor.submit(fn, *args, **kwargs)
-        return self.job
+        self.future = self._executor.submit(fn, *args, **kwargs)
+        return self.future
