@@ -13,7 +13,7 @@ from contextvars import copy_context
 from functools import partial, wraps
 from inspect import isawaitable
 from threading import Thread, get_ident
-from typing import TYPE_CHECKING, Any, NoReturn, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NoReturn, ParamSpec, TypeVar
 
 import trio
 
@@ -27,6 +27,9 @@ if TYPE_CHECKING:
 
 P = ParamSpec("P")
 R = TypeVar("R")
+
+CLOSE_POLL: Final = 1.0
+"""Seconds between two checks whether a loop has closed, if it is not the node's own."""
 
 _background: trio.lowlevel.RunVar[BackgroundLoop | None] = trio.lowlevel.RunVar(
     "asyncio for handlers"
@@ -137,6 +140,7 @@ class _AsyncioCall:
         self._task: asyncio.Task[Any] | None = None
         self._thread = get_ident()
         self._shares_thread = False  # known once the task has started
+        self._is_woken = False
 
     async def outcome(self) -> Any:
         """Run the coroutine; return its result or raise its error."""
@@ -144,22 +148,38 @@ class _AsyncioCall:
         context, waiting = copy_context(), [self._waiting]
         context.run(waiting_task.set, waiting)
         self._loop.call_soon_threadsafe(self._start, context=context)
+        watch, thread = None, current.get(None)
+        if thread is not None and thread.loop is not self._loop:
+            watch = trio.CancelScope()
+            trio.lowlevel.spawn_system_task(self._wake_if_closed, watch)
         try:
             await trio.lowlevel.wait_task_rescheduled(self._abort)
         finally:
             waiting.clear()
+            if watch is not None:
+                watch.cancel()
         task = self._task
-        if task is None or task.cancelled():
+        if task is None or not task.done() or task.cancelled():
             if self._raise_cancel is not None:
                 self._raise_cancel()
             # Not `asyncio.CancelledError`, which a handler on trio must not raise.
-            raise ClusterError("the coroutine was cancelled in its asyncio loop")
+            raise ClusterError(
+                "the coroutine was cancelled in its asyncio loop, or that loop has closed"
+            )
         error = task.exception()
         if error is None:
             return task.result()
         if isinstance(error, Exception):
             raise error
         raise ClusterError(f"the coroutine ended its loop: {error!r}") from error
+
+    async def _wake_if_closed(self, watch: trio.CancelScope) -> None:
+        """End the wait if the loop closes first. It drops the work of its last pass."""
+        with watch:
+            while not self._loop.is_closed():  # noqa: ASYNC110 - asyncio has no event
+                await trio.sleep(CLOSE_POLL)
+            if not self._is_woken:
+                trio.lowlevel.reschedule(self._waiting)
 
     def _abort(self, raise_cancel: Callable[[], NoReturn]) -> trio.lowlevel.Abort:
         self._raise_cancel = raise_cancel
@@ -169,7 +189,9 @@ class _AsyncioCall:
         try:
             self._loop.call_soon_threadsafe(self._cancel)
         except RuntimeError:  # the loop is closed, so nothing would wake this task
-            return trio.lowlevel.Abort.SUCCEEDED
+            if not self._is_woken:
+                self._is_woken = True
+                return trio.lowlevel.Abort.SUCCEEDED
         return trio.lowlevel.Abort.FAILED
 
     # In the asyncio loop:
@@ -187,6 +209,7 @@ class _AsyncioCall:
             self._task.cancel()
 
     def _wake(self, _: object) -> None:
+        self._is_woken = True
         if self._shares_thread:  # virtual time would not wait for `run_sync_soon`
             trio.lowlevel.reschedule(self._waiting)
             return

@@ -101,6 +101,35 @@ async def test_a_job_outlives_the_loop_that_started_it(options):
         assert await asyncio.wait_for(ran.wait(), 20)
 
 
+@pytest.mark.usefixtures("run_in")
+@on_asyncio
+async def test_a_hook_that_a_closing_loop_has_dropped_fails(options, monkeypatch):
+    monkeypatch.setattr("clusterkit.aio.from_trio.CLOSE_POLL", 0.01)
+    dropped = threading.Event()
+
+    class Closing(asyncio.SelectorEventLoop):
+        """Gets the hook in its last pass, and so never begins it."""
+
+        def call_soon_threadsafe(self, callback, *args, **kwargs):
+            if getattr(callback, "__qualname__", "") == "_AsyncioCall._start":
+                return dropped.set()
+            return super().call_soon_threadsafe(callback, *args, **kwargs)
+
+    async def view():
+        job = await node.once("job", asyncio.sleep, attempts=1)
+        assert await asyncio.to_thread(dropped.wait, 30)
+        return job
+
+    def request():
+        with asyncio.Runner(loop_factory=Closing) as runner:
+            return runner.run(view())
+
+    async with aio.create_cluster("a", **options) as node:
+        job = await asyncio.to_thread(request)
+        with pytest.raises(JobFailed, match="closed"):
+            await asyncio.wait_for(job.wait(), 20)
+
+
 class Queries(aio.Entity, kind="queries"):
     @call
     async def thread(self):
