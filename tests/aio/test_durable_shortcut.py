@@ -248,8 +248,9 @@ async def test_calls_keep_their_order_with_those_of_the_general_path(sqlite_url,
 async def test_only_the_owner_of_a_key_takes_the_shortcut(sqlite_url, taken):
     async with host(sqlite_url) as a, host(sqlite_url, "b", seeds=[a.address]) as b:
         for node in (a, b):
+            router = node._target._runtime.router
             await until(
-                lambda n=node: len(n._target._runtime.router.placement.hosts) == 2
+                lambda r=router: len(r.placement.hosts) == 2 and not r.is_starting
             )
         for node in (a, b):
             await node.entity(Box, "k").call(Box.add, 1)
@@ -287,8 +288,9 @@ async def test_outgoing_middleware_sees_each_call(sqlite_url, taken):
 async def test_a_deadlock_is_explained(sqlite_url, taken):
     async with host(sqlite_url) as node:
         clerk = await node.start("clerk", Clerk)
+        await node.entity(Box, "k").call(Box.add, 1)  # a slow load would hide the cycle
         assert "clerk@a calls box/k ask_clerk" in await clerk.call(Clerk.ask)
-    assert taken[0] == "ask_clerk"
+    assert taken[1] == "ask_clerk"
 
 
 @on_asyncio
