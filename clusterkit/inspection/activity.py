@@ -12,6 +12,7 @@ from clusterkit.entities.durable.answers.call_attempt import header_of
 from clusterkit.entities.durable.posts.inbox import Inbox
 from clusterkit.inspection.stacks import Stacks
 from clusterkit.runtime.faults import text_of
+from clusterkit.runtime.middleware.chain import KIND_NAMES
 from clusterkit.runtime.process.loop import CALLBACK, INFO
 from clusterkit.runtime.process.stuck_handlers import handler_name, handlers_of
 from clusterkit.runtime.process.timers import timers_of
@@ -28,7 +29,6 @@ MAX_ROWS: Final = 20
 MAX_NAME: Final = 100
 """Characters of an event, or of a task's key."""
 
-_KINDS: Final = {m.CALL: "call", m.CAST: "cast", m.OPEN: "stream"}
 
 Rows = tuple[list[dict[str, Any]], int]
 """The first rows of a list, and the length of the whole list."""
@@ -78,12 +78,12 @@ def _mailbox(process: Process) -> Rows:
 def _handler_and_kind(record: list[Any]) -> tuple[str, str] | None:
     """Return what a queued message is for; None for the node's internal messages."""
     kind = record[m.KIND]
-    if kind in _KINDS:
+    if kind in KIND_NAMES:
         if (head := header_of(record)) is not None:
             return head.event, "post" if head.is_post else "call"
         if record[m.EVENT] == REMIND:
             return "handle_reminder", "reminder"
-        return record[m.EVENT], _KINDS[kind]
+        return record[m.EVENT], KIND_NAMES[kind]
     if kind == INFO:
         return "handle_info", "info"
     if kind == CALLBACK and record[2:]:

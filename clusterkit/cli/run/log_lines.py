@@ -63,20 +63,15 @@ class WorkerJsonFormatter(JsonFormatter):
 
 @contextmanager
 def log_to_stderr(
-    level: int = logging.INFO,
-    *,
-    as_json: bool = False,
-    all_loggers: bool = False,
-    worker: str | None = None,
+    *, as_json: bool = False, all_loggers: bool = False, worker: str | None = None
 ) -> Iterator[None]:
-    """Write clusterkit's log to stderr for the length of the block, from `level` up.
+    """Write clusterkit's log to stderr for the length of the block, from INFO up.
 
     The program never waits for the reader of the log, except at the end of the block:
     there the last lines are written, unless nobody reads them. Then stderr is given up,
     since whatever the program printed there would keep it from ending.
 
     Args:
-        level: The lowest level of clusterkit's lines.
         as_json: Whether each line is a JSON object.
         all_loggers: Whether to write the program's own lines, too, unless it has given
             the root logger a handler.
@@ -95,7 +90,7 @@ def log_to_stderr(
     former = logger.level
     source = logging.root if all_loggers and not logging.root.handlers else logger
     source.addHandler(handler)
-    logger.setLevel(level)
+    logger.setLevel(logging.INFO)
     try:
         yield
     except BaseException:

@@ -346,17 +346,6 @@ class Membership:
         operations.meet(step, peer, if_wanted=if_wanted)
         return step.finish()
 
-    def move(self, node: NodeInfo | str) -> list[Effect]:
-        """Set this node's address.
-
-        Raises:
-            ConfigError: The node is not valid.
-            RingError: It is not this node.
-        """
-        step = self._step("address")
-        operations.move(step, node)
-        return step.finish()
-
     def receive(
         self,
         sender: str,

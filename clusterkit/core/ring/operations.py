@@ -114,17 +114,6 @@ def meet(step: Step, peer: str, *, if_wanted: bool = False) -> None:
     step.send(peer, Kind.JOIN, local.incarnation, generation)
 
 
-def move(step: Step, node: NodeInfo | str) -> None:
-    """Set this node's address."""
-    local, known = step.local, step.local.state.entries
-    node = node_info(node)
-    if node.id != local.name:
-        raise RingError(f"this node is {local.name}, not {node.id}")
-    local.node = node
-    local.correct_address()
-    step.spread(known)
-
-
 def _absent_nodes(
     local: LocalState, nodes: Iterable[NodeInfo | str]
 ) -> dict[str, NodeInfo]:

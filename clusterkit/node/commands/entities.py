@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Any
 import trio
 
 from clusterkit.cluster.reserved_names import NODE
-from clusterkit.errors import CallError, ConfigError, LinkError, NodeDown, NoSuchActor
+from clusterkit.errors import CallError, ConfigError, LinkError, NoSuchActor
 from clusterkit.names import OWNER
-from clusterkit.node.commands.other_nodes import TIMEOUT
+from clusterkit.node.commands.other_nodes import TIMEOUT, gather_answers
 from clusterkit.node.commands.specs.table import MAX_KEYS
 from clusterkit.node.multi_call import gather
 from clusterkit.runtime.faults import from_fault
@@ -44,16 +44,11 @@ async def list_entities(
     """
     if type(limit) is not int or not 1 <= limit <= MAX_KEYS:
         raise ConfigError(f"--limit must be 1 to {MAX_KEYS}, not {limit!r:.100}")
-
-    async def ask(node: str) -> Any:
-        if node in runtime.absent and node != runtime.name:
-            raise NodeDown("it is dead or stopped", "not sent")
-        return await runtime.call(node, NODE, "entities", (kind, limit), {}, timeout)
-
+    answers = await gather_answers(runtime, members, "entities", (kind, limit), timeout)
     kinds: list[dict[str, Any]] = []
     keys: list[dict[str, Any]] = []
     unanswered = []
-    for answer in await gather(members, ask):
+    for answer in answers:
         if answer.value is None:
             unanswered.append({"node": answer.node, "error": str(answer.error)})
         else:

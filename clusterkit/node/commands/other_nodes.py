@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.cluster.reserved_names import NODE
 from clusterkit.errors import CallError, LinkError, NodeDown
-from clusterkit.node.multi_call import gather
+from clusterkit.node.multi_call import Answer, gather
 from clusterkit.runtime.faults import from_fault
 
 if TYPE_CHECKING:
@@ -26,29 +26,22 @@ async def ask_members(
     runtime: Runtime, members: Sequence[str], event: str, *args: object
 ) -> tuple[dict[str, Any], list[str]]:
     """Return the answers to a query by member, and the members that gave none."""
-
-    async def ask(node: str) -> Any:
-        if node in runtime.absent and node != runtime.name:
-            raise NodeDown("it is dead or stopped", "not sent")
-        return await runtime.call(node, NODE, event, args, {}, _MEMBER_TIMEOUT)
-
-    answers = await gather(members, ask)
+    answers = await gather_answers(runtime, members, event, args, _MEMBER_TIMEOUT)
     silent = [answer.node for answer in answers if not answer.ok]
     return {answer.node: answer.value for answer in answers if answer.ok}, silent
 
 
-async def ask_node(runtime: Runtime, node: str, event: str) -> Any:
-    """Return a node's answer about itself.
+async def gather_answers(
+    runtime: Runtime, members: Sequence[str], event: str, args: Any, timeout: float
+) -> list[Answer[Any]]:
+    """Send a query to members at once. Those that are away fail without a wait."""
 
-    Args:
-        runtime: Calls the node.
-        node: Its name.
-        event: The query; see `node_actor`.
+    async def ask(node: str) -> Any:
+        if node in runtime.absent and node != runtime.name:
+            raise NodeDown("it is dead or stopped", "not sent")
+        return await runtime.call(node, NODE, event, args, {}, timeout)
 
-    Raises:
-        ClusterError: The node is unknown, or did not answer.
-    """
-    return await runtime.call(node, NODE, event, (), {}, TIMEOUT)
+    return await gather(members, ask)
 
 
 async def expect_cast(

@@ -33,7 +33,7 @@ from clusterkit.node.commands.entities import (
 )
 from clusterkit.node.commands.json_values import event_json, json_value
 from clusterkit.node.commands.member_cookies import cookie_rows, reload_all
-from clusterkit.node.commands.other_nodes import TIMEOUT, ask_node, expect_cast
+from clusterkit.node.commands.other_nodes import TIMEOUT, expect_cast
 from clusterkit.node.commands.ring_shares import shares
 from clusterkit.node.commands.rows import (
     actor_rows,
@@ -511,7 +511,7 @@ class CommandServer(CommandDispatcher):
 
     async def _ask(self, id: str | None, event: str) -> Any:
         """Have another node answer a query about itself."""
-        return await ask_node(self._runtime, str(id), event)
+        return await self._runtime.call(str(id), NODE, event, (), {}, TIMEOUT)
 
     def _everyone(self) -> list[str]:
         """Return the names of all members, and of this node in any case."""

@@ -33,9 +33,3 @@ def oldest_tasks(registry: Registry, most: int) -> tuple[TaskRow, ...]:
         )
         for actor, task in nlargest(most, running, key=lambda pair: pair[1].age)
     )
-
-
-def group_of(actor: str) -> str:
-    """Return `kind/*` for an entity, and the name of any other actor."""
-    kind, is_entity, _ = actor.partition("/")
-    return f"{kind}/*" if is_entity else actor

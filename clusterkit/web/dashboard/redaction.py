@@ -11,7 +11,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from clusterkit.node.overview.snapshot import Crash, EventRow
-from clusterkit.node.overview.tasks import group_of
+from clusterkit.runtime.process.crash_history import group_of
 from clusterkit.web.health import LIVING
 
 if TYPE_CHECKING:

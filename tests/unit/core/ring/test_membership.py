@@ -962,7 +962,6 @@ def test_nothing_is_saved_if_nothing_changed():
         ("update", (address("c"), 3), "update"),
         ("remove", ("b",), "remove"),
         ("leave", (), "leave"),
-        ("move", ("a@elsewhere:1",), "address"),
     ],
 )
 def test_change_by_a_command_has_its_cause(operation, arguments, cause):

@@ -90,7 +90,7 @@ def test_invalid_default_weight_is_refused(weight):
 @pytest.mark.parametrize(
     "node", ["b", "b@host", "@host:1", "b@host:0", "b@:1", "-@h:1"]
 )
-@pytest.mark.parametrize("operation", ["insert", "update", "move"])
+@pytest.mark.parametrize("operation", ["insert", "update"])
 def test_invalid_node_is_refused(operation, node):
     with pytest.raises(ConfigError):
         getattr(Playbook("a").a, operation)(node)
@@ -238,22 +238,6 @@ def test_address_of_a_removed_node_is_remembered():
     play.call("a", "remove", "b")
     assert play.a.find("b") == NodeInfo("b", "host", 7001)
     assert play.a.find("x") is None
-
-
-def test_move_changes_this_nodes_address():
-    play = Playbook("ab").ring("a", "b")
-    play.call("a", "move", "a@elsewhere:1")
-    play.gossip()
-    assert play.b.find("a") == NodeInfo("a", "elsewhere", 1) == play.a.node
-
-
-def test_move_to_the_same_address_changes_nothing():
-    assert Playbook("a").a.move(address("a")) == []
-
-
-def test_moving_another_node_is_refused():
-    with pytest.raises(RingError, match="this node is a"):
-        Playbook("a").a.move(address("b"))
 
 
 def test_greet_sends_nothing_to_non_members():
