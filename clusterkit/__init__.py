@@ -19,6 +19,16 @@
 Most programs need only the names below. `errors`, `events`, `discovery`, `testing`,
 `web` and `core` are modules of their own. The names below run on trio. Programs and actors
 on asyncio use `clusterkit.aio`, and programs without a loop `clusterkit.blocking`.
+
+Modules:
+    `config.py` has each field of `Config` with its default, and `names.py` the rules for
+    names, keys, addresses and durations. `clock.py` is `now`. `structured_logging.py`
+    writes log lines, and `json_logs.py` formats them as JSON.
+
+    `stalls.py` keeps a stalled process from timing out, and `shortcuts.py` switches fast
+    paths off. `frozen.py` makes cheap dataclasses. `introspection.py` hides the
+    differences between Pythons, and `trio_internals.py` has the private parts of trio.
+    docs/explanation/architecture.md lists the packages.
 """
 
 # docs/explanation/architecture.md lists the layers, and follows a message through them.

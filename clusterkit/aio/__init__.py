@@ -12,10 +12,27 @@ tasks, and their node runs in the program's loop. Other nodes get a thread of th
 unless `run_in` says otherwise. A program without actors of its own uses
 `aio.create_client`.
 
-The node itself always runs on trio. `handler_runner` runs the handlers of such actors on
-asyncio, and `from_trio` lets handlers on trio await asyncio code. `bridge` passes the
-program's calls to a node in another thread, and `same_thread_bridge` to a node in the
-program's loop, which `guest` runs.
+Modules:
+    `creation.py` starts a node or client, and chooses its thread. `asgi_middleware.py` is
+    `with_node`, and `signals.py` serves `serve_forever`. `actors.py` has the base
+    classes. `transaction.py` is `using`. `exactly_once.py` is `ExactlyOnce`, with its
+    options and their defaults; its SQL is in `transactions/`.
+
+    `node.py`, `client.py` and their shared `messaging.py` have the objects that the
+    program holds. What these return is in `store.py`, `locks.py`, `events.py`,
+    `streams.py`, `subscription.py` and, for the other components, `facades.py`. Methods
+    that only forward are declared in `bridge/facades.py`.
+
+    The node itself always runs on trio. `bridge.py` passes the program's calls to a node
+    in another thread, and `callback_queue.py` brings the answers back.
+    `same_thread_bridge.py` passes them to a node in the program's loop, which `guest.py`
+    runs with a driver (`driver.py`). `loop_binding.py` ties the node to that loop, and
+    `inner_loop.py` supplies one if there is none.
+
+    `handler_runner.py` runs and cancels handlers on asyncio, and `handler_stream.py` is
+    their end of a stream. `from_trio.py` lets handlers on trio await asyncio code.
+    `awaited_tasks.py` follows tasks to detect deadlocks. `tasks.py` notes a durable
+    task's timers, and `executor_jobs.py` keeps a step's slot while an executor works.
 """
 
 from clusterkit.aio.actors import (

@@ -12,6 +12,18 @@
 The node runs in a thread of its own, and so do its actors, on trio or on asyncio. Any
 thread may use it, and each call blocks the thread that makes it. A program without actors
 of its own uses `process_client` or `create_client`.
+
+Modules:
+    `creation.py` starts a node or client for a `with` block, and `process_node.py` one
+    for each process. For the latter, `lazy_bridge.py` starts it at its first use,
+    `setups.py` records what the program has set up, and `decorators.py` marks the methods
+    concerned. `bridge.py` blocks a caller until the node answers. `hooks.py` runs the
+    program's callbacks in threads.
+
+    `node.py`, `client.py` and their shared `messaging.py` have the objects that the
+    program holds. What these return is in `ref.py`, `store.py`, `locks.py`, `events.py`,
+    `streams.py`, `subscription.py` and, for the other components, `facades.py`.
+    `transaction.py` is `using`.
 """
 
 from clusterkit.blocking.client import BlockingClient as BlockingClient

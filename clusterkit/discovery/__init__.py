@@ -2,6 +2,13 @@
 
 `create_cluster(..., discover=...)` takes one of these sources, or several. A program
 can add its own: any object with the `run` method of `Source`.
+
+Modules:
+    `source.py` has that interface. The sources, each with its defaults, are `beacons.py`
+    on a LAN, `dns.py` for a host name, `dns_srv.py` for SRV records, `seed_file.py` for a
+    file, and `master_list.py` for a web server, which `http.py` requests.
+    `address_list.py` parses and bounds their entries, and `allowlist.py` filters the
+    hosts.
 """
 
 from clusterkit.discovery.beacons import Beacons as Beacons

@@ -3,6 +3,13 @@
 All derive from `ClusterError`. Each class has two stable values: `code`, which travels
 between nodes and stands in `--json` output, and `exit_status`, the exit status of
 `cluster-cli`. Each survives `pickle` and `copy`, and so do the subclasses of applications.
+
+Modules:
+    `cluster_error.py` has the base class. The subclasses of `CallError`, such as
+    `Rejected`, are in `call_errors.py`. Likewise there are `link_errors.py`,
+    `stream_errors.py`, `config_errors.py` and `store_errors.py`, which includes locks.
+    `node_errors.py` has the rest: encoding, the ring, tasks, steps and jobs.
+    `refused_input.py` marks the errors that get an HTTP status of 4xx.
 """
 
 from clusterkit.errors.call_errors import (

@@ -6,6 +6,12 @@
 
 Each event is also logged, under its name in snake case unless its docstring names
 another. Only `EventsLost` is not: it concerns one subscriber.
+
+Modules:
+    `base.py` has `Event`. `links.py` has connections and lost messages, `discovery.py`
+    addresses, and `ring.py` changes of the ring. `members.py` has liveness and published
+    keys, and `services.py` includes masters. `actors.py` has crashes, and `entities.py`
+    hosts and posts.
 """
 
 from __future__ import annotations

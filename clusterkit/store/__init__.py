@@ -1,25 +1,40 @@
 """The store: versioned rows in SQLite or PostgreSQL, which outlive every node.
 
-`store` and `table` are what users call. `rows` collects their loads and saves in batches.
-`database` runs each request with a time limit and retries, on an `engine`: `sqlite`,
-`postgres` or the simulator's. `schema` has the SQL that creates all tables, also those of
-durable entities, and `sweep` deletes the rows that are no longer needed.
+`store.py` and `table.py` are what users call. `rows.py` collects their loads and saves in
+batches. `database.py` runs each request with a time limit and retries, through the
+interface in `engine.py`: on `sqlite.py`, `postgres/` or the simulator. `schema.py` has
+the SQL that creates all tables, also those of durable entities, and `sweep.py` deletes
+the rows that are no longer needed.
 
 Each value is a row of `ck_state`, with a version. A *save* replaces the row if it still
-has the expected version (`compare_and_set`). It also writes a random *stamp*, by which a
-retry recognises that its first attempt has taken effect. A deleted value leaves a
+has the expected version (`compare_and_set.py`). It also writes a random *stamp*, by which
+a retry recognises that its first attempt has taken effect. A deleted value leaves a
 *tombstone*: a row with a version and no value.
 
 A durable entity uses the same rows. Its commit is a save that also changes other tables,
 each by a `CommitStatement`, in the same transaction. Its load is one query that also
-reads other tables, each by a `LoadSubquery` (`load_query`).
+reads other tables, each by a `LoadSubquery` (`load_query.py`).
 
-A commit does not know of `indexes`. Each is the database's own index on one expression,
-which gives a row its *position*: bytes that sort as its fields do. So a page of `find` is
-one range of positions (`pages`). The database parses the whole state at each change, on
-PostgreSQL once for each index. There any index also ends the updates in place for all
-kinds, which gives the vacuum more work.
+A commit does not know of indexes (`indexes.py`). Each is the database's own index on one
+expression, which gives a row its *position*: bytes that sort as its fields do. So a page
+of `find` is one range of positions (`pages.py`). The database parses the whole state at
+each change, on PostgreSQL once for each index. There any index also ends the updates in
+place for all kinds, which gives the vacuum more work.
 
-`sql_views` has the views `ck_entity` and `ck_entity_log`. `tasks` has the format of a step's
-row.
+**Requests.** `location.py` parses the URL and the prefix, and `dialect.py` renders SQL
+for each engine. `batch.py` bounds a batch and its queue, and `rows.py` the length of
+kinds and keys. `pool.py` closes idle connections, and `time_limit.py` ends a slow
+request. `scan.py` iterates over a kind.
+
+**Schema.** `check.py` serves `store check`. `index_build.py` builds an index under load,
+and `sequences.py` repairs ids that lag. `sql_views.py` has the view `ck_entity`, and
+`logs/view.py` has `ck_entity_log`.
+
+**Durable rows.** `statements.py` defines `CommitStatement` and `LoadSubquery`.
+`answer_rows.py` has the format of answers, and the lifetime of idempotency keys. That of
+tombstones is in `compare_and_set.py`. `erasure.py` removes a key from all tables.
+`tasks/`, `logs/` and `limits/` have the rows of these features.
+
+**Time.** `store_clock.py` estimates the store's time, `clock_guard.py` decides whether it
+has jumped, and `lease_clock.py` is the clock of leases on SQLite.
 """

@@ -1,6 +1,10 @@
 """Traces across nodes, with OpenTelemetry. They need the package `opentelemetry-api`.
 
 The program brings an SDK and an exporter, and passes `middleware=[Tracing()]`.
+
+`spans.py` has the names and attributes of all spans, also those of steps.
+`propagation.py` carries the context in a message, and `log_records.py` adds its ids to
+the log.
 """
 
 from __future__ import annotations

@@ -7,6 +7,13 @@ with the extras `web` and `http`, or with `pip install starlette hypercorn httpx
         await nursery.start(web.serve, web.app(node), "127.0.0.1:8022")
         await node.serve_forever()
         nursery.cancel_scope.cancel()
+
+Modules:
+    `application.py` has the routes, such as `/readyz` and `/control`, and `health.py`
+    decides what the probes say. `metrics.py` and `gossip.py` serve the routes of these
+    names. `bearer_auth.py` checks an operator's secret, `request_body.py` reads a body
+    within limits, and `responses.py` shapes the JSON. `server.py` runs Hypercorn, and
+    `relay.py` reaches a node in another loop.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""Tasks as users write them: `methods` has the decorators, and `run` has `TaskRun`."""
+"""Tasks as users write them.
+
+`methods.py` has `@task` and `@saga`, their defaults, and a task's `start` and `cancel`.
+`run.py` is `TaskRun`: the signatures and defaults of `step`, `until` and the other verbs.
+`entities/durable/tasks/steps/` carries them out.
+"""
 
 from __future__ import annotations
 

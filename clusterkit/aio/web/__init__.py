@@ -14,6 +14,15 @@
         return web.EventStream(chat, Chat.events)
 
 It needs Starlette and pydantic, which FastAPI brings along, and a server on asyncio.
+
+Modules:
+    `app_lifespan.py` starts and stops the node. `dependencies.py` gives a view its
+    entity, and reads the header with the idempotency key. `statuses.py` maps each error
+    to a status, a body and a close code, and `openapi.py` adds our 422 to the schema.
+
+    `event_stream.py` sends server-sent events and their pings, and `websocket.py` is
+    `send_events`. For both, `messages.py` has an update's JSON and the timeout for a slow
+    browser. `shutdown.py` notices that the server stops.
 """
 
 from clusterkit.errors import not_installed

@@ -1,5 +1,6 @@
 """The forms of `tasks` that take several requests: groups, and changes of many tasks.
 
-`dispatch` chooses the form. `listing` reads the pages, and `bulk_change` retries or cancels.
-`cli.output.tasks` has the text, and `cli.output.progress_line` the progress bar.
+`dispatch.py` chooses the form. `listing.py` reads the pages, and `bulk_change.py` retries
+or cancels. The options are in `node/commands/specs/tasks.py`, the columns in
+`cli/output/tasks.py`, and the progress bar in `cli/output/progress_line.py`.
 """

@@ -7,28 +7,28 @@ instance ends.
 
 **A load** begins a run.
 
-1. `activation` asks `host`, which holds what the durable entities of a node share.
-2. `tables` reads many entities in one query. For each it gets the state, the revision,
+1. `activation.py` asks `host.py`, which holds what the durable entities of a node share.
+2. `tables.py` reads many entities in one query. For each it gets the state, the revision,
    and the rows of every `LoadSubquery`, such as stored answers and task records. All are
    of the same moment.
-3. `activation` decodes the state, and runs `init` as the first turn.
+3. `activation.py` decodes the state, and runs `init` as the first turn.
 
 **A turn** handles one message. It takes the place of an actor's `dispatch` and
 `complete`.
 
-1. `activation` begins a `Turn`, and puts it into a context variable (`actors.turn`).
-2. `dispatch` runs middleware and the handler. A call that has run before gets its stored
-   answer instead (`answers`).
-3. If the handler returns, `dispatch` encodes the answer and the state. If it raises,
-   `dispatch` restores the state, and the error becomes the answer.
+1. `activation.py` begins a `Turn`, and puts it into a context variable (`actors/turn.py`).
+2. `dispatch.py` runs middleware and the handler. A call that has run before gets its stored
+   answer instead (`answers/`).
+3. If the handler returns, `dispatch.py` encodes the answer and the state. If it raises,
+   `dispatch.py` restores the state, and the error becomes the answer.
 4. The turn waits at the entity's *output gate* (`OutputGate`), which holds back its
    answer. The entity takes its next message meanwhile, unless the gate is full.
 
 **A commit** makes the waiting turns durable. An entity has at most one under way.
 
-1. `committer` takes the waiting turns of many entities. Those of one entity become one
+1. `committer.py` takes the waiting turns of many entities. Those of one entity become one
    `Commit`: the last state, and the rows of every `CommitStatement`.
-2. `tables` writes the batch in one transaction (`store.compare_and_set`). An entity's
+2. `tables.py` writes the batch in one transaction (`store/compare_and_set.py`). An entity's
    state and rows are written together, and only if its revision is unchanged. Turns that
    have changed nothing need only a *check*, which reads the revision.
 3. The gate then *confirms* the turns: it runs their callbacks and sends their answers.
@@ -36,16 +36,37 @@ instance ends.
    The next message loads the entity again.
 
 A turn may see changes that are not committed yet. So its messages to other actors wait
-for the earlier turns (`runtime.send.held_messages`). Its writes to the store and its
+for the earlier turns (`runtime/send/held_messages.py`). Its writes to the store and its
 messages to channels wait, too (`earlier_turns`).
 
-**A feature with rows of its own**, such as `posts`, `tasks`, `logs` or `reminders`, does this:
+**A feature with rows of its own**, such as `posts/`, `tasks/`, `logs.py` or
+`reminders.py`, does this:
 
-- It declares its table in `store.schema`, and removes a key's rows in `store.erasure`.
+- It declares its table in `store/schema.py`, and removes a key's rows in `store/erasure.py`.
 - It writes through a `CommitStatement`. `Turn.add` takes a row at once, and
   `Turn.add_source` asks for rows when the commit begins.
 - It acts on the outside world in `Turn.after_commit`. If the handler raises, the turn
   drops its rows, its sources and these callbacks.
 - It reads through a `LoadSubquery`: with each load, or later with `Tables.read`. A later
   read must first wait for the earlier turns, whose rows the store may lack.
+
+**The other rules of a turn.** `turn.py` collects its rows and callbacks. `output_gate.py`
+bounds the turns, bytes and casts that wait for a commit; the size of a batch is in
+`store/batch.py`, and that of a state in `wire/state/row.py`. `logs.py` appends and trims,
+and bounds what one turn may append. `encoded_answer.py` makes the reply's bytes.
+`mailbox.py` notices the calls that matter to the running turn, and `outside_posts.py`
+stores a post from a caller meanwhile. `edit_turn.py` applies an operator's edit. In a
+simulation, `shared_objects.py` refuses a state with aliases.
+
+**The life of a key.** `creation.py` decides when its row is first written, and
+`missing_key.py` when `must_exist=True` raises `NoSuchEntity`. `deletion.py` carries out
+`self.delete()`. `starter.py` starts entities that have stored work, with a backoff.
+`late_restart.py` lets tasks go on for a while after a crash.
+
+**Deploys.** `versions.py` notices rows of a newer release, and `field_history.py` tells a
+removed field from a renamed one. `indexes.py` builds a class's indexes, and says how long
+`find` waits for one.
+
+**`ExactlyOnce`.** `once_ids.py` checks the turn or step that uses it, and `intents.py`
+stores a note before that use.
 """

@@ -1,5 +1,5 @@
 """Reads and imports the logs of durable entities, without their turns.
 
-`read` serves `ActorRef.read`, `pages` the commands `entity export`, `check` and `rewrite`, and
-`import_` the command `entity import`.
+`read.py` serves `ActorRef.read`, `pages.py` the commands `entity export`, `check` and
+`rewrite`, and `import_.py` the command `entity import`.
 """

@@ -1,6 +1,10 @@
 """Lists, groups and repairs durable tasks, and reads their results.
 
-`listing` reads and filters open tasks, `outcomes` ended ones, and `live` asks the hosts for
-running steps. `groups` joins tasks that fail alike. `repair` retries and cancels. `operations`
-and `timeline` serve the dashboard, and `results` serves `ActorRef.result`.
+`listing.py` reads and filters open tasks, `outcomes.py` ended ones, and `live.py` asks
+the hosts for running steps. `groups.py` decides which tasks form a group, and orders the
+groups. `repair.py` sends retries and cancels in batches. `dashboard_groups.py` and
+`timeline.py` answer the dashboard.
+
+`results.py` repeats the request of `ActorRef.result`, and bounds how many a caller has
+open. How long a host holds one is in `entities/durable/tasks/result_waits.py`.
 """

@@ -3,11 +3,11 @@
 A shortcut may decline a message, which then takes the general path. It never refuses or
 drops one, and raises no error. `clusterkit.shortcuts` has the names.
 
-- `send` has `call`, `cast`, `burst` and `ref_burst`. They are off on a node whose
+- `send.py` has `call`, `cast`, `burst` and `ref_burst`. They are off on a node whose
   middleware has an outgoing side.
-- `durable` has `durable_call`, which is off there, too.
-- `receive` has `deliver_casts`. It also chooses the records for `take_now` and
-  `handle_burst`, whose handlers `inline` runs.
+- `durable.py` has `durable_call`, which is off there, too.
+- `receive.py` has `deliver_casts`. It also chooses the records for `take_now` and
+  `handle_burst`, whose handlers `inline.py` runs.
 - The shortcut `loop` is a part of `Loop.handle_messages`.
 
 The shortcuts that run a handler decline a message that has keyword arguments, that

@@ -8,4 +8,9 @@ that buffer. A *position* is an epoch, which names one run of the actor, and an 
 A cursor reads the buffer in the subscriber's own thread, without a lock or a copy. It needs
 the node's thread only if its next event is gone. The trio, asyncio and blocking interfaces
 differ only in how they wait: see `subscription` in `actors`, `aio` and `blocking`.
+
+`watcher.py` finds a feed's host, and has the backoff after a failure. `host_stream.py`
+sends the watches. `replica.py` decodes events into the update buffer
+(`update_buffer.py`), and decides when a snapshot is too old. `cursor.py` hands them to
+one subscriber.
 """

@@ -1,14 +1,15 @@
 """The store's side of limits: which steps wait for a slot, and which hold one.
 
-No host owns a limit. A `transaction` locks its row, applies a host's requests, and hands
-out the free slots. The `rule` decides all that without I/O, on a `ledger` of the few `rows`
-that it has searched for. `statements` has the SQL, and `usage` the reads for operators.
+No host owns a limit. `transaction.py` locks the limit's row, applies a host's requests,
+and hands out the free slots. `rule.py` decides all that without I/O, on the few rows that
+`ledger.py` holds. `rows.py` has their fields. `statements.py` has the SQL, and `usage.py`
+the reads for operators.
 
 A *line* has the steps of one key, in the order of their *tickets*. With `per_host`, a key
 has a line for each host. A line has a *turn* while it has waiting steps and its key is below
 `per_key`. So no search passes a key or a host that is at its cap. Each search begins at a
 stored position, and so it passes no deleted rows either.
 
-A step in memory gets a *grant*: it holds the slot at once. Any other step gets an *offer*,
-and has to ask again. Both are leases.
+A step in memory gets a *grant*: it holds the slot at once. Any other step gets an
+*offer*, and has to ask again. Both are leases, whose length is in `rule.py`.
 """

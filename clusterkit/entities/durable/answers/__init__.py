@@ -8,7 +8,7 @@ with the changes of its turn.
 The store has a row for each caller (`CallerRow`), and one for each idempotency key
 (`IdempotencyKeys`). A caller sends its *low-water mark*, the lowest call number that it
 still awaits, and the answers below that are dropped. A call also has an *end*, a time
-after which the entity refuses it. Its answer expires then, and `expiry` deletes it.
+after which the entity refuses it. Its answer expires then, and `expiry.py` deletes it.
 
 A load grows with the number of processes that have changed the entity in the last ten
 minutes. Each takes about 450 bytes of memory beside its answers. An idle entity with a
@@ -19,7 +19,11 @@ a state and of its answers, and every commit reads past them. With 64 accounts o
 PostgreSQL 15, the server's CPU time for a transfer had doubled after 100 transfers for each
 account, and kept rising.
 
-`deduplication_cache` decides whether a call runs. `caller_row` has the answers of one caller.
-`idempotency_keys` finds a key, and `digest` tells its call from another one.
-`store.answer_rows` has the format of the rows, and their lifetimes.
+`call_attempt.py` unwraps an attempt. `deduplication_cache.py` decides whether it runs.
+`caller_row.py` has the answers of one caller. `idempotency_keys.py` finds a key, and
+`digest.py` tells its call from another one. `statements.py` has their SQL. `expiry.py`
+also says how often a host prunes.
+
+How long an idempotency key lasts is in `store/answer_rows.py`, with the format of the
+rows. Its length, and how long other answers stay, are in `wire/durable_call.py`.
 """

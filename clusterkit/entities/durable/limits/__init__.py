@@ -1,8 +1,11 @@
-"""A host's side of limits; `store.limits` has the rule and the tables.
+"""A host's side of limits.
 
-Each try of a limited step asks the host's `broker` for a `slot`. The broker sends the
-requests in batches, and renews the leases. `offers` tells other hosts and parked tasks of
-the slots that a batch has handed out. `poller` finds the limits that are due without a request.
+`step_slot.py` lets one try wait for a slot, hold it and return it. `slot.py` is the state
+of that claim. `broker.py` sends the host's requests in batches, and decides when a lease
+is renewed or lost. `offers.py` tells other hosts and parked tasks of the slots that a
+batch has handed out. `parked_steps.py` wakes such a task, or withdraws its requests.
+`poller.py` finds the limits that are due without a request.
 
-`step_slot` is the side of a task in memory, and `parked_steps` that of a parked one.
+Who gets a slot next, and the length of a lease, are in `store/limits/rule.py`. The
+numbers that a `Limit` accepts are in `actors/limits.py`.
 """

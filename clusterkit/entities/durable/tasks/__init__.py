@@ -1,13 +1,23 @@
 """The tasks of durable entities. They start and end with the commits of their entity.
 
-A turn only changes a `task_record`, and `durable_tasks` starts or stops
-the task after the commit. `lifecycle` has the states, and `attempts` counts the runs. `launch`
-begins one. `hook_turn` ends the task, which leaves a `task_outcome`. `stuck` keeps a task
-that has met a bug. The outcome of a public task has its `task_result`, which `result_waits` reads.
+**Start.** A turn only changes a record, and `durable_tasks.py` starts or stops the task
+after the commit. It also bounds the starts that queue under one key. `task_record.py`
+encodes a record, `task_queues.py` holds those of an entity, and `statements.py` has their
+SQL. `lifecycle.py` has the states, and decides what uses up an attempt and when a task
+gives up. `attempts.py` applies that in turns, and `launch.py` then begins the run. The
+defaults of `attempts` and `grace` are in `actors/tasks/methods.py`.
 
-`repairs` handles what reaches a task from outside: its alarm, a slot, a retry or a cancel.
-Each of `steps`, `waits`, `concurrency`, `children` and `recovery` names its own parts.
+**Run.** `steps/` tries and stores steps, `waits/` lets them sleep or park, and
+`concurrency/` orders their races. `children/` is `run.child`, and `task_turn.py` is
+`run.turn()`. `repairs.py` handles what reaches a task from outside: its alarm, a slot, a
+retry or a cancel. `recovery/` moves it to the next host.
 
-`stored_errors` says which errors are bugs, and `stuck_count` counts stuck tasks for a metric.
-`task_queues` holds the records, `statements` has their SQL, and `task_turn` is `run.turn()`.
+**Bugs.** `stuck_rule.py` says which errors make a saga stuck, and has the bounds of its
+pause. `stuck.py` stores and logs such a task, and `stuck_count.py` counts them for a
+metric. `stored_errors.py` cuts the error of a task or step to its stored length.
+
+**End.** `hook_turn.py` runs the hook. `task_outcome.py` writes the outcome, and says how
+long it is kept. `task_result.py` encodes the result of a public task. `result_waits.py`
+holds a request of `ref.result` on the host, and says for how long;
+`inspection/tasks/results.py` repeats it.
 """

@@ -7,5 +7,7 @@
 
 Posts take effect once, and in their order. So a cancel never overtakes its start.
 
-`child_step` is the parent's verb. `outbox` writes the posts, and `inbox` handles them.
+`child_step.py` is `run.child` in the parent. `outbox.py` writes the three posts, and
+`inbox.py` handles them. `erasure.py` tells the other side when a key is erased. The
+number of children is bounded in `steps/quota.py`.
 """

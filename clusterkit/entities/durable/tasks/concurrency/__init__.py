@@ -1,6 +1,11 @@
 """Makes concurrent steps end in the same way at each start of their task.
 
-`step_order` and `deadline_order` keep the winner of a race. `cancelled_steps`, `delayed_steps`
-and `expired_timers` repeat what the task's own cancellations and timers have done.
-`running_tries` and `queued_steps` let a compensation wait for the other branches.
+`step_order.py` returns outcomes in their stored order, and `deadline_order.py` lets a
+deadline that has passed win. `cancelled_steps.py` keeps a step cancelled once its task
+has gone on without it. `expired_timers.py` repeats a timeout around several steps, and
+`delayed_steps.py` a timer that cancels nothing.
+
+A compensation or a hook waits for the tries under way (`running_tries.py`). A
+compensation also waits for the steps that `gather` has left in a line
+(`queued_steps.py`).
 """
