@@ -28,6 +28,7 @@ from clusterkit.text.tasks import (
 from clusterkit.web.dashboard.notation import tone
 from clusterkit.web.dashboard.renderer import compiled_templates
 from tests.cli.test_tasks import Guard, eventually
+from tests.durable.tasks.families import Family, nap
 from tests.durable.tasks.sagas import DAY, Saga, on_both_loops, once
 from tests.inspection.listing import DB, shown, start, typed
 from tests.metrics.samples import samples, total
@@ -354,3 +355,50 @@ async def test_each_view_has_the_same_word_for_a_state(sim):
         if s.name.endswith("step_ends_total")
     }
     assert ends == dict.fromkeys(STEP_OUTCOMES, 0) | {"timed_out": 5}
+
+
+@once
+async def test_a_timeline_has_the_step_that_a_timeout_has_cancelled(sim):
+    async def script(_, run):
+        with trio.move_on_after(1):
+            await run.step("express", hang)
+        await run.step("post", hang)
+
+    order = await begun(sim, script)
+    await trio.sleep(3)
+    [task] = await listed(sim)
+    found = await ask(order.node._runtime, "timeline", "order/k", {"id": task["id"]})
+    states = [(step["name"], step["state"]) for step in found["steps"]]
+    assert states == [("express", "cancelled"), ("post", "running")]
+
+
+@once
+async def test_each_running_child_of_an_entity_has_its_own_timeline(sim):
+    family = Family(lambda *at: family.gather(*at, [60, 61], key="j"), nap)
+    await family.start(sim)
+    await trio.sleep(2)
+    [(id_,)] = family.store.execute("select id from ck_task where kind = 'order'")
+    timeline = partial(ask, family.node._runtime, "timeline", "job/j")
+    for step in "c60", "c61":
+        found = await timeline({"parent": ["order/k", id_, step]})
+        assert found["parent"]["step"] == step
+    assert await timeline({"parent": ["order/k", id_, "c62"]}) is None
+    family.store.execute("drop table ck_task_outcome")
+    assert await timeline({"id": 1}) is None
+
+
+@once
+async def test_the_oldest_try_runs_beside_a_step_that_is_tried_again(sim):
+    async def script(_, run):
+        async def flaky() -> None:
+            await hang() if run.try_number > 1 else fail()
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(run.step, "old", hang)
+            await run.step("flaky", flaky)
+
+    await begun(sim, script)
+    await trio.sleep(3)
+    [task] = await listed(sim)
+    assert (task["state"], task["running"]["name"]) == ("running", "old")
+    assert (task["step"]["name"], task["step"]["state"]) == ("flaky", "running")

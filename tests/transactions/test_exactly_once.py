@@ -480,3 +480,22 @@ async def test_a_function_that_loses_its_claim_commits_nothing(shop):
                 "a", shop.selling(lambda db: shop.run(db, "delete from ck_once"))
             )
     assert (shop.stock, shop.sql("select id from ck_once")) == (10, [])
+
+
+@with_each(["async-asyncpg", "engine-psycopg"])
+async def test_only_a_collision_of_the_sweep_lets_the_run_go_on(shop):
+    def fail_with(code):
+        shop.sql(
+            "create or replace function fail() returns trigger language plpgsql as "
+            f"$$ begin raise 'no sweep' using errcode = '{code}'; end $$"
+        )
+
+    async with shop.open() as once:
+        await once("a", shop.selling())
+        fail_with("serialization_failure")
+        shop.sql("create trigger t before delete on ck_once execute function fail()")
+        assert await aio.ExactlyOnce(shop.db)("b", shop.selling()) == Receipt("sold")
+        fail_with("disk_full")
+        with pytest.raises(Exception, match="no sweep"):
+            await aio.ExactlyOnce(shop.db)("c", shop.selling())
+    assert shop.stock == 8

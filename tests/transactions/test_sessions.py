@@ -319,3 +319,13 @@ def test_a_run_leaves_an_outer_transaction_to_its_owner(app):
             assert app.count("bill") == [0, 0]
             end()
     assert app.count("bill") == app.count("ck_post") == [1, 0]
+
+
+@with_each(DRIVERS)
+def test_a_session_with_full_control_commits_the_outer_transaction(app):
+    with app.main.connect() as connection:
+        sessions = orm.sessionmaker(connection, join_transaction_mode="control_fully")
+        connection.begin()
+        app.once(sessions, bill)
+        assert not connection.in_transaction()
+    assert app.count("bill") == app.count("ck_post") == [1, 0]

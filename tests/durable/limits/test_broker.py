@@ -10,7 +10,7 @@ from clusterkit.entities.durable.limits import broker
 from clusterkit.store.dialect import LIMIT_TABLES, Dialect
 from clusterkit.store.limits.rows import Numbers
 from clusterkit.store.schema import script
-from tests.durable.limits.tries import ONE, broker_of, reach, until, use
+from tests.durable.limits.tries import ONE, ask, broker_of, reach, until, use
 from tests.durable.tasks.sagas import STORE, Saga, events, once
 from tests.marks import few_seeds
 from tests.store.nodes import node_with, together
@@ -266,3 +266,44 @@ async def test_an_offer_is_repeated_until_its_entity_starts(sim, caplog):
     first.close()
     await until(lambda: third.is_valid, 10)
     assert events(caplog, "limits_wait")[0].fields["entity"] == "order/k"
+
+
+@once
+async def test_a_renewal_that_is_answered_too_late_revives_no_slot(sim):
+    a, store = await sim.start("a", entities=ENTITIES, store=STORE), sim.store(STORE)
+    states = []
+    slot = ask(a, 1, on_change=lambda: states.append(slot.state))
+    await until(lambda: slot.is_valid)
+    store.down()
+    await until(lambda: slot.state == "lost", 14)
+    store.execute("update ck_wait set expires = expires + 60000000")
+    store.up()
+    await until(lambda: not broker_of(a).is_sending)
+    assert states == ["held", "lost"]
+
+
+@once
+async def test_a_stop_does_not_wait_for_a_store_that_refuses_a_slot(sim, caplog):
+    a, store = await sim.start("a", entities=ENTITIES, store=STORE), sim.store(STORE)
+    slot, limits = await reach("held", a, 1), broker_of(a)
+    store.execute(
+        "create trigger t before delete on ck_wait begin select raise(abort, 'no'); end"
+    )
+    slot.close()
+    await sim.stop("a")
+    [warning] = events(caplog, "limits_wait", "store_not_drained")
+    assert warning.event == "limits_wait"
+    limits.visit("api")
+    assert not limits.is_sending
+    assert store.execute("select step from ck_wait") == [("1",)]
+
+
+@once
+async def test_an_uncertain_grant_for_an_unknown_try_changes_no_row(sim):
+    (a, b), store = await two_hosts(sim), sim.store(STORE)
+    await reach("held", a, 1)
+    slot = await reach("waiting", a, 2)
+    before = store.execute("select * from ck_wait")
+    broker_of(b).take_grants([[*slot.request.waiter, slot.request.owner, 0]])
+    await trio.sleep(1)
+    assert store.execute("select * from ck_wait") == before

@@ -130,3 +130,8 @@ async def test_an_outcome_that_a_restore_brings_back_changes_no_step(sim):
     await trio.sleep(10)
     assert not execute("select 1 from ck_post")
     assert (family.steps(), family.attempts) == before
+
+
+@pytest.mark.parametrize("key", ["7", '["order/k",1]', '["order/k","1","c"]'])
+def test_other_json_in_the_key_of_a_task_names_no_parent(key):
+    assert Parent.parse(key) is None

@@ -496,3 +496,41 @@ def test_the_rules_hold_on_a_real_node(library, run_in, tmp_path, caplog):
     pytest.importorskip(library).run(main())
     assert saga.calls == ["nobody", []]
     assert "the step 'pay 1'" in events(caplog, "task_stuck")[0].getMessage()
+
+
+@once
+async def test_a_task_that_returns_at_a_cancel_has_skipped_no_step(sim, caplog):
+    async def script(_, run):
+        with suppress(asyncio.CancelledError):
+            await saga.sleep(2)
+            await run.step("pay", saga.effect, "pay")
+            await run.until("never", lambda: False)
+
+    saga = Saga(script, "asyncio")
+    await saga.start(sim)
+    await trio.sleep(2)
+    await saga.parked()
+    await saga.call("add", 1)
+    await trio.sleep(1)
+    await saga.call("cancel")
+    await saga.end()
+    assert (len(saga.attempts), saga.calls) == (2, ["pay"])
+    assert not events(caplog, "task_diverged")
+
+
+@once
+async def test_a_saga_is_stuck_by_the_first_of_two_misspelled_names(sim, caplog):
+    async def script(_, run):
+        async def branch(name):
+            try:
+                raise NameError(name)
+            finally:
+                await run.step(f"undo {name}", saga.effect, name)
+
+        await asyncio.gather(branch("first"), branch("second"))
+
+    saga = Saga(script, "asyncio", is_saga=True)
+    await saga.start(sim)
+    await trio.sleep(1)
+    assert "NameError: first" in events(caplog, "task_stuck")[0].getMessage()
+    assert not saga.calls

@@ -1,5 +1,6 @@
 """A change costs one turn for all the conditions that it leaves false, and wakes the others."""
 
+from contextlib import suppress
 from contextvars import ContextVar
 from functools import partial
 
@@ -9,6 +10,8 @@ import trio
 from clusterkit.entities.durable.activation import DurableActivation
 from clusterkit.entities.durable.output_gate import OutputGate
 from clusterkit.entities.durable.tasks.waits import conditions
+from clusterkit.errors import NodeDown
+from clusterkit.testing import simulate
 from clusterkit.wire.state.row import State
 from tests.durable.tasks.sagas import Saga, on_both_loops, once
 
@@ -148,3 +151,25 @@ async def test_a_consumed_fact_costs_the_others_one_more_check(sim, monkeypatch)
     checks = calls_of(monkeypatch, conditions.Conditions, "_check")
     await add(saga, 1)
     assert len(checks) == 2
+
+
+def test_a_condition_that_exits_ends_the_program():
+    async def script(order, run):
+        def check() -> None:
+            if order.state.items:
+                saga.calls.append("exit")
+                raise SystemExit
+
+        await run.until("item", check)
+
+    async def main(sim):
+        await saga.start(sim)
+        await trio.sleep(1)
+        with suppress(NodeDown):
+            await saga.call("add", 1)
+        await trio.sleep(1)
+
+    saga = Saga(script)
+    with pytest.RaisesGroup(SystemExit, allow_unwrapped=True, flatten_subgroups=True):
+        simulate(main)
+    assert saga.calls == ["exit"]

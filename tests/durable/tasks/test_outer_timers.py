@@ -136,3 +136,29 @@ async def test_a_wait_for_a_step_that_a_deploy_has_removed_trips_no_timeout(sim)
     saga.script = lambda _, run: by_timeout(partial(deliver, run), 7)
     await saga.kill()
     assert (await saga.end()).result == ["a", "b", "c"]
+
+
+@pytest.mark.long_cases
+@pytest.mark.parametrize("limit", [by_timeout, by_scope])
+@once
+async def test_no_branch_begins_a_step_that_a_timeout_has_ruled_out(sim, limit):
+    async def ship(run):
+        await saga.sleep(2)
+        await take(saga, run, "step", "post", 0)
+
+    async def deliver(run):
+        await take(saga, run, "step", "pack", 4)
+        await saga.together(partial(ship, run), partial(run.sleep, "insure", 9))
+        return True
+
+    async def script(order, run):
+        if not await limit(partial(deliver, run), 5):
+            await take(saga, run, "step", "refund", 2)
+        await run.sleep("rest", 4)
+
+    saga = Saga(script, loop_of(limit), is_saga=True)
+    await saga.start(sim)
+    await trio.sleep(6)
+    await saga.kill()
+    await saga.end()
+    assert saga.calls == ["pack", "refund"]

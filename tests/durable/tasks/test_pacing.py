@@ -228,3 +228,17 @@ async def test_work_keeps_up_with_the_steady_calls_that_cause_it(sim, loop):
             nursery.start_soon(partial(saga.call, "begin", key=str(key)))
             await trio.sleep(TICK / MANY)
     assert len(woken) > 4 * MANY
+
+
+@once
+async def test_a_skip_waits_for_the_last_portion(sim):
+    due, times = after(sim, 2), []
+
+    async def script(order, run):
+        await run.sleep("wait", due)
+        times.append(sim.wall() - due.timestamp())
+
+    await begin_many(Saga(script), sim)
+    await sim.skip(3600)
+    assert len(times) == MANY
+    assert max(times) < MANY / PORTION * TICK + TICK

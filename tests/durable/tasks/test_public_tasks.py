@@ -42,7 +42,7 @@ from tests.durable.tasks.sagas import DAY, STORE, events, once
 from tests.inspection.orders import client_of
 from tests.inspection.repairs import TOOL
 from tests.metrics.samples import labels
-from tests.store.nodes import node_with
+from tests.store.nodes import node_with, together
 
 SEEDS = ["a@a:7022", "b@b:7022"]
 
@@ -550,3 +550,13 @@ async def test_a_request_that_the_host_holds_for_long_is_no_failure(sim):
     with pytest.raises(CallTimeout, match="has not ended") as late:
         await job.within(25).result(Job.work)
     assert late.value.outcome == "pending"
+
+
+@once
+async def test_a_wait_that_times_out_leaves_another_one_its_prompt_result(sim):
+    job = await job_on(sim)
+    await job.post(Job.work, "done", 2.5)
+    began = sim.now
+    short, long = await together(job.within(1).result(Job.work), job.result(Job.work))
+    assert (type(short), long) == (CallTimeout, "done")
+    assert sim.now - began == pytest.approx(2.5, abs=0.2)

@@ -107,3 +107,18 @@ def test_only_a_task_without_a_timer_is_parked(
     saga = Saga(script, loop)
     saga.cls.idle = 0.2
     run_loop(main)
+
+
+def test_a_node_leaves_a_wrapper_that_lies_on_top_of_its_own(run_loop, tmp_path):
+    async def main():
+        loop = asyncio.get_running_loop()
+        async with host(saga, tmp_path / "a.db") as node:
+            await result_on(node, saga)
+            loop.call_at = foreign = partial(loop.call_at)
+        assert loop.call_at is foreign
+        assert "call_later" not in vars(loop)
+        loop.call_at(0, (ran := asyncio.Event()).set)
+        await ran.wait()
+
+    saga = Saga(lambda *_: asyncio.sleep(0), "asyncio")
+    run_loop(main)

@@ -4,6 +4,7 @@ import json
 
 import trio
 
+from clusterkit import Limit
 from clusterkit.aio import tasks as aio_tasks
 from tests.durable.tasks.sagas import STORE, Saga, events, once
 
@@ -61,3 +62,17 @@ async def test_a_loop_that_hides_its_timers_is_reported_once(sim, caplog, monkey
     await trio.sleep(90)
     assert (await saga.end()).outcome == "done"
     assert len(events(caplog, "task_timers_unseen")) == 1
+
+
+@once
+async def test_a_loop_that_takes_no_wrappers_runs_a_limited_step(sim, monkeypatch):
+    def refuse(_):
+        raise TypeError
+
+    async def script(_, run):
+        return await run.step("a", saga.effect, "a", limit=Limit("one", concurrency=1))
+
+    monkeypatch.setattr(aio_tasks, "_Wrappers", refuse)
+    saga = Saga(script, "asyncio")
+    await saga.start(sim)
+    assert ((await saga.end()).result, saga.calls) == ("a", ["a"])

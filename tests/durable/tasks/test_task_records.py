@@ -547,3 +547,20 @@ async def test_a_host_that_is_slow_to_join_starts_no_task_of_the_others(sim):
     await sim.start("c", seeds=["a@a:7022"], **options)  # its seed stays dead
     await trio.sleep(30)
     assert begun == ["a", "c"]
+
+
+@once
+async def test_a_new_host_cuts_a_slow_sweep_short(sim, monkeypatch):
+    class Other(DurableEntity[None], kind="other"): ...
+
+    reads, page = [], task_recovery._page
+    monkeypatch.setattr(task_recovery, "PAGE", 1)
+    world = await World(sim).start()
+    for n in range(3):
+        await world.do(("start", n, LONG), key=f"k{n}")
+    monkeypatch.setattr(task_recovery, "_page", lambda *a: reads.append(a) or page(*a))
+    await eventually(lambda: reads, 40)
+    await trio.sleep(1)
+    await sim.start("b", entities=[Other], store=STORE, seeds=[world.node.address])
+    await trio.sleep(2)
+    assert [key for _, (key, _), _ in reads[:5]] == ["", "", "k0", "k1", "k2"]

@@ -6,6 +6,7 @@ import pytest
 import trio
 
 from clusterkit import DurableEntity, call, task
+from clusterkit.actors.turn import WAKE
 from clusterkit.entities import pacer
 from clusterkit.entities.durable.tasks.recovery.takeover import Takeover
 from clusterkit.testing import simulated
@@ -280,3 +281,13 @@ async def test_a_loser_that_cannot_read_the_store_leaves_the_task_alone(sim):
     assert (world.running, len(world.begun)) == ([winner], begun)
     await sim.crash(winner)
     await eventually(lambda: world.running == [loser], 30)
+
+
+@once
+async def test_a_loser_neither_takes_nor_declines_the_offer_of_a_slot(sim):
+    world = await Sides(sim, 3).part()
+    sides = await world.winner_and_loser()
+    [(key, id_)] = sim.store(STORE).execute("select key, id from ck_task")
+    offer = f"walk/{key}", WAKE, ("slot", id_, "send", "api"), {}, 5
+    answers = [await sim.nodes[side]._runtime.call(side, *offer) for side in sides]
+    assert answers == [True, None]

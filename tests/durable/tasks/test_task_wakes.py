@@ -5,6 +5,7 @@ import trio
 
 from clusterkit import DurableEntity, task
 from clusterkit.actors.turn import WAKE
+from clusterkit.entities.durable.tasks import lifecycle
 from clusterkit.names import OWNER
 from tests.durable.tasks.sagas import DAY, STORE, Facts, Saga, once
 
@@ -68,3 +69,40 @@ async def test_a_second_cancel_changes_nothing(sim):
     assert [await saga.repair("cancel") for _ in range(2)] == [True, False]
     await saga.end()
     assert not saga.ends
+
+
+@once
+async def test_a_retry_ends_a_pause_whose_timer_then_starts_nothing(sim, monkeypatch):
+    async def script(_, run):
+        async with run.turn():
+            assert run.attempt > 2
+        await saga.sleep(30)
+
+    monkeypatch.setattr(lifecycle, "retry_pause", lambda *_: 20.0)
+    saga = Saga(script)
+    await saga.start(sim)
+    await trio.sleep(10)
+    assert saga.attempts == [1, 2]
+    assert await saga.repair("retry")
+    await trio.sleep(1)
+    assert saga.attempts == [1, 2, 3]
+    assert ((await saga.end()).outcome, saga.attempts) == ("done", [1, 2, 3])
+
+
+@once
+async def test_a_retry_does_not_revive_a_cancelled_task(sim):
+    def fail() -> None:
+        raise OSError
+
+    async def script(_, run):
+        try:
+            await run.step("fail", fail)
+        finally:
+            with trio.CancelScope(shield=True):
+                await trio.sleep(2)
+
+    saga = Saga(script)
+    await saga.start(sim)
+    await trio.sleep(1)
+    assert [await saga.repair(each) for each in ("cancel", "retry")] == [True, False]
+    assert ((await saga.end()).outcome, saga.attempts) == ("cancelled", [1])
