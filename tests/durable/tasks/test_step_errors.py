@@ -1,6 +1,7 @@
 """Errors around a step: in its update, in its stored row, and while it waits."""
 
 from concurrent.futures import Future
+from contextlib import suppress
 from datetime import date
 
 import pytest
@@ -195,3 +196,42 @@ async def test_a_task_whose_stored_arguments_are_damaged_does_not_run(sim, caplo
     await trio.sleep(10)
     assert (saga.attempts, saga.ends, len(saga.records())) == ([1], [], 1)
     assert "holds no arguments" in caplog.text
+
+
+@once
+async def test_no_update_runs_while_a_cancel_awaits_its_commit(sim):
+    async def script(order, run):
+        await saga.sleep(1.2)
+        await run.update("add", lambda: saga.calls.append("add"))
+
+    saga = Saga(script)
+    await saga.start(sim)
+    await trio.sleep(1)
+    saga.store.latency(0.5)
+    await saga.call("cancel")
+    assert ((await saga.end()).outcome, saga.calls) == ("cancelled", [])
+
+
+@once
+async def test_a_stored_rejection_that_is_damaged_is_not_raised(sim, caplog):
+    def pay() -> None:
+        saga.calls.append("pay")
+        raise Rejected("no")
+
+    async def script(_, run):
+        with suppress(Rejected):
+            await run.step("pay", pay)
+        saga.calls.append("after")
+        await saga.sleep(5)
+
+    saga = Saga(script)
+    await saga.start(sim)
+    await trio.sleep(1)
+    step = saga.steps()["pay"]
+    data = step._replace(result=step.result.replace(b"ejected", b"ejectex")).encode()
+    assert data != step.encode()
+    saga.store.execute("update ck_answer set data = :x where id like 's%'", x=data)
+    await saga.kill()
+    await trio.sleep(10)
+    assert (saga.calls, saga.ends) == (["pay", "after"], [])
+    assert "run.step cannot read a step that is rejected" in caplog.text
