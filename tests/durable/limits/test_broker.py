@@ -299,11 +299,8 @@ async def test_a_stop_does_not_wait_for_a_store_that_refuses_a_slot(sim, caplog)
 
 
 @once
-async def test_an_uncertain_grant_for_an_unknown_try_changes_no_row(sim):
-    (a, b), store = await two_hosts(sim), sim.store(STORE)
-    await reach("held", a, 1)
-    slot = await reach("waiting", a, 2)
-    before = store.execute("select * from ck_wait")
-    broker_of(b).take_grants([[*slot.request.waiter, slot.request.owner, 0]])
-    await trio.sleep(1)
-    assert store.execute("select * from ck_wait") == before
+async def test_an_uncertain_grant_for_an_unknown_try_costs_no_transaction(sim):
+    limits = broker_of(await sim.start("a", entities=ENTITIES, store=STORE))
+    for expires, is_sending in (0, False), (1, True):
+        limits.take_grants([["order", "k", 1, "send", "api", 7, expires]])
+        assert limits.is_sending is is_sending

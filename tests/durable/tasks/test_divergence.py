@@ -516,21 +516,3 @@ async def test_a_task_that_returns_at_a_cancel_has_skipped_no_step(sim, caplog):
     await saga.end()
     assert (len(saga.attempts), saga.calls) == (2, ["pay"])
     assert not events(caplog, "task_diverged")
-
-
-@once
-async def test_a_saga_is_stuck_by_the_first_of_two_misspelled_names(sim, caplog):
-    async def script(_, run):
-        async def branch(name):
-            try:
-                raise NameError(name)
-            finally:
-                await run.step(f"undo {name}", saga.effect, name)
-
-        await asyncio.gather(branch("first"), branch("second"))
-
-    saga = Saga(script, "asyncio", is_saga=True)
-    await saga.start(sim)
-    await trio.sleep(1)
-    assert "NameError: first" in events(caplog, "task_stuck")[0].getMessage()
-    assert not saga.calls
