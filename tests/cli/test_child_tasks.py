@@ -7,7 +7,8 @@ import pytest
 from clusterkit import Config, DurableEntity, Middleware, StepFailed, saga
 from clusterkit.cli.entity import check as command
 from clusterkit.cli.output.tasks import task_title
-from clusterkit.errors import CallTimeout
+from clusterkit.entities.durable.tasks.children import inbox
+from clusterkit.errors import CallTimeout, NoSuchHandler
 from tests.cli.test_tasks import eventually
 from tests.integration.nodes import PATIENT
 
@@ -104,3 +105,24 @@ async def test_operators_find_and_check_children(foo, at_foo, monkeypatch):
     changed = await at_foo("entity", "check", "crate", f"{__name__}:Changed")
     keys = {failure["key"] for failure in changed.json["data"]["failures"]}
     assert keys == {"a", "b", "down", "up"}
+
+
+@pytest.mark.long
+async def test_a_check_reads_an_outcome_that_is_still_a_post(foo, at_foo, monkeypatch):
+    def hold(*_):
+        raise NoSuchHandler
+
+    async def is_posted():
+        return (await at_foo("posts", "--failed")).data["posts"]
+
+    monkeypatch.setattr(inbox, "_finish_step", hold)
+    await foo.entity(Crate, "a").post(Crate.ship, "up")
+    await eventually(is_posted)
+    monkeypatch.setattr(command, "_checked", set())
+    same = await at_foo("entity", "check", "crate", f"{__name__}:Crate")
+    assert same.data["steps"] == 1
+    monkeypatch.setattr(command, "_checked", set())
+    monkeypatch.setitem(globals(), "Crate", Changed)
+    changed = await at_foo("entity", "check", "crate", f"{__name__}:Changed")
+    [failure] = changed.json["data"]["failures"]
+    assert "step 'quick'" in failure["error"]

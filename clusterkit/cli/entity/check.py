@@ -173,10 +173,11 @@ def _check(
             release.load_result(row[1], data)
         elif table == "steps":
             id_, step, is_open = parse_id(row[1])
-            if is_open or (task := release.tasks.get((key, id_))) is None:
+            posted = release.outcomes.get((f"{release.kind}/{key}", id_, step))
+            if (is_open and not posted) or not (task := release.tasks.get((key, id_))):
                 return
             what = f"task {task}: step {step!r:.100}: "
-            release.load_step(task, data)
+            release.load_step(task, data, posted)
         else:
             release.load(key, data, page.get("logs", {}).get(key, ()))
     except NotChecked as reason:

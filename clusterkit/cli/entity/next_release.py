@@ -59,13 +59,15 @@ class NextRelease:
         cls: The class.
         logs: Its logs, by name.
         tasks: The names of the bound tasks that will read their steps, by key and id.
+        outcomes: The outcomes of children that are still posts, by the steps that await them.
     """
 
     def __init__(self, kind: str, factory: EntityFactory) -> None:
         self.cls: type[Entity] = class_of(factory)
         self.logs = logs_of(self.cls)
         self.tasks: dict[tuple[str, int], str] = {}
-        self._kind = kind
+        self.outcomes: dict[tuple[str, int, str], bytes] = {}
+        self.kind = kind
         self._factory = factory
         runtime = typed("Runtime", NoProcess(self.cls, is_entity=True))
         self._codec = Codec(
@@ -86,13 +88,13 @@ class NextRelease:
             state = state_codec(cls).load(row, self._codec, retired=self._retired)
             if self.logs:
                 numbers = {name: last for name, _, _, last in heads}
-                run_init(cls, f"{self._kind}/{key}", state.value, numbers)
+                run_init(cls, f"{self.kind}/{key}", state.value, numbers)
             return
         if cls.load is Entity.load:
             raise DecodeError(f"{cls.__name__} has no load, so it ignores this value")
-        value = self._store.decode(self._kind, key, row)
+        value = self._store.decode(self.kind, key, row)
         entity = self._factory()
-        vars(entity)["_clusterkit_process"] = _Named(cls, f"{self._kind}/{key}")
+        vars(entity)["_clusterkit_process"] = _Named(cls, f"{self.kind}/{key}")
         entity.load(value)
 
     def load_entry(self, log: str, row: bytes) -> None:
@@ -106,6 +108,8 @@ class NextRelease:
             raise NoSuchHandler(f"{cls.__name__} is not durable, so it takes no posts")
         handlers = cls._clusterkit_handlers
         post = Content.decode(self._store, data, handlers, self._retired)
+        if post.event == OUTCOME:
+            self.outcomes.update([parts_of(post)])
         if post.event in (CANCEL, OUTCOME):  # `bind_task` checks their tasks
             return
         if post.event == START:
@@ -147,9 +151,9 @@ class NextRelease:
             hides = is_secret(self.cls, task)
             result_codec(spec.function, is_secret=hides).decode(data)
 
-    def load_step(self, task: str, data: bytes) -> None:
-        """Decode the result of a finished step, by the function that has returned it."""
-        step = parse_step(data)
+    def load_step(self, task: str, data: bytes, posted: bytes | None) -> None:
+        """Decode the stored or posted result of a step, by the function that has returned it."""
+        step = parse_step(posted or data).noted(**parse_step(data).notes)
         if step.status == REJECTED:
             raise NotChecked("it holds a rejection")
         if step.status != DONE or step.verb == "sleep":
