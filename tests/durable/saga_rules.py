@@ -15,8 +15,8 @@ from math import inf
 
 import pytest
 
-from clusterkit.entities.durable import deletion
 from clusterkit.entities.durable.answers.statements import ANSWERED
+from clusterkit.entities.durable.host import DurableHost
 from clusterkit.entities.durable.tasks import stuck, task_record
 from clusterkit.entities.durable.tasks.concurrency.cancelled_steps import CancelledSteps
 from clusterkit.entities.durable.tasks.concurrency.step_order import StepOrder
@@ -161,7 +161,9 @@ RULES = {
         stay_on_standby, "begins", options=TRIALS
     ),
     "a deletion removes the tasks that its class lacks": SagaRule(
-        returns_later(deletion, "_unknown_tasks", ()), "deleted", options=TRIALS
+        returns_later(DurableHost, "end_unknown_tasks", False),
+        "deleted",
+        options=TRIALS,
     ),
     "a deletion removes the tasks of its class": SagaRule(
         returns(DurableTasks, "clear"), "deleted", options=TRIALS

@@ -450,7 +450,8 @@ def task(
     its key has a new owner. A new host with seeds or discovery first looks for the other
     hosts, for up to 24 seconds. If the entity cannot start, the host logs `tasks_wait` and
     keeps trying. A task that the class lacks waits in the store; the host logs `task_unknown`.
-    `delete` and `store.delete` remove the tasks of a key.
+    `cluster-cli tasks cancel` ends it without its hook. `delete` and `store.delete` remove
+    the tasks of a key.
 
     For work in steps, write a `saga`: an error between the steps ends any other task for good.
     A task with steps is *stuck* if its hook raises, or if its stored arguments no longer fit.

@@ -244,7 +244,7 @@ class DurableActivation(Activation):
         if is_call and not is_wanted(self, record, origin, deadline):
             return
         if is_call and record[m.EVENT] == WAKE and origin.role == "member":
-            self._handle_wake(record, origin)
+            await self._handle_wake(record, origin)
             return
         try:
             attempt = unwrap(record)
@@ -277,9 +277,9 @@ class DurableActivation(Activation):
         if self.gate.is_full:
             await self.wait_for_room()
 
-    def _handle_wake(self, record: Record, origin: Any) -> None:
+    async def _handle_wake(self, record: Record, origin: Any) -> None:
         if record[m.ARGS]:
-            repairs.handle(self, record, origin)
+            await repairs.handle(self, record, origin)
         else:
             self.runtime.inbound_calls.reply_now(origin, record, self.wake_for_posts())
 

@@ -16,11 +16,9 @@ from typing import TYPE_CHECKING, Final
 from clusterkit.entities.durable import intents
 from clusterkit.entities.durable.posts.post import event_of
 from clusterkit.entities.durable.posts.statements import CLEARED, SET_ASIDE_POSTS
-from clusterkit.entities.durable.tasks import statements as task_rows
 from clusterkit.errors import StoreError
 from clusterkit.store.logs import rows as log_rows
-from clusterkit.store.schema import LOGS, TASKS
-from clusterkit.store.tasks.step_rows import id_range
+from clusterkit.store.schema import LOGS
 from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
@@ -42,7 +40,7 @@ async def finish_deletion(turn: Turn) -> None:
     try:
         rows = await tables.read(SET_ASIDE_POSTS, activation.kind.name, activation.key)
         has_logs = await tables.may_write(LOGS)
-        unknown_tasks = await _unknown_tasks(activation)
+        await activation.durables.end_unknown_tasks(turn)
     except StoreError as error:  # as if the commit had failed: the turn runs again
         gate.fail(error)
         return
@@ -52,10 +50,6 @@ async def finish_deletion(turn: Turn) -> None:
     turn.add(CLEARED, (activation.name,))
     for row_id in list(activation.intents or ()):
         intents.forget(turn, row_id)
-    for task in unknown_tasks:
-        turn.add(task_rows.DELETED, (task,))
-        turn.add(task_rows.STEPS_DELETED, id_range(task))
-        turn.add(task_rows.ALARM_DELETED, (str(task),))
     if has_logs:
         for statement in log_rows.DELETION:
             turn.add(statement, (0,))
@@ -63,21 +57,6 @@ async def finish_deletion(turn: Turn) -> None:
     else:
         turn.add(log_rows.MARKED, (0,))
     turn.after_commit(partial(_after_commit, activation, turn, sorted(rows)))
-
-
-async def _unknown_tasks(activation: DurableActivation) -> list[int]:
-    """Return the ids of the stored tasks that the entity's class lacks.
-
-    A class without durable tasks has loaded none. The commit's check of the revision covers
-    this read.
-    """
-    tables, kind = activation.durables.tables, activation.kind.name
-    if kind in activation.durables.task_recoveries:
-        return activation.tasks.unknown_ids if activation.tasks else []
-    if not await tables.may_write(TASKS):
-        return []
-    records = await tables.read(task_rows.TASK_RECORDS, kind, activation.key)
-    return [record[0] for record in records]
 
 
 def _after_commit(activation: DurableActivation, turn: Turn, posts: list[Row]) -> None:

@@ -20,11 +20,9 @@ from clusterkit.entities.durable.posts.post_poller import PostPoller
 from clusterkit.entities.durable.posts.sending import post_in_turn
 from clusterkit.entities.durable.reminders import has_reminders
 from clusterkit.entities.durable.tables import Tables
+from clusterkit.entities.durable.tasks.recovery import unknown_tasks
 from clusterkit.entities.durable.tasks.recovery.attempt_release import release_attempts
 from clusterkit.entities.durable.tasks.recovery.task_recovery import TaskRecovery
-from clusterkit.entities.durable.tasks.recovery.unknown_tasks import (
-    report_unknown_tasks,
-)
 from clusterkit.entities.durable.tasks.result_waits import ResultWaits
 from clusterkit.entities.durable.versions import Versions
 from clusterkit.entities.saving.revalidation import BATCH, are_current, revalidate
@@ -56,6 +54,7 @@ class DurableHost:
     """
 
     absence_of, checked_absence = missing_key.absence_of, missing_key.checked
+    end_unknown_tasks = staticmethod(unknown_tasks.end_unknown)
 
     def __init__(self, host: EntityHost) -> None:
         self.host = host
@@ -122,7 +121,7 @@ class DurableHost:
         for kind in self.host.kinds.values():
             if kind.is_durable:
                 runtime.spawn(revalidate, self.host, kind, end_stale)
-                runtime.spawn(report_unknown_tasks, self.host, kind)
+                runtime.spawn(unknown_tasks.report_unknown_tasks, self.host, kind)
 
     async def release_attempts(self) -> None:
         """Let the shutdown of this host use up no attempt of the tasks that run now."""

@@ -65,11 +65,11 @@ async def run_posts(
     # The first request of a command has counted for all pages.
     retrying = 0 if is_continued else await database.read_in_background(count)
     posts = [post for post in posts if not repairs.is_under_way(post)]
-    if which.id is not None and not posts:
-        raise ConfigError(
-            _refusal(action, which.id, is_retrying=bool(found or retrying))
-        )
     posts = await _change(database, action, posts, tool)
+    if which.id is not None:
+        if not posts:
+            raise ConfigError(_refusal(action, which.id, is_retrying=bool(found)))
+        retrying = 0
     if action == "retry":
         await _wake(runtime, posts)
     posts = [redact_error(runtime, post) for post in posts]
@@ -96,8 +96,8 @@ def _refusal(action: str, number: int, *, is_retrying: bool) -> str:
 def _selection(action: str, values: Mapping[str, Any]) -> repairs.PostFilter:
     kind, key = entities_in(values, "to")
     number = number_in(values, "id", 1, _MAX_ID)
-    least_due = int(action == "retry" or values.get("failed") is True)
-    if action == "drop":
+    least_due = int(action != "list" or values.get("failed") is True)
+    if action == "drop" and number is None:  # only its id drops a child's start
         least_due = SET_ASIDE
     if action != "list" and not (kind or number or values.get("all") is True):
         raise ConfigError(f"say which posts to {action}: --id, --of or --all")

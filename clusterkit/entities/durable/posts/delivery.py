@@ -25,6 +25,7 @@ from clusterkit.entities.durable.intents import OF_POST, Intent, forget
 from clusterkit.entities.durable.posts.post import AT_ONCE, SET_ASIDE, Content, event_of
 from clusterkit.entities.durable.posts.retries import (
     DEPLOY_FAILURES,
+    DROPPED,
     MAX_TRIES,
     counts_as_try,
 )
@@ -40,7 +41,7 @@ from clusterkit.entities.durable.tasks.children.outbox import (
 from clusterkit.entities.durable.tasks.task_outcome import keep_refusal
 from clusterkit.entities.durable.turn import Turn
 from clusterkit.entities.retry_pause import retry_pause
-from clusterkit.errors import ClusterError, DecodeError, NoSuchHandler, NotSaved, Stale
+from clusterkit.errors import ClusterError, DecodeError, NotSaved, Stale
 from clusterkit.events import PostSetAside
 from clusterkit.runtime.faults import describe, is_final_rejection, text_of
 from clusterkit.runtime.local_peer import LocalPeer
@@ -119,7 +120,8 @@ class PostDelivery:
         activation, post = self._activation, self._post
         if post.tries >= MAX_TRIES:
             turn = activation.begin()
-            self._give_up(turn, post.tries, ClusterError(UNFINISHED), UNFINISHED)
+            text = "an operator has dropped it" if post.tries == DROPPED else UNFINISHED
+            self._give_up(turn, post.tries, ClusterError(text), text)
             return turn
         try:
             content, parent = self._decode(post.data), None
@@ -131,7 +133,7 @@ class PostDelivery:
             self._fail(turn, error)
             return turn
         if content.event in (CANCEL, OUTCOME):
-            return self._run_for_task(content)
+            return await self._run_for_task(content)
         if count_in_advance and not await self._count_try(with_count):
             self._on_failed_commit()
             return None
@@ -165,13 +167,13 @@ class PostDelivery:
             activation.host.store, data, handlers, activation.kind.retired
         )
 
-    def _run_for_task(self, content: Content) -> Turn:
+    async def _run_for_task(self, content: Content) -> Turn:
         """Take the cancel or the outcome of a child. No code of the application runs."""
         turn = self._activation.begin()
         turn.observe(self._on_commit_end)
         try:
-            inbox.handle(turn, content)
-        except (DecodeError, NoSuchHandler) as error:
+            await inbox.handle(turn, content)
+        except ClusterError as error:
             self._fail(turn, error)
         else:
             turn.add(TAKEN, (self._due, self._post.id))

@@ -7,7 +7,8 @@ changed, because the commit of the try finds it by its `due`.
 To *hurry* a post that waits for its next try is to make that try due now. In the SQL,
 `{wall}` is the store's time. A `due` of `AT_ONCE` means that a post has not failed.
 
-A post that is retried keeps its id, its sender's role and its metadata.
+A post that is retried keeps its id, its sender's role and its metadata. A child's start
+is never set aside. To drop it is to hurry it without a try left.
 """
 
 from __future__ import annotations
@@ -17,6 +18,8 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from clusterkit.clock import SECOND
 from clusterkit.entities.durable.posts.delivery import UNFINISHED
 from clusterkit.entities.durable.posts.post import AT_ONCE, HURRIED, SET_ASIDE, event_of
+from clusterkit.entities.durable.posts.retries import DROPPED
+from clusterkit.entities.durable.tasks.children.outbox import START
 from clusterkit.entities.retry_pause import LONGEST_PAUSE
 from clusterkit.locks.schedule import as_text
 from clusterkit.store.schema import exists
@@ -41,7 +44,7 @@ _CHANGES: Final = {
 # A try that is due within two seconds keeps its time. Its receiver may have read the post
 # already, and a host of the previous release would not find a row whose `due` has changed.
 _HURRY: Final = f"""
-update ck_post set tries = 0, due = case
+update ck_post set tries = :tries, due = case
   when due between {{wall}} + {2 * SECOND} and {{wall}} + {2 * LONGEST_PAUSE * SECOND}
   then {HURRIED} else due end
 where kind = :kind and key = :key and due between {HURRIED} and {SET_ASIDE - 1}
@@ -124,11 +127,12 @@ def change(
     action: str, posts: list[dict[str, Any]], transaction: Transaction
 ) -> list[dict[str, Any]]:
     """Retry or drop posts from `select`; return those that still allowed it."""
-    changed = []
+    changed, tries = [], 0 if action == "retry" else DROPPED
     for post in posts:
         row = {name: post[name] for name in ("kind", "key", "id")}
         if transaction.execute(_CHANGES[action], **row) or (
-            action == "retry" and transaction.execute(_HURRY, no_end=UNFINISHED, **row)
+            (action == "retry" or post["handler"] == START)
+            and transaction.execute(_HURRY, no_end=UNFINISHED, tries=tries, **row)
         ):
             changed.append(post)
     return changed

@@ -10,6 +10,8 @@ from clusterkit.wire.state.rename_detector import RenamedField
 MAX_TRIES: Final = 12
 """Tries after which a post is set aside."""
 
+DROPPED: Final = 1000
+"""The `tries` of a child's start that an operator has dropped. Its host tells the parent."""
 
 DEPLOY_FAILURES: Final = 4
 """After a failure that a deploy has caused, such as a renamed field, a post waits as

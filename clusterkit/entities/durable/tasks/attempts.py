@@ -171,6 +171,6 @@ def _report_lost(
     tasks: DurableTasks, turn: Turn, record: TaskRecord, what: str
 ) -> None:
     text = f"its task {record.label} is dropped: it gave up, and then its hook {what}"
-    keep_outcome(tasks, turn, record, "failed", error := TaskGaveUp(text))
+    keep_outcome(turn, record, "failed", error := TaskGaveUp(text))
     tell_parent(turn, record.parent, failure(tasks.activation, error, hides=False))
     turn.after_commit(partial(tasks.activation.report_lost, text))

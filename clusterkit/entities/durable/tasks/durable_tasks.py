@@ -166,7 +166,7 @@ class DurableTasks(Tasks):
         for record in self.records:
             if not record.has_ended:
                 if has_result(record):
-                    keep_outcome(self, turn, record, "cancelled", None)
+                    keep_outcome(turn, record, "cancelled", None)
                 self.apply(turn, record, Event.END)
                 tell_parent(turn, record.parent, WAS_CANCELLED)
 

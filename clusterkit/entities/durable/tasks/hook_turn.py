@@ -49,7 +49,7 @@ async def run_hook(tasks: DurableTasks, run: Run) -> None:
     if spec.durable:
         name = tasks.activation.name
         turn.message_id = partial(message_id, "task", name, record.id)
-        keep_outcome(tasks, turn, record, run.outcome, run.error, data)
+        keep_outcome(turn, record, run.outcome, run.error, data)
     attempts.reset_failures(tasks, turn, record)
     status = record.status
     tasks.apply(turn, record, Event.END)

@@ -14,9 +14,11 @@ from clusterkit.entities.durable.limits.parked_steps import answer_offer
 from clusterkit.entities.durable.tasks import attempts
 from clusterkit.entities.durable.tasks.concurrency.cancelled_steps import reopen_overdue
 from clusterkit.entities.durable.tasks.lifecycle import State
+from clusterkit.entities.durable.tasks.recovery.unknown_tasks import end_unknown
 from clusterkit.entities.durable.tasks.statements import ALARM_DELETED
 from clusterkit.entities.durable.tasks.steps import divergence
 from clusterkit.entities.durable.tasks.steps.runner import runner_of
+from clusterkit.errors import StoreError
 from clusterkit.names import OWNER
 from clusterkit.wire import messages as m
 
@@ -48,13 +50,19 @@ async def request(
     return bool(answer == _DONE)
 
 
-def handle(activation: DurableActivation, message: Record, origin: Any) -> None:
+async def handle(activation: DurableActivation, message: Record, origin: Any) -> None:
     """Carry out a `WAKE` with arguments as a turn, and answer after its commit."""
     turn = activation.begin()  # without the message, it creates no state
     answer: object = _NOTHING
+    tasks = activation.tasks
     match message[m.ARGS]:
         case ["slot", int(task), str(step), str(limit)]:
             answer = answer_offer(turn, task, step, limit)
+        case ["cancel", int(task)] if not (tasks and task in tasks.records.by_id):
+            try:
+                answer = _DONE if await end_unknown(turn, task) else _NOTHING
+            except StoreError as error:  # as if the commit had failed
+                activation.gate.fail(error)
         case [str(action), int(task)] if activation.kind.name in (
             activation.durables.task_recoveries
         ):

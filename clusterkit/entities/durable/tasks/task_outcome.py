@@ -13,7 +13,6 @@ from clusterkit.store.statements import CommitStatement, matching_ctids, to_json
 from clusterkit.store.tasks.step_rows import CANCELLED, Step
 
 if TYPE_CHECKING:
-    from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
     from clusterkit.entities.durable.tasks.task_record import TaskRecord
     from clusterkit.entities.durable.turn import Turn
 
@@ -60,7 +59,6 @@ _REMOVED: Final = CommitStatement(
 
 
 def keep_outcome(
-    tasks: DurableTasks,
     turn: Turn,
     record: TaskRecord,
     outcome: str | None,
@@ -71,7 +69,7 @@ def keep_outcome(
 
     The next run of that task begins after this commit, so no commit writes and removes a row.
     """
-    activation, key = tasks.activation, (record.spec.name, record.key)
+    activation, key = turn.activation, (record.spec.name, record.key)
     if OUTCOMES in activation.durables.tables.missing or not record.spec.durable:
         return
     steps, is_awaited = _last_steps(record), has_result(record)

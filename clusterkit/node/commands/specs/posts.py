@@ -46,7 +46,7 @@ POSTS: Final = Command(
             "Delete posts that are set aside.",
             "--id 17",
             "It needs `--id`, `--of` or `--all`. For one post or one entity it exits with 1 "
-            "if a post is still retrying.",
+            "if a post is still retrying. `--id` also drops a failing `_child_start`.",
             takes=("all", "yes"),
             question="Drop the set-aside posts of {}?",
         ),

@@ -14,10 +14,12 @@ from clusterkit.entities.durable.dispatch import Refusal, keep_value
 from clusterkit.entities.durable.encoded_answer import error_in
 from clusterkit.entities.durable.tasks.children.outbox import CANCEL, failure
 from clusterkit.entities.durable.tasks.lifecycle import State
+from clusterkit.entities.durable.tasks.recovery.unknown_tasks import unknown_ids
 from clusterkit.entities.durable.tasks.steps.quota import refusal_of
 from clusterkit.entities.durable.tasks.steps.runner import runner_of
 from clusterkit.errors import CallError, DecodeError, NoSuchHandler
 from clusterkit.runtime.process.dispatch import handler_for
+from clusterkit.store.schema import TASKS
 from clusterkit.store.tasks.record_rows import Parent
 from clusterkit.store.tasks.step_rows import DONE, REJECTED, Step, parse_step
 from clusterkit.wire import messages as m
@@ -77,16 +79,17 @@ async def start(
     return True
 
 
-def handle(turn: Turn, content: Content) -> None:
+async def handle(turn: Turn, content: Content) -> None:
     """Carry out a cancel or an outcome.
 
     Raises:
         NoSuchHandler: This release lacks the task, so the post has to wait for another.
         DecodeError: The post is damaged.
+        StoreError: The store does not answer, or refuses.
     """
     activation, (parent, argument) = turn.activation, parts_of(content)
     tasks, cls = activation.tasks, activation.kind.cls
-    unknown = tasks.unknown_ids if tasks else ()
+    unknown = await unknown_ids(turn)
     if content.event == CANCEL:
         spec = cls._clusterkit_tasks.get(argument)
         if tasks and spec and (record := tasks.records.running(spec, parent.key)):
@@ -96,7 +99,8 @@ def handle(turn: Turn, content: Content) -> None:
         if tasks and (record := tasks.records.by_id.get(parent.task)):
             _finish_step(tasks, turn, record, parent.step, parse_step(argument))
         is_unknown = parent.task in unknown
-    if is_unknown or activation.kind.name not in activation.durables.task_recoveries:
+    # A host without rights on the table sees no task.
+    if is_unknown or not await activation.durables.tables.may_write(TASKS):
         raise NoSuchHandler(f"{cls.__name__} lacks the durable task of this post")
 
 

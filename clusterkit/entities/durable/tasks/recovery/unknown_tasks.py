@@ -1,4 +1,4 @@
-"""Logs the stored tasks of a kind for which its class has no durable task.
+"""Logs and ends the stored tasks of a kind for which its class has no durable task.
 
 Only a deploy causes those, so there is no periodic search. Each host searches at its start.
 An old host may store more until it stops, so one host searches again after a host has left.
@@ -10,35 +10,95 @@ from __future__ import annotations
 import logging
 from collections import Counter
 from functools import partial
+from inspect import Signature
 from typing import TYPE_CHECKING, Final
 
 import trio
 
+from clusterkit.actors.tasks.methods import TaskSpec
+from clusterkit.entities.durable.limits.parked_steps import withdraw_all
+from clusterkit.entities.durable.tasks import statements
+from clusterkit.entities.durable.tasks.children import outbox
+from clusterkit.entities.durable.tasks.steps.stored_steps import StoredSteps
+from clusterkit.entities.durable.tasks.task_outcome import keep_outcome
+from clusterkit.entities.durable.tasks.task_record import TaskRecord
 from clusterkit.errors import StoreError
 from clusterkit.runtime.faults import describe
-from clusterkit.store.schema import TASKS, may_write
+from clusterkit.store.schema import OUTCOMES, TASKS, may_write
 from clusterkit.store.tasks.indexes import IS_PARKED, NOT_PARKED, PARKED_INDEX
-from clusterkit.store.tasks.record_rows import task_name
+from clusterkit.store.tasks.record_rows import Parent, is_child, task_name
+from clusterkit.store.tasks.step_rows import id_range
 from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
+    from clusterkit.entities.durable.turn import Turn
     from clusterkit.entities.host import EntityHost
     from clusterkit.entities.kind import Kind
     from clusterkit.store.engine import Row, Transaction
 
 logger = logging.getLogger("clusterkit.entities")
 
-REMEDY: Final = "it waits for a host whose class has it; self.delete() removes it"
+REMEDY: Final = "it waits for a host whose class has it; `tasks cancel` removes it"
 
 PAGE: Final = 1000
 PAUSE: Final = 0.2
 RETRY: Final = 30.0
 """The records of a page, and the seconds after a page and after a failed search."""
 
+_GONE: Final = TaskSpec("", trio.sleep, Signature(), True, 0, 1, is_public=True)  # noqa: FBT003
+"""Stands in for a definition that is gone, and never runs. Somebody may await its result."""
+
 _PAGE: Final = """select key, id, name from ck_task where kind = :kind
 and (key, id) > (:key, :id) and {wanted} order by key, id limit :page"""
 _NEXT_NAME: Final = f"""select name from ck_task where kind = :kind and {IS_PARKED}
 and name > :name order by name limit 1"""  # noqa: S608
+
+
+async def unknown_ids(turn: Turn) -> list[int]:
+    """Return the ids of the stored tasks that the class of a turn's entity lacks.
+
+    A class without durable tasks has loaded none, so this may raise `StoreError`. The
+    commit's check of the revision covers that read.
+    """
+    activation = turn.activation
+    tables, kind = activation.durables.tables, activation.kind.name
+    if kind in activation.durables.task_recoveries:
+        return activation.tasks.unknown_ids if activation.tasks else []
+    if not await tables.may_write(TASKS):
+        return []
+    records = await tables.read(statements.TASK_RECORDS, kind, activation.key)
+    return [record[0] for record in records]
+
+
+async def end_unknown(turn: Turn, only: int | None = None) -> bool:
+    """Let a turn end those tasks, or one, as cancelled; return whether there was any.
+
+    Raises:
+        StoreError: The store does not answer, or refuses.
+    """
+    activation, ids = turn.activation, await unknown_ids(turn)
+    if not any(only in (None, id_) for id_ in ids):
+        return False
+    await activation.gate.wait_for_ended()  # an earlier turn may have ended them
+    tables, entity = activation.durables.tables, (activation.kind.name, activation.key)
+    rows = await tables.read(statements.TASK_RECORDS, *entity)
+    rows = [row for row in rows if row[0] in ids and only in (None, row[0])]
+    steps = await tables.read(statements.STEPS, *entity)
+    for id_, name, key, *_ in rows:
+        record = TaskRecord(_GONE._replace(name=task_name(name)), key, id_, b"")
+        record.parent = Parent.parse(key) if is_child(name) else None
+        StoredSteps().load({id_: record}, steps)
+        if await tables.may_write(OUTCOMES):
+            keep_outcome(turn, record, "cancelled", None)
+        outbox.tell_parent(turn, record.parent, outbox.WAS_CANCELLED)
+        for step in record.open_steps:
+            outbox.cancel_child(turn, record, step)
+        turn.add(statements.DELETED, (id_,))
+        turn.add(statements.STEPS_DELETED, id_range(id_))
+        turn.add(statements.ALARM_DELETED, (str(id_),))
+        turn.after_commit(partial(withdraw_all, activation, record))
+        turn.after_commit(partial(ids.remove, id_))
+    return bool(rows)
 
 
 async def report_unknown_tasks(host: EntityHost, kind: Kind) -> None:
