@@ -117,6 +117,11 @@ class Run(TaskRun):
         """Whether it only waits in stored steps, so that a restart costs it nothing."""
         return self.steps is not None and self.steps.is_waiting
 
+    @property
+    def was_interrupted(self) -> bool:
+        """Whether a cut has ended the method. A branch that outlives it is then no mistake."""
+        return self.is_cut and self.outcome == "cancelled"
+
     def turn(self) -> AbstractAsyncContextManager[None]:
         """Return a block that excludes the handlers; see `TaskRun.turn`."""
         return self.tasks.turn(self)
@@ -127,6 +132,8 @@ class Run(TaskRun):
                 f"the task {self.label} is not durable, so it cannot store steps; write "
                 "@task(durable=True), in a DurableEntity"
             )
+        if self.was_interrupted:
+            raise self.no_turn()
         if self.outcome is not None:
             raise RuntimeError(
                 f"the task {self.label} has ended, so it can begin no step; its hook may "

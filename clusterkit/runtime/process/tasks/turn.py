@@ -89,7 +89,7 @@ class TaskTurn:
             raise self._refusal()
 
     def _refusal(self) -> BaseException:
-        if self.run.outcome is None:
+        if self.run.outcome is None or self.run.was_interrupted:
             return self.run.no_turn()
         return RuntimeError(
             f"the task {self.run.label} has ended, so it gets no turn; its hook needs none"
