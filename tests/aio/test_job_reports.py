@@ -7,11 +7,13 @@ from datetime import UTC, datetime
 from importlib import import_module
 
 import pytest
+import trio
 from asgiref.sync import ThreadSensitiveContext, async_to_sync, sync_to_async
 from dateutil import tz
 
 from clusterkit import aio, blocking, call
 from clusterkit.errors import JobFailed
+from clusterkit.locks.jobs.runner import JobRunner
 from clusterkit.locks.schedule import as_moment, as_text, parse_schedule
 from tests.aio.running import HERE, on_asyncio
 
@@ -88,9 +90,16 @@ def test_jobs_do_not_queue_for_the_forty_threads_of_trio(options):
 
 @pytest.mark.usefixtures("run_in")
 @on_asyncio
-async def test_a_job_outlives_the_loop_that_started_it(options):
+async def test_a_job_outlives_the_loop_that_started_it(options, monkeypatch):
     """github.com/django/asgiref/pull/562"""
     loop, ran = asyncio.get_running_loop(), asyncio.Event()
+    closed, run_job = threading.Event(), JobRunner.run
+
+    async def run_after_the_close(runner):
+        await trio.to_thread.run_sync(closed.wait, 30)
+        await run_job(runner)
+
+    monkeypatch.setattr(JobRunner, "run", run_after_the_close)
 
     async def task(run):
         if asyncio.get_running_loop() is loop:
@@ -98,6 +107,7 @@ async def test_a_job_outlives_the_loop_that_started_it(options):
 
     async with aio.create_cluster("a", **options) as node:
         await asyncio.to_thread(asyncio.run, node.once("job", task, every=0.1))
+        closed.set()
         assert await asyncio.wait_for(ran.wait(), 20)
 
 

@@ -65,6 +65,7 @@ async def run_all(store):
                 cookie="test",
                 entities=entities,
                 store=store,
+                seeds=[n.address for n in nodes.values()],  # alone, it takes all sagas
             )
         )
         for other in nodes.values():

@@ -10,7 +10,7 @@ from random import Random
 import pytest
 
 from clusterkit.config import TOMBSTONE_TTL
-from clusterkit.core.ring.effects import Persist
+from clusterkit.core.ring.effects import Changed, Persist
 from clusterkit.core.ring.membership import Membership
 from clusterkit.core.ring.registers import LATEST
 from clusterkit.core.ring.state import Kind, Message
@@ -59,6 +59,7 @@ def test_restored_node_saves_its_incarnation_first_of_all():
 def test_restored_node_announces_a_new_address():
     play = Playbook("ab").ring("a", "b")
     play.restart("b", host="elsewhere")
+    assert only(play.seen["b"], Changed)[-1].cause == "address"
     play.gossip()
     assert str(play.a.find("b")) == "b@elsewhere:7001"
 
