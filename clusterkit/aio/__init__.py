@@ -32,7 +32,7 @@ Modules:
     `handler_runner.py` runs and cancels handlers on asyncio, and `handler_stream.py` is
     their end of a stream. `from_trio.py` lets handlers on trio await asyncio code.
     `awaited_tasks.py` follows tasks to detect deadlocks. `tasks.py` notes a durable
-    task's timers, and `executor_jobs.py` keeps a step's slot while an executor works.
+    task's timers, and `executor_work.py` keeps a step's slot while an executor works.
 """
 
 from clusterkit.aio.actors import (

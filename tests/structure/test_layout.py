@@ -1,5 +1,6 @@
 """What docs and docstrings say about folders and files agrees with the tree."""
 
+import ast
 import re
 import tomllib
 from pathlib import Path
@@ -91,3 +92,34 @@ def test_every_file_that_a_text_names_with_its_folder_exists():
         if f"/{name}\n" not in files
     }
     assert missing == set()
+
+
+def maps():
+    """Yield each package's folder, and the files and folders that its docstring names."""
+    for file in PACKAGE.rglob("__init__.py"):
+        text = ast.get_docstring(ast.parse(file.read_text()))
+        yield file.parent, set(re.findall(r"`(\w[\w/]*(?:\.py|/))`", text))
+
+
+def test_the_docstring_of_a_package_names_each_of_its_modules():
+    unnamed = [
+        str(file.relative_to(TOP))
+        for folder, names in maps()
+        for file in folder.glob("[!_]*.py")
+        if file.name not in names
+    ]
+    assert unnamed == []
+
+
+def test_each_path_in_the_docstring_of_a_package_exists():
+    def exists(folder, name):
+        bases = (folder, folder.parent, PACKAGE, TOP) if "/" in name else (folder,)
+        return any((base / name).exists() for base in bases)
+
+    missing = [
+        f"{folder.relative_to(TOP)}: {name}"
+        for folder, names in maps()
+        for name in names
+        if not exists(folder, name)
+    ]
+    assert missing == []
