@@ -16,8 +16,15 @@ from clusterkit.cli.output.tables import Style
 from clusterkit.cli.output.tasks import tasks_text
 from clusterkit.cli.tasks import bulk_change
 from clusterkit.cli.tasks.dispatch import carry_out_tasks
+from clusterkit.entities.durable.tasks import repairs as task_repairs
 from clusterkit.entities.durable.tasks.steps import outcomes as step_outcomes
-from clusterkit.errors import BadArguments, CallError, ClusterError, ConfigError
+from clusterkit.errors import (
+    BadArguments,
+    CallError,
+    ClusterError,
+    ConfigError,
+    NodeDown,
+)
 from clusterkit.inspection.sender import EarlierRelease
 from clusterkit.inspection.tasks import (
     dashboard_groups as group_operations,
@@ -26,6 +33,7 @@ from clusterkit.inspection.tasks import (
 )
 from clusterkit.node.commands.tasks import TasksCommand
 from clusterkit.testing import simulated
+from tests.durable.tasks.sagas import Saga
 
 from .repairs import TOOL, hosts, key_at, request
 from .test_request_guards import RULES, Guard
@@ -471,3 +479,38 @@ async def test_a_change_names_the_other_entities_that_fail(sim, capsys):
     with pytest.raises(Rejected, match="tried again: 0; 2 not"):
         await tasks(web, "retry", of="payments", before_change=refuse)
     assert "payments/b: " in capsys.readouterr().err
+
+
+@once
+async def test_a_diverged_saga_is_retried_only_by_the_name_of_its_entity(sim):
+    async def script(_, run):
+        await run.step("pay", order.effect, f"start {len(order.attempts)}")
+        await run.step("ship", order.effect, "ship")
+
+    await (order := Saga(script, is_saga=True)).start(sim)
+    await trio.sleep(30)
+    with pytest.raises(Rejected) as caught:
+        await tasks(order.node, "retry", of="order")
+    assert str(caught.value) == (
+        "tasks that are tried again: 0; 1 not, the first because order/k has diverged, "
+        "so a step may act again; check its steps, then `tasks retry --of order/k`"
+    )
+    assert order.calls == ["start 1"]
+    assert (await tasks(order.node, "retry", of="order/k"))["changed"] == 1
+    assert ((await order.end()).outcome, order.calls) == ("done", ["start 1", "ship"])
+
+
+@pytest.mark.parametrize(("outcome", "lines"), [("not sent", 0), ("unknown", 1)])
+@once
+async def test_a_change_over_a_broken_link_is_logged_if_it_was_sent(
+    sim, caplog, monkeypatch, outcome, lines
+):
+    async def fail(*_):
+        raise NodeDown("the next owner is down", outcome)
+
+    web = await cluster(sim)
+    monkeypatch.setattr(task_repairs, "request", fail)
+    with pytest.raises(NodeDown, match="the next owner is down"):
+        await request(web, "repair_task", action="cancel", id=1)
+    logged = [line for line in caplog.messages if "task_cancelled" in line]
+    assert ["outcome=unknown" in line for line in logged] == [True] * lines

@@ -10,7 +10,6 @@ import trio
 from clusterkit.entities.durable.tasks import repairs
 from clusterkit.errors import (
     BadArguments,
-    CallError,
     ClusterError,
     ConfigError,
     Rejected,
@@ -50,7 +49,7 @@ async def repair_task(request: InspectionRequest, action: Any, id: object) -> bo
         is_done = await repairs.request(
             request.runtime, request.name, action, id, wait_budget()
         )
-    except CallError as error:
+    except ClusterError as error:
         if not has_not_run(error):
             log(outcome="unknown")
         raise
