@@ -374,15 +374,22 @@ async def test_a_timeline_has_the_step_that_a_timeout_has_cancelled(sim):
 
 @once
 async def test_each_running_child_of_an_entity_has_its_own_timeline(sim):
-    family = Family(lambda *at: family.gather(*at, [60, 61], key="j"), nap)
+    async def script(*at):
+        child = partial(family.child, *at, 60, key="j")
+        names = "ftp://ann:secret@a", "ftp://ann:secret@b"
+        await family.together(*(partial(child, name=name) for name in names))
+
+    family = Family(script, nap)
     await family.start(sim)
     await trio.sleep(2)
     [(id_,)] = family.store.execute("select id from ck_task where kind = 'order'")
     timeline = partial(ask, family.node._runtime, "timeline", "job/j")
-    for step in "c60", "c61":
+    for step in "ftp://ann:**********@a", "ftp://ann:**********@b":
         found = await timeline({"parent": ["order/k", id_, step]})
         assert found["parent"]["step"] == step
-    assert await timeline({"parent": ["order/k", id_, "c62"]}) is None
+    assert (
+        await timeline({"parent": ["order/k", id_, "ftp://ann:**********@c"]}) is None
+    )
     family.store.execute("drop table ck_task_outcome")
     assert await timeline({"id": 1}) is None
 
@@ -402,3 +409,20 @@ async def test_the_oldest_try_runs_beside_a_step_that_is_tried_again(sim):
     [task] = await listed(sim)
     assert (task["state"], task["running"]["name"]) == ("running", "old")
     assert (task["step"]["name"], task["step"]["state"]) == ("flaky", "running")
+
+
+@once
+async def test_an_outdated_word_of_a_host_yields_to_the_store(sim):
+    async def script(_, run):
+        await run.step("pay", order.effect, "pay")
+        await run.sleep("rest", DAY)
+
+    await (order := Saga(script)).start(sim)
+    await order.parked()
+    [(id_,)] = order.store.execute("select id from ck_task")
+    outdated = task_list.LiveRun("a", 1.0, [("pay", "step", 1.0, 0, 0)])
+    read = partial(task_list.steps_of, {id_: outdated}, "order", "k", str)
+    [task], _ = await order.node.store.database().read_in_background(read)
+    states = {step["name"]: step["state"] for step in task["steps"]}
+    assert states == {"pay": "done", "rest": "waiting"}
+    assert task_list.with_run(task, outdated)["state"] == "waiting"

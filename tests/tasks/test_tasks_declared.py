@@ -8,7 +8,7 @@ from math import inf, nan
 import pytest
 import trio
 
-from clusterkit import Entity, GenServer, TaskRun, aio, call, task
+from clusterkit import DurableEntity, Entity, GenServer, TaskRun, aio, call, task
 from clusterkit.errors import ConfigError
 from clusterkit.testing import simulated
 from tests.unit.nodes import alone, virtual
@@ -166,3 +166,27 @@ def test_a_subclass_can_remove_a_task():
         job = None
 
     assert not Without._clusterkit_tasks
+
+
+def test_the_hook_of_a_removed_task_does_not_bring_it_back():
+    class Other(Base):
+        job = None
+        other = task(work)
+
+    hooks = {name: spec.hook for name, spec in Other._clusterkit_tasks.items()}
+    assert hooks == {"other": None}
+
+
+@simulated(seeds=[0])
+async def test_a_post_starts_a_public_task_under_each_of_its_names(sim):
+    class Twice(DurableEntity[None], kind="twice"):
+        @task(durable=True, public=True)
+        async def first(self, run) -> str:
+            return run.name
+
+        second = first
+
+    ref = (await sim.start("a", entities=[Twice], store="app.db")).entity(Twice, "k")
+    for method, name in (Twice.first, "first"), (Twice.second, "second"):
+        await ref.post(method)
+        assert await ref.result(method) == name

@@ -304,3 +304,15 @@ async def test_an_uncertain_grant_for_an_unknown_try_costs_no_transaction(sim):
     for expires, is_sending in (0, False), (1, True):
         limits.take_grants([["order", "k", 1, "send", "api", 7, expires]])
         assert limits.is_sending is is_sending
+
+
+@once
+async def test_a_slot_that_loses_its_lease_and_its_row_is_lost_once(sim):
+    a, store = await sim.start("a", entities=ENTITIES, store=STORE), sim.store(STORE)
+    slot = await reach("held", a, 1)
+    store.down()
+    await until(lambda: slot.state == "lost", 14)
+    store.execute("delete from ck_wait")
+    store.up()
+    await until(lambda: not broker_of(a).is_sending)
+    assert (slot.state, store.execute("select 1 from ck_wait")) == ("lost", [])

@@ -8,6 +8,7 @@ import anyio
 import pytest
 import trio
 
+from clusterkit import RetryAfter
 from tests.durable.hosts import Hosts, until_hosted_by
 from tests.waiting import eventually, until
 
@@ -225,3 +226,26 @@ async def test_a_shutdown_goes_on_if_the_store_refuses_to_release_attempts(sim, 
     saga.store.execute("drop trigger refuse")
     await sim.restart("a")
     assert (await saga.end()).outcome == "done"
+
+
+@once
+async def test_a_retry_that_is_due_in_a_shutdown_is_left_to_the_next_host(sim):
+    async def script(_, run):
+        async def work() -> None:
+            saga.calls.append((run.key, run.try_number))
+            if run.key == "slow":
+                await trio.sleep(4)
+            elif run.try_number == 1:
+                raise RetryAfter(2)
+
+        await run.step("work", work)
+
+    saga = Saga(script, grace=10)
+    await saga.start(sim)
+    await saga.call("begin", "slow")
+    await trio.sleep(1)
+    await sim.stop("a")
+    assert saga.calls == [("", 1), ("slow", 1)]
+    await sim.restart("a")
+    await saga.end()
+    assert saga.calls[2:] == [("", 2)]

@@ -489,8 +489,9 @@ async def test_a_step_notes_that_it_follows_the_one_before_it_in_its_branch(sim)
     assert all("follows" in saga.steps()[name].notes for name in "bc")
 
 
+@pytest.mark.parametrize("order", [None, "damaged"])
 @once
-async def test_a_step_that_is_stored_without_its_order_returns(sim):
+async def test_a_step_that_is_stored_without_its_order_returns(sim, order):
     async def script(_, run):
         paid = await run.step("pay", saga.effect, "pay")
         await saga.sleep(2)
@@ -499,7 +500,7 @@ async def test_a_step_that_is_stored_without_its_order_returns(sim):
     saga = Saga(script)
     await saga.start(sim)
     await trio.sleep(1)
-    data = saga.steps()["pay"].noted(order=None).encode()
+    data = saga.steps()["pay"].noted(order=order).encode()
     saga.store.execute("update ck_answer set data = :x where id like 's%'", x=data)
     await saga.kill()
     assert (await saga.end()).result == ("pay", "ship")

@@ -176,8 +176,7 @@ class Tasks:
 
     async def report(self, run: Run) -> None:
         """Run the hook, in the actor's task and between two messages."""
-        if run.spec.hook is not None:
-            await run_method(self.server, self._hook_of(run), run)
+        await run_method(self.server, self._hook_of(run), run)
 
     def _hook_of(self, run: Run) -> Any:
         return getattr(self.server, run.spec.hook or "")
