@@ -83,19 +83,18 @@ async def wait(
     runtime: Runtime, name: str, spec: TaskSpec, key: object, timeout: Duration
 ) -> Any:
     """Return the result of the latest run of a task, or raise its failure."""
-    seconds, cause = check_timeout(timeout), ""
-    arguments = {
-        "task": spec.name,
-        "key": check_text(key_text(key), "the key of a task"),
-    }
+    seconds, cause = check_timeout(timeout), ": no host has answered"
+    key = check_text(key_text(key), "the key of a task")
     if (quota := _quotas.get(runtime)) is None:
         quota = _quotas[runtime] = _Quota(runtime.config.inbound_calls)
-    ask, patience = partial(_ask, runtime, name, **arguments), POLL / 4
+    ask, patience = partial(_ask, runtime, name, task=spec.name, key=key), POLL / 4
     deadline = trio.current_time() + seconds
     with trio.move_on_after(max(seconds, FIRST_READ)):
         while True:
+            # Only an answer before the deadline tells a pending task from an outage.
+            until = (trio.current_time() + deadline) / 2 if cause else deadline
             try:
-                answer = await quota.send(ask, deadline, patience)
+                answer = await quota.send(ask, until, patience)
             except _TRANSIENT as error:
                 if runtime.kernel.ended or runtime.ending is not None:
                     raise
@@ -105,8 +104,7 @@ async def wait(
             if answer["result"] is not None:
                 result = Result(*answer["result"])
                 return result.unwrap(runtime, spec, is_secret=answer["is_secret"])
-            patience = min(4 * patience, HOLD)
-            cause = ""
+            patience, cause = min(4 * patience, HOLD), ""
             if trio.current_time() >= deadline:
                 break
     why = (

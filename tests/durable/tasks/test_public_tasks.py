@@ -552,6 +552,23 @@ async def test_a_request_that_the_host_holds_for_long_is_no_failure(sim):
     assert late.value.outcome == "pending"
 
 
+@pytest.mark.parametrize("seconds", [0, 3])
+@once
+async def test_only_the_answer_of_a_host_makes_a_result_pending(sim, seconds):
+    async def outcome():
+        with pytest.raises(CallTimeout) as late:
+            await job.result(Job.work)
+        return late.value.outcome
+
+    host = await sim.start("a", entities=[Job], store=STORE)
+    job = (await sim.start("b", seeds=[host.address])).entity(Job, "k").within(seconds)
+    assert await outcome() == "pending"
+    sim.store(STORE).down(silent=True)
+    assert await outcome() == "unknown"
+    await sim.crash("a")
+    assert await outcome() == "unknown"
+
+
 @once
 async def test_a_wait_that_times_out_leaves_another_one_its_prompt_result(sim):
     job = await job_on(sim)
