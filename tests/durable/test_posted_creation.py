@@ -43,9 +43,14 @@ class Batch(DurableEntity[int], kind="batch", must_exist=True):
         await getattr(self, name).start(seconds)
 
     @call
-    async def close(self) -> None:
+    async def close(self, name: str = "private") -> None:
         self.delete()
-        await self.private.start(3600)
+        await getattr(self, name).start(3600)
+
+    @saga
+    async def clean(self, run, seconds: float) -> None:
+        await run.sleep("first", 1)
+        await run.sleep("second", seconds)
 
     @saga
     async def private(self, run, seconds: float) -> None:
@@ -121,6 +126,7 @@ async def test_posts_that_create_nothing_leave_the_entity_missing(sim):
     node = await host(sim, Batch)
     posts = [Batch.add], [Batch.refuse], [Batch.ignore], [Batch.close]
     posts += [Batch.begin, 3600, "plain"], [Batch.amend, False], [Batch.amend, True]
+    posts += ([Batch.close, "clean"],)
     for key, (use, post) in enumerate(product(USES, posts)):
         await (batch := node.entity(Batch, key)).post(*post)
         await batch.post(Batch.ignore)  # a failing post holds it back

@@ -68,15 +68,16 @@ def _may_create(cls: Any, row: Loaded) -> bool:
     A saga that cleans up after a deletion does not count, nor one that waits for the state
     itself: its creator may first ask whether the entity exists.
     """
+    steps = {row_id: parse_step(data) for row_id, data in row.rows.get(STEPS, ())}
+    is_deleted = row.is_deleted or any("deleted" in s.notes for s in steps.values())
     creators = set()
     for start, name, *_ in row.rows.get(TASK_RECORDS, ()):
         if abs(row.now - start) < NEW_TASK:
             return True
         spec = cls._clusterkit_tasks.get(task_name(name))
-        if spec and (spec.is_public or (spec.is_saga and not row.is_deleted)):
+        if spec and (spec.is_public or (spec.is_saga and not is_deleted)):
             creators.add(start)
-    for row_id, data in row.rows.get(STEPS, ()):
-        step = parse_step(data)
+    for row_id, step in steps.items():
         needs_state = step.verb == "until" or step.error_type == NoSuchEntity.__name__
         if step.status == OPEN and needs_state:
             creators.discard(parse_id(row_id)[0])

@@ -70,6 +70,9 @@ class StoredSteps:
     def save(self, turn: Turn, record: TaskRecord, name: str, step: Step) -> None:
         """Let the commit of a turn write a step. The turn must end next, without an undo."""
         tasks = tasks_of(turn.activation)
+        is_deleted = turn.activation.gate.is_deleted and turn.activation.is_missing()
+        if is_deleted or "deleted" in record.notes_of(name):
+            step = step.noted(deleted=True)  # `_store_state` replaces the tombstone
         rows, is_open = self._unwritten.setdefault(record, {}), step.is_open
         rows[step_id(record.id, name, is_open=is_open)] = step
         turn.size += len(step.result)
