@@ -54,9 +54,8 @@ async def run_posts(
     posts, after = found[:limit], found[limit - 1]["id"] if found[limit:] else None
     is_continued = values.get("is_continued") is True
     if not (found or is_continued):
-        first = partial(
-            repairs.select, repairs.PostFilter(which.kind, None, None, None, 0), 1
-        )
+        of_kind = repairs.PostFilter(which.kind, None, None, None, 0)
+        first = partial(repairs.select, of_kind, 1)
         await require_known_kind(runtime, database, which.kind, first)
     if action == "list":
         posts = [redact_error(runtime, post) for post in posts]
@@ -85,11 +84,9 @@ def _refusal(action: str, number: int, *, is_retrying: bool) -> str:
     cause = f"no post {number} is set aside"
     if is_retrying:
         cause = f"post {number} is still retrying by itself"
-    rule = (
-        "has failed can be retried"
-        if action == "retry"
-        else "is set aside can be dropped"
-    )
+    rule = "is set aside can be dropped"
+    if action == "retry":
+        rule = "has failed can be retried"
     return f"{cause}; only a post that {rule}, and `posts --failed` lists them"
 
 
@@ -114,7 +111,8 @@ async def _change(
     work = partial(repairs.change, action, posts)
     changed, was_repeated = await database.request(work, "transaction")
     if was_repeated:  # the attempt whose answer was lost has changed the others
-        changed = posts
+        gone = [p for p in posts if p in changed or p["state"] == "set_aside"]
+        changed = gone if action == "drop" else posts
     for post in changed:
         log(
             logger,

@@ -4,6 +4,7 @@ import pytest
 import trio
 
 from clusterkit import DurableEntity, Limit, StepFailed, call, saga
+from clusterkit.entities.durable.posts.delivery import PostDelivery
 from clusterkit.errors import ConfigError
 from clusterkit.node.commands.posts import run_posts
 from clusterkit.node.commands.tasks import TasksCommand
@@ -21,6 +22,10 @@ class Bare(DurableEntity[Facts], kind="job"):
     @call
     def remove(self):
         self.delete()
+
+    @call
+    def fail(self):
+        raise ValueError
 
 
 class Renamed(Bare, kind="job"):
@@ -83,9 +88,7 @@ async def test_a_cancelled_unknown_task_replaces_the_earlier_result(store_url):
             await node.entity(cls, 1).result(cls.work)
 
 
-@pytest.mark.parametrize("is_cancelled", [False, True])
-@once
-async def test_a_start_that_keeps_failing_is_dropped_by_its_id(sim, is_cancelled):
+async def failing_start(sim):
     async def script(entity, run):
         await run.until("deployed", lambda: entity.state.items)
         await family.child(entity, run, 1)
@@ -95,8 +98,14 @@ async def test_a_start_that_keeps_failing_is_dropped_by_its_id(sim, is_cancelled
     await deploy(family, Bare)
     await family.call("add", 1)
     await trio.sleep(20)
-    node = family.node
-    [post] = (await posts(node, failed=True))["posts"]
+    [post] = (await posts(family.node, failed=True))["posts"]
+    return family, family.node, post
+
+
+@pytest.mark.parametrize("is_cancelled", [False, True])
+@once
+async def test_a_start_that_keeps_failing_is_dropped_by_its_id(sim, is_cancelled):
+    family, node, post = await failing_start(sim)
     assert (post["sender"], post["handler"]) == ("order/k", "_child_start")
     assert "no public task 'work'" in post["error"]
     if is_cancelled:
@@ -108,3 +117,35 @@ async def test_a_start_that_keeps_failing_is_dropped_by_its_id(sim, is_cancelled
     assert run.outcome == "cancelled" if is_cancelled else "dropped" in str(run.error)
     with pytest.raises(ConfigError, match="no post"):
         await posts(node, action="drop", id=post["id"])
+
+
+@pytest.mark.parametrize("conflicts", [False, True])
+@once
+async def test_a_drop_outlasts_a_try_that_has_read_the_post(sim, conflicts):
+    family, node, post = await failing_start(sim)
+    run = PostDelivery.run
+
+    async def drop_first(delivery, **options):
+        patch.undo()
+        await posts(node, action="drop", id=post["id"])
+        if conflicts:
+            family.store.execute(
+                "update ck_state set version = version + 1 where kind = 'job'"
+            )
+        return await run(delivery, **options)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(PostDelivery, "run", drop_first)
+        assert "dropped" in str((await family.end(within=100)).error)
+
+
+@once
+async def test_a_lost_answer_does_not_make_a_refused_drop_succeed(sim):
+    node = await sim.start("a", entities=[Bare], store="db")
+    await node.entity(Bare, 1).post(Bare.fail)
+    await trio.sleep(20)
+    [post] = (await posts(node, failed=True))["posts"]
+    sim.store("db").lose_answers(0.3)
+    for _ in range(10):
+        with pytest.raises(ConfigError, match="still retrying"):
+            await posts(node, action="drop", id=post["id"])

@@ -34,6 +34,7 @@ from clusterkit.cluster.reserved_names import ENTITIES
 from clusterkit.config import MIB
 from clusterkit.entities.contention import Contention
 from clusterkit.entities.durable.posts import reads, scan
+from clusterkit.entities.durable.posts.retries import DROPPED
 from clusterkit.entities.durable.posts.sql_poller import SqlPoller
 from clusterkit.entities.durable.starter import Starter
 from clusterkit.entities.handover.protocol import MAX_KEYS
@@ -200,7 +201,9 @@ class PostPoller:
     def with_prior_tries(self, name: str, post: Post) -> Post:
         """Return a post with the tries that it had before its commit failed here."""
         tries = self._prior_tries.get(name, {}).get(post.id)
-        return post if tries is None else post._replace(tries=min(tries, post.tries))
+        if tries is None or post.tries == DROPPED:
+            return post
+        return post._replace(tries=min(tries, post.tries))
 
     @contextmanager
     def releasable(self, delivery: PostDelivery) -> Iterator[None]:

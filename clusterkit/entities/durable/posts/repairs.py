@@ -118,9 +118,8 @@ def count_left(action: str, which: PostFilter, transaction: Transaction) -> int:
     if action == "retry":
         condition, params["no_end"] = f"{condition} and error = :no_end", UNFINISHED
     statement = _RETRYING.format(f"{condition} and {_due(which)} < :set_aside")
-    return int(
-        transaction.execute_by_index(statement, set_aside=SET_ASIDE, **params)[0][0]
-    )
+    [(count,)] = transaction.execute_by_index(statement, set_aside=SET_ASIDE, **params)
+    return int(count)
 
 
 def change(

@@ -15,6 +15,7 @@ from __future__ import annotations
 from typing import Final
 
 from clusterkit.entities.durable.posts.post import HURRIED, SET_ASIDE
+from clusterkit.entities.durable.posts.retries import DROPPED
 from clusterkit.store.statements import CommitStatement, LoadSubquery, given_ctids
 
 POSTED: Final = CommitStatement(
@@ -34,9 +35,10 @@ TAKEN: Final = CommitStatement(
 )
 """Deletes a post whose handler has returned."""
 
-_POSTPONE: Final = """
-update ck_post as post set due = given.next, tries = given.tries, error = given.error
-from given where post.kind = given.kind and post.key = given.key and post.id = given.id"""
+# An operator may have dropped the post since it was read.
+_POSTPONE: Final = f"""update ck_post as post set due = given.next, error = given.error,
+  tries = case post.tries when {DROPPED} then post.tries else given.tries end
+from given where post.kind = given.kind and post.key = given.key and post.id = given.id"""  # noqa: S608
 
 _POSTPONED_COLUMNS: Final = {
     "due": int,
