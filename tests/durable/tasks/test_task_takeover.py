@@ -9,6 +9,7 @@ from clusterkit import DurableEntity, call, task
 from clusterkit.actors.turn import WAKE
 from clusterkit.entities import pacer
 from clusterkit.entities.durable.tasks.recovery.takeover import Takeover
+from clusterkit.errors import NewerState
 from clusterkit.testing import simulated
 from tests.durable.tasks.test_task_records import STORE
 from tests.waiting import eventually
@@ -142,6 +143,24 @@ async def test_the_loser_takes_over_from_a_winner_that_dies(sim, has_calls):
         await trio.sleep(4)
     await sim.crash(winner)
     await eventually(lambda: world.running == [loser], 23)
+
+
+@once
+async def test_the_loser_survives_a_deploy_on_the_other_side(sim, caplog):
+    world = await Sides(sim, 3).part()
+    winner, loser = await world.winner_and_loser()
+
+    class Newer(world.cls, kind="walk", version=2):
+        @staticmethod
+        def migrate(data, version):
+            return data
+
+    await sim.crash(winner)
+    await sim.start("new", entities=[Newer], store=STORE)
+    await eventually(lambda: "tasks_wait" in caplog.text, 60)
+    with pytest.raises(NewerState):
+        await world.call(loser, world.cls.show)
+    await eventually(lambda: world.running == ["new"], 60)
 
 
 @pytest.mark.parametrize("gap", [2, 0])

@@ -22,7 +22,7 @@ import trio
 from clusterkit.entities.durable.tasks.statements import TASK_RECORDS
 from clusterkit.entities.durable.tasks.task_record import is_unique, open_attempts
 from clusterkit.entities.retry_pause import LONGEST_PAUSE, retry_pause
-from clusterkit.errors import StoreError
+from clusterkit.errors import NewerState, StoreError
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -173,6 +173,8 @@ class Takeover:
         """
         try:
             loaded = await self._durables.load(self._kind.name, name.partition("/")[2])
+        except NewerState:  # the start then fails too, and is logged and repeated
+            return True
         except StoreError:  # the rival's heartbeats may have failed, too
             conflict.version, conflict.due = None, trio.current_time() + FIRST_POLL
             return False
