@@ -118,9 +118,9 @@ class EntityProcess(Process):
     def report_lost(self, reason: str, error: BaseException | None = None) -> None:
         """Publish and log that a value of this entity is dropped."""
         self.host.report_lost(self.kind, self.name, reason, error)
-        self._outdate_feeds()
+        self.outdate_feeds()
 
-    def _outdate_feeds(self) -> None:
+    def outdate_feeds(self) -> None:
         """Send new snapshots to the watchers, since the state has changed without an event."""
         if self.runtime.feeds is not None:
             self.runtime.feeds.outdated(self.name)
@@ -245,7 +245,7 @@ class EntityProcess(Process):
                     raise
                 self.log_crash(error, "merge")
                 self.report_lost(f"merge failed: {describe(error)}")
-            self._outdate_feeds()
+            self.outdate_feeds()
 
     def decode(self, data: bytes) -> Any:
         """Return a value of this key, from its row or from another host."""

@@ -175,3 +175,17 @@ def _sqlite_field(n: int, cls: type) -> str:
         return f"substr(:data, {start}, {size})"
     # Without the type of its column, a comparison of row values uses no index.
     return f"cast(json_extract(value, '$[{n}]') as {'{i}' if cls is int else '{t}'})"
+
+
+def execute_for(
+    sql: Mapping[str, str], names: str, rows: Sequence[Row], transaction: Transaction
+) -> list[Row]:
+    """Run the engine's template for some rows.
+
+    SQLite gets them as JSON in `:wanted`. PostgreSQL gets an array for each column, under
+    the words of `names`.
+    """
+    if transaction.dialect.engine == "sqlite":
+        return transaction.execute(sql["sqlite"], wanted=to_json(rows))
+    arrays = dict(zip(names.split(), zip(*rows, strict=True), strict=True))
+    return transaction.execute(sql["postgresql"], **arrays)

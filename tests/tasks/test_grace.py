@@ -11,7 +11,6 @@ import pytest
 import trio
 
 from clusterkit import Config, call, cast, feed, task
-from clusterkit.entities.handover.actor import HandoverActor
 from clusterkit.testing import simulated
 from tests.sim import entity_world
 from tests.sim.carts import counts, key_at
@@ -251,22 +250,17 @@ async def test_a_shutdown_waits_for_the_task_of_a_named_actor(sim, names, second
 
 
 @once
-async def test_hosts_of_an_earlier_release_take_and_give_at_once(sim, monkeypatch):
+async def test_a_host_whose_class_has_no_tasks_takes_a_key_at_once(sim):
     story, web, a, b = await hosts(sim, "ab", Plain)
     writer = entity_at(web, "a")
     await writer.call(Plain.add, "kept")
     await writer.call(Plain.begin, FOR_EVER)
     b._features.entities.kinds["cart"].has_tasks = False  # so it asks with `take`
-    monkeypatch.delitem(HandoverActor._clusterkit_handlers, "seek")
     with trio.fail_after(1):
         a.set_online(False)
         await trio.sleep(0.2)
         assert await writer.call(Plain.where) == "b"
         assert story == ["began on a", "cut on a"]
-        await writer.call(Plain.begin, FOR_EVER)
-        a.set_online(True)
-        await trio.sleep(0.2)
-        assert await writer.call(Plain.where) == "a"
     assert await writer.call(Plain.get) == ["kept"]
 
 

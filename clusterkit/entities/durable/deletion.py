@@ -66,8 +66,7 @@ def _after_commit(activation: DurableActivation, turn: Turn, posts: list[Row]) -
         ]
         fields = {"entity": activation.name, "n": len(posts), "posts": ", ".join(named)}
         log(logger, logging.WARNING, "set_aside_posts_deleted", **fields)
-    if activation.runtime.feeds is not None:
-        activation.runtime.feeds.outdated(activation.name)
+    activation.outdate_feeds()
     if activation.deleting is turn:
         activation.deleting = None
         activation.wake_for_posts()

@@ -75,5 +75,4 @@ class EditTurn:
         self._revisions = revision, gate.version
         if activation.kept.row != before:
             activation.close("shutdown")
-        if activation.runtime.feeds is not None:  # before the events of the next turn
-            activation.runtime.feeds.outdated(activation.name)
+        activation.outdate_feeds()  # before the events of the next turn

@@ -187,8 +187,7 @@ class Logs:
         return _EMPTY
 
     def _renew_snapshots(self) -> None:
-        if (feeds := self._activation.runtime.feeds) is not None:
-            feeds.outdated(self._activation.name)
+        self._activation.outdate_feeds()
 
     def _join(self, turn: Turn) -> list[Row]:
         """Prepare the undo of a turn that changes a log, and return its entries."""

@@ -38,7 +38,7 @@ from clusterkit.store.schema import (
     may_write,
     prepare_addition,
 )
-from clusterkit.store.statements import to_json
+from clusterkit.store.statements import execute_for
 from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
@@ -370,9 +370,8 @@ class Tables:
         self, requests: list[list[tuple[str, str, str]]]
     ) -> list[list[Row]]:
         owners = [n for n, wanted in enumerate(requests) for _ in wanted]
-        work = OneStatement(
-            _execute_for, _ANSWERS, [one for r in requests for one in r]
-        )
+        ids = [one for wanted in requests for one in wanted]
+        work = OneStatement(execute_for, _ANSWERS, "kinds keys ids", ids)
         rows, _ = await self.database.request(work, "read")
         answers: list[list[Row]] = [[] for _ in requests]
         for row in rows:
@@ -391,14 +390,3 @@ def _prepare(addition: Addition, store: str, transaction: Transaction) -> bool:
 def _stamps(rng: Random, n: int) -> list[int]:
     """Return random ids for saves. They are drawn at once, as a draw is a system call."""
     return [bits >> 2 for bits in unpack(f"<{n}Q", rng.randbytes(8 * n))]
-
-
-def _execute_for(
-    templates: Mapping[str, str], wanted: Sequence[Row], transaction: Transaction
-) -> list[Row]:
-    """Run a statement for answers, each given by its kind, key and id."""
-    template = templates[transaction.dialect.engine]
-    if transaction.dialect.engine == "sqlite":
-        return transaction.execute(template, wanted=to_json(wanted))
-    kinds, keys, ids = zip(*wanted, strict=True)
-    return transaction.execute(template, kinds=kinds, keys=keys, ids=ids)

@@ -32,7 +32,7 @@ logger = logging.getLogger("clusterkit.entities")
 
 INTERVAL: Final = 10.0
 """Least seconds between two writes of a hint, and between two polls of the store. It is
-less than `directory.RESTART`, so a poll follows the end of each newer host."""
+less than `host_directory.RESTART`, so a poll follows the end of each newer host."""
 
 SAMPLE: Final = 100
 """Rows of a kind that a poll reads beside those of the hints."""

@@ -24,7 +24,6 @@ from clusterkit.errors import (
     LinkError,
     MailboxFull,
     MessageTooLarge,
-    NoSuchHandler,
     OutboxFull,
 )
 from clusterkit.runtime.send.entity_router import has_not_run
@@ -129,8 +128,6 @@ class BatchSender:
             is_final = len(items) == 1 and self.room(node) == room
             return NoAnswer.TOO_LARGE if is_final else NoAnswer.NOT_SENT
         except ClusterError as error:
-            if event == "seek" and isinstance(error, NoSuchHandler):
-                return await self._deliver(node, "take", items)  # release 0.1.0
             if has_not_run(error) or isinstance(error, (MailboxFull, OutboxFull)):
                 return NoAnswer.NOT_SENT
         return (

@@ -3,8 +3,7 @@
 `take` asks a host for keys, and `give` brings them. A value travels only in a `give`, and
 its sender keeps it until that is acknowledged. So a lost answer loses no value.
 
-`seek` is like `take`, but its sender also understands the answer `held`. A host of release
-0.1.0 would ignore that answer, and start a second entity.
+`seek` is like `take`, but may be answered with `held`. A host sends it for a kind with tasks.
 
 An entity's *value* is what its `dump` returns. A *forwarding address* names a host that
 recently got a key or asked for it.

@@ -53,7 +53,7 @@ class ReminderDelivery:
         self._is_cancelled = False
 
     def __repr__(self) -> str:
-        return f"<ReminderDelivery  {self.reminder.name!r} to {self._activation.name}>"
+        return f"<ReminderDelivery {self.reminder.name!r} to {self._activation.name}>"
 
     @classmethod
     async def begin(

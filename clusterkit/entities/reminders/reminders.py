@@ -102,14 +102,13 @@ class Reminders:
 
     def __init__(self, host: EntityHost) -> None:
         self._host = host
-        self._tables: dict[str, ReminderTable] = {}
-        self._schedulers: list[Scheduler] = []
+        self._schedulers: dict[str, Scheduler] = {}  # by kind
         self._deliveries: dict[str, ReminderDelivery] = {}  # by entity, during its hook
         self._unsaved = UnsavedReminders()
         self._warned = set[str]()
 
     def __repr__(self) -> str:
-        return f"<Reminders of {list(self._tables)}>"
+        return f"<Reminders of {list(self._schedulers)}>"
 
     def are_kept_for(self, kind: str) -> bool:
         """Return whether a kind can have reminders on this host."""
@@ -117,16 +116,13 @@ class Reminders:
 
     def start(self) -> None:
         """Start a scheduler for each kind that can have reminders."""
-        host = self._host
-        kinds = [*filter(self.are_kept_for, host.kinds)]
-        self._schedulers = [Scheduler(host, kind) for kind in kinds]
-        for kind, scheduler in zip(kinds, self._schedulers, strict=True):
-            self._tables[kind] = scheduler.table
-            host.runtime.spawn(scheduler.run)
+        for kind in filter(self.are_kept_for, self._host.kinds):
+            scheduler = self._schedulers[kind] = Scheduler(self._host, kind)
+            self._host.runtime.spawn(scheduler.run)
 
     def release_tries(self) -> None:
         """Start to release the running tries, so that the shutdown counts no failure."""
-        for scheduler in self._schedulers:
+        for scheduler in self._schedulers.values():
             self._host.runtime.spawn(scheduler.release_tries)
 
     async def set(
@@ -157,7 +153,7 @@ class Reminders:
     async def after_save(self, activation: Activation) -> None:
         """Restore the due reminders that an activation on another host has removed."""
         for name, lost in self._unsaved.take_due(activation.stored).items():
-            table = self._tables[activation.kind.name]
+            table = self._schedulers[activation.kind.name].table
             await table.change((activation.key, name), partial(restored, lost))
 
     async def cancel(self, activation: Activation, entity: Entity, name: str) -> None:
@@ -238,7 +234,7 @@ class Reminders:
                 "handle_reminder(self, reminder)"
             )
         self._host.store.database()  # raises without a store, or in another thread
-        return self._tables[kind.name]
+        return self._schedulers[kind.name].table
 
 
 def name_in(args: list[Any]) -> str:

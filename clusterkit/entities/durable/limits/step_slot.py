@@ -2,7 +2,7 @@
 
 The host's `Broker` gets the slot from the store. A short wait costs the entity no commit. A
 longer one is stored as an open step with the note `waits_for`, so that the task can be parked.
-`slot_offers` then wakes it.
+`parked_steps` then wakes it.
 """
 
 from __future__ import annotations

@@ -277,9 +277,9 @@ class PostDelivery:
             return type(error).__name__
         return text_of(describe(error), MAX_ERROR).replace("\0", "\\x00")
 
-    def _fields(self, tries: int, error: str) -> dict[str, object]:
-        post = self._post
-        return {
+    def _report(self, event: str, level: int, tries: int, error: str) -> None:
+        post, kind = self._post, self._activation.kind.name
+        fields = {
             "entity": self._activation.name,
             "post": post.id,
             "handler": event_of(post.data),
@@ -287,22 +287,16 @@ class PostDelivery:
             "tries": tries,
             "error": error,
         }
+        self._poller.failures[kind] += 1
+        self._poller.report(event, level, kind, **fields)
 
     def _report_failure(self, tries: int, error: str) -> None:
-        poller, kind = self._poller, self._activation.kind.name
-        poller.failures[kind] += 1
-        poller.report(
-            "post_failed", logging.WARNING, kind, **self._fields(tries, error)
-        )
+        self._report("post_failed", logging.WARNING, tries, error)
 
     def _report_set_aside(self, tries: int, error: str) -> None:
+        self._report("post_set_aside", logging.ERROR, tries, error)
         activation, post = self._activation, self._post
-        poller, kind = self._poller, activation.kind.name
-        poller.failures[kind] += 1
-        poller.report(
-            "post_set_aside", logging.ERROR, kind, **self._fields(tries, error)
-        )
-        handler = event_of(post.data)
+        kind, handler = activation.kind.name, event_of(post.data)
         activation.runtime.notify(
             PostSetAside(kind, activation.key, post.id, handler, post.sender, error)
         )

@@ -174,3 +174,14 @@ def _report_lost(
     keep_outcome(turn, record, "failed", error := TaskGaveUp(text))
     tell_parent(turn, record.parent, failure(tasks.activation, error, hides=False))
     turn.after_commit(partial(tasks.activation.report_lost, text))
+
+
+def gave_up(record: TaskRecord, status: TaskStatus) -> TaskGaveUp:
+    """Return the error for the hook of a task that has used up its attempts."""
+    cause = "its host has died in each"
+    if status.crashes:
+        cause = f"in {status.crashes} its own turn or hook has crashed the entity"
+    return TaskGaveUp(
+        f"the task {record.label} has used up its {record.spec.attempts} attempts: {cause}; "
+        "remove the cause that the logs show, and start it again"
+    )

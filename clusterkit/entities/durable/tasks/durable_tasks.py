@@ -325,11 +325,6 @@ class DurableTasks(Tasks):
         fields = {"entity": self.activation.name, "task": record.label, **fields}
         self.recovery.report(event, record.spec.name, *kind, **fields)
 
-    def random_id(self, record: TaskRecord) -> str:
-        """Return the `message_id` of a `run.turn()`, with a warning."""
-        self.recovery.report_random_id(self.activation.name, record.spec.name)
-        return Turn(self.activation).message_id
-
     def check_arguments(self, turn: Turn, record: TaskRecord) -> None:
         """Let a turn make a ready task stuck, if this release cannot take its arguments."""
         if record.id <= self.last_loaded_id and record.is_running:

@@ -13,15 +13,12 @@ from clusterkit.entities.durable.tasks.lifecycle import (
     TaskStatus,
 )
 from clusterkit.entities.durable.tasks.steps.runner import StepRunner, runner_of
-from clusterkit.entities.durable.tasks.task_record import (
-    TaskRecord,
-    gave_up,
-)
 from clusterkit.errors import DecodeError
 from clusterkit.runtime.process.tasks.run import Run
 
 if TYPE_CHECKING:
     from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
+    from clusterkit.entities.durable.tasks.task_record import TaskRecord
 
 
 def begin(tasks: DurableTasks, record: TaskRecord, status: TaskStatus) -> Run:
@@ -49,7 +46,7 @@ def begin(tasks: DurableTasks, record: TaskRecord, status: TaskStatus) -> Run:
             run.steps = StepRunner(tasks, record, run) if spec.durable else None
             return run
     else:
-        error = gave_up(record, status)
+        error = attempts.gave_up(record, status)
     failing = spec._replace(function=_raise)
     return tasks.launch(failing, record.key, (error,), {}, attempt)
 

@@ -17,7 +17,7 @@ from clusterkit.entities.durable.posts.retries import MAX_TRIES
 from clusterkit.entities.durable.tasks.task_result import Result
 from clusterkit.store.batch import BatchQueue
 from clusterkit.store.engine import OneStatement
-from clusterkit.store.statements import to_json
+from clusterkit.store.statements import execute_for
 from clusterkit.store.tasks.record_rows import WITH_STEPS
 
 if TYPE_CHECKING:
@@ -141,9 +141,5 @@ class ResultWaits:
 
 
 def _select_latest(wanted: list[Row], transaction: Transaction) -> list[Row]:
-    template = _LATEST[transaction.dialect.engine]
-    if transaction.dialect.engine == "sqlite":
-        return transaction.execute(template, wanted=to_json(wanted))
-    names = "kinds", "keys", "names", "task_keys", "events"
-    columns = zip(*wanted, strict=True)
-    return transaction.execute(template, **dict(zip(names, columns, strict=True)))
+    names = "kinds keys names task_keys events"
+    return execute_for(_LATEST, names, wanted, transaction)

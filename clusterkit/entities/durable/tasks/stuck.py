@@ -27,7 +27,7 @@ from clusterkit.entities.durable.tasks.stuck_rule import (
 )
 from clusterkit.entities.retry_pause import retry_pause
 from clusterkit.errors import DecodeError
-from clusterkit.runtime.faults import error_line
+from clusterkit.runtime.faults import describe, error_line
 from clusterkit.runtime.process.crash_hints import hint_for
 from clusterkit.runtime.process.tasks.run import failures_in
 from clusterkit.store.tasks.step_rows import NEVER, OPEN, Step
@@ -59,7 +59,7 @@ def check_arguments(tasks: DurableTasks, turn: Turn, record: TaskRecord) -> None
         )
     except (DecodeError, TypeError) as error:
         if is_renamed := isinstance(error, RenamedField):
-            tasks.recovery.report_refused(activation.name, record, error)
+            tasks.report_task("tasks_wait", record, error=describe(error))
         if is_renamed or record.can_be_stuck:
             stick(tasks, turn, record, error, "task")
 
@@ -125,15 +125,13 @@ def stick(
     if "diverged" in step.notes:
         retry += ", which accepts its new path, so a step may act again"
     report = partial(
-        tasks.recovery.report,
+        tasks.report_task,
         "task_stuck",
-        name,
+        record,
         step.error_type,
         level=logging.ERROR,
         # The log of a crash has the traceback already.
         raised=as_logged(error, cls, name) if turn.crash is None else None,
-        entity=activation.name,
-        task=record.label,
         message_id=turn.message_id if is_held else None,
         tries=step.tries,
         error=error_line(step.error_type, step.error_message),

@@ -26,7 +26,7 @@ from clusterkit.entities.durable.tasks.statements import (
     STEPS_DELETED,
     UPDATED,
 )
-from clusterkit.errors import DecodeError, TaskGaveUp
+from clusterkit.errors import DecodeError
 from clusterkit.store.tasks.record_rows import CHILD, PARKED, WITH_STEPS
 from clusterkit.store.tasks.step_rows import id_range
 from clusterkit.wire.state.rename_detector import RenameDetector, refuse_renamed_keys
@@ -215,17 +215,6 @@ class TaskRecord:
         if retired is not None:
             refuse_renamed_keys(self.spec.function, 2, items[0], items[1], retired)
         return items[0], items[1]
-
-
-def gave_up(record: TaskRecord, status: TaskStatus) -> TaskGaveUp:
-    """Return the error for the hook of a task that has used up its attempts."""
-    cause = "its host has died in each"
-    if status.crashes:
-        cause = f"in {status.crashes} its own turn or hook has crashed the entity"
-    return TaskGaveUp(
-        f"the task {record.label} has used up its {record.spec.attempts} attempts: {cause}; "
-        "remove the cause that the logs show, and start it again"
-    )
 
 
 def rows_for(

@@ -15,6 +15,7 @@ from clusterkit.entities.durable import dispatch
 from clusterkit.entities.durable.tasks import attempts
 from clusterkit.entities.durable.tasks.steps.runner import runner_of
 from clusterkit.entities.durable.tasks.steps.step_try import current_try
+from clusterkit.entities.durable.turn import Turn
 from clusterkit.errors import ConfigError, Rejected
 from clusterkit.runtime.faults import ungrouped
 from clusterkit.runtime.process.tasks.turn import TaskTurn
@@ -23,7 +24,6 @@ if TYPE_CHECKING:
     from types import TracebackType
 
     from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
-    from clusterkit.entities.durable.turn import Turn
     from clusterkit.errors import NotSaved
     from clusterkit.runtime.process.tasks.run import Run
 
@@ -82,7 +82,7 @@ class DurableTaskTurn(TaskTurn):
         turn = self._turn = tasks.begin_turn(run.name)
         turn.observe(self._settle)
         if record.spec.durable:
-            turn.message_id = partial(tasks.random_id, record)
+            turn.message_id = partial(_random_id, tasks, record.spec.name)
             turn.has_stable_id = False
         await self._run_in(turn)
         if turn.error is None:
@@ -145,3 +145,14 @@ class SagaTurn(DurableTaskTurn):
                 f"a run.turn() of the saga {self.run.label} may only read, since it runs "
                 "again at each start; its change is undone. Make it with run.update"
             )
+
+
+def _random_id(tasks: DurableTasks, task: str) -> str:
+    """Return the `message_id` of a durable task's `run.turn()`, with a warning."""
+    remedy = (
+        "self.message_id is random in run.turn(), so it differs when the task starts "
+        "again; use it in run.step(), run.update() or the hook"
+    )
+    name, report = tasks.activation.name, tasks.recovery.report
+    report("message_id_random", task, entity=name, task=task, remedy=remedy)
+    return Turn(tasks.activation).message_id

@@ -19,7 +19,7 @@ from clusterkit.entities.durable.tasks.lifecycle import (
 )
 from clusterkit.errors import StoreError
 from clusterkit.runtime.faults import describe
-from clusterkit.store.statements import to_json
+from clusterkit.store.statements import execute_for
 from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
@@ -44,7 +44,7 @@ update ck_task set unfinished = unfinished - 1 where ctid = any (array(select (
 returning kind, key, id""",
     "sqlite": """
 update ck_task set unfinished = unfinished - 1 where rowid in (
-  select found.rowid from json_each(:given) cross join ck_task found
+  select found.rowid from json_each(:wanted) cross join ck_task found
   on found.kind = json_extract(value, '$[0]') and found.key = json_extract(value, '$[1]')
   and found.id = json_extract(value, '$[2]') and found.attempt = json_extract(value, '$[3]')
   and found.unfinished = json_extract(value, '$[4]'))
@@ -84,9 +84,5 @@ async def release_attempts(host: EntityHost) -> None:
 
 
 def _release(given: list[Row], transaction: Transaction) -> set[Row]:
-    template = _RELEASE[transaction.dialect.engine]
-    if transaction.dialect.engine == "sqlite":
-        return set(transaction.execute(template, given=to_json(given)))
-    names = "kinds", "keys", "ids", "attempts", "counts"
-    columns = dict(zip(names, zip(*given, strict=True), strict=True))
-    return set(transaction.execute(template, **columns))
+    names = "kinds keys ids attempts counts"
+    return set(execute_for(_RELEASE, names, given, transaction))

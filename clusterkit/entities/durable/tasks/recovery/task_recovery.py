@@ -144,19 +144,6 @@ class TaskRecovery:
         """Log that an entity has a record for which its class has no durable task."""
         self.report("task_unknown", entity=name, task=task, remedy=REMEDY)
 
-    def report_refused(self, name: str, record: TaskRecord, error: Exception) -> None:
-        """Log that a task waits for a class that can read its arguments."""
-        task, text = record.label, describe(error)
-        self.report("tasks_wait", record.spec.name, entity=name, task=task, error=text)
-
-    def report_random_id(self, name: str, task: str) -> None:
-        """Log that a durable task has used the `message_id` of a `run.turn()`."""
-        remedy = (
-            "self.message_id is random in run.turn(), so it differs when the task starts "
-            "again; use it in run.step(), run.update() or the hook"
-        )
-        self.report("message_id_random", task, entity=name, task=task, remedy=remedy)
-
     def report_unseen_timers(self) -> None:
         """Log once that the event loop does not show the timers of tasks."""
         remedy = (

@@ -117,6 +117,11 @@ def conclude(
     save(runner, name, step, turn, error)
 
 
+def is_mistake(error: BaseException) -> bool:
+    """Return whether an error ends the tries of a step in a task that is no saga."""
+    return isinstance(error, ConfigError) and not error.may_pass
+
+
 def hold(
     runner: StepRunner, name: str, step: Step, error: BaseException, turn: Turn
 ) -> None:

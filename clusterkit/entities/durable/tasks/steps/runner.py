@@ -180,7 +180,7 @@ class StepRunner:
                             raise
                         outcome = error
                         is_final |= not self.run.spec.is_saga and any(
-                            map(_is_mistake, leaves(error))
+                            map(step_outcomes.is_mistake, leaves(error))
                         )
                 finally:
                     self._trying.pop(name, None)
@@ -601,7 +601,3 @@ class StepRunner:
 def runner_of(run: Run | None) -> StepRunner | None:
     """Return what runs the steps of a durable task, unless its run is finished."""
     return run.steps if run and isinstance(run.steps, StepRunner) else None
-
-
-def _is_mistake(error: BaseException) -> bool:
-    return isinstance(error, ConfigError) and not error.may_pass
