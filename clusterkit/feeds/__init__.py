@@ -8,9 +8,15 @@ A *watch* is the subscription of one process to one feed. All subscribers in tha
 share it. An *epoch* is a snapshot and the consecutively numbered events that follow it.
 A new epoch begins with each *run* of the actor, that is, whenever it starts or restarts.
 
-`server.py` accepts the stream of a process. `subscriber_connection.py` bounds its
-watches, and batches what it is sent. `watch_cursor.py` decides how a watch catches up.
-`feed_source.py` follows an actor through restarts, `snapshot.py` takes the first value,
-`held_events.py` awaits the turn's commit, and `topic.py` buffers the events. The sizes of
-the buffers are fields of `Config`.
+`server.py` accepts the stream of a process. `subscriber_connection.py` bounds its watches
+and their `who` names, batches what it is sent, and refuses a snapshot or event that is
+too large for it. `host.py` admits each watch through middleware, drops old events, and
+logs `snapshot_failed`.
+
+`feed_source.py` follows an actor through restarts, and says how often watchers may start
+an entity. `snapshot.py` takes the first value, and words the error for an unknown feed.
+`held_events.py` awaits the turn's commit. `topic.py` buffers the events, chooses between
+a replay and a snapshot for a watcher that comes back, and makes `WatchersChanged`.
+`watch_cursor.py` has a watch's position, and asks for a snapshot if it falls behind. The
+sizes of the buffers are fields of `Config`.
 """

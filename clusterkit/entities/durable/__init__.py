@@ -50,23 +50,32 @@ messages to channels wait, too (`earlier_turns`).
 - It reads through a `LoadSubquery`: with each load, or later with `Tables.read`. A later
   read must first wait for the earlier turns, whose rows the store may lack.
 
-**The other rules of a turn.** `turn.py` collects its rows and callbacks. `output_gate.py`
-bounds the turns, bytes and casts that wait for a commit; the size of a batch is in
-`store/batch.py`, and that of a state in `wire/state/row.py`. `logs.py` appends and trims,
-and bounds what one turn may append. `encoded_answer.py` makes the reply's bytes.
-`mailbox.py` notices the calls that matter to the running turn, and `outside_posts.py`
-stores a post from a caller meanwhile. `edit_turn.py` applies an operator's edit. In a
-simulation, `shared_objects.py` refuses a state with aliases.
+**What a handler may do.** `activation.py` refuses `self.state` outside of a turn.
+`turn.py` collects a turn's rows and callbacks, refuses writes under `read_only=True`, and
+logs `post_outside_turn`. In a simulation, `dispatch.py` also notices a read-only call
+that changes the state in place, and `shared_objects.py` refuses a state with aliases.
+`logs.py` appends, trims and reads, bounds what one turn may append, and logs
+`log_unknown`.
+
+**Around a turn.** `output_gate.py` bounds the turns, bytes and casts that wait for a
+commit; the size of a batch is in `store/batch.py`, and that of a state in
+`wire/state/row.py`. `encoded_answer.py` makes the reply's bytes. `mailbox.py` notices the
+calls that matter to the running turn, and `outside_posts.py` stores a post from a caller
+meanwhile. `edit_turn.py` applies an operator's edit.
 
 **The life of a key.** `creation.py` decides when its row is first written, and
 `missing_key.py` when `must_exist=True` raises `NoSuchEntity`. `deletion.py` carries out
-`self.delete()`. `starter.py` starts entities that have stored work, with a backoff.
-`late_restart.py` lets tasks go on for a while after a crash.
+`self.delete()`, and logs the set-aside posts that go with it. `starter.py` starts
+entities that have posts or tasks in the store, with a backoff after a failed start.
+`late_restart.py` lets tasks go on for a while after a handler's crash.
 
-**Deploys.** `versions.py` notices rows of a newer release, and `field_history.py` tells a
-removed field from a renamed one. `indexes.py` builds a class's indexes, and says how long
-`find` waits for one.
+**Deploys.** `tables.py` checks the tables at a host's start, and warns if it must do
+without one (`outcomes_not_kept`, `intents_not_kept`). `versions.py` notices and logs rows
+of a newer release; how long calls wait for its hosts is in `entities/host_directory.py`.
+`field_history.py` tells a removed field from a renamed one. `indexes.py` builds a class's
+indexes, tries again after `index_not_built`, and says how long `find` waits for one.
 
-**`ExactlyOnce`.** `once_ids.py` checks the turn or step that uses it, and `intents.py`
-stores a note before that use.
+**`ExactlyOnce`.** `once_ids.py` refuses an id that is random or used twice, and a post
+older than `keep`. `intents.py` stores a note before each use, and `reminders.py` refuses
+to change a reminder that has failed after one.
 """

@@ -3,21 +3,25 @@
 **Start.** A turn only changes a record, and `durable_tasks.py` starts or stops the task
 after the commit. It also bounds the starts that queue under one key. `task_record.py`
 encodes a record, `task_queues.py` holds those of an entity, and `statements.py` has their
-SQL. `lifecycle.py` has the states, and decides what uses up an attempt and when a task
-gives up. `attempts.py` applies that in turns, and `launch.py` then begins the run. The
-defaults of `attempts` and `grace` are in `actors/tasks/methods.py`.
+SQL. `lifecycle.py` has the states, and decides what uses up an attempt, the pause before
+the next one, and when a task gives up. `attempts.py` applies that in turns, and words
+`TaskGaveUp`. `launch.py` then begins the run, and logs `task_restarted`. The defaults of
+`attempts` and `grace` are in `actors/tasks/methods.py`.
 
 **Run.** `steps/` tries and stores steps, `waits/` lets them sleep or park, and
-`concurrency/` orders their races. `children/` is `run.child`, and `task_turn.py` is
-`run.turn()`. `repairs.py` handles what reaches a task from outside: its alarm, a slot, a
-retry or a cancel. `recovery/` moves it to the next host.
+`concurrency/` orders their races. `children/` is `run.child`. `task_turn.py` is
+`run.turn()`: it lets a saga only read there, and logs `message_id_random`. `repairs.py`
+handles what reaches a task from outside: its alarm, a slot, `tasks retry` or `tasks
+cancel`. `recovery/` moves it to the next host.
 
 **Bugs.** `stuck_rule.py` says which errors make a saga stuck, and has the bounds of its
-pause. `stuck.py` stores and logs such a task, and `stuck_count.py` counts them for a
-metric. `stored_errors.py` cuts the error of a task or step to its stored length.
+pause. `stuck.py` stores such a task, also one whose arguments no longer fit, and logs
+`task_stuck`. `stuck_count.py` has the query that counts them for a metric.
+`stored_errors.py` cuts the error of a task or step to its stored length.
 
-**End.** `hook_turn.py` runs the hook. `task_outcome.py` writes the outcome, and says how
-long it is kept. `task_result.py` encodes the result of a public task. `result_waits.py`
-holds a request of `ref.result` on the host, and says for how long;
+**End.** `hook_turn.py` runs the hook. `task_outcome.py` says which tasks leave an
+outcome, how many steps it lists, and how long it is kept. `task_result.py` encodes the
+result of a public task, and says what `ref.result` raises for one that has failed or was
+cancelled. `result_waits.py` holds that request on the host, and says for how long;
 `inspection/tasks/results.py` repeats it.
 """

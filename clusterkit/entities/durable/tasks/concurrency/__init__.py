@@ -2,10 +2,11 @@
 
 `step_order.py` returns outcomes in their stored order, and `deadline_order.py` lets a
 deadline that has passed win. `cancelled_steps.py` keeps a step cancelled once its task
-has gone on without it. `expired_timers.py` repeats a timeout around several steps, and
-`delayed_steps.py` a timer that cancels nothing.
+has gone on without it, and says when a later start that does not cancel it has diverged.
+`expired_timers.py` repeats a timeout around several steps, and `delayed_steps.py` a timer
+that cancels nothing, as of `asyncio.wait` or `shield`.
 
-A compensation or a hook waits for the tries under way (`running_tries.py`). A
-compensation also waits for the steps that `gather` has left in a line
-(`queued_steps.py`).
+`running_tries.py` says how long a compensation or a hook waits for the tries under way,
+and when it logs `step_left_running`. A compensation also waits for the steps that
+`gather` has left in the line of a limit (`queued_steps.py`).
 """

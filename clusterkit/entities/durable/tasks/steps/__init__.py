@@ -1,19 +1,25 @@
 """The steps of a durable task.
 
-`runner.py` carries out `step`, `update`, `until` and `sleep`, and applies their options.
-`time_arguments.py` checks their durations. `step_try.py` gives a try its id, and
-`turn.py` runs an update or a condition. `commits.py` checks the revision before a try,
-and awaits the commit after it.
+`runner.py` carries out `step`, `update`, `until` and `sleep`. It checks and applies a
+step's `tries`, `timeout` and `limit`, and refuses a step inside another.
+`time_arguments.py` checks the times of `sleep` and `until`. `step_try.py` gives a try its
+`message_id`, and `turn.py` runs an update or a condition. `commits.py` checks the
+revision before a try, and awaits the commit after it.
 
 `outcomes.py` decides which errors end a step, and which get another try. `retry_times.py`
-has the longest pause between tries, and reads `RetryAfter`. `stored_steps.py` loads and
-writes the rows, and `quota.py` bounds a task's steps, children and bytes. `telemetry.py`
-has the log lines and metrics. `function.py` notes the function's name for `entity check`.
+has the longest pause between tries and the pause after an unreadable result, and reads
+`RetryAfter`. `stored_steps.py` loads and writes the rows. `quota.py` bounds a task's
+steps and children, and has the reserve of a full task. `telemetry.py` logs steps that are
+retried, failed, held, unreadable or unstorable, and `rejection_changed`; it says from
+which try the metrics count a step as stuck. `function.py` notes the function's name for
+`entity check`.
 
-At a later start, `replay.py` follows the stored steps, and `divergence.py` notices a run
-that does not repeat them. `arguments.py` copies and compares a step's arguments. In a
-test, `simulated_restarts.py` starts a saga again after each step.
+`replay.py` follows a run through the stored steps, and refuses a name that is used twice.
+`divergence.py` notices a later start that does not repeat them, and logs `task_diverged`.
+`arguments.py` copies a step's arguments, and says which of their values are compared. In
+a test, `simulated_restarts.py` starts a saga again after each step.
 
 The fields of a step's row and the length of its name are in `store/tasks/step_rows.py`.
-The encoding and the size of its result are in `wire/state/result.py`.
+The encoding of results, and their most bytes for a step and for a whole task, are in
+`wire/state/result.py`.
 """
