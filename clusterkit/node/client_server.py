@@ -47,7 +47,6 @@ if TYPE_CHECKING:
     from clusterkit.cluster.readiness import Readiness
     from clusterkit.cluster.services.subscriptions import ChannelMessage
     from clusterkit.events import Event
-    from clusterkit.node.node import ClusterNode
 
 FORWARDED: Final[tuple[type[Event], ...]] = (
     MasterDown,
@@ -111,7 +110,7 @@ class ClientServer(GenServer):
             await trio.sleep_forever()
 
     async def _send_members(self, out: Stream) -> None:
-        async with self._node.events(*OF_MEMBERS, HostsChanged) as events:
+        async with self.node.events(*OF_MEMBERS, HostsChanged) as events:
             sent = self._members()
             await out.send(sent)
             async for _ in events:
@@ -133,7 +132,7 @@ class ClientServer(GenServer):
         wanted = [kind for kind in FORWARDED if kind.__name__ in names]
         if not wanted:
             raise Rejected(f"no events of the kinds {kinds!r:.100} are forwarded")
-        async with self._node.events(*wanted) as events:
+        async with self.node.events(*wanted) as events:
             await out.send([])
             async for event in events:
                 try:
@@ -163,7 +162,7 @@ class ClientServer(GenServer):
             await out.send(sent)
 
         try:
-            await self._node.channels.serve_client(
+            await self.node.channels.serve_client(
                 self.caller.node,
                 number,
                 check_pattern(pattern),
@@ -179,24 +178,20 @@ class ClientServer(GenServer):
         if not isinstance(data, bytes):
             raise Rejected("the value of a message must be encoded")
         try:
-            return self._node.channels.forward(channel, data)
+            return self.node.channels.forward(channel, data)
         except ClusterError as error:
             raise Rejected(str(error)) from error
 
     @call(concurrent=True)
     async def lacks_store(self) -> bool:
         """Return whether this node has a store, and does not reach it now."""
-        store = self._node.store
+        store = self.node.store
         if not store.is_configured:
             return False
         return store.database().is_down or not await store.database().probe()
 
-    @property
-    def _node(self) -> ClusterNode:
-        return self.node
-
     def _members(self) -> list[Any]:
-        node = self._node
+        node = self.node
         name, ring = node.gossip.view.actual_name, node.gossip.view.actual_ring
         rows = [
             [m.id, m.host, m.port, ring.weight(m.id), m.state]

@@ -144,7 +144,8 @@ def mistake_in(error: Exception) -> str:
     return str(error)
 
 
-def _unique(members: list[tuple[str, Any]]) -> dict[str, Any]:
+def unique_members(members: list[tuple[str, Any]]) -> dict[str, Any]:
+    """Return the members of a JSON object; raise `ValueError` if a name occurs twice."""
     found = dict(members)
     if len(found) < len(members):
         ((name, _),) = Counter(name for name, _ in members).most_common(1)
@@ -152,5 +153,5 @@ def _unique(members: list[tuple[str, Any]]) -> dict[str, Any]:
     return found
 
 
-DECODER: Final = json.JSONDecoder(object_pairs_hook=_unique)
+DECODER: Final = json.JSONDecoder(object_pairs_hook=unique_members)
 """Refuses a name that an object has twice; `json.loads` would keep the last value."""

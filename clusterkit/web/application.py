@@ -6,7 +6,6 @@ trio; `relay` brings them the requests of a server that runs elsewhere.
 
 from __future__ import annotations
 
-import logging
 from functools import partial
 from importlib import import_module
 from math import inf
@@ -14,43 +13,29 @@ from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.bridge.forwarding import Facade
 from clusterkit.client.client import ClusterClient
-from clusterkit.errors import ConfigError, StateError
+from clusterkit.errors import ConfigError
 from clusterkit.httpcluster.cluster import HttpCluster
-from clusterkit.structured_logging import log
-from clusterkit.web.bearer_auth import BearerAuth, offers_secret
+from clusterkit.web.bearer_auth import BearerAuth
+from clusterkit.web.control import control
 from clusterkit.web.gossip import gossip_page
-from clusterkit.web.health import members_by_status, phase, why_not_ready
+from clusterkit.web.health import (
+    Pages,
+    client_routes,
+)
 from clusterkit.web.metrics import metrics_page
-from clusterkit.web.request_body import read_object
-from clusterkit.web.responses import answer, refused, unable
 from clusterkit.web.server import require_web
 
 if TYPE_CHECKING:
     from starlette.applications import Starlette
-    from starlette.requests import Request
-    from starlette.responses import Response
     from starlette.routing import Route
 
     from clusterkit.aio import AioClient, AioNode
     from clusterkit.blocking import BlockingClient, BlockingNode
     from clusterkit.web.health import Hosted
 
-logger = logging.getLogger("clusterkit.web")
-
-MAX_BODY: Final = 64 * 1024
-"""Largest body of a control request, in bytes."""
-
 RELAYED_STREAM: Final = 5.0
 """Seconds after which a page opens a new stream, under a server of the program. uvicorn
 waits for open responses before it ends its lifespan, and so the node."""
-
-_ALREADY_DONE: Final = ("drain", "ending")
-"""A control request that is accepted in this phase, because it is already done."""
-
-PROBES_ONLY: Final = (
-    "a client serves only /livez, /startupz and /readyz; ask a node for this page, or "
-    "use create_cluster in place of create_client"
-)
 
 
 def app(
@@ -177,7 +162,7 @@ def _on_trio(
         Route("/health", pages.health),
         Route("/metrics", metrics_page(node)),
         Route("/list", pages.members),
-        Route("/control", pages.control, methods=["POST"]),
+        Route("/control", partial(control, node, gate), methods=["POST"]),
     ]
     if isinstance(node, HttpCluster):
         routes.append(Route("/gossip", gossip_page(node), methods=["POST"]))
@@ -190,110 +175,3 @@ def _on_trio(
         # Not a route, which would hide one that the program adds later.
         application.router.default = partial(lead_to_ui, application.router.default)
     return application
-
-
-class Pages:
-    """The handlers of the routes.
-
-    Args:
-        gate: Authenticates operators.
-    """
-
-    def __init__(self, node: Hosted, gate: BearerAuth) -> None:
-        self.gate = gate
-        self._node = node
-
-    def __repr__(self) -> str:
-        return f"<Pages of {self._node.name}>"
-
-    async def live(self, _: Request) -> Response:
-        """Answer a liveness probe. A node that does not answer has to be restarted."""
-        return answer({"status": "ok"})
-
-    async def ready(self, _: Request) -> Response:
-        """Answer a readiness probe: whether the node should be given work."""
-        reasons = why_not_ready(self._node)
-        return unable("; ".join(reasons)) if reasons else answer({"status": "ok"})
-
-    async def started(self, _: Request) -> Response:
-        """Answer a startup probe: whether the node has started and not shut down."""
-        if self._node.phase in {"starting", "ended"}:
-            return unable(phase(self._node))
-        return answer({"status": "ok"})
-
-    async def health(self, _: Request) -> Response:
-        """Return the names of the members, by whether they are online."""
-        if self._node.phase == "ended":
-            return unable(phase(self._node))
-        parts = members_by_status(self._node)
-        named = {part: [row["name"] for row in rows] for part, rows in parts.items()}
-        return answer({"status": "ok", "cluster": named})
-
-    async def members(self, request: Request) -> Response:
-        """Return the members with their addresses; offline ones only to operators."""
-        for_operator = offers_secret(request)
-        if for_operator and not self.gate.admits_request(request, "/list"):
-            return refused(request)
-        if self._node.phase == "ended":
-            return unable(phase(self._node))
-        parts = members_by_status(self._node)
-        return answer(parts if for_operator else {"online": parts["online"]})
-
-    async def control(self, request: Request) -> Response:
-        """Take the node offline or online, or begin its shutdown."""
-        if not self.gate.admits_request(request, "/control"):
-            return refused(request)
-        order = await self._order(request)
-        if order is None:
-            expected = '{"online": true}, {"online": false} or {"drain": true}'
-            return answer({"error": f"the body must be {expected}"}, 400)
-        name, value = order
-        if self._node.phase != "running" and (name, self._node.phase) != _ALREADY_DONE:
-            return unable(phase(self._node))
-        log(logger, logging.WARNING, "control", **{name: value})
-        if name == "drain":
-            self._node.drain()
-        elif isinstance(self._node, HttpCluster):
-            self._node.set_online(value)
-        else:
-            try:
-                await self._node.set_online_durably(value)
-            except StateError as error:
-                return answer(
-                    {"error": f"done, but only until a restart: {error}"}, 500
-                )
-        return answer({"ok": True})
-
-    async def _order(self, request: Request) -> tuple[str, bool] | None:
-        """Return the name and the value in a control request, None if it is invalid."""
-        order = await read_object(request, MAX_BODY)
-        if order is None or len(order) != 1:
-            return None
-        ((name, value),) = order.items()
-        possible = name == "online" or (name == "drain" and value is True)
-        return (name, value) if possible and isinstance(value, bool) else None
-
-
-def client_routes(client: ClusterClient, *, ui: bool) -> list[Route]:
-    """Return the routes of a client. It is ready while it is connected to a node."""
-    from starlette.routing import Route  # noqa: PLC0415 - an extra
-
-    async def runs(_: Request) -> Response:
-        return answer({"status": "ok"})
-
-    async def ready(request: Request) -> Response:
-        if client.connected_to is None:
-            return unable("the client is connected to no node")
-        return await runs(request)
-
-    async def refuse(_: Request) -> Response:
-        return answer({"error": PROBES_ONLY}, 501)
-
-    of_nodes = ["/health", "/metrics", "/list", *["/ui"] * ui]
-    return [
-        Route("/livez", runs),
-        Route("/startupz", runs),
-        Route("/readyz", ready),
-        Route("/control", refuse, methods=["POST"]),
-        *(Route(path, refuse) for path in of_nodes),
-    ]

@@ -74,16 +74,8 @@ class BearerAuth:
         if not admitted:
             # By route, not by path: where the application is mounted, a path can have
             # any prefix, and there would be no limit to the number of counters.
-            self.refuse(route)
+            self.refused[route] += 1
         return admitted
-
-    def refuse(self, route: str) -> None:
-        """Count a refused request.
-
-        Args:
-            route: The route, one of a few; not the path, which may be anything.
-        """
-        self.refused[route] += 1
 
 
 def offers_secret(request: Request) -> bool:

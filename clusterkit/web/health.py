@@ -1,4 +1,4 @@
-"""The health of a node and its members, as plain values for the HTTP pages."""
+"""The answers of `/livez`, `/readyz`, `/startupz`, `/health` and `/list`."""
 
 from __future__ import annotations
 
@@ -7,8 +7,15 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 from clusterkit.cluster.readiness import STATUS
 from clusterkit.errors import DecodeError
 from clusterkit.httpcluster.cluster import HttpCluster
+from clusterkit.web.bearer_auth import BearerAuth, offers_secret
+from clusterkit.web.responses import answer, refused, unable
 
 if TYPE_CHECKING:
+    from starlette.requests import Request
+    from starlette.responses import Response
+    from starlette.routing import Route
+
+    from clusterkit.client.client import ClusterClient
     from clusterkit.cluster.membership.members import Member
     from clusterkit.httpcluster.members import HttpMember
     from clusterkit.node.node import ClusterNode
@@ -21,6 +28,84 @@ LIVING = frozenset({"alive", "suspect"})
 
 NOTHING: Final = object()
 """Stands for the status of a member that has published none, because it is online."""
+
+PROBES_ONLY: Final = (
+    "a client serves only /livez, /startupz and /readyz; ask a node for this page, or "
+    "use create_cluster in place of create_client"
+)
+
+
+class Pages:
+    """The handlers of a node's probes and lists of members.
+
+    Args:
+        gate: Authenticates operators.
+    """
+
+    def __init__(self, node: Hosted, gate: BearerAuth) -> None:
+        self.gate = gate
+        self._node = node
+
+    def __repr__(self) -> str:
+        return f"<Pages of {self._node.name}>"
+
+    async def live(self, _: Request) -> Response:
+        """Answer a liveness probe. A node that does not answer has to be restarted."""
+        return answer({"status": "ok"})
+
+    async def ready(self, _: Request) -> Response:
+        """Answer a readiness probe: whether the node should be given work."""
+        reasons = why_not_ready(self._node)
+        return unable("; ".join(reasons)) if reasons else answer({"status": "ok"})
+
+    async def started(self, _: Request) -> Response:
+        """Answer a startup probe: whether the node has started and not shut down."""
+        if self._node.phase in {"starting", "ended"}:
+            return unable(phase(self._node))
+        return answer({"status": "ok"})
+
+    async def health(self, _: Request) -> Response:
+        """Return the names of the members, by whether they are online."""
+        if self._node.phase == "ended":
+            return unable(phase(self._node))
+        parts = members_by_status(self._node)
+        named = {part: [row["name"] for row in rows] for part, rows in parts.items()}
+        return answer({"status": "ok", "cluster": named})
+
+    async def members(self, request: Request) -> Response:
+        """Return the members with their addresses; offline ones only to operators."""
+        for_operator = offers_secret(request)
+        if for_operator and not self.gate.admits_request(request, "/list"):
+            return refused(request)
+        if self._node.phase == "ended":
+            return unable(phase(self._node))
+        parts = members_by_status(self._node)
+        return answer(parts if for_operator else {"online": parts["online"]})
+
+
+def client_routes(client: ClusterClient, *, ui: bool) -> list[Route]:
+    """Return the routes of a client. It is ready while it is connected to a node."""
+    from starlette.routing import Route  # noqa: PLC0415 - an extra
+
+    async def runs(_: Request) -> Response:
+        return answer({"status": "ok"})
+
+    async def ready(request: Request) -> Response:
+        if client.connected_to is None:
+            return unable("the client is connected to no node")
+        return await runs(request)
+
+    async def refuse(_: Request) -> Response:
+        return answer({"error": PROBES_ONLY}, 501)
+
+    of_nodes = ["/health", "/metrics", "/list", *["/ui"] * ui]
+    return [
+        Route("/livez", runs),
+        Route("/startupz", runs),
+        Route("/readyz", ready),
+        Route("/control", refuse, methods=["POST"]),
+        *(Route(path, refuse) for path in of_nodes),
+    ]
 
 
 def why_not_ready(node: Hosted) -> list[str]:

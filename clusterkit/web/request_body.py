@@ -7,6 +7,7 @@ from contextlib import aclosing, suppress
 from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.stalls import AwakeTimeout
+from clusterkit.text.json_lines import unique_members
 
 if TYPE_CHECKING:
     from starlette.requests import Request
@@ -43,20 +44,8 @@ async def read_object(request: Request, most: int) -> dict[str, Any] | None:
     """Return the JSON object in a body; None if it is invalid. See `read_body`."""
     try:
         found = json.loads(
-            await read_body(request, most), object_pairs_hook=_unique_keys
+            await read_body(request, most), object_pairs_hook=unique_members
         )
     except (ValueError, RecursionError):  # RecursionError: nested too deeply
         return None
     return found if isinstance(found, dict) else None
-
-
-def _unique_keys(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
-    """Return the pairs of a JSON object as a dict.
-
-    Raises:
-        ValueError: A key occurs twice.
-    """
-    found = dict(pairs)
-    if len(found) < len(pairs):
-        raise ValueError("a key occurs twice")
-    return found

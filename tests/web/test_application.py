@@ -13,7 +13,7 @@ import trio
 
 from clusterkit import create_cluster, web
 from clusterkit.errors import ConfigError
-from clusterkit.web.application import MAX_BODY
+from clusterkit.web.control import MAX_BODY
 from tests.integration.nodes import running
 from tests.waiting import until
 

@@ -16,7 +16,7 @@ from clusterkit.cli.output.help_pages import overview, overview_json, page, page
 from clusterkit.cli.output.printer import OK, result_line
 from clusterkit.cli.parsing.command_table import COMMANDS
 from clusterkit.cli.parsing.parser import look_up, look_up_action
-from clusterkit.errors import ClusterError, NotInRing
+from clusterkit.errors import NotInRing
 from clusterkit.node.commands.specs.command import Kind, View
 
 if TYPE_CHECKING:
@@ -33,16 +33,16 @@ async def perform_once(request: Request, to: Destination, output: Output) -> int
 
     Returns:
         The exit status.
-    """
-    try:
-        if _row(request).view is View.ENTITY and request.values["action"] == "check":
-            from clusterkit.cli.entity.check import named_class
 
-            named_class(request.values)  # a node drops a tool that a long import blocks
-        async with open_client(to) as client:
-            await perform(request, _row(request), client, to.timeout, output)
-    except ClusterError as error:
-        return output.error(error)
+    Raises:
+        ClusterError: The node refused, or did not answer.
+    """
+    if _row(request).view is View.ENTITY and request.values["action"] == "check":
+        from clusterkit.cli.entity.check import named_class
+
+        named_class(request.values)  # a node drops a tool that a long import blocks
+    async with open_client(to) as client:
+        await perform(request, _row(request), client, to.timeout, output)
     return OK
 
 

@@ -6,7 +6,7 @@ from math import ceil, log2
 from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.cli.commands.bench import TITLES
-from clusterkit.cli.output.ring_picture import BAR, bar
+from clusterkit.cli.output.ring_picture import BAR, MIN_BAR, bar
 from clusterkit.cli.output.tables import NOTHING, table
 from clusterkit.text.units import precise_duration
 
@@ -17,9 +17,6 @@ if TYPE_CHECKING:
 
 MAX_BARS: Final = 16
 """Maximum number of lines of the histogram."""
-
-_MIN_BAR: Final = 8
-"""Bars are drawn only if this many columns are left for them."""
 
 
 def bench_picture(data: Mapping[str, Any], style: Style) -> str:
@@ -58,7 +55,7 @@ def bars(histogram: Sequence[Sequence[Any]], style: Style) -> list[str]:
     most = max(count for _, count in buckets)
     labels = [f"{precise_duration(upper):>9}  {count:>9,}" for upper, count in buckets]
     room = style.room(max(map(len, labels)) + 2)
-    if room < _MIN_BAR:
+    if room < MIN_BAR:
         return labels
     whole = int(min(room, BAR))
     return [

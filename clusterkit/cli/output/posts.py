@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
 
-from clusterkit.cli.output.paging import DONE
+from clusterkit.cli.output.paging import DONE, page_text
 from clusterkit.cli.output.tables import Style, table, time_cell
 
 if TYPE_CHECKING:
@@ -29,9 +29,7 @@ def post_list(data: Mapping[str, Any], style: Style) -> str:
             if count > 1
             else "1 post is still retrying by itself; `posts --failed` says when"
         )
-    if data["after"] is not None:
-        parts.append(f"there are more; add --after {data['after']}")
-    return "\n\n".join(filter(None, parts))
+    return page_text(data, *parts)
 
 
 def post_parts(posts: Sequence[Mapping[str, Any]], style: Style) -> list[str]:

@@ -18,7 +18,10 @@ from clusterkit.cli.output.limits import limit_list
 from clusterkit.cli.output.locks import lock_list
 from clusterkit.cli.output.posts import post_list
 from clusterkit.cli.output.reminders import reminder_list
-from clusterkit.cli.output.ring_picture import BAR, WIDTH, bar, draw, marks
+from clusterkit.cli.output.ring_picture import (
+    percent,
+    ring_picture,
+)
 from clusterkit.cli.output.tables import NOTHING, Style, fits, table
 from clusterkit.cli.output.tasks import tasks_text
 from clusterkit.frozen import frozen
@@ -29,10 +32,6 @@ from clusterkit.text.units import long_age
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping, Sequence
-
-_MIN_BAR: Final = 8
-"""Bars are drawn only if this many columns are left for them."""
-
 
 _STATES: Final = {"left": "stopped"}
 """Words for people in place of a member's state. A node that has left the ring is not
@@ -122,7 +121,7 @@ def _nodes(result: Result) -> str:
                 str(NodeInfo.from_json(node).address),
                 link["state"] if link else NOTHING,
                 str(share["weight"]) if share else NOTHING,
-                _percent(share["share"]) if share else NOTHING,
+                percent(share["share"]) if share else NOTHING,
                 str(link["outbox"]) if link else NOTHING,
             ]
         )
@@ -256,31 +255,6 @@ def _accepted(row: Mapping[str, Any]) -> list[str]:
     return [first, ", ".join(others) or NOTHING]
 
 
-def _ring(result: Result) -> str:
-    if not result.data:
-        return "the ring is empty"
-    weights = {row["id"]: row["weight"] for row in result.data}
-    mark, widest = marks(weights), max(map(len, weights))
-    lines = [
-        f"{mark[row['id']]} {row['id'].ljust(widest)}  {row['weight']:>6}  "
-        f"{_percent(row['share']):>7}"
-        for row in result.data
-    ]
-    room = result.style.room(max(map(len, lines)) + 2)
-    if room >= _MIN_BAR:
-        whole = int(min(room, BAR))
-        bars = [bar(row["share"], whole) for row in result.data]
-        lines = [f"{line}  {drawn}" for line, drawn in zip(lines, bars, strict=True)]
-    painted = [result.style.paint(line, number) for number, line in enumerate(lines)]
-    if result.style.room() < WIDTH:
-        return "\n".join(painted)
-    return "\n".join([draw(weights, result.style.paint), "", *painted])
-
-
-def _percent(share: float) -> str:
-    return f"{share:.1%}".replace("%", " %")
-
-
 def _many(n: int, what: str) -> str:
     return f"{n} {what}{'' if n == 1 else 's'}"
 
@@ -393,6 +367,6 @@ _VIEWS: Final[dict[View, Callable[[Result], str]]] = {
     View.WHY: _why,
     View.STATE: _state,
     View.SETTINGS: _settings,
-    View.RING: _ring,
+    View.RING: lambda result: ring_picture(result.data, result.style),
     View.BENCH: lambda result: bench_picture(result.data, result.style),
 }

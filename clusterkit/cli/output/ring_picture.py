@@ -10,14 +10,16 @@ from __future__ import annotations
 from bisect import bisect_right
 from math import cos, pi, sin
 from string import ascii_lowercase, ascii_uppercase
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.core import HashRing
 from clusterkit.names import NodeInfo
 from clusterkit.node.commands.ring_shares import WHOLE, place
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping
+    from collections.abc import Callable, Iterable, Mapping, Sequence
+
+    from clusterkit.cli.output.tables import Style
 
 RADIUS: Final = 8
 """Radius of the circle in lines. A character is about twice as high as wide, so it is
@@ -32,9 +34,40 @@ WIDTH: Final = 4 * RADIUS + 1
 BAR: Final = 30
 """Width in columns of a bar for 100 %."""
 
+MIN_BAR: Final = 8
+"""Bars are drawn only if this many columns are left for them."""
+
+
 _MARKS: Final = ascii_lowercase + ascii_uppercase
 _MANY: Final = "*"
 _COLOURS: Final = (36, 33, 35, 32, 34, 31, 96, 93, 95, 92, 94, 91)
+
+
+def ring_picture(rows: Sequence[Mapping[str, Any]], style: Style) -> str:
+    """Return the result of `ring`: the circle, and a line for each node's share."""
+    if not rows:
+        return "the ring is empty"
+    weights = {row["id"]: row["weight"] for row in rows}
+    mark, widest = marks(weights), max(map(len, weights))
+    lines = [
+        f"{mark[row['id']]} {row['id'].ljust(widest)}  {row['weight']:>6}  "
+        f"{percent(row['share']):>7}"
+        for row in rows
+    ]
+    room = style.room(max(map(len, lines)) + 2)
+    if room >= MIN_BAR:
+        whole = int(min(room, BAR))
+        bars = [bar(row["share"], whole) for row in rows]
+        lines = [f"{line}  {drawn}" for line, drawn in zip(lines, bars, strict=True)]
+    painted = [style.paint(line, number) for number, line in enumerate(lines)]
+    if style.room() < WIDTH:
+        return "\n".join(painted)
+    return "\n".join([draw(weights, style.paint), "", *painted])
+
+
+def percent(share: float) -> str:
+    """Return a share from 0 to 1 as a percentage."""
+    return f"{share:.1%}".replace("%", " %")
 
 
 def colour(text: str, number: int) -> str:

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 import trio
 
 from clusterkit.cli.entity import question
+from clusterkit.cli.output.paging import DONE
 from clusterkit.cli.output.printer import Failure
 from clusterkit.cli.output.progress_line import ProgressLine
 from clusterkit.cli.tasks.listing import Listing
@@ -118,9 +119,10 @@ class BulkChange:
             for key, text in [*dict(errors).items()][1:MOST_NAMED]:
                 self._output.note(f"{self._kind}/{key}: {text}")
         if problems:
-            done = "tried again" if action == "retry" else "cancelled"
             raise Rejected(
-                "; ".join([f"tasks that are {done}: {self._changed}", *problems])
+                "; ".join(
+                    [f"tasks that are {DONE[action]}: {self._changed}", *problems]
+                )
             )
         if total > self._changed:
             self._output.note(

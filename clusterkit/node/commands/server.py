@@ -59,7 +59,6 @@ if TYPE_CHECKING:
     from clusterkit.core import HashRing
     from clusterkit.events import Event
     from clusterkit.net.peer import Peer
-    from clusterkit.node.node import ClusterNode
     from clusterkit.runtime.runtime import Runtime
 
 _MAX_USER: Final = 200
@@ -130,13 +129,13 @@ class CommandServer(CommandDispatcher):
     @command
     async def join(self, ring: str) -> None:
         """Put this node into a ring of this name, as its only member."""
-        await self._node.gossip.join(ring)
+        await self.node.gossip.join(ring)
 
     @command
     async def meet(self, id: str, host: str, port: int, timeout: float) -> None:
         """Unite this node's ring with that of another node."""
         node = _checked(id, host, port)
-        await self._node.gossip.meet(node, timeout=timeout)
+        await self.node.gossip.meet(node, timeout=timeout)
 
     @command
     async def leave(self, *, force: bool = False) -> None:
@@ -146,7 +145,7 @@ class CommandServer(CommandDispatcher):
         async def leave() -> None:
             failure = None
             try:
-                await self._node.gossip.leave(force=force is True)
+                await self.node.gossip.leave(force=force is True)
             except Exception as error:  # noqa: BLE001 - the tool or the log gets it
                 failure = error
             try:
@@ -159,8 +158,8 @@ class CommandServer(CommandDispatcher):
         with result:
             if (failure := await result.receive()) is not None:
                 raise failure
-        if self._node.gossip.is_leave_unconfirmed:
-            name = self._node.name
+        if self.node.gossip.is_leave_unconfirmed:
+            name = self.node.name
             raise RingError(
                 f"{name} has left, but no member has confirmed it, so they may still "
                 f"list it; keep {name} running until they are back, or run "
@@ -179,7 +178,7 @@ class CommandServer(CommandDispatcher):
     ) -> None:
         """Add a node to the ring."""
         node = _checked(id, host, port)
-        await self._node.gossip.insert(node, weight, force=force is True)
+        await self.node.gossip.insert(node, weight, force=force is True)
 
     @command
     async def minsert(
@@ -187,7 +186,7 @@ class CommandServer(CommandDispatcher):
     ) -> None:
         """Add several nodes to the ring."""
         found = [_checked(name, host, port) for name, host, port in nodes]
-        await self._node.gossip.minsert(found, weight, force=force is True)
+        await self.node.gossip.minsert(found, weight, force=force is True)
 
     @command
     async def update(
@@ -201,7 +200,7 @@ class CommandServer(CommandDispatcher):
     ) -> None:
         """Change a member's address or weight."""
         node = _checked(id, host, port)
-        await self._node.gossip.update(node, weight, force=force is True)
+        await self.node.gossip.update(node, weight, force=force is True)
 
     @command
     async def remove(
@@ -209,7 +208,7 @@ class CommandServer(CommandDispatcher):
     ) -> bool:
         """Remove a member; return whether it was one."""
         await self._check_present([node := _checked(id, host, port)])
-        return await self._node.gossip.remove(node.id, force=force is True)
+        return await self.node.gossip.remove(node.id, force=force is True)
 
     @command
     async def mremove(self, nodes: list[Any], *, force: bool = False) -> bool:
@@ -217,22 +216,22 @@ class CommandServer(CommandDispatcher):
         found = [_checked(name, host, port) for name, host, port in nodes]
         await self._check_present(found)
         ids = [node.id for node in found]
-        return await self._node.gossip.mremove(ids, force=force is True)
+        return await self.node.gossip.mremove(ids, force=force is True)
 
     @command
     async def members(self) -> list[dict[str, Any]]:
         """Return the address and the state of each member."""
-        return member_rows(self._node.members.all())
+        return member_rows(self.node.members.all())
 
     @command
     async def why(self, id: str) -> dict[str, Any]:
         """Return the observations that led to a member's state."""
-        return await self._node.members.why(id)
+        return await self.node.members.why(id)
 
     @command
     async def state(self, id: str | None = None) -> dict[str, Any]:
         """Return the keys that one member publishes, or all members."""
-        state, show = self._node.state, partial(redact, self._runtime)
+        state, show = self.node.state, partial(redact, self._runtime)
         if id is None:
             return state_rows(show, state, state.peers())
         if id not in state.peers():
@@ -243,7 +242,7 @@ class CommandServer(CommandDispatcher):
     async def links(self, id: str | None = None) -> list[dict[str, Any]]:
         """Return the state of each link of this node or another."""
         if self._is_me(id):
-            return link_rows(self._node.kernel.links())
+            return link_rows(self.node.kernel.links())
         links: list[dict[str, Any]] = await self._ask(id, "links")
         return links
 
@@ -301,7 +300,7 @@ class CommandServer(CommandDispatcher):
         from clusterkit.node.commands.entity import run_entity  # noqa: PLC0415 - large
 
         runtime, tool = self._runtime, self._operator("entity", values.get("user"))
-        return await run_entity(runtime, self._node.store, tool, values)
+        return await run_entity(runtime, self.node.store, tool, values)
 
     @command
     async def posts(self, /, **values: Any) -> dict[str, Any]:
@@ -309,7 +308,7 @@ class CommandServer(CommandDispatcher):
         from clusterkit.node.commands.posts import run_posts  # noqa: PLC0415 - large
 
         runtime, tool = self._runtime, self._operator("posts", values.get("user"))
-        return await run_posts(runtime, self._node.store.database(), tool, values)
+        return await run_posts(runtime, self.node.store.database(), tool, values)
 
     @command
     async def reminders(self, /, **values: Any) -> dict[str, Any]:
@@ -317,7 +316,7 @@ class CommandServer(CommandDispatcher):
         from clusterkit.node.commands.reminders import RemindersCommand  # noqa: PLC0415
 
         runtime, tool = self._runtime, self._operator("reminders", values.get("user"))
-        return await RemindersCommand(self._node, runtime, tool, values).run()
+        return await RemindersCommand(self.node, runtime, tool, values).run()
 
     @command
     async def tasks(self, /, **values: Any) -> dict[str, Any]:
@@ -325,7 +324,7 @@ class CommandServer(CommandDispatcher):
         from clusterkit.node.commands.tasks import TasksCommand  # noqa: PLC0415
 
         runtime, tool = self._runtime, self._operator("tasks", values.get("user"))
-        return await TasksCommand(self._node, runtime, tool, values).run()
+        return await TasksCommand(self.node, runtime, tool, values).run()
 
     @command
     async def limits(self, /, **values: Any) -> dict[str, Any]:
@@ -333,7 +332,7 @@ class CommandServer(CommandDispatcher):
         from clusterkit.node.commands.limits import run_limits  # noqa: PLC0415
 
         runtime, tool = self._runtime, self._operator("limits")
-        return await run_limits(runtime, self._node.store.database(), tool, values)
+        return await run_limits(runtime, self.node.store.database(), tool, values)
 
     @command
     async def jobs(self, /, **values: Any) -> dict[str, Any]:
@@ -341,7 +340,7 @@ class CommandServer(CommandDispatcher):
         from clusterkit.node.commands.jobs import run_jobs  # noqa: PLC0415
 
         runtime, tool = self._runtime, self._operator("jobs", values.get("user"))
-        return await run_jobs(self._node, runtime, self._everyone(), tool, values)
+        return await run_jobs(self.node, runtime, self._everyone(), tool, values)
 
     @command
     async def locks(self, /, **values: Any) -> dict[str, Any]:
@@ -349,13 +348,13 @@ class CommandServer(CommandDispatcher):
         from clusterkit.node.commands.locks import run_locks  # noqa: PLC0415
 
         self._operator("locks")
-        database = self._node.store.database()
+        database = self.node.store.database()
         return await run_locks(self._runtime, self._everyone(), database, values)
 
     @command
     async def find(self, key: str, n: int | None = None) -> list[dict[str, Any]]:
         """Return the nodes that own a key."""
-        return [node.to_json() for node in self._node.gossip.find(key, n)]
+        return [node.to_json() for node in self.node.gossip.find(key, n)]
 
     @command
     async def call(
@@ -372,7 +371,7 @@ class CommandServer(CommandDispatcher):
                 f"a command cannot be called: connect to the node that shall carry it "
                 f"out, and type `{event}`"
             )
-        actor, node = parse_target(self._node.kernel, target)
+        actor, node = parse_target(self.node.kernel, target)
         if actor == NODE and event in QUERIES:
             raise Forbidden(f"only members may call {event}; use `top` or `trace`")
         if actor == NODE and event == EVENT:  # it would arrive as a member's
@@ -389,7 +388,7 @@ class CommandServer(CommandDispatcher):
     ) -> None:
         """Cast to an actor of this node or another, with this node as the sender."""
         runtime = self._runtime
-        actor, node = parse_target(self._node.kernel, target)
+        actor, node = parse_target(self.node.kernel, target)
         args, _ = await typed_arguments(
             runtime, node, (actor, event, args, words), TIMEOUT
         )
@@ -402,7 +401,7 @@ class CommandServer(CommandDispatcher):
     @command
     async def ring(self) -> list[dict[str, Any]]:
         """Return each member's weight and its share of the keys."""
-        ring, name = self._ring, self._node.gossip.name
+        ring, name = self._ring, self.node.gossip.name
         share = shares(ring) if name else dict.fromkeys(ring.weights(), 0.0)
         return [
             {"id": node, "weight": weight, "share": round(share[node], 6), "ring": name}
@@ -415,11 +414,11 @@ class CommandServer(CommandDispatcher):
     ) -> dict[str, Any]:
         """Run one part of a bench between this node and another."""
         members = [node.id for node in self._ring.nodes()]
-        target = other_member(id, self._node.name, members)
+        target = other_member(id, self.node.name, members)
         measured = await self._benches.measure(
             self._runtime, self.tool(), target, seconds, part
         )
-        return {"from": self._node.name, "to": target, **measured}
+        return {"from": self.node.name, "to": target, **measured}
 
     @command
     async def cookies(self, timeout: float) -> list[dict[str, Any]]:
@@ -435,7 +434,7 @@ class CommandServer(CommandDispatcher):
             runtime, members = self._runtime, self._everyone()
             await reload_all(runtime, members, timeout, force=force is True)
         else:
-            await self._node.cookies.reload(force=force is True)
+            await self.node.cookies.reload(force=force is True)
 
     @command
     async def watch(self, timeout: float) -> list[dict[str, Any]]:
@@ -445,7 +444,7 @@ class CommandServer(CommandDispatcher):
         watch = self._watches.get(tool)
         if watch is None:
             stack = AsyncExitStack()
-            events: Events[Event] = await stack.enter_async_context(self._node.events())
+            events: Events[Event] = await stack.enter_async_context(self.node.events())
             self._watches[tool] = stack, events
             return []
         with trio.move_on_after(timeout):
@@ -461,7 +460,7 @@ class CommandServer(CommandDispatcher):
     @command
     async def top(self, timeout: float, after: int = 0) -> Any:
         """Return a snapshot with another number than `after`; None if none is in time."""
-        overview = overview_of(self._node)
+        overview = overview_of(self.node)
         latest = overview.latest
         seen = latest if latest is not None and latest.number == after else None
         with trio.move_on_after(timeout):
@@ -471,16 +470,16 @@ class CommandServer(CommandDispatcher):
     @command
     async def trace(self, target: str, run: str = "", after: int = 0) -> Any:
         """Return the next messages of an actor; see `Tracer.read`."""
-        actor, node = parse_target(self._node.kernel, target)
+        actor, node = parse_target(self.node.kernel, target)
         if "/" in actor:
             node = owner_of(self._runtime, actor)
-        return to_plain(await overview_of(self._node).trace(node, actor, run, after))
+        return to_plain(await overview_of(self.node).trace(node, actor, run, after))
 
     @command
     async def show(self, target: str, timeout: float) -> Any:
         """Return the report of an actor or entity; see `inspection.show`."""
         runtime, tool = self._runtime, self._operator("show")
-        actor, node = parse_target(self._node.kernel, target)
+        actor, node = parse_target(self.node.kernel, target)
         return await ask(
             runtime, "show", actor, requester=tool, node=node, timeout=timeout
         )
@@ -490,12 +489,8 @@ class CommandServer(CommandDispatcher):
         return self._clusterkit_process.runtime
 
     @property
-    def _node(self) -> ClusterNode:
-        return self.node
-
-    @property
     def _ring(self) -> HashRing:
-        return self._node.ring
+        return self.node.ring
 
     def _operator(self, name: str, user: object = None) -> Requester:
         """Return the tool that has sent a command; refuse the client of a program."""
@@ -507,7 +502,7 @@ class CommandServer(CommandDispatcher):
         return requester
 
     def _is_me(self, id: str | None) -> bool:
-        return id in (None, self._node.name)
+        return id in (None, self.node.name)
 
     async def _ask(self, id: str | None, event: str) -> Any:
         """Have another node answer a query about itself."""
@@ -515,7 +510,7 @@ class CommandServer(CommandDispatcher):
 
     def _everyone(self) -> list[str]:
         """Return the names of all members, and of this node in any case."""
-        return sorted({self._node.name, *(node.id for node in self._ring.nodes())})
+        return sorted({self.node.name, *(node.id for node in self._ring.nodes())})
 
     async def _check_present(self, nodes: Iterable[NodeInfo]) -> None:
         """Check that each node that is a member has the given address.
@@ -523,7 +518,7 @@ class CommandServer(CommandDispatcher):
         Raises:
             RingError: A member has another one, and does not answer at the given one.
         """
-        for node in await as_listed(nodes, self._ring, self._node.kernel):
+        for node in await as_listed(nodes, self._ring, self.node.kernel):
             known = self._ring.get(node.id)
             if known not in (None, node):
                 raise RingError(f"{node.id} is at {known.address}, not {node.address}")
