@@ -1,10 +1,14 @@
 """Text as people type and read it.
 
-**In.** `lines.py` decodes a file, and `json_lines.py` reads its objects. `quotes.py`
-trims a pasted value, and `paths.py` expands a path. `spelling.py` suggests a name, and
-`syntax_hints.py` explains broken JSON or TOML.
+**In.** `lines.py` has the encodings and line ends of every text file, and how many
+mistakes a message names. `json_lines.py` finds the objects of an import, and bounds their
+size. `quotes.py` trims quotes and spaces from a pasted value, and `paths.py` expands `~`
+and `$HOME`. `spelling.py` finds the name for "did you mean", and `syntax_hints.py`
+explains broken JSON or TOML.
 
-**Out.** `units.py` formats counts, sizes and durations. `tasks.py` has the words for the
-states of tasks and steps. `passwords.py` masks passwords, `escapes.py` control
-characters, and `tracebacks.py` shortens and escapes a traceback.
+**Out.** `units.py` formats counts, sizes and durations, for commands and the dashboard.
+`tasks.py` has the words for the states of tasks and steps, and picks the step that a list
+shows. `passwords.py` has the mask for all secrets, and finds passwords in URLs and
+connection strings. `escapes.py` escapes control characters, and puts a margin before
+further lines. `tracebacks.py` cuts and escapes a traceback for the log.
 """

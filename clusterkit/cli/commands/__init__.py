@@ -1,10 +1,13 @@
 """Carries out one command, in this process or with the help of a node.
 
-`execution.py` decides where a command runs, and prints its result. `config.py`,
-`cookie.py`, `store.py` and `bench.py` carry out the commands of these names. `repairs.py`
-repeats a `retry` or `drop` until all is done. `ring_warnings.py` warns of surprising
-changes of the ring.
+`execution.py` sends a command, looks up the addresses that `remove` and `update` leave
+out, and notes what was skipped. `config.py`, `cookie.py` and `store.py` carry out the
+commands of these names, and word their results and advice. The checks themselves are in
+`cli/run/check.py` and `store/`. `bench.py` only asks for each part;
+`node/commands/bench.py` measures. `repairs.py` repeats `posts retry`, `posts drop` and
+`reminders drop` until all is done. `ring_warnings.py` warns of a surprising `insert`,
+`meet` or `remove`.
 
-`shell_completion.py` writes the scripts for bash, zsh and fish, and `shell_names.py`
-gives them kinds, keys and limits.
+`shell_completion.py` writes the scripts for bash, zsh and fish. `shell_names.py` answers
+their requests for kinds, keys and limits, which `cli/entity/stored_names.py` fetches.
 """

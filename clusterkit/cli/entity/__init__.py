@@ -1,17 +1,22 @@
 """The command `entity`: stored entities, as an operator sees and repairs them.
 
 `dispatch.py` chooses the action, which gets an invocation (`invocation.py`). `reading.py`
-has `list`, `find` and `show`, and `removal.py` `delete` and `end`. `edit.py` saves an
-edit, `editor.py` chooses and runs the editor, and `document.py` has the JSON in it.
-`question.py` asks for confirmation.
+prints `list`, `find` and `show`, and `removal.py` `delete` and `end`. `edit.py` saves an
+edit, keeps a refused one, and notices an editor that returns at once. `editor.py` chooses
+and runs the editor, and `document.py` writes and checks the JSON in it. `question.py`
+asks for yes or no, for all commands; the questions stand in their specs.
 
 `export.py`, `import_.py`, `rewrite.py` and `check.py` go through a whole kind. `pages.py`
-fetches the rows, and `progress.py` counts them and names the failed keys. `row_lines.py`
-has the format of an export, and `export_file.py` says which file it may replace. An
-import unpacks its input file (`input_file.py`), checks the lines in a spool (`spool.py`),
-and sends entries first (`logs.py`). A check decodes rows with the next class
+fetches the rows, and `progress.py` counts them and names the first failed keys.
+`row_lines.py` writes and checks one line of an export, and warns of big integers.
+`export_file.py` creates the file, and says which one it may replace.
+
+An import unpacks gzip (`input_file.py`), and finds the objects with `text/json_lines.py`.
+`spool.py` finds duplicate keys and gaps in logs, and `logs.py` sends the entries ahead of
+their states. A check decodes states, posts, tasks and steps with the next class
 (`next_release.py`), and tries `init` (`dry_init.py`).
 
-`stored_names.py` fetches kinds and keys for Tab. The options and the size of a batch are
-in `node/commands/specs/entity.py`.
+`stored_names.py` fetches kinds, keys and limits for Tab, and bounds their number and the
+wait. The options and the keys per batch are in `node/commands/specs/entity.py`, the bytes
+per batch in `import_.py`. The host's side of each action is in `inspection/`.
 """

@@ -1,6 +1,10 @@
 """The forms of `tasks` that take several requests: groups, and changes of many tasks.
 
-`dispatch.py` chooses the form. `listing.py` reads the pages, and `bulk_change.py` retries
-or cancels. The options are in `node/commands/specs/tasks.py`, the columns in
-`cli/output/tasks.py`, and the progress bar in `cli/output/progress_line.py`.
+`dispatch.py` chooses the form, and whether a few tasks are listed below their groups.
+`listing.py` reads the pages. `bulk_change.py` retries or cancels many tasks: it asks
+first, waits for a silent host, and reports what is left.
+
+The options are in `node/commands/specs/tasks.py`, the columns in `cli/output/tasks.py`,
+and the progress bar in `cli/output/progress_line.py`. `inspection/tasks/groups.py`
+decides what forms a group, and how many tasks are counted.
 """
