@@ -143,3 +143,14 @@ def until(condition):
 
 def test_free_ports_are_distinct():
     assert len(set(free_ports(3))) == 3
+
+
+def test_the_nodes_take_no_settings_of_the_users_own_cluster(tmp_path, monkeypatch):
+    for name in ("CONFIG", "HTTP", "MEET", "TLS_CA", "COOKIE"):
+        monkeypatch.setenv(f"CLUSTERKIT_{name}", "theirs")
+    given = {}
+    monkeypatch.setattr(subprocess, "Popen", lambda _, env, **__: given.update(env))
+    NodeProcess("foo", 1, tmp_path, "monster").start()
+    settings = {k: v for k, v in given.items() if k.startswith("CLUSTERKIT_")}
+    assert settings == {"CLUSTERKIT_COOKIE": "monster"}
+    assert given["PATH"] == os.environ["PATH"]

@@ -25,7 +25,6 @@ import trio
 
 from clusterkit.cli.client import Client, Destination, open_client
 from clusterkit.cli.demo.bank import CUSTOMERS, OPENING_BALANCE
-from clusterkit.cli.destination import TLS_VARIABLES
 from clusterkit.cli.output.printer import OK
 from clusterkit.cli.output.ring_picture import bar
 from clusterkit.cluster.cookies.lookup import COOKIE_VARIABLE
@@ -129,9 +128,8 @@ class NodeProcess:
 
 
 def _environment() -> dict[str, str]:
-    """Return the environment for the nodes, without TLS: they stay on loopback."""
-    of_tls = set(TLS_VARIABLES.values())
-    return {k: v for k, v in os.environ.items() if k not in of_tls}
+    """Return the environment for the nodes, without the settings of a real cluster."""
+    return {k: v for k, v in os.environ.items() if not k.startswith("CLUSTERKIT_")}
 
 
 class Demo:
