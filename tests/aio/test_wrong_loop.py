@@ -13,6 +13,7 @@ import trio.lowlevel
 import clusterkit
 from clusterkit import aio, call, stream
 from clusterkit.errors import RemoteFault
+from clusterkit.runtime.process.crash_hints import hint_for
 from clusterkit.testing import simulate
 
 
@@ -245,3 +246,17 @@ def test_the_right_base_class_is_not_blamed():
         assert text.count("aio.GenServer") == 1
 
     in_simulation(test)
+
+
+@pytest.mark.parametrize(
+    ("front", "text", "remedy"),
+    [
+        (clusterkit, "no running event loop", "from aio.DurableEntity"),
+        (aio, "must be called from async context", "from clusterkit.DurableEntity"),
+    ],
+)
+def test_a_durable_entity_is_told_a_durable_base_class(front, text, remedy):
+    class Account(front.DurableEntity[int]):
+        pass
+
+    assert remedy in hint_for(RuntimeError(text), Account)

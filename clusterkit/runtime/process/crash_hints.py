@@ -6,6 +6,7 @@ import re
 from typing import TYPE_CHECKING, Final
 
 from clusterkit.actors.entity import Entity
+from clusterkit.actors.handlers import is_durable_class
 from clusterkit.actors.runner import Runner
 from clusterkit.actors.server import GenServer
 from clusterkit.actors.supervisor import Supervisor
@@ -41,8 +42,9 @@ def hint_for(error: BaseException, cls: type) -> str | None:
     """Return what may have caused an error of an actor of a class, and the remedy."""
     if not issubclass(cls, GenServer):
         return None
-    base = next(b for b in cls.__mro__ if b in (Entity, Supervisor, GenServer))
-    name, twin = cls.__name__, f"aio.{base.__name__}"
+    plain = next(b for b in cls.__mro__ if b in (Entity, Supervisor, GenServer))
+    base = "DurableEntity" if is_durable_class(cls) else plain.__name__
+    name, twin = cls.__name__, f"aio.{base}"
     if type(cls._clusterkit_runner) is Runner:
         if needs_asyncio(error):
             return (
@@ -52,7 +54,7 @@ def hint_for(error: BaseException, cls: type) -> str | None:
     elif needs_trio(error):
         return (
             f"this needs trio, but {name} is an {twin} and runs on asyncio: use what "
-            f"asyncio has for it, or derive {name} from clusterkit.{base.__name__}"
+            f"asyncio has for it, or derive {name} from clusterkit.{base}"
         )
     return _hint_by_text(error)
 
