@@ -13,10 +13,11 @@ unless `run_in` says otherwise. A program without actors of its own uses
 `aio.create_client`.
 
 Modules:
-    `creation.py` starts a node or client, and chooses its thread. `asgi_middleware.py` is
-    `with_node`, and `signals.py` serves `serve_forever`. `actors.py` has the base
-    classes. `transaction.py` is `using`. `exactly_once.py` is `ExactlyOnce`, with its
-    options and their defaults; its SQL is in `transactions/`.
+    `creation.py` starts a node or client, and chooses the default of `run_in`.
+    `asgi_middleware.py` is `with_node`, and logs `lifespan_skipped`. `signals.py` takes
+    the signals for `serve_forever`; `bridge/foreground.py` acts on them. `actors.py` has
+    the base classes. `transaction.py` is `using`. `exactly_once.py` is `ExactlyOnce`,
+    with `keep` and the length of an id. The SQL of both is in `transactions/`.
 
     `node.py`, `client.py` and their shared `messaging.py` have the objects that the
     program holds. What these return is in `store.py`, `locks.py`, `events.py`,
@@ -24,15 +25,17 @@ Modules:
     that only forward are declared in `bridge/facades.py`.
 
     The node itself always runs on trio. `bridge.py` passes the program's calls to a node
-    in another thread, and `callback_queue.py` brings the answers back.
-    `same_thread_bridge.py` passes them to a node in the program's loop, which `guest.py`
-    runs with a driver (`driver.py`). `loop_binding.py` ties the node to that loop, and
-    `inner_loop.py` supplies one if there is none.
+    in another thread, or refuses a caller without a loop, and `callback_queue.py` brings
+    the answers back. `same_thread_bridge.py` passes them to a node in the program's loop.
+    `guest.py` runs such a node, refuses a second loop, and says for how long a client's
+    loop may be blocked. `driver.py` says when trio yields to that loop. `loop_binding.py`
+    ties the node to a loop, and `inner_loop.py` supplies one if there is none.
 
-    `handler_runner.py` runs and cancels handlers on asyncio, and `handler_stream.py` is
-    their end of a stream. `from_trio.py` lets handlers on trio await asyncio code.
-    `awaited_tasks.py` follows tasks to detect deadlocks. `tasks.py` notes a durable
-    task's timers, and `executor_work.py` keeps a step's slot while an executor works.
+    `handler_runner.py` runs handlers on asyncio, cancels them again if they go on, and
+    refuses such an actor on a node without a loop. `handler_stream.py` is their end of a
+    stream. `from_trio.py` is `aio.run`. `awaited_tasks.py` follows tasks to detect
+    deadlocks. `tasks.py` notes a durable task's timers, and `executor_work.py` keeps a
+    step's slot while an executor works.
 """
 
 from clusterkit.aio.actors import (

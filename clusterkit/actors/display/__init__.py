@@ -1,6 +1,7 @@
 """Values as operators see them: cut to a size, and without secrets.
 
-`values.py` cuts and masks any value for `show`, and `objects.py` reads its attributes
-without running its code. `stored.py` masks a whole stored state, and restores the secrets
-after an edit. Passwords inside text are found by `text/passwords.py`.
+`values.py` has the size, depth and items to which `show` cuts a value, and the text of
+each type. It masks secret fields. `objects.py` reads attributes without running their
+code. `stored.py` masks a whole stored state, and after an edit restores the secrets or
+refuses a misplaced mask. Passwords inside text are found by `text/passwords.py`.
 """

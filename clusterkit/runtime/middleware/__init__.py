@@ -1,6 +1,8 @@
 """Runs middleware around the messages that it samples.
 
-`chain.py` chooses the middleware for a message, `sampler.py` chooses the sampled
-messages, and `hooks.py` runs it. `outcome.py` names the handler and its end for metrics
-and traces.
+`chain.py` checks the option `middleware`, and chooses what sees a message. It fills in an
+incoming `Message` with its `role`; `runtime/send/outbound.py` fills in an outgoing one.
+`sampler.py` says how many messages sampled middleware sees. `hooks.py` runs a middleware
+around its `yield`, and logs `middleware_failed`. `outcome.py` has the labels for a
+handler and its outcome in metrics and traces.
 """

@@ -1,29 +1,34 @@
 """One running actor: its mailbox, message loop, crashes and restarts.
 
-`mailbox.py` queues the messages, `loop.py` takes them, and `dispatch.py` runs their
-handlers. `process.py` starts, stops and restarts the actor. When a mailbox fills up,
-`backpressure.py` sends a Choke, and the sending node holds that actor's casts in its
-outbox.
+**Messages.** `mailbox.py` queues them, and has the thresholds: when it is full, when
+calls are refused, and how empty it must be for senders to go on. `backpressure.py`
+applies `mailbox_policy` to a full one: it sends a Choke, raises `MailboxFull`, and has
+each peer's allowance of further casts. `loop.py` takes the messages, and says when a busy
+actor lets others run; in a program's asyncio loop, `time_slices.py` shortens that.
+`dispatch.py` drops an expired call, refuses a private name, runs the handler, and answers
+or crashes. `concurrent_handlers.py` bounds and runs the handlers beside the loop.
+
+**Starts and restarts.** `process.py` runs `init` and `terminate`, applies `restart`, and
+logs `actor_waits`, `actor_gave_up` and `actor_cut`. `core/restart_intensity.py` counts
+crashes against `intensity`, and has the pauses. `instance_check.py` refuses objects that
+cannot run. `lifecycle.py` lets others await a start or stop, and gives each actor its
+share of a shutdown. `disowned.py` frees the name after a cancelled start.
+`instance_end.py` removes an instance's hooks and channel handlers when it ends.
+
+**Supervisors.** `restart_strategy.py` picks the children that restart, and the order and
+the time in which they end. `supervised.py` is the process of a supervisor or its child.
+It divides that time between the handler and `terminate`, and logs `child_not_started`.
+
+**Log lines.** `stuck_handlers.py` logs a handler that awaits for too long; one that
+blocks is found by `node/watchdog.py`. `crash_log.py` logs `actor_crashed`,
+`answer_not_sent`, `start_refused` and `node_ended_by_handler`. `crash_hints.py` adds the
+hint for a wrong event loop or a missing `await`, and `crash_history.py` keeps the latest
+crashes for the dashboard.
 
 `open_scopes.py` keeps an actor's nurseries open between its methods. `handler_code.py`
-tells whether code belongs to the current handler. `instance_end.py` removes an instance's
-hooks and channel handlers when it ends.
+tells whether code belongs to the current handler. `timers.py` serves `send_after` and the
+node's own timers.
 
-An actor that uses a background task gets a `Tasks` for that instance (`tasks/`,
-`tasks/run.py`, `tasks/turn.py`). The registry keeps it, so other actors pay no memory. A
-handler that cancels a task runs the task's hook itself, because a hook in the mailbox
-would wait for that handler.
-
-`timers.py` serves `send_after`, and the time limits of a stopping actor and of a
-cancelled task.
-
-`instance_check.py` refuses objects that cannot run. `lifecycle.py` lets others await a
-start or stop, and `disowned.py` frees the name after a cancelled start. `supervised.py`
-is the process of a supervisor or its child, and `restart_strategy.py` picks the children
-that restart. `concurrent_handlers.py` runs handlers beside the loop, and `time_slices.py`
-makes busy actors yield.
-
-`stuck_handlers.py` logs a handler that awaits for too long. `crash_log.py` logs one that
-raises, `crash_hints.py` adds a remedy, and `crash_history.py` keeps the latest for the
-dashboard.
+An actor that uses a background task gets a `Tasks` for that instance (`tasks/`). The
+registry keeps it, so other actors pay no memory.
 """

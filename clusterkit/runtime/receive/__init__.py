@@ -1,6 +1,11 @@
 """The way in: records from other nodes, to mailboxes and waiting callers.
 
 `inbound.py` delivers or refuses each record, and `streams.py` those of streams.
-`open_calls.py` tracks a call until its answer, and `answer_batch.py` lets answers share a
-frame. `restart_casts.py` deals with casts that arrive while the node restarts.
+`inbound.py` also hears what became of this node's own messages. So it words `NodeDown`
+for a lost peer, remembers Chokes, and publishes and logs `undelivered` and `refused`.
+
+`open_calls.py` tracks a call until its answer. It refuses calls beyond `inbound_calls`,
+and words `ActorDown` for an actor that has stopped. `answer_batch.py` says how long
+answers wait to share a frame. `restart_casts.py` returns casts to their senders in a
+shutdown, and says how long they wait for their actors after a restart.
 """

@@ -21,9 +21,15 @@ docs/explanation/architecture.md follows a remote call. Other messages differ li
 If a caller is cancelled or times out, `outbound.py` takes the call out of the outbox, or
 sends a Cancel if it has left.
 
-`envelope.py` is a message on its way. `pending_calls.py` times calls out, and
-`call_cycles.py` then looks for a deadlock. `entity_router.py` has the redirects and the
-pauses between tries. `durable_call.py` says which errors repeat one call, while
+`envelope.py` is a message on its way. `outbound.py` words `NoSuchActor` and
+`CallingSelf`, and says when a loop of casts lets other tasks run. `link_room.py` ends the
+wait for a full outbox with an error. `pending_calls.py` times calls out, and says how
+long before that `call_cycles.py` looks for a deadlock and words it.
+
+`entity_router.py` has the redirects and the pauses between tries, also of durable calls.
+`durable_call.py` says which errors repeat one call, after how many lost hosts it gives
+up, and what it raises then. Its longest timeout is in `wire/durable_call.py`.
 `durable_calls.py` keeps what all calls of a node share. `held_messages.py` delays a
-turn's messages until the earlier turns are committed.
+turn's messages until the earlier turns are committed. `turn_posts.py` refuses a turn's
+post with an idempotency key, with wrong arguments, or to another store.
 """

@@ -9,8 +9,9 @@ A cursor reads the buffer in the subscriber's own thread, without a lock or a co
 the node's thread only if its next event is gone. The trio, asyncio and blocking interfaces
 differ only in how they wait: see `subscription` in `actors`, `aio` and `blocking`.
 
-`watcher.py` finds a feed's host, and has the backoff after a failure. `host_stream.py`
-sends the watches. `replica.py` decodes events into the update buffer
-(`update_buffer.py`), and decides when a snapshot is too old. `cursor.py` hands them to
-one subscriber.
+`watcher.py` finds a feed's host. It says which errors end a subscription, has the backoff
+after the others, and logs `feed_not_decoded`. `host_stream.py` sends the watches.
+`replica.py` decodes events into the update buffer (`update_buffer.py`), makes their ids,
+and says for how long new subscribers reuse a snapshot. `cursor.py` opens one
+subscription, with its timeout and its refusals, and hands it the updates.
 """
