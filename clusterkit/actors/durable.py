@@ -121,7 +121,6 @@ class DurableEntity(Entity, Generic[S]):
         handler may be what kills them.
     """
 
-    _clusterkit_keeps_tasks: ClassVar[bool] = True
     _clusterkit_version: ClassVar[int] = 1
     _clusterkit_codec: ClassVar[StateCodec | None] = None
     _clusterkit_logs: ClassVar[Mapping[str, Log[Any]]] = {}

@@ -140,6 +140,12 @@ class Handler:
         self.casts: Container[int] = _NEVER if is_call else counts
         self.checked: Handler | None = None
 
+    def _copy_from(self, handler: Handler) -> None:
+        """Take the attributes of a handler that this one wraps, in place of `__init__`."""
+        for name in Handler.__slots__:
+            setattr(self, name, getattr(handler, name))
+        self.checked = None  # the variant that checks types wraps only the other one
+
     def __repr__(self) -> str:
         return f"<{self.decorator} {self.event}>"
 

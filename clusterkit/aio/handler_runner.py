@@ -212,9 +212,7 @@ class AioHandler(Handler):
     def __init__(self, handler: Handler) -> None:
         if handler.is_plain and not CAN_HIDE_TRIO:
             handler = _made_async(handler)
-        for name in Handler.__slots__:
-            setattr(self, name, getattr(handler, name))
-        self.checked = None  # its variant that checks types is made later
+        self._copy_from(handler)
         self._direct = copy(handler)  # the original, which runs in the asyncio task
         self._direct.time_limit = None  # `run` enforces it, in the trio task
         if not (self.bound or self.is_stream):

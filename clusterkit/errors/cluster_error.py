@@ -1,5 +1,6 @@
 """`ClusterError`, and how an error is found by its code, pickled and copied."""
 
+from collections.abc import Iterator
 from types import BuiltinFunctionType, FunctionType
 from typing import Any, ClassVar, Final, SupportsIndex, TypeVar
 
@@ -46,12 +47,17 @@ def subclasses(root: type[T]) -> dict[str, type[T]]:
     nearest to the root is returned.
     """
     found: dict[str, type[T]] = {}
+    for cls in hierarchy(root):
+        found.setdefault(cls.code, cls)
+    return found
+
+
+def hierarchy(root: type[T]) -> Iterator[type[T]]:
+    """Yield a class and its subclasses, those nearest to it first."""
     level = [root]
     while level:
-        for cls in level:
-            found.setdefault(cls.code, cls)
+        yield from level
         level = [sub for cls in level for sub in cls.__subclasses__()]
-    return found
 
 
 def rebuilt(cls: type[T], args: Any, attributes: dict[str, Any] | None = None) -> T:

@@ -21,6 +21,7 @@ from clusterkit.errors import (
     rebuilt,
     subclasses,
 )
+from clusterkit.errors.cluster_error import hierarchy
 from clusterkit.errors.refused_input import limit_of, past_limit
 from clusterkit.runtime.crash_barrier import is_crash, leaves
 from clusterkit.text.passwords import safe_head
@@ -303,12 +304,12 @@ def _rejection_class(code: str, name: object = None) -> type[Rejected]:
     if found is NoSuchEntity:  # a program may have had this code before we took it
         own = (
             c
-            for c in _below(Rejected)
+            for c in hierarchy(Rejected)
             if c.code == code and NoSuchEntity not in c.__mro__
         )
         found = next(own, found)
     if name is not None:
-        named = (c for c in _below(found) if c.__name__ == name and c.code == code)
+        named = (c for c in hierarchy(found) if c.__name__ == name and c.code == code)
         found = next(named, found)
     return _with_twins(found)
 
@@ -316,16 +317,8 @@ def _rejection_class(code: str, name: object = None) -> type[Rejected]:
 def _with_twins(found: type[Rejected]) -> type[Rejected]:
     # A script is imported again if its own actors import it. Its classes exist twice
     # then, and either of both may be the one that the caller expects.
-    twins = [c for c in _below(Rejected) if c is not found and _is_twin(c, found)]
+    twins = [c for c in hierarchy(Rejected) if c is not found and _is_twin(c, found)]
     return _joint((found, *twins)) if twins else found
-
-
-def _below(cls: type[Rejected]) -> Iterator[type[Rejected]]:
-    """Yield a class and its subclasses, those nearest to it first."""
-    level = [cls]
-    while level:
-        yield from level
-        level = [sub for cls in level for sub in cls.__subclasses__()]
 
 
 def _is_twin(cls: type[Rejected], other: type[Rejected]) -> bool:

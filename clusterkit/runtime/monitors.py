@@ -88,13 +88,12 @@ class Monitors:
         peer = self._reach(process, monitor, target, node)
         if peer is None:
             return monitor
+        # Added before it is sent, since it keeps the link open.
+        self._keep(monitor, Held(process, target, peer, NOT_SENT, None))
         if peer is self._runtime.here:
-            self._keep(monitor, Held(process, target, peer, NOT_SENT, None))
             self.watch(peer, monitor, actor)
         else:
             record = [m.MONITOR, monitor, actor, process.name]
-            # Added before it is sent, since it keeps the link open.
-            self._keep(monitor, Held(process, target, peer, NOT_SENT, None))
             ticket = self._runtime.post_control(peer, record)
             self._ours[monitor] = Held(process, target, peer, ticket, None)
         return monitor

@@ -25,7 +25,14 @@ from typing import (
 )
 
 from clusterkit.actors.callables import is_async, is_plain, yields
-from clusterkit.actors.handlers import LIFECYCLE, CastHandler, R_co, S_contra
+from clusterkit.actors.class_keywords import check_bool
+from clusterkit.actors.handlers import (
+    LIFECYCLE,
+    CastHandler,
+    R_co,
+    S_contra,
+    is_durable_class,
+)
 from clusterkit.actors.tasks.run import TaskRun, label
 from clusterkit.errors import ConfigError
 from clusterkit.introspection import signature_of
@@ -358,7 +365,7 @@ def check_durable_tasks(cls: type[GenServer]) -> None:
         ConfigError: It has a durable task, but is no `DurableEntity`.
     """
     for spec in cls._clusterkit_tasks.values():
-        if spec.durable and not hasattr(cls, "_clusterkit_keeps_tasks"):
+        if spec.durable and not is_durable_class(cls):
             remedy = "write @task" if spec.is_saga else "remove durable=True"
             raise ConfigError(
                 f"the task {spec.name} is durable, but {cls.__name__} is no "
@@ -611,9 +618,8 @@ def _checked_options(
         raise ConfigError(
             f"grace must be a finite number of seconds, 0 or more, not {grace!r:.100}"
         )
-    for name, flag in ("durable", durable), ("public", public):
-        if not isinstance(flag, bool):
-            raise ConfigError(f"{name} must be True or False, not {flag!r:.100}")
+    check_bool(durable, "durable")
+    check_bool(public, "public")
     if public and not durable:
         raise ConfigError(
             "only a durable task can be public; add durable=True, or write @saga(public=True)"

@@ -26,17 +26,7 @@ class CheckedHandler(Handler):
     __slots__ = ("_types", "_unchecked")
 
     def __init__(self, handler: Handler) -> None:
-        super().__init__(
-            handler.function,
-            handler.event,
-            is_call=handler.is_call,
-            concurrent=handler.concurrent,
-            cancellable=handler.cancellable,
-            time_limit=handler.time_limit,
-            read_only=handler.is_read_only,
-            bound=handler.bound,
-            is_stream=handler.is_stream,
-        )
+        self._copy_from(handler)
         self._unchecked = handler
         self._types = ArgumentTypes(handler)
         self.function = self._checked()

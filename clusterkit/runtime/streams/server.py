@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.actors.stream import Stream
 from clusterkit.errors import StreamClosed
+from clusterkit.runtime.crash_barrier import leaves
 from clusterkit.runtime.streams.end import StreamEnd
 from clusterkit.wire import messages as m
 
@@ -128,7 +129,7 @@ class ServerEnd(StreamEnd):
             own, rest = group.split(lambda error: self.owns(error))  # noqa: PLW0108
             if own is None:
                 raise
-            raise _leaf(own) if rest is None else rest from None
+            raise leaves(own)[0] if rest is None else rest from None
         finally:
             self._origin.count_standing(-1)
             self._origin.served_streams -= 1
@@ -147,9 +148,3 @@ class ServerEnd(StreamEnd):
             self.inflow.window = min(self.inflow.window, share)
             self.transport.send_credit(self.inflow.open())
         self._origin.wake()
-
-
-def _leaf(group: BaseExceptionGroup[BaseException]) -> BaseException:
-    """Return the first error in a group, or in its subgroups."""
-    first = group.exceptions[0]
-    return _leaf(first) if isinstance(first, BaseExceptionGroup) else first

@@ -58,10 +58,10 @@ class RemoteTransport:
     def crowded(self) -> bool:
         """Whether so much is unsent on the link that a chunk has to wait."""
         peer = self._peer
-        drain_aborted = (
+        has_backlog = (
             peer.connection is not None and peer.outbox.bulk_bytes > UNSENT_BULK
         )
-        return drain_aborted or peer.full
+        return has_backlog or peer.full
 
     async def wait_for_room(self) -> None:
         """Wait until half of the unsent data is sent, or the link has changed."""
