@@ -97,9 +97,8 @@ class StreamHandle:
         rest = self._received(await self.stream.collect(limit))
         if not first:
             return rest
-        parts = [*first, *(rest if isinstance(rest, list) else [rest])]
-        is_raw = all(type(part) is bytes for part in parts)
-        return b"".join(parts) if is_raw else [part for part in parts if part != b""]
+        parts = [*first, *([rest] if rest and type(rest) is bytes else rest)]
+        return b"".join(parts) if all(type(part) is bytes for part in parts) else parts
 
     async def result(self) -> Any:
         """Wait for the handler's value; see `OpenStream.result`."""

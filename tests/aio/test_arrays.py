@@ -133,3 +133,19 @@ def test_show_gives_dtype_and_shape():
     assert json.dumps(shown(values)) == json.dumps(
         ["<ndarray of float32, shape (3, 32768)>", 0, False, "2026-01-02"]
     )
+
+
+@on_asyncio
+async def test_collect_returns_an_array_whose_reader_was_cancelled():
+    class Camera(GenServer):
+        @stream
+        async def frames(self, count):
+            for _ in range(count):
+                yield np.arange(3)
+
+    async with aio.create_cluster("a", **HERE) as node:
+        camera = await node.start("camera", Camera)
+        for count in (1, 2):
+            async with camera.stream(Camera.frames, count) as frames:
+                await frames._handle.keep(await anext(frames))
+                assert np.array_equal(await frames.collect(), [[0, 1, 2]] * count)
