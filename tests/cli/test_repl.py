@@ -224,3 +224,16 @@ async def test_without_a_connection_there_is_no_prompt(destination, start_node):
         to = destination(foo)
     with pytest.raises(NodeDown):
         await Repl(to, Output()).run(Typist)
+
+
+async def test_a_line_with_json_gets_its_error_as_json(
+    destination, foo, capsys, monkeypatch
+):
+    monkeypatch.setattr("sys.stdout.isatty", lambda: True)
+    repl = Repl(destination(foo), Output(as_json=False))
+    typist = Typist(repl)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(repl.run, lambda _: typist)
+        await typist.type("call nobody hello --json")
+        await typist.send.aclose()
+    assert capsys.readouterr().out.startswith('{"ok": false')

@@ -13,8 +13,7 @@ from clusterkit.errors import ClusterError
 from clusterkit.node.commands.specs.command import Where
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
-
+    from clusterkit.cli.parsing.parser import Request
     from clusterkit.cli.prompt.persistent_connection import PersistentConnection
 
 
@@ -44,18 +43,17 @@ class Interpreter:
         try:
             words = split(line) if not line.lstrip().startswith("#") else []
             if words:
-                await self._run_words(words)
+                request = parse_line(words)
+                if request.options.get("json"):
+                    output = Output(as_json=True, at_prompt=True)
+                await self._perform(request, output)
         except ClusterError as error:
             return output.error(error)
         return OK
 
-    async def _run_words(self, words: Sequence[str]) -> None:
-        request = parse_line(words)
+    async def _perform(self, request: Request, output: Output) -> None:
         command, options = request.command, request.options
-        assert command is not None  # noqa: S101 - `words` is not empty
-        output = Output(
-            as_json=self._as_json or bool(options.get("json")), at_prompt=True
-        )
+        assert command is not None  # noqa: S101 - the line is not empty
         if request.page:
             output.text(page(command, at_prompt=True, width=output.width))
         elif command.where is Where.HERE:
