@@ -3,12 +3,17 @@
 from collections import Counter
 from pathlib import Path
 
+import pytest
+
 FILE = Path("durations.tsv")
 
 
-def pytest_runtest_logreport(report):
-    with FILE.open("a") as file:
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(item):
+    report = yield
+    with (item.config.rootpath / FILE).open("a") as file:  # a test may change folders
         file.write(f"{report.duration}\t{report.outcome}\t{report.nodeid}\n")
+    return report
 
 
 def of_passed_tests():
