@@ -76,6 +76,11 @@ def check_name(name: object, what: str = "name") -> str:
     )
 
 
+def is_name(name: object) -> bool:
+    """Return whether `check_name` accepts a value."""
+    return isinstance(name, str) and _NAME.fullmatch(name) is not None
+
+
 def check_actor_name(name: object) -> str:
     """Return `name` if it is a valid actor name; a node's own begin with `_`.
 

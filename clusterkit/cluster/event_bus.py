@@ -10,7 +10,6 @@ from typing import (
     ClassVar,
     Final,
     Generic,
-    TypeGuard,
     TypeVar,
     overload,
 )
@@ -92,7 +91,7 @@ class Events(Generic[E_co]):
 
     def put(self, event: Event) -> None:
         """Buffer an event, if the subscription includes its kind."""
-        if _is_of(event, self._kinds):
+        if isinstance(event, self._kinds):
             self._add(self._event_bus.copy_of(event))
 
     def _add(self, event: Any) -> None:
@@ -118,10 +117,6 @@ def _check_kinds(kinds: tuple[object, ...]) -> None:
     for kind in kinds:
         if not (isinstance(kind, type) and issubclass(kind, Event)):
             raise ConfigError(f"events are chosen by their class, not by {kind!r:.100}")
-
-
-def _is_of(event: Event, kinds: tuple[type[E_co], ...]) -> TypeGuard[E_co]:
-    return isinstance(event, kinds)
 
 
 class EventBus:

@@ -88,14 +88,7 @@ def matches(one: str, other: str) -> bool:
     """
     if ANY not in one and ANY not in other:
         return one == other
-    return _match(tuple(one.split(".")), tuple(other.split(".")))
-
-
-def _match(one: tuple[str, ...], other: tuple[str, ...]) -> bool:
-    for place, (a, b) in enumerate(zip(one, other, strict=False)):
-        if a != b and ANY not in (a, b):
-            return False
-        shorter, longer = sorted((one, other), key=len)
-        if place == len(shorter) - 1:
-            return len(shorter) == len(longer) or shorter[-1] == ANY
-    return False
+    shorter, longer = sorted((one.split("."), other.split(".")), key=len)
+    if len(shorter) < len(longer) and shorter[-1] != ANY:
+        return False
+    return all(a == b or ANY in (a, b) for a, b in zip(shorter, longer, strict=False))

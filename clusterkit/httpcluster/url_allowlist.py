@@ -36,7 +36,6 @@ class UrlAllowlist:
         self._origins = {origin_of(url) for url in given}
         self._listed: Counter[str] = Counter()
         self._allowed = Allowlist(allow)
-        self._admits_others = bool(self._allowed)
 
     def __repr__(self) -> str:
         return f"<UrlAllowlist {sorted(self._origins)} {self._allowed!r}>"
@@ -58,4 +57,4 @@ class UrlAllowlist:
         if origin in self._origins or origin in self._listed:
             return True
         host = urlsplit(url).hostname or ""
-        return self._admits_others and self._allowed.admits(host)
+        return bool(self._allowed) and self._allowed.admits(host)

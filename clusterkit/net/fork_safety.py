@@ -116,5 +116,4 @@ def _replace_all() -> None:
     os.close(nothing)
 
 
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_replace_all)
+os.register_at_fork(after_in_child=_replace_all)

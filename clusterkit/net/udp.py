@@ -142,11 +142,6 @@ class UdpDatagrams:
                 data, where = await self._sock.recvfrom(_MOST)
             except ConnectionError:
                 continue  # an ICMP error for a datagram that was sent before
-            except OSError as error:
-                # On Windows a datagram longer than the buffer is an error.
-                if getattr(error, "winerror", None) != 10040:
-                    raise
-                continue  # ignore it: no beacon is that long
             return data, str(where[0])
 
     async def _limit_rate(self) -> None:

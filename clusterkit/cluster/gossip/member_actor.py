@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, ParamSpec, TypeVar
 
 from clusterkit.actors.server import GenServer
 from clusterkit.errors import Rejected
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from clusterkit.cluster.gossip.neighbourhood import Neighbourhood
+
+P = ParamSpec("P")
+R = TypeVar("R")
 
 
 class NotHeard(Rejected):
@@ -44,6 +49,17 @@ class MemberActor(GenServer):
             return name
         self.ignored["foreign"] += 1
         raise NotHeard("only members of the ring may call this actor")
+
+    def _checked(self, check: Callable[P, R], *args: P.args, **kwargs: P.kwargs) -> R:
+        """Check an argument of a received message; return the result of `check`.
+
+        Raises:
+            NotHeard: The argument is invalid. It is also counted.
+        """
+        try:
+            return check(*args, **kwargs)
+        except ValueError as error:
+            raise self._invalid(error) from error
 
     def _invalid(self, error: ValueError) -> NotHeard:
         """Count an invalid message, and return the error to raise."""

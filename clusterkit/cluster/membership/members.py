@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, ClassVar, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar
 
 import trio
 
@@ -21,8 +21,6 @@ from clusterkit.names import check_name, check_timeout
 from clusterkit.stalls import AwakeTimeout
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from clusterkit.cluster.gossip.anti_entropy import AntiEntropy
     from clusterkit.cluster.gossip.neighbourhood import Neighbourhood
     from clusterkit.cluster.membership.reasons import Reasons
@@ -32,9 +30,6 @@ if TYPE_CHECKING:
     from clusterkit.core.silence_detector import SilenceDetector
     from clusterkit.core.swim import SwimState
     from clusterkit.runtime.runtime import Runtime
-
-P = ParamSpec("P")
-R = TypeVar("R")
 
 
 @frozen
@@ -263,14 +258,3 @@ class Members(MemberActor):
         """Return what this node observed of a member."""
         self._calling_member()
         return self._reasons.of(self._checked(check_name, name))
-
-    def _checked(self, check: Callable[P, R], *args: P.args, **kwargs: P.kwargs) -> R:
-        """Check an argument of a received message; return the result of `check`.
-
-        Raises:
-            NotHeard: The argument is invalid. It is also counted.
-        """
-        try:
-            return check(*args, **kwargs)
-        except ValueError as error:
-            raise self._invalid(error) from error

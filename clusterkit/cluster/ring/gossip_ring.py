@@ -26,7 +26,7 @@ from clusterkit.core.hash_ring_validation import check_number
 from clusterkit.core.ring.state import is_join, is_only_if_wanted
 from clusterkit.errors import AlreadyInRing, ConfigError, NotInRing
 from clusterkit.events import LinkUp
-from clusterkit.names import Duration, check_name, check_timeout, node_info
+from clusterkit.names import Duration, check_name, check_timeout, is_name, node_info
 from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
@@ -151,7 +151,8 @@ class GossipRing(GenServer):
             raise AlreadyInRing(f"Node already belongs to ring '{self._effects.name}'")
         check_name(ring, "ring name")
         self._partings.dismiss()
-        return await self._wait_for(self._effects.submit(self._enter_new_ring(ring)))
+        self._enter_ring(ring)
+        return await self._wait_for(self._effects.submit(with_persist([])))
 
     async def meet(self, address: NodeInfo | str, *, timeout: Duration = 5.0) -> bool:
         """Unite this node's ring with the ring of another node.
@@ -524,7 +525,7 @@ class GossipRing(GenServer):
         """Return whether gossip about a ring of this name can concern this node."""
         if self._effects.name:
             return ring in ("", self._effects.name)
-        return ring == "" or _is_name(ring)
+        return ring == "" or is_name(ring)
 
     def _enter_ring(self, ring: str) -> None:
         self._effects.name = ring
@@ -564,11 +565,6 @@ class GossipRing(GenServer):
             self.is_leave_unconfirmed = batch.handed_to is None
         return batch.changes
 
-    def _enter_new_ring(self, ring: str) -> list[Effect]:
-        self._runtime.registry.alias(ring, self._clusterkit_process)
-        self._effects.name = ring
-        return with_persist([])
-
     def _leave_ring(self) -> list[Effect]:
         self.is_leave_unconfirmed = False
         self._meetings.withdraw()
@@ -581,11 +577,3 @@ class GossipRing(GenServer):
         self._runtime.thread.require()
         if not self._effects.name:
             raise NotInRing("this node belongs to no ring; join one first")
-
-
-def _is_name(ring: object) -> bool:
-    try:
-        check_name(ring)
-    except ConfigError:
-        return False
-    return True

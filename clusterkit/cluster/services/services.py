@@ -23,7 +23,7 @@ from clusterkit.events import (
     ServicesReady,
     ServiceUp,
 )
-from clusterkit.names import check_name
+from clusterkit.names import check_name, is_name
 from clusterkit.runtime.process.instance_end import on_instance_end
 from clusterkit.structured_logging import log
 from clusterkit.wire.values.stream_values import decode_value
@@ -271,7 +271,7 @@ class Services:
 
     def _follow(self, node: str, name: str, value: Any) -> None:
         """Follow an announcement; a restarted node's provider is set up anew."""
-        if not _is_name(name):
+        if not is_name(name) or len(name) > MAX_NAME:
             return  # written by a later version of clusterkit
         incarnation = _read_incarnation(value)
         provider = self._providers.get(name, {}).get(node)
@@ -352,14 +352,6 @@ def checked(name: object) -> str:
     if len(name) > MAX_NAME:
         raise ConfigError(f"service name {name!r:.40}… is over {MAX_NAME} characters")
     return name
-
-
-def _is_name(name: str) -> bool:
-    try:
-        checked(name)
-    except ConfigError:
-        return False
-    return True
 
 
 def _read_incarnation(value: Any) -> int | None:

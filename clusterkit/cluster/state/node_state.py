@@ -68,19 +68,13 @@ class NodeState(StateKeys, MemberActor):
     def digest(self, numbers: list[int]) -> dict[str, list[int]]:
         """Return the summaries of the nodes in some buckets."""
         self._calling_member()
-        try:
-            return self._answers.digest(numbers)
-        except ValueError as error:
-            raise self._invalid(error) from error
+        return self._checked(self._answers.digest, numbers)
 
     @call
     def exchange(self, parts: list[Any], wants: dict[str, Any]) -> list[Any]:
         """Merge the changes that a member sends; return those that it asks for."""
         peer = self._calling_member()
-        try:
-            return self._answers.exchange(parts, wants, peer)
-        except ValueError as error:
-            raise self._invalid(error) from error
+        return self._checked(self._answers.exchange, parts, wants, peer)
 
     @call
     def tell(self, parts: list[Any]) -> dict[str, list[int]]:
@@ -89,9 +83,6 @@ class NodeState(StateKeys, MemberActor):
         Something is missing if a change before them has not arrived.
         """
         peer = self._calling_member()
-        try:
-            changes = read_parts(parts, MAX_NODES)
-        except ValueError as error:
-            raise self._invalid(error) from error
+        changes = self._checked(read_parts, parts, MAX_NODES)
         self._store.take(changes, peer)
         return plain(self._store.lacks(changes, peer))

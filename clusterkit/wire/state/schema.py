@@ -87,7 +87,7 @@ Retired: TypeAlias = "Mapping[type, Collection[str]]"
 
 
 class ReadContext:
-    """The options for context one state, and what the schemas find while they read it.
+    """The options for reading one state, and what the schemas find while they read it.
 
     Attributes:
         unknown: The stored fields that their classes do not declare.
