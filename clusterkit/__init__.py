@@ -21,9 +21,14 @@ Most programs need only the names below. `errors`, `events`, `discovery`, `testi
 on asyncio use `clusterkit.aio`, and programs without a loop `clusterkit.blocking`.
 
 Modules:
-    `config.py` has each field of `Config` with its default, and `names.py` the rules for
-    names, keys, addresses and durations. `clock.py` is `now`. `structured_logging.py`
-    writes log lines, and `json_logs.py` formats them as JSON.
+    `config.py` has each field of `Config` with its default and its check, the defaults of
+    `rfactor` and `pfactor`, and the release's number. `names.py` has the rules and
+    lengths for names and for the keys of entities, and checks addresses, URLs and
+    durations. `clock.py` is `now`.
+
+    `structured_logging.py` writes log lines: it quotes and cuts their values, throttles
+    repeats, and prints errors if logging is not set up. `json_logs.py` formats them as
+    JSON.
 
     `stalls.py` keeps a stalled process from timing out, and `shortcuts.py` switches fast
     paths off. `frozen.py` makes cheap dataclasses. `introspection.py` hides the

@@ -3,19 +3,30 @@
 `core` and `wire` below compute without I/O. This package runs them on sockets and
 files, and knows nothing of actors.
 
-**Links.** `kernel.py` has the listener and all links, and `addresses.py` knows where
-nodes are. `peer.py` queues the messages for one process: a node (`link.py`) or a tool
-(`client_peer.py`). `connection.py` reads and writes a session, with a timer (`timer.py`).
+**Links.** `kernel.py` has the listener and all links: it connects, disconnects, and
+raises `NodeUnknown`. `addresses.py` keeps hints of where nodes are. `peer.py` queues the
+messages for one process: it says when senders wait and go on, applies `outbox_policy`,
+and declares `LinkStatistics`. That process is a tool (`client_peer.py`) or a node:
+`link.py` logs that its link is up, down or given up, and gives up after breaches of the
+protocol. `connection.py` reads and writes a session, with a timer (`timer.py`).
 `busy_poll.py` keeps the loop awake between close reads.
 
-**Out.** `reconnect.py` dials again, and `retry_policy.py` decides when, and when to give
-up. `dial.py` is one try, `dial_timeout.py` its time, and `host_lookup.py` its DNS.
+**Out.** `reconnect.py` dials again, and applies `down_after` and `give_up_after`.
+`retry_policy.py` counts the tries, and takes its pauses from `core/backoff.py`. `dial.py`
+is one try, which checks that the right node answers. `dial_timeout.py` gives distant
+nodes more time. `host_lookup.py` resolves names, caches them, and logs slow look-ups.
 `client.py` dials for a tool, and `node_identity.py` only asks for a name.
 
-**In.** `acceptor.py` takes a connection, and `handshake_io.py` runs either side of the
-handshake. `handshake_throttle.py` slows down wrong cookies. `admission.py` decides on a
-dialer that has the right one, and `refusal.py` words the remedies.
+**In.** `acceptor.py` takes a connection within `handshake_slots`, and refuses a second
+live node of one name. `admission.py` refuses another ring or an old incarnation, and
+picks the winner if both nodes dial. `handshake_throttle.py` slows down wrong cookies.
 
-**I/O.** `transport.py` has the interfaces. `tcp.py` and `udp.py` set up the sockets, and
-`disk.py` writes files atomically. `fork_safety.py` keeps them from child processes.
+**Both ends.** `handshake_io.py` runs the handshake. It then sets how often each end
+pings, with jitter, and how long a client may be silent. `refusal.py` logs `link_refused`
+with its remedies and `rejected`, and words the errors for a refusal.
+
+**I/O.** `transport.py` has the interfaces. `tcp.py` and `udp.py` set the options of
+sockets, such as the backlog and the multicast TTL; the first also races a host's
+addresses. `disk.py` writes files atomically, and locks the state file or raises
+`StateInUse`. `fork_safety.py` keeps all of them from child processes.
 """

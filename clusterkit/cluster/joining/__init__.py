@@ -1,6 +1,8 @@
 """Discovery: turns the addresses of nodes that sources find into members.
 
-`candidates.py` decides when a found address is dialled again or forgotten. `auto_join.py`
-dials and meets. `listen_address.py` chooses the default addresses of this node, and
-`address_check.py` tests the advertised one.
+`auto_join.py` is `node.discovery`: it runs the sources, restarts a failed one, bounds the
+dials at a time, and meets. `candidates.py` bounds the found addresses, and decides when
+each is dialled again or forgotten. `listen_address.py` checks `discover=`, and chooses
+the default hosts to listen on and to advertise. `address_check.py` tests the advertised
+one, and warns. Seeds are dialled in `cluster/ring/meetings.py`.
 """

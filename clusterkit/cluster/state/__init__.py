@@ -1,6 +1,7 @@
 """`node.state`: the keys that each node publishes, copied to all members.
 
-`node_state.py` is that object, and `keys.py` has its local methods. `replicas.py` holds
-all members' keys. `sync.py` spreads changes, with the requests of `reconciliation.py`.
-The sizes of keys and values are in `core/state_validation.py`.
+`node_state.py` is that object. `keys.py` has its local methods, and refuses reserved
+keys. `replicas.py` holds all members' keys, expires them, and publishes the events. It
+bounds their number, and words the errors for the sizes in `core/state_validation.py`.
+`sync.py` spreads changes. `reconciliation.py` has its requests, and the bytes in each.
 """

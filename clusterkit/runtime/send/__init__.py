@@ -25,6 +25,7 @@ sends a Cancel if it has left.
 `CallingSelf`, and says when a loop of casts lets other tasks run. `link_room.py` ends the
 wait for a full outbox with an error. `pending_calls.py` times calls out, and says how
 long before that `call_cycles.py` looks for a deadlock and words it.
+`net/peer.py` says when an outbox is full, and applies `outbox_policy`.
 
 `entity_router.py` has the redirects and the pauses between tries, also of durable calls.
 `durable_call.py` says which errors repeat one call, after how many lost hosts it gives

@@ -1,16 +1,19 @@
 """The typed state of a durable entity, and its row of JSON in the store.
 
-`row.py` encodes a state, migrates its version, and bounds its size. `entry.py` does so
-for an entry of a log. `result.py` encodes and bounds a step's result, and `condition.py`
-the value of a condition without an annotation. `json_text.py` makes the bytes. `index.py`
-is `Index`, with its bounds and its sort order.
+`row.py` encodes a state, makes the initial one, migrates an older version, refuses a
+newer one, and bounds the size. `entry.py` does so for an entry of a log. `result.py`
+encodes and bounds a step's result, and asks for its return annotation. `condition.py`
+stores the value of a condition without one. `json_text.py` escapes what databases refuse,
+such as NUL. `index.py` checks `index=`: the number and types of fields, the width of a
+text, and the sort order.
 
-`builder.py` chooses a schema (`schema.py`) for each annotation: `leaves.py` for numbers,
-text and enums, `times.py` for dates, `containers.py` for lists and maps, `unions.py` for
-alternatives, and `converted.py` for what pydantic or `register` converts. `objects.py`
-has classes with fields, and the rules for added, removed and renamed ones; `flags.py`
-marks their members.
+`builder.py` chooses a schema for each annotation, or refuses it, as a `defaultdict`.
+`schema.py` is their base, and words the path and the value in an error. `leaves.py` has
+numbers, text, bytes and enums, `times.py` dates and durations, `containers.py` lists,
+maps and `Any`, `unions.py` alternatives and `$class`, and `converted.py` what pydantic or
+`register` converts. `objects.py` has classes with fields, and the rules for added,
+removed and renamed ones. `flags.py` marks the unset fields of a model.
 
-`rename_detector.py` finds renamed fields in stored arguments and answers, and
-`secrets.py` the secret fields of a state.
+`rename_detector.py` applies the rule for renames to stored arguments and answers.
+`secrets.py` finds the secret fields of a state.
 """
