@@ -6,6 +6,7 @@
 values, also those of entities, tasks and the store. `actor_meter.py`, `handler_meter.py`
 and `link_meter.py` read theirs, and bound their labels. `collector.py` is `Metrics`,
 `reader.py` crosses threads, and `exposition.py` writes the text.
+The buckets of durations are in `core/histogram.py`.
 """
 
 from __future__ import annotations
