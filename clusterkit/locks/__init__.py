@@ -7,14 +7,17 @@ holders in 98 of 150 runs, in spite of margins for clock drift, and waits after 
 and ring changes.
 
 `lock.py` is the object that users enter, and `blocks.py` lets many enter it at once.
-`grant.py` has what a block is given, and the defaults of `ttl` and `timeout`. `terms.py`
-has the bounds of the arguments, and a waiter's lease.
+`grant.py` has `Grant` and `JobRun`, and the defaults of `ttl` and `timeout`. `terms.py`
+bounds a ttl and a semaphore's size, and has a waiter's lease.
 
-`claim.py` joins the queue, polls, renews and releases, with the statements of
-`queue_sql.py`. `lease.py` says what share of the ttl a holder trusts. `fencing_token.py`
-draws the ticket, `owner.py` names the claimant, and `claim_registry.py` has a node's
-claims. `status.py` reports one lock, and `listing.py` pages of locks and jobs.
+`claim_registry.py` has a node's claims. It raises `LockTimeout` after a wait, and
+`LockHeld` for a nested block. `claim.py` joins the queue, polls, renews and releases; it
+has these intervals, and the log events of locks. `queue_sql.py` decides who is granted,
+and has `SizeDiffers`. `lease.py` says what share of the ttl a holder trusts, and raises
+`LockLost`. `fencing_token.py` draws the ticket, and `owner.py` names the claimant.
+`status.py` reports one lock, and `listing.py` reads pages of locks and jobs.
 
-For jobs and reminders, `cron_line.py` parses a cron line, and `schedule.py` computes the
-due times and bounds a job's interval.
+For jobs and reminders, `cron_line.py` parses a cron line and its nicknames. `schedule.py`
+parses a time of day and a zone, computes the due times, also across daylight saving, and
+bounds a job's interval.
 """

@@ -4,7 +4,7 @@
 batches. `database.py` runs each request with a time limit and retries, through the
 interface in `engine.py`: on `sqlite.py`, `postgres/` or the simulator. `schema.py` has
 the SQL that creates all tables, also those of durable entities, and `sweep.py` deletes
-the rows that are no longer needed.
+expired claims and outcomes, unused locks and old tombstones.
 
 Each value is a row of `ck_state`, with a version. A *save* replaces the row if it still
 has the expected version (`compare_and_set.py`). It also writes a random *stamp*, by which
@@ -21,20 +21,28 @@ of `find` is one range of positions (`pages.py`). The database parses the whole 
 each change, on PostgreSQL once for each index. There any index also ends the updates in
 place for all kinds, which gives the vacuum more work.
 
-**Requests.** `location.py` parses the URL and the prefix, and `dialect.py` renders SQL
-for each engine. `batch.py` bounds a batch and its queue, and `rows.py` the length of
-kinds and keys. `pool.py` closes idle connections, and `time_limit.py` ends a slow
-request. `scan.py` iterates over a kind.
+**Values.** `store.py` refuses reserved kinds, and logs what a save, a load or an erasure
+had to leave out. `rows.py` bounds the length of kinds and keys, raises `Stale`, and
+repeats an `update`. `scan.py` has the pages of a table's `keys`, `values` and `items`.
+How long a tombstone or an unused lock stays is in `compare_and_set.py`.
 
-**Schema.** `check.py` serves `store check`. `index_build.py` builds an index under load,
-and `sequences.py` repairs ids that lag. `sql_views.py` has the view `ck_entity`, and
-`logs/view.py` has `ck_entity_log`.
+**Requests.** `location.py` parses the URL, and has the default prefix. `dialect.py`
+renders SQL for each engine. `batch.py` bounds a batch and its queue. `database.py` has
+the pauses between retries, raises `StoreDown`, and logs and probes an outage;
+`time_limit.py` is only its timer. `pool.py` closes spare connections. `sqlite.py` has the
+oldest version of SQLite, its pragmas, lock files and errors.
+
+**Schema.** `schema.py` also writes the script of `store sql`, and checks the format, the
+encoding and the rights at a start. `check.py` has the warnings of `store check`.
+`index_build.py` builds an index under load and logs that, and `sequences.py` repairs ids
+that lag. `sql_views.py` has the view `ck_entity`, and `logs/view.py` has `ck_entity_log`.
 
 **Durable rows.** `statements.py` defines `CommitStatement` and `LoadSubquery`.
-`answer_rows.py` has the format of answers, and the lifetime of idempotency keys. That of
-tombstones is in `compare_and_set.py`. `erasure.py` removes a key from all tables.
-`tasks/`, `logs/` and `limits/` have the rows of these features.
+`answer_rows.py` has the format of answers, what an erasure leaves of them, and the
+lifetime of idempotency keys. `erasure.py` removes a key from all tables. `tasks/`,
+`logs/` and `limits/` have the rows of these features.
 
-**Time.** `store_clock.py` estimates the store's time, `clock_guard.py` decides whether it
-has jumped, and `lease_clock.py` is the clock of leases on SQLite.
+**Time.** `store_clock.py` estimates the store's time. `clock_guard.py` decides whether it
+has jumped, and how long a new time must hold. `lease_clock.py` is the clock of leases on
+SQLite.
 """

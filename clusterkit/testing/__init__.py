@@ -7,21 +7,28 @@ is for tests with real sockets.
 
 Modules:
     `decorators.py` has `simulated` and its number of seeds, and `seeds.py` the variable
-    that overrides them. `runner.py` runs one seed, with the default delays and time
-    limit. `sim.py` starts, crashes and restarts nodes. `agreement.py` compares their
-    rings, and `clock_skip.py` is `skip`.
+    that overrides them. `runner.py` runs one seed. It has the time limit, the start of
+    the wall clock, the default delays of network and disk, and the trace, whose last
+    lines a failure shows. `sim.py` starts, crashes and restarts nodes, and has their port
+    and the timeout of `converged`. `agreement.py` compares their rings, and
+    `clock_skip.py` says what `skip` waits for.
 
-    `virtual_clock.py` schedules trio, as far as `trio_check.py` finds it possible.
-    `process_loops.py` gives each process an asyncio loop (`asyncio_loop.py`), and
-    `asyncio_order.py` makes that repeatable.
+    `virtual_clock.py` schedules trio, and `trio_check.py` names the releases with which
+    that works. `process_loops.py` gives each process an asyncio loop, and has the hints
+    for a test that mixes up loops. `asyncio_loop.py` is that loop: it refuses sockets and
+    threads, and has the grace for tasks at a stop. `asyncio_order.py` makes it
+    repeatable.
 
-    `network.py` has the faults that tests call, and `route.py` applies delay and loss.
-    `host.py` gives each machine ports for TCP (`stream.py`, `pipe.py`) and for UDP
-    (`udp.py`). `disk.py` and `store.py` have their own faults. `app_database.py` holds an
-    application's tables.
+    `network.py` has the faults that tests call, and the size of a stream's buffer.
+    `route.py` applies delay, loss and retransmission. `host.py` repeats a connect, and
+    gives each machine ports for TCP (`stream.py`, `pipe.py`) and for UDP (`udp.py`).
+    `disk.py` has the faults of a disk, and `store.py` the faults and latency of the
+    store. `app_database.py` holds an application's tables, and bounds the wait for their
+    lock.
 
-    `message_tap.py` feeds the recording (`recording.py`) of the last messages. After a
-    failure, `diagram.py` draws it, and `failure.py` says how to repeat the run.
+    `message_tap.py` feeds `recording.py`, which says how many moments a picture has.
+    After a failure, `diagram.py` draws it, and `failure.py` names its file and says how
+    to repeat the run.
 """
 
 from clusterkit.testing.decorators import on_trio as on_trio, simulated as simulated

@@ -2,9 +2,9 @@
 
 The program brings an SDK and an exporter, and passes `middleware=[Tracing()]`.
 
-`spans.py` has the names and attributes of all spans, also those of steps.
-`propagation.py` carries the context in a message, and `log_records.py` adds its ids to
-the log.
+`spans.py` has the names, attributes and error texts of all spans, also those of steps.
+`propagation.py` carries the context in a message, cuts one that is too long, and handles
+`OTEL_PROPAGATORS`. `log_records.py` adds the ids of the span to log records.
 """
 
 from __future__ import annotations

@@ -1,10 +1,15 @@
 """Lists, groups and repairs durable tasks, and reads their results.
 
-`listing.py` reads and filters open tasks, `outcomes.py` ended ones, and `live.py` asks
-the hosts for running steps. `groups.py` decides which tasks form a group, and orders the
-groups. `repair.py` sends retries and cancels in batches. `dashboard_groups.py` and
-`timeline.py` answer the dashboard.
+`listing.py` reads and filters open tasks. It has the states and fields of tasks and
+steps, and bounds the steps, also of a timeline. `outcomes.py` reads ended tasks, and
+`live.py` asks the hosts for running steps.
 
-`results.py` repeats the request of `ActorRef.result`, and bounds how many a caller has
-open. How long a host holds one is in `entities/durable/tasks/result_waits.py`.
+`groups.py` decides which tasks form a group: it masks ids in errors, and says when a step
+is slow. It also orders the groups, and bounds the sample of waiting and ended tasks.
+`repair.py` sends and logs retries and cancels in batches, and leaves out a diverged saga.
+`dashboard_groups.py` and `timeline.py` answer the dashboard.
+
+`results.py` repeats the request of `ActorRef.result`, raises its timeout, and bounds how
+many a caller has open. How long a host holds one is in
+`entities/durable/tasks/result_waits.py`.
 """

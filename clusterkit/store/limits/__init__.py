@@ -11,5 +11,7 @@ has a line for each host. A line has a *turn* while it has waiting steps and its
 stored position, and so it passes no deleted rows either.
 
 A step in memory gets a *grant*: it holds the slot at once. Any other step gets an
-*offer*, and has to ask again. Both are leases, whose length is in `rule.py`.
+*offer*, and has to ask again. Both are leases. `rule.py` has their length, the window of
+a rate, and the most slots of one transaction. `usage.py` computes `oldest` and `stalled`,
+and picks the limits that get metrics.
 """

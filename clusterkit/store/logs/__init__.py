@@ -5,5 +5,6 @@ hidden entries in the background, at its own pace. `anchors.py` reveals a deleti
 has left a log behind. `view.py` is the SQL view `ck_entity_log`, and `view_upgrade.py`
 replaces an older one.
 
-The size of an entry is bounded in `wire/state/entry.py`.
+The size of an entry is bounded in `wire/state/entry.py`, and the entries of a page in
+`actors/logs.py`.
 """

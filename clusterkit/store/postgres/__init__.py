@@ -9,7 +9,11 @@ They keep no prepared statement, lock or setting in a session that a pooler may 
 that they work behind PgBouncer in transaction mode. psycopg's errors are never chained:
 they hold the connection's parameters, with the password.
 
-The number of connections, and how long the last idle one stays, are in `engine.py`.
+`engine.py` has the number of connections, how long the last idle one stays, and the
+errors for a full disk or a missing right. `primary.py` has the defaults for libpq, such
+as keepalives and the application's name. It also probes after a silence, and refuses a
+replaced primary. `session.py` detects a pooler or a standby, and sets the time limits for
+connecting, locks and idle transactions.
 """
 
 from clusterkit.store.postgres.engine import MOST_CONNECTIONS, PostgresEngine
