@@ -33,7 +33,6 @@ from clusterkit.inspection.tasks.live import runs_of
 from clusterkit.inspection.tasks.outcomes import outcomes_of
 from clusterkit.locks.schedule import as_text
 from clusterkit.runtime.process.loop import BETWEEN
-from clusterkit.runtime.redaction import redact
 from clusterkit.stalls import AwakeTimeout
 from clusterkit.store.logs.rows import Head, PageRequest, read_heads, read_pages
 from clusterkit.text.passwords import HIDDEN
@@ -285,11 +284,7 @@ class _Report:
         return HIDDEN if self._why_no_values() else self._shown(message, MESSAGE_SIZE)
 
     def _error(self, message: str) -> str:
-        return (
-            HIDDEN
-            if self._why_no_values()
-            else str(redact(self._request.runtime, message))
-        )
+        return HIDDEN if self._why_no_values() else self._request.show_error(message)
 
     def _read_attributes(self, process: Process, is_between: bool) -> None:  # noqa: FBT001
         attributes = public_attributes(process.server)

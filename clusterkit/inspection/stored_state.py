@@ -5,7 +5,6 @@ A state travels as JSON text, since messages have no integers of any size.
 
 from __future__ import annotations
 
-import json
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
@@ -21,6 +20,7 @@ from clusterkit.errors import (
     Stale,
 )
 from clusterkit.inspection.rows import read, write
+from clusterkit.store.tasks.step_rows import compact_json
 from clusterkit.wire.state import flags
 from clusterkit.wire.state.json_text import bytes_of, plain_of
 from clusterkit.wire.state.row import parse_row
@@ -65,7 +65,7 @@ async def show_stored(
         "class_version": codec and codec.version,
         "is_cut": is_cut,
         "error": error,
-        "state": _text(state),
+        "state": bytes_of(compact_json(state)),
     }
 
 
@@ -151,7 +151,3 @@ def _readable(
 def _codec(request: InspectionRequest) -> StateCodec | None:
     cls = request.kind.cls if request.kind else None
     return state_codec(cls) if cls and issubclass(cls, DurableEntity) else None
-
-
-def _text(plain: Any) -> bytes:
-    return bytes_of(json.dumps(plain, ensure_ascii=False, separators=(",", ":")))

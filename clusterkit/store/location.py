@@ -105,7 +105,7 @@ def _file(
             "store cannot be :memory:, because it would end with the process; use a "
             "temporary file, or in tests the simulator's store"
         )
-    if cause := _never_a_file(meant):
+    if cause := _cause(_NEVER_A_FILE, meant):
         raise ConfigError(f"store {cause}; it must be {_FORMS}")
     if "?prefix=" in meant:
         raise ConfigError(
@@ -205,7 +205,7 @@ _NEVER_A_FILE: Final = {
     r"^file(\+\w+)?(:|//)": "is a file: URL",
     r"^(postgres(ql)?|sqlite3?)(\+\w+)?:|:.*@": _NO_SCHEME,
 }
-"""These can show a password in the logs, or are clearly URLs."""
+"""Refused even if such a file exists: these can show a password, or are clearly URLs."""
 
 _IN_ANY_PART: Final = {
     (
@@ -242,11 +242,6 @@ _AS_A_WHOLE: Final = {
         "begins with a scheme, but lacks :// or is for another system"
     ),
 }
-
-
-def _never_a_file(text: str) -> str:
-    """Return why text is no path, even if such a file exists; "" if it may be one."""
-    return _cause(_NEVER_A_FILE, text)
 
 
 def _unlikely_file(text: str, path: Path, *, is_url: bool) -> str:

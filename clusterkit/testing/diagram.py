@@ -12,6 +12,7 @@ from itertools import groupby, pairwise
 from typing import TYPE_CHECKING, Final
 from xml.etree import ElementTree as ET
 
+from clusterkit.testing.network import are_apart
 from clusterkit.testing.recording import Kind
 
 if TYPE_CHECKING:
@@ -196,7 +197,7 @@ class _Diagram:
                 self._root, "rect", box, width=f"{width}", height=f"{end - top}"
             )
             for a, b in pairwise(self._x):
-                if _are_apart(a, b, groups):
+                if are_apart(a, b, groups):
                     x = (self._x[a] + self._x[b]) / 2
                     self._line(x, top, x, end, "wall")
 
@@ -296,12 +297,10 @@ class _Diagram:
         self._line(x - size, y - size, x + size, y + size, "cross")
         self._line(x - size, y + size, x + size, y - size, "cross")
 
-    def _line(
-        self, x0: float, y0: float, x1: float, y1: float, kind: str, **more: str
-    ) -> None:
+    def _line(self, x0: float, y0: float, x1: float, y1: float, kind: str) -> None:
         places = {"x1": x0, "y1": y0, "x2": x1, "y2": y1}
         attributes = {name: f"{place:.1f}" for name, place in places.items()}
-        ET.SubElement(self._root, "line", attributes | {"class": kind} | more)
+        ET.SubElement(self._root, "line", attributes | {"class": kind})
 
     def _text(self, x: float, y: float, text: str, kind: str, **more: str) -> None:
         attributes = {"x": f"{x:.1f}", "y": f"{y:.1f}", "class": kind} | more
@@ -319,12 +318,6 @@ def _words(moment: Moment) -> str:
         word = "answers" if moment.to else _WORDS[moment.kind]
         return f"{moment.node} {word} {moment.text}"
     return moment.text
-
-
-def _are_apart(a: str, b: str, groups: tuple[frozenset[str], ...]) -> bool:
-    """Return whether a partition separates two hosts, as `MemoryNetwork` does."""
-    of_a, of_b = ({i for i, group in enumerate(groups) if x in group} for x in (a, b))
-    return not of_a & of_b and bool(of_a or of_b)
 
 
 def _clean(text: str) -> str:

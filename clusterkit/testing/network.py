@@ -355,12 +355,7 @@ class MemoryNetwork:
         self.on_fault(text)
 
     def _reaches(self, a: str, b: str) -> bool:
-        if a in self._dark or b in self._dark:
-            return False
-        for group in self._groups:
-            if a in group and b in group:
-                return True
-        return not any(a in group or b in group for group in self._groups)
+        return not (a in self._dark or b in self._dark or are_apart(a, b, self._groups))
 
     def _reroute(self, name: str | None = None) -> None:
         for a, b, route in list(self._all_routes(name)):
@@ -382,6 +377,12 @@ class MemoryNetwork:
         return [
             pipe.sender for route in self._both_ways(a, b) for pipe in list(route.pipes)
         ]
+
+
+def are_apart(a: str, b: str, groups: Iterable[frozenset[str]]) -> bool:
+    """Return whether the groups of a partition separate two hosts."""
+    theirs = [group for group in groups if a in group or b in group]
+    return bool(theirs) and not any(a in group and b in group for group in theirs)
 
 
 def _discard(_: str) -> None:

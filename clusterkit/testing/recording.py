@@ -150,13 +150,9 @@ class Recording:
         """Whether it still has the first moment."""
         return not self.moments or self.moments[0].number == 0
 
-    def is_last(self, moment: Moment | None) -> bool:
+    def is_last(self, moment: Moment) -> bool:
         """Return whether nothing has happened since a moment, not even time."""
-        return (
-            moment is not None
-            and moment.number == self._count - 1
-            and moment.time == trio.current_time()
-        )
+        return moment.number == self._count - 1 and moment.time == trio.current_time()
 
 
 def shown(value: object) -> str:
