@@ -80,7 +80,7 @@ async def _page(
 ) -> tuple[list[dict[str, Any]], list[Any] | None]:
     kind = request.hosted_kind().name
     match after or ("", 0):
-        case [str(key), int(number)]:
+        case [str(key), int(number)] if 0 <= number < 1 << 63:
             last = kind, key, number
         case _:
             raise BadArguments("after must be the key and the id of a task")

@@ -56,8 +56,8 @@ class Parent(NamedTuple):
     @classmethod
     def parse(cls, key: str) -> Parent | None:
         """Return the parent that a task key names; None for any other key."""
-        with suppress(ValueError):
+        with suppress(ValueError, RecursionError):
             match json.loads(key):
-                case [str(entity), int(task), str(step)]:
-                    return cls(entity, task, step)
+                case [str(entity), int(task), str(step)] if abs(task) < 1 << 63:
+                    return one if (one := cls(entity, task, step)).key == key else None
         return None
