@@ -27,6 +27,7 @@ async def test_a_report_has_the_oldest_tasks_and_an_earlier_one_has_none(sim):
     assert [task.actor for task in report.tasks] == [
         f"cart/k{number}" for number in range(len(report.tasks))
     ]
+    assert {task.key for task in report.tasks} == {"x" * 100 + "…"}
     earlier = to_plain(report)
     del earlier["tasks"], earlier["task_count"]
     assert from_plain(NodeReport, earlier).tasks == ()
