@@ -90,9 +90,9 @@ class Listing:
         """
         request = self._values | {"action": "list", "limit": lists.PAGE}
         group, is_ended, count = request.pop("group", None), source == lists.ENDED, 0
-        if source != lists.WAITING and not (
-            source == lists.ACTIVE and request.get("failed")
-        ):
+        # The node takes only one of the two flags; for a group, the user's flag wins.
+        is_narrowed = group and (request.get("active") or request.get("failed"))
+        if is_ended or (source != lists.WAITING and not is_narrowed):
             request["active" if source == lists.ACTIVE else "failed"] = True
         if is_ended:
             request.setdefault("after", cursor("", "", f"{lists.ENDED}0"))
