@@ -60,3 +60,61 @@ def test_among_many_steps_the_urgent_ones_have_their_own_bars():
     pinned = [(bar.first, bar.times) for bar in StepChart(task, Choices()).pinned]
     assert pinned == [(701, (EPOCH + 700, task["now"])), (6, ())]
     assert StepChart(task, Choices(filter="retrying")).count == 1
+
+
+def test_the_axis_is_linear_between_its_edges():
+    axis = Axis([10, 11, 13])
+    places = [axis.place(time) for time in (0, 10.75, 11, 11.5, 99)]
+    assert places == [0, 25, 33.33, 50, 100]
+    assert [axis.time(place) for place in (0, 50, 100)] == pytest.approx([10, 11.5, 13])
+
+
+def test_a_single_moment_begins_an_axis_of_a_millisecond():
+    assert [Axis([5]).time(place) for place in (0, 100)] == pytest.approx([5, 5.001])
+    assert Axis([5, 7]).time(100) == 7
+    assert StepChart(task_of(0), Choices()).axis.time(0) == EPOCH
+
+
+@pytest.mark.parametrize(
+    ("times", "last_uncut"), [([0, 1, 3], 33), ([0, 1 / 64], 65 / 64)]
+)
+def test_a_cut_gap_exceeds_a_second_and_ten_times_the_rest(times, last_uncut):
+    assert Axis([*times, last_uncut]).cuts == []
+    assert Axis([*times, last_uncut + 0.01]).cuts == [(times[-1], last_uncut + 0.01)]
+
+
+def test_a_cut_gap_stays_visible_beside_many_short_steps():
+    axis = Axis([*range(41), 10_000])
+    assert [axis.place(time) for time in (20, 40, 5020)] == [40, 80, 90]
+
+
+@pytest.mark.parametrize(("count", "size"), [(50, 1), (51, 10), (500, 10), (501, 100)])
+def test_steps_share_a_bar_only_if_fifty_bars_are_too_few(count, size):
+    task = task_of(count)
+    first, second, *_, last = StepChart(task, Choices()).bars
+    assert first == (1, size, task["steps"][0], {"done": size}, (EPOCH, EPOCH + size))
+    assert (second.first, second.last, last.last) == (size + 1, 2 * size, count)
+
+
+def test_the_five_most_urgent_steps_are_pinned_unless_each_has_a_bar():
+    task = task_of(60)
+    states = "waiting", "failed", "running", "damaged", "retrying", "held", "stuck"
+    for step, state in zip(task["steps"], states, strict=False):
+        step["state"] = state
+    assert [bar.first for bar in StepChart(task, Choices()).pinned] == [7, 6, 5, 4, 3]
+    assert StepChart(task, Choices(last="50")).pinned == []
+
+
+def test_chosen_steps_keep_their_numbers_and_fill_the_axis():
+    task = task_of(7)
+    for n, field in enumerate(("name", "verb", "error", "waits_for"), 1):
+        task["steps"][n][field] = "smtp"
+    for choices, numbers in (
+        (Choices(filter="smtp"), [2, 3, 4, 5]),
+        (Choices(first="3", last="4"), [3, 4]),
+        (Choices(first="5", filter="smtp"), [5]),
+    ):
+        chart = StepChart(task, choices)
+        assert [bar.first for bar in chart.bars] == numbers
+        edges = [chart.axis.time(place) - EPOCH for place in (0, 100)]
+        assert edges == [numbers[0] - 1, numbers[-1]]
