@@ -11,7 +11,7 @@ from clusterkit.errors import BadArguments, ConfigError, NoSuchActor
 from clusterkit.inspection.sender import ask
 from clusterkit.inspection.tasks import dashboard_groups, groups
 from clusterkit.node.commands import tasks as command
-from tests.durable.tasks.sagas import events
+from tests.durable.tasks.sagas import Saga, events
 
 from .listing import DB, typed
 from .repairs import TOOL, key_at, request
@@ -124,6 +124,7 @@ async def test_no_task_key_breaks_the_list_of_outcomes(sim, key):
 
 @once
 async def test_a_refused_change_says_why_and_what_to_do(sim, caplog):
+    caplog.clear()
     web = await cluster(sim)
     await begin(web, "a", "fine", 2)
     first, _ = ids_of((await send(web, {}))["tasks"])
@@ -168,6 +169,7 @@ async def test_a_refused_change_says_why_and_what_to_do(sim, caplog):
 
 @once
 async def test_ten_retries_and_all_cancels_have_a_line_in_the_log(sim, caplog):
+    caplog.clear()
     web = await cluster(sim)
     await begin(web, "a", "order", 12)
     tasks = [["a", id_] for id_ in ids_of((await send(web, {}))["tasks"])]
@@ -334,3 +336,55 @@ async def test_an_overview_counts_1000_waiting_tasks_and_10000_failed_ones(sim):
         add_outcome(sim.store(DB), id_, kind="payments", key="ended")
     rows = (await request(web, "task_groups", "payments/"))["rows"]
     assert [(r["count"], r["more"]) for r in rows] == [(10_000, True), (1000, True)]
+
+
+@once
+async def test_a_failing_task_stays_in_its_group_during_a_new_try(sim):
+    async def script(_, run):
+        async def pay() -> None:
+            if run.try_number == 1:
+                raise OSError
+            await trio.sleep_forever()
+
+        await run.step("pay", pay)
+
+    await (order := Saga(script, grace=0.01)).start(sim)
+    await trio.sleep(1)
+    [task] = (await send(order.node, {}))["tasks"]
+    batch = {"group": task["group"], "tasks": [["k", task["id"]]], "action": "retry"}
+    by_command = partial(send, order.node, batch | {"among": "order"})
+    by_page = partial(request, order.node, "repair_group", "order/", **batch)
+    for retry in by_command, by_command, by_page:
+        assert await retry() == {"changed": 1, "failures": []}
+        await trio.sleep(1)
+        assert (await send(order.node, {}))["tasks"][0]["state"] == "running"
+
+
+@once
+async def test_a_group_can_cancel_a_diverged_saga_but_only_its_id_retries_it(sim):
+    async def script(_, run):
+        await run.step("pay", order.effect, f"start {len(order.attempts)}")
+        await run.sleep("rest", 3600)
+
+    await (order := Saga(script, is_saga=True)).start(sim)
+    await order.call("begin", key="l")
+    await trio.sleep(30)
+    first, second = (await send(order.node, {}))["tasks"]
+    batch = {"group": first["group"], "tasks": [["k", first["id"]]]}
+    repair = partial(request, order.node, "repair_group", "order/", **batch)
+    [failure] = (await repair(action="retry"))["failures"]
+    assert failure["error"].startswith("order/k has diverged")
+    assert await repair(action="cancel") == {"changed": 1, "failures": []}
+    retry = {"action": "retry", "of": "order/l", "id": second["id"]}
+    assert await send(order.node, retry) == {"action": "retry", "changed": 1}
+
+
+@once
+async def test_a_task_that_a_silent_host_leaves_in_its_group_is_no_failure(sim):
+    web = await prepared(sim, "ab")
+    add_task(sim.store(DB), kind="payments", key=(key := key_at(web, "a")), name="gone")
+    [task] = (await send(web, {}))["tasks"]
+    batch = {"group": task["group"], "tasks": [[key, 1]], "among": "payments"}
+    sim.pause("b")
+    assert (await send(web, batch | {"action": "cancel"}))["failures"] == []
+    sim.resume("b")

@@ -6,11 +6,12 @@ import pytest
 import trio
 
 from clusterkit import Config
-from clusterkit.errors import BadArguments, CallTimeout, StoreDown
+from clusterkit.errors import BadArguments, CallTimeout, MessageTooLarge, StoreDown
+from clusterkit.inspection.search_operations import REPLY_BYTES, ROW_BYTES
 from clusterkit.inspection.sender import EarlierRelease, ask
 from clusterkit.inspection.tasks import results
 from tests.durable.tasks.sagas import STORE, once
-from tests.durable.tasks.test_public_tasks import SEEDS, Job, job_on
+from tests.durable.tasks.test_public_tasks import SEEDS, Job, job_on, run
 from tests.store.nodes import together
 
 
@@ -119,3 +120,14 @@ async def test_the_pauses_between_polls_grow_to_20_seconds(sim, monkeypatch):
         await trio.sleep(45)
         nursery.cancel_scope.cancel()
     assert asked == [(0.25, 0), (1.25, 0), (5.25, 0), (21.25, 0), (41.25, 0)]
+
+
+@once
+async def test_a_result_may_fill_the_room_of_its_answer(sim):
+    await run(await job_on(sim), Job.work, "x" * 1000)
+    answer = await request(node := sim.nodes["a"])
+    size = len(answer["result"][-1])
+    room = size + REPLY_BYTES + ROW_BYTES
+    assert await request(node, room=room) == answer
+    with pytest.raises(MessageTooLarge, match=f"work of job/k has {size:,} bytes"):
+        await request(node, room=room - 1)
