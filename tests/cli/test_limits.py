@@ -59,6 +59,12 @@ async def test_a_limit_with_its_keys_and_holders(sim):
     ]
     assert cells(await shown(sim, "limits")) == cells(text)[:2]
     assert "there are more" in await shown(sim, "limits show smtp --limit 2")
+    for count, more in (1, True), (3, False):
+        data = await typed(sim, f"limits show smtp --limit {count}")
+        sizes = len(data["keys"]), len(data["holders"])
+        assert (sizes, data["more"]) == ((count, min(count, 2)), more)
+    assert (await typed(sim, "limits --limit 1"))["after"] is None
+    assert cells(await shown(sim, "limits show smtp --prefix z")) == cells(text)[:2]
     one = await typed(sim, "limits show smtp --prefix ac")
     assert [row["limit_key"] for row in one["keys"] + one["holders"]] == ["acme"] * 2
     for line, cause in {
@@ -70,6 +76,34 @@ async def test_a_limit_with_its_keys_and_holders(sim):
     }.items():
         with pytest.raises(ClusterError, match=cause):
             await typed(sim, f"limits {line}")
+
+
+@once
+async def test_a_limit_without_keys_or_a_queue(sim):
+    limits = {"a": Limit("cpu", per_host=3), "b": Limit("db", concurrency=4)}
+    mail = queue(lambda key: limits[key[0]])
+    await enqueue(mail, await start(sim, "a", entities=[mail.cls]), ["a1", "a2", "b1"])
+    await trio.sleep(10)
+    rows = ["cpu|2|0|-|-|3 per host", "db|1 of 4|0|-|-|-"]
+    assert cells(await shown(sim, "limits"))[1:] == rows
+    text = await shown(sim, "limits show cpu --limit 1")
+    assert cells(re.sub(r"(order/\w+ +)\d+", r"\1N", text))[4:] == [
+        "- on a|2|0|-|-",
+        "",
+        "HOLDER|ID|STEP|KEY|STATE|NODE|QUEUED",
+        "order/a1|N|send|-|running|a|10 s ago",
+        "",
+        "there are more; raise --limit, or choose keys with --prefix",
+    ]
+
+
+@once
+async def test_a_password_in_the_name_of_a_step_is_hidden(sim):
+    mail = Saga(lambda _, run: run.step(TENANTS["c"], trio.sleep, 99, limit=SMTP))
+    await enqueue(mail, await start(sim, "a", entities=[mail.cls]), "ab")
+    data = await typed(sim, "limits show smtp")
+    steps = data["holders"][0], data["keys"][0]["first"]
+    assert {step["step"] for step in steps} == {f"postgres://u:{HIDDEN}@db/x"}
 
 
 @once

@@ -3,7 +3,7 @@
 import re
 import subprocess
 import sys
-from importlib import util
+from importlib import metadata, util
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -11,6 +11,7 @@ import pytest
 import sqlalchemy as sa
 from alembic.autogenerate import comparators, produce_migrations, render_python_code
 from alembic.migration import MigrationContext
+from alembic.runtime import plugins
 
 from clusterkit.store.dialect import Dialect
 from clusterkit.store.indexes import index_script
@@ -55,6 +56,17 @@ class Database:
         return sorted(
             re.findall(r"^ *op\.(\w+)\((?:op\.f\()?'(\w+)'", code, re.MULTILINE)
         )
+
+
+@pytest.fixture(autouse=True)
+def plugin_of_the_source(monkeypatch):
+    """Run the source in place of its installed copy, so that coverage sees it."""
+    [entry] = metadata.distribution("clusterkit").entry_points.select(
+        group="alembic.plugins"
+    )
+    monkeypatch.delitem(plugins._all_plugins, entry.name)
+    [module] = alembic_plugin  # as Alembic 1.18.0 loads it
+    plugins.Plugin.setup_plugin_from_module(module, entry.name)
 
 
 @pytest.fixture
@@ -156,7 +168,7 @@ def test_each_schema_has_its_own_stores(postgresql):
     assert postgresql.changes(models, include_schemas=True) == changes
 
 
-def test_an_extension_drops_only_the_views_of_the_app(sqlite, monkeypatch):
+def test_an_extension_drops_only_the_views_of_the_app(sqlite, monkeypatch, caplog):
     def drop_views(context, found, schemas):
         for signature in ("ck_entity", "ck_json(value bytea)", "report"):
             view = SimpleNamespace(schema="main", signature=signature)
@@ -167,8 +179,10 @@ def test_an_extension_drops_only_the_views_of_the_app(sqlite, monkeypatch):
     extended.dispatch_for("schema")(drop_views)
     monkeypatch.setattr("alembic.autogenerate.compare.comparators", extended)
     sqlite.add_store()
+    caplog.set_level("INFO", "alembic.autogenerate.clusterkit")
     left = sqlite.migration().upgrade_ops.ops
     assert [operation.target.signature for operation in left] == ["report"]
+    assert caplog.messages[-1].endswith("ck_wait, main.ck_entity, main.ck_json")
 
 
 @pytest.mark.long
@@ -194,3 +208,9 @@ def test_a_new_project_needs_no_setting_and_imports_no_clusterkit(sqlite, tmp_pa
     assert "The migration leaves these to clusterkit: ck_answer, ck_claim," in log
     assert re.search(r"\| +sqlalchemy$", log, re.MULTILINE)
     assert not re.search(r"\| +(clusterkit|trio)$", log, re.MULTILINE)
+
+
+def test_a_table_of_the_app_may_have_the_name_of_a_view(sqlite):
+    sqlite.add_store("shop_")
+    sqlite.run("create table shop_position (n int)")
+    assert sqlite.changes() == [("drop_table", "shop_position")]

@@ -38,7 +38,8 @@ async def done(result):
 async def test_a_function_cannot_end_its_transaction_by_text(shop):
     async with shop.open() as once:
         for sql in ("COMMIT", "/* now */ end", "rollback"):
-            with pytest.raises(ConfigError, match=r"must not (commit|roll back)"):
+            verb = "commit" if sql != "rollback" else "roll back"
+            with pytest.raises(ConfigError, match=f"must not {verb}"):
                 await once("a", sending(shop, sql))
         assert (shop.stock, shop.sql("select id from ck_once")) == (10, [])
         await once("a", sending(shop, "select 'commit'"))
@@ -91,8 +92,9 @@ async def test_a_setting_that_outlives_its_function_makes_no_second_table(shop):
     sell = sending(shop, f"set search_path = {shop.user}_acme")
     async with shop.open() as once:
         await once("a", sell)
-        with pytest.raises(ConfigError, match="use SET LOCAL"):
+        with pytest.raises(ConfigError, match="use SET LOCAL") as caught:
             await once("a", sell)
+        assert caught.value.may_pass
     assert shop.runs == 1
 
 
@@ -122,8 +124,9 @@ async def test_unrelated_runs_collide_at_no_isolation_level(shop):
 async def test_a_read_only_connection_is_refused(shop):
     shop.sql(f"alter user {shop.user} set default_transaction_read_only = on")
     async with shop.open() as once:
-        with pytest.raises(ConfigError, match="on the primary"):
+        with pytest.raises(ConfigError, match="on the primary") as caught:
             await once("a", shop.selling())
+        assert caught.value.may_pass
 
 
 @pytest.mark.long
@@ -185,8 +188,9 @@ def test_a_post_works_under_each_setting_or_names_the_remedy(request):
             ("transaction read only", "on the primary"),
         ):
             db.execute(f"set {setting}")
-            with pytest.raises(ConfigError, match=remedy):
+            with pytest.raises(ConfigError, match=remedy) as caught:
                 post(db, -1, **database.options)
+            assert caught.value.may_pass
             db.rollback()
         for level in psycopg.IsolationLevel:
             db.isolation_level = level

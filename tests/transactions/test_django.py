@@ -200,7 +200,7 @@ def test_copies_and_stored_functions_only_read_on_another_alias(make_site, setup
     def read(db) -> int:
         with db.cursor().copy("copy sale from stdin") as copy:
             copy.write_row([7])
-        with other().copy("copy (select 1) to stdout") as copy:
+        with other().copy("copy (select 1) to stdout", ()) as copy:
             assert [*copy.rows()] == [("1",)]
         assert not [*site.sales.using("other").filter(id__in=[1, 2]).iterator()]
         execute("select t.update, $$a; b$$ from (select 1 as update) t", "other")
@@ -209,6 +209,8 @@ def test_copies_and_stored_functions_only_read_on_another_alias(make_site, setup
 
     with pytest.raises(ConfigError, match="could happen twice"):
         once(lambda _: other().copy("copy sale from stdin"))
+    with pytest.raises(ConfigError, match="could happen twice"):
+        once(lambda _: other().copy(statement="copy sale from stdin"))
     with pytest.raises(Error, match="read-only"):
         once(lambda _: other().callproc("sell"))
     with pytest.raises(Error, match="read-only"):
@@ -236,8 +238,11 @@ ENDS = {
 @pytest.mark.parametrize("end", ENDS)
 def test_a_function_cannot_end_its_transaction(make_site, end):
     site = make_site()
-    with pytest.raises(ConfigError, match="must not commit"):
+    with pytest.raises(ConfigError, match="must not commit") as caught:
         once(lambda _: execute(SELL) or ENDS[end]())
+    assert caught.value.may_pass is (
+        end == "set_rollback"
+    )  # as after a caught deadlock
     assert site.sold == 0
 
 
@@ -264,7 +269,10 @@ def test_a_post_needs_the_transaction_of_its_own_alias(make_site, request):
     store = Database("postgresql", request)
     with pytest.raises(ConfigError, match="using='other'"), transaction.atomic():
         post(store, 1, connections["other"])
-    with pytest.raises(ConfigError, match="autocommit"), transaction.atomic():
+    with (
+        pytest.raises(ConfigError, match=r"autocommit.*atomic\(\):"),
+        transaction.atomic(),
+    ):
         transaction.on_commit(partial(post, store, 2))
     with transaction.atomic("other", durable=True):
         post(store, 3, connections["other"])
@@ -481,3 +489,66 @@ def test_a_transaction_that_could_not_commit_does_not_begin(make_site):
         with django_transactions.own_transaction("default"):
             site.sales.create()
     assert site.sold == 0
+
+
+@pytest.mark.parametrize("begin", ["atomic", "text", "manual"])
+def test_a_read_on_another_alias_leaves_its_transaction_open(make_site, begin):
+    make_site(AUTOCOMMIT=begin != "manual")
+
+    def read(_) -> str:
+        with transaction.atomic("other") if begin == "atomic" else ExitStack():
+            if begin == "text":
+                execute("begin", "other")
+            execute("select set_config('app.tenant', 'acme', true)", "other")
+            return (
+                connections["other"].cursor().execute("show app.tenant").fetchone()[0]
+            )
+
+    assert once(read) == "acme"
+
+
+def test_a_read_without_a_function_costs_another_alias_no_transaction(make_site):
+    def read(_) -> str:
+        cursor = connections["other"].cursor()
+        return cursor.execute("show transaction_read_only").fetchone()[0]
+
+    make_site()
+    assert once(read) == "off"
+
+
+def test_another_alias_on_sqlite_may_call_functions(make_site, sqlite_url):
+    def read(_) -> int:
+        return connections["other"].cursor().execute("select abs(-2)").fetchone()[0]
+
+    make_site(ENGINE="django.db.backends.sqlite3", NAME=sqlite_url)
+    assert once(read) == 2
+
+
+def test_an_uncaught_error_of_the_orm_keeps_its_class(make_site):
+    site = make_site()
+    with pytest.raises(Error, match="out of range"):
+        once(lambda _: site.sales.create(id=2**40))
+
+
+def test_wrappers_of_the_app_see_only_the_sql_that_runs(make_site, request):
+    def note(run, sql, *rest):
+        verbs.append(sql.split()[0])
+        return run(sql, *rest)
+
+    store, verbs = Database("sqlite", request), []
+    options = {"transaction_mode": "immediate"}
+    make_site(ENGINE="django.db.backends.sqlite3", NAME=store.url, OPTIONS=options)
+    with connection.execute_wrapper(note), connection.execute_wrapper(partial(note)):
+        with pytest.raises(ConfigError, match="must not commit"):
+            with django_transactions.own_transaction("default"):
+                execute("commit")
+        assert "commit" not in verbs
+        for autocommit in (True, False):
+            verbs.clear()
+            transaction.set_autocommit(autocommit)
+            with transaction.atomic(savepoint=False), transaction.atomic():
+                post(store, 1)
+            assert ("RELEASE" in verbs) is autocommit
+        with transaction.atomic(savepoint=False):
+            post(store, 2)
+    assert connection.execute_wrappers == []

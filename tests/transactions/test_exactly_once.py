@@ -12,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, closing
 from contextvars import Context
 from dataclasses import dataclass
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 from functools import partial, wraps
 from unittest import mock
 
@@ -370,8 +370,11 @@ async def test_connections_that_share_no_table_are_refused(shop):
 
     shop.url = ":memory:"
     async with shop.open(poolclass=NullPool) as once:
-        with pytest.raises(ConfigError, match="the same database and search_path"):
+        with pytest.raises(
+            ConfigError, match="the same database and search_path"
+        ) as caught:
             await once("a", shop.selling())
+        assert caught.value.may_pass
     assert shop.runs == 0
 
 
@@ -396,8 +399,10 @@ async def test_each_hundredth_use_deletes_up_to_a_thousand_rows(shop):
         await once("a", shop.selling())
         rows = ", ".join(f"('old {n}', 0, null)" for n in range(1001))
         shop.sql(f"insert into ck_once values {rows}")
-        for _ in range(once_table.SWEEP_EVERY):
+        for _ in range(99):
             await once("a", shop.selling())
+        assert shop.sql("select count(*) from ck_once where expires = 0") == [(1001,)]
+        await once("a", shop.selling())
     assert shop.sql("select count(*) from ck_once where expires = 0") == [(1,)]
 
 
@@ -499,3 +504,42 @@ async def test_only_a_collision_of_the_sweep_lets_the_run_go_on(shop):
         with pytest.raises(Exception, match="no sweep"):
             await aio.ExactlyOnce(shop.db)("c", shop.selling())
     assert shop.stock == 8
+
+
+def host_in(year):
+    return mock.patch.object(
+        once_table, "now", return_value=datetime(year, 1, 1, tzinfo=UTC)
+    )
+
+
+@with_each(["engine-pysqlite", "async-asyncpg"])
+async def test_an_id_expires_only_if_the_host_and_the_database_agree(shop):
+    async def ids_after_a_sweep(year):
+        with host_in(year):
+            await aio.ExactlyOnce(shop.db, keep=86_400)("new", shop.selling())
+        return dict(shop.sql("select id, expires from ck_once"))
+
+    in_2000, in_2200 = 10_957 * DAY, 84_006 * DAY
+    async with shop.open() as once:
+        with host_in(2000):
+            await once("recent", shop.selling())
+        rows = f"('older', {in_2000 - 1}, null), ('old', {in_2000}, null)"
+        shop.sql(f"insert into ck_once values {rows}")
+        assert {*await ids_after_a_sweep(2000)} == {"old", "recent", "new"}
+        assert await ids_after_a_sweep(2200) == {
+            "recent": mock.ANY,
+            "new": in_2200 + DAY,
+        }
+
+
+def test_a_table_shows_its_seconds():
+    assert repr(once_table.OnceTable(None, 999_999)) == "<OnceTable keep=999999>"
+
+
+@with_each(["maker-psycopg2", "async-asyncpg"])
+async def test_an_error_of_the_function_keeps_its_class(shop):
+    async with shop.open() as once:
+        with pytest.raises(Exception, match="division by zero") as caught:
+            await once("a", shop.selling(lambda db: shop.run(db, "select 1 / 0")))
+    assert not isinstance(caught.value, ConfigError)
+    assert shop.stock == 10

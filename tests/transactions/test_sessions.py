@@ -300,8 +300,11 @@ def test_a_bound_connection_serves_one_run_after_the_other(app):
 
     with app.main.connect() as connection:
         sessions = orm.sessionmaker(connection)
-        with pytest.raises(ConfigError, match="bind the sessionmaker to an engine"):
+        with pytest.raises(
+            ConfigError, match="bind the sessionmaker to an engine"
+        ) as caught:
             app.once(sessions, bill_and(overlap))
+        assert caught.value.may_pass
         app.once(sessions, bill)
     assert app.count("bill") == [1, 0]
 
@@ -328,4 +331,27 @@ def test_a_session_with_full_control_commits_the_outer_transaction(app):
         connection.begin()
         app.once(sessions, bill)
         assert not connection.in_transaction()
+    assert app.count("bill") == app.count("ck_post") == [1, 0]
+
+
+@with_each(["pysqlite", "psycopg"])
+def test_a_savepoint_is_released_wherever_that_commits_nothing(app):
+    with app.main.begin() as db:
+        post(db)
+        sent = []
+        sa.event.listen(db, "after_cursor_execute", lambda *a: sent.append(a[2]))
+        db.begin_nested().commit()
+        assert sent[-1].startswith("RELEASE")
+        with db.begin_nested():
+            post(db)
+        assert sent[-1].startswith("RELEASE") is (app.main.name != "sqlite")
+
+
+@with_each(["pysqlite"])
+def test_a_session_in_autocommit_is_flushed_once_it_has_sent_begin(app):
+    with orm.Session(app.main.execution_options(isolation_level="AUTOCOMMIT")) as db:
+        sending("begin")(db)
+        bill(db)
+        assert not db.new
+        sending("commit")(db)
     assert app.count("bill") == app.count("ck_post") == [1, 0]

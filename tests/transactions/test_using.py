@@ -16,6 +16,7 @@ from clusterkit import DurableEntity, Entity, aio, blocking, call
 from clusterkit.errors import ConfigError, EncodeError, MessageTooLarge
 from clusterkit.store import schema
 from clusterkit.store.dialect import Dialect
+from clusterkit.transactions.post_insert import PostInsert, PostSource
 from tests.durable.posts.test_posts import once, start
 from tests.transactions.applications import LIBRARIES, alchemy_url
 
@@ -121,8 +122,9 @@ def test_posts_commit_and_roll_back_in_order_and_never_alone(library, request):
     library.run(post_and_undo(library, url, "50% o'k", **options))
     with pytest.raises(ConfigError, match=r"autocommit mode, .*; \w+"):
         library.run(post_one(library, url, autocommit=True, **options))
-    with pytest.raises(ConfigError, match=r"no table other_post; connect to"):
+    with pytest.raises(ConfigError, match=r"no table other_post; connect to") as caught:
         library.run(post_one(library, url, prefix="other_"))
+    assert caught.value.may_pass
     assert database.items() == [1, 2, 3, 4]
     assert {*database.rows("kind, key, due, sender, tries, error")} == {
         ("basket", "50% o'k", 0, "sql", 0, None)
@@ -137,6 +139,7 @@ def test_the_grants_that_the_error_names_are_enough(library, postgres, request):
     url = postgres.url(user=user)
     with pytest.raises(ConfigError, match="may not insert") as refusal:
         library.run(post_one(library, url, **database.options))
+    assert refusal.value.may_pass
     postgres.execute(str(refusal.value).split("`")[1].replace("USER", user))
     library.run(post_one(library, url, **database.options))
     assert database.items() == [1]
@@ -278,3 +281,10 @@ def test_an_unknown_driver_below_sqlalchemy_is_refused():
     )
     with engine.begin() as db, pytest.raises(ConfigError, match="support the driver"):
         blocking.using(db).entity(Basket, "k").post(Basket.add, 1)
+
+
+def test_a_post_shows_its_receiver_and_none_of_its_arguments():
+    with closing(sqlite3.connect(":memory:")) as db:
+        source = PostSource(db, "ck_", None, None, is_async=False)
+    insert = PostInsert(source, Basket, "basket/a/b", Basket.add, [4711], {})
+    assert repr(insert) == "<PostInsert to basket/a/b>"

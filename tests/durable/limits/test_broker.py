@@ -316,3 +316,34 @@ async def test_a_slot_that_loses_its_lease_and_its_row_is_lost_once(sim):
     store.up()
     await until(lambda: not broker_of(a).is_sending)
     assert (slot.state, store.execute("select 1 from ck_wait")) == ("lost", [])
+
+
+@pytest.mark.parametrize(
+    ("jump", "ahead"), [(0, 0), (60, 0), (-60, pytest.approx(60, abs=0.1))]
+)
+@once
+async def test_a_start_counts_from_the_later_side_of_a_jump(sim, jump, ahead):
+    a, store = await sim.start("a", entities=ENTITIES, store=STORE), sim.store(STORE)
+    numbers = Numbers(1, rate=9, span=100_000_000)
+    slots = [ask(a, step, numbers) for step in range(3)]
+    await trio.sleep(0.5)
+    store.set_clock(jump)
+    for slot in slots[:2]:  # the first one reveals the jump
+        slot.close()
+        await trio.sleep(2)
+        query = (
+            "select (json_extract(data, '$[2][#-1][0]') - moved) / 1e6 from ck_limit"
+        )
+        assert store.execute(query) == [(ahead,)]
+
+
+@once
+async def test_a_host_shows_no_old_figures_in_an_outage_and_polls_on(sim):
+    a, store = await sim.start("a", entities=ENTITIES, store=STORE), sim.store(STORE)
+    await use(a, 1, Numbers(rate=1, span=1000 * 10**6))
+    await until(lambda: broker_of(a).busiest, 6)
+    store.down()
+    await until(lambda: not broker_of(a).busiest, 20)
+    await trio.sleep(20)
+    store.up()
+    await until(lambda: broker_of(a).busiest, 8)

@@ -56,3 +56,29 @@ def test_a_bad_key_is_refused():
         limit["a"]["b"]
     with pytest.raises(TypeError):
         iter(limit)
+
+
+def test_the_ends_of_each_range_are_allowed():
+    year = timedelta(days=366)
+    assert Limit("x", rate=(1, 0.001)).rate == (1, 0.001)
+    assert Limit("x", rate=(10**9, year)).rate == (10**9, year.total_seconds())
+    for span in (0.000999, year + timedelta(microseconds=1)):
+        with pytest.raises(ConfigError, match="must be from 1 ms to 366 days"):
+            Limit("x", rate=(1, span))
+    with pytest.raises(ConfigError, match="above 0 or a timedelta, not inf"):
+        Limit("x", rate=(1, inf))
+
+
+@pytest.mark.parametrize("field", ["concurrency", "per_key", "per_host"])
+def test_one_number_is_enough(field):
+    assert repr(Limit("x", **{field: 1})) == f"Limit('x', {field}=1)"
+
+
+def test_the_error_for_a_long_name_shows_its_start():
+    assert Limit("n" * 128, per_key=1).name == "n" * 128
+    with pytest.raises(ConfigError) as caught:
+        Limit("n" * 129, per_key=1)
+    assert str(caught.value) == (
+        "the name of a limit must have 1 to 128 bytes of UTF-8, without control characters "
+        f"or surrogates, not '{'n' * 60}'; use a hash of such a text"
+    )

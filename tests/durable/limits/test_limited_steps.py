@@ -3,6 +3,7 @@
 import asyncio  # noqa: TID251
 import gc
 import weakref
+from concurrent.futures import Future
 from functools import partial
 
 import pytest
@@ -13,6 +14,7 @@ from clusterkit.entities.durable.limits import broker
 from clusterkit.entities.durable.tasks import stuck
 from clusterkit.entities.durable.tasks.waits import parking
 from clusterkit.errors import ConfigError, StoreDown, StoreError
+from tests.durable.limits.tries import until
 from tests.durable.tasks.sagas import IDLE, STORE, Saga, events, on_both_loops, once
 
 ONE = Limit("one", concurrency=1)
@@ -259,10 +261,12 @@ async def test_a_try_ends_before_its_lease(sim, caplog, form):
     jobs = Jobs("trio" if form == "trio" else "asyncio", is_saga=False, attempts=1)
     jobs.script = detached if form == "detached" else partial(jobs.step, tries=1)
     await jobs.line_up(sim, "")
+    caplog.clear()
     jobs.store.down()
     await trio.sleep(14)
     assert not jobs.running
-    assert len(events(caplog, "slot_lost")) == 1
+    [line] = events(caplog, "slot_lost")
+    assert "entity=order/k task=work step=s limit=one" in line.getMessage()
     jobs.store.up()
     assert await jobs.drain(30) == "kk"
     assert [run.outcome for run in jobs.ends] == ["done"]
@@ -342,6 +346,9 @@ async def test_a_secret_class_stores_no_key(sim):
         rows = jobs.store.execute(f"select * from ck_{table}")
         assert rows
         assert "ann@" not in repr(rows)
+    # Hosts of two releases must agree on the digest, or `per_key` would count twice.
+    keys = jobs.store.execute("select limit_key from ck_limit_line")
+    assert keys == [("7f3333b6126db300deba2f5fbed9602d",)]
     assert await jobs.drain() == "ka"
 
 
@@ -455,6 +462,151 @@ async def test_slow_handlers_hold_up_no_line_and_use_up_no_rate(sim):
     async with trio.open_nursery() as nursery:
         nursery.start_soon(keep_busy)
         jobs.held.clear()
-        await trio.sleep(20)
+        await trio.sleep(15)
+        assert jobs.calls == ["k"]
+        await trio.sleep(0.9)
         assert jobs.calls == ["k", "b"]
         assert await jobs.drain(300) == "kba"
+
+
+@pytest.mark.parametrize(
+    ("caps", "row"),
+    [
+        ({"concurrency": 2}, (2, 0, 0, 0, 0)),
+        ({"rate": (3, 1.5), "per_key": 4, "per_host": 5}, (0, 3, 1_500_000, 4, 5)),
+    ],
+)
+@once
+async def test_the_store_gets_only_the_given_caps_and_no_key(sim, caps, row):
+    jobs = Jobs(secret=True)
+    jobs.limit = Limit("x", **caps)
+    await jobs.line_up(sim, "")
+    query = "select concurrency, rate, span, per_key, per_host from ck_limit"
+    assert jobs.store.execute(query) == [row]
+    state = (
+        "started" if "rate" in caps else "held"
+    )  # only a rate needs that transaction
+    assert jobs.store.execute("select limit_key, state from ck_wait") == [("", state)]
+
+
+@once
+async def test_only_a_wait_or_a_try_of_over_a_second_costs_a_commit(sim):
+    async def notes_after(seconds):
+        await trio.sleep(seconds)
+        return [(s.retry, s.notes.get("waits_for")) for s in jobs.steps().values()]
+
+    jobs = Jobs()
+    await jobs.line_up(sim, "a")
+    assert await notes_after(0.7) == []
+    assert await notes_after(0.4) == [(0, "limit one")]
+    jobs.held = {"a"}
+    await until(lambda: "a" in jobs.calls)
+    assert await notes_after(0.8) == [(0, "limit one")]
+    assert await notes_after(0.4) == [(0, None)]
+
+
+@once
+async def test_a_refused_step_asks_again_every_ten_seconds(sim, monkeypatch):
+    def refuse(*_, **__):
+        times.append(trio.current_time())
+        raise StoreError("no tables")
+
+    jobs, times = Jobs(), []
+    monkeypatch.setattr(broker, "prepare_addition", refuse)
+    await jobs.start(sim)
+    await trio.sleep(0.5)
+    assert jobs.steps()["s"].notes["waits_for"] == "limit one"
+    await trio.sleep(21)
+    assert [round(time - times[0]) for time in times] == [0, 10, 20]
+
+
+async def leave_thread(sim):
+    """Start a saga whose first step leaves work behind; return it with that work."""
+
+    async def script(_, run):
+        async def act() -> None:
+            run.steps.slots["s"].futures.add(work)
+
+        await run.step("s", act, limit=ONE)
+        await run.step("next", jobs.act, "k")
+
+    jobs, work = Jobs(), Future()
+    jobs.script = script
+    await jobs.line_up(sim, "")
+    return jobs, work
+
+
+@once
+async def test_a_slot_comes_free_soon_after_the_thread_of_its_try(sim, caplog):
+    jobs, work = await leave_thread(sim)
+    await trio.sleep(0.3)
+    assert jobs.line() == ["k"]
+    work.set_result(None)
+    await trio.sleep(0.1)
+    assert jobs.line() == events(caplog, "step_left_running") == []
+
+
+@once
+async def test_the_lost_slot_of_an_ended_try_does_not_restart_its_task(sim, caplog):
+    jobs, work = await leave_thread(sim)
+    caplog.clear()
+    jobs.store.execute("delete from ck_wait")
+    await until(lambda: events(caplog, "slot_lost"), 6)
+    await trio.sleep(2)
+    work.set_result(None)
+    assert await jobs.drain() == "k"
+
+
+@pytest.mark.long
+@once
+async def test_a_busy_entity_keeps_each_unused_slot_twice_as_long(sim):
+    jobs, lengths = Jobs(), []
+
+    class Busy(jobs.cls, kind="order"):
+        @call
+        async def dawdle(self):
+            await asyncio.sleep(35)
+
+    async def keep_busy():
+        while "a" not in jobs.calls:
+            await jobs.node.entity(Busy, "a").within(100).call(Busy.dawdle)
+
+    def holds():
+        return jobs.store.execute("select 1 from ck_wait where key = 'a' and holder")
+
+    jobs.cls = Busy
+    await jobs.line_up(sim, "a")
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(keep_busy)
+        nursery.start_soon(keep_busy)
+        jobs.held.clear()
+        for _ in range(2):
+            await until(holds, 200)
+            began = trio.current_time()
+            await until(lambda: not holds())
+            lengths.append(round(trio.current_time() - began))
+        nursery.cancel_scope.cancel()
+    assert lengths == [15, 30]
+
+
+@parked_or_not
+@once
+async def test_an_entity_takes_only_the_offers_that_a_step_can_use(sim, parked):
+    async def offer(key, *step):
+        wake = f"order/{key}", "_wake", ("slot", *step), {}, 5
+        return await jobs.node._runtime.call("*", *wake)
+
+    async def script(entity, run):
+        await run.step("done", trio.sleep, 0)
+        await jobs.step(entity, run)
+
+    jobs = Jobs("trio")
+    jobs.script = script
+    await jobs.line_up(sim, "a", parked=parked)
+    id_ = task_id(jobs, "a")
+    assert await offer("nobody", id_, "s", "one") is False
+    assert await offer("a", id_ + 1, "s", "one") is False
+    assert await offer("a", id_, "done", "one") is False
+    assert await offer("a", id_, "later", "one") is not parked
+    assert jobs.parked_keys() == ["a"] * parked
+    assert await offer("a", id_, "s", "one") is True

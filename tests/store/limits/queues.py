@@ -1,6 +1,7 @@
 """Runs the transaction of limits without a node, at times that a test chooses."""
 
 import sqlite3
+from contextlib import closing, contextmanager
 from itertools import count
 from math import inf
 
@@ -11,6 +12,7 @@ from clusterkit.store.limits.transaction import serve
 from clusterkit.store.schema import LIMITS, prepare, prepare_addition
 
 SECOND = 1_000_000
+INSTANT = 1 / SECOND
 NODES = ("a", "b", "c")
 
 
@@ -47,11 +49,13 @@ class Queue:
         """Run transactions until none is due; return what they have handed out."""
         self.now += round(after * SECOND)
         times, served = Times(self.now, self.now, self.steady_for, behind), []
+        self.batches = []  # how many slots each of them has handed out
         for _ in range(100):
             batch = {self.name: requests}
             ledgers, _ = serve(self.transaction, batch, node, NODES, lambda *_: times)
             ledger, requests = ledgers[self.name], ()
             served += ledger.served
+            self.batches.append(len(ledger.served))
             self.limit = ledger.limit
             self.recounts += ledger.is_miscounted
             if ledger.limit.due != self.now:
@@ -68,6 +72,20 @@ class Queue:
         return not any(
             self.transaction.execute(f"select 1 from ck_{t}") for t in tables
         )
+
+
+@contextmanager
+def queue_of(numbers):
+    """Yield a queue in a database of its own, whose clocks show the queue's time."""
+    with closing(in_memory()) as connection:
+        queue = Queue(transaction_of(connection), numbers)
+        for name in ("wall_clock", "lease_clock"):
+            connection.create_function(name, 0, lambda: queue.now)
+        yield queue
+
+
+def steps(waits):
+    return [int(wait.waiter.key) for wait in waits]
 
 
 def request(action, wait, **fields):

@@ -8,7 +8,7 @@ from random import Random
 import pytest
 
 from clusterkit.store.limits import rule
-from clusterkit.store.limits.rows import Numbers
+from clusterkit.store.limits.rows import Numbers, Request
 from clusterkit.store.limits.rule import LEASE
 from clusterkit.store.limits.transaction import erase_waits
 from tests.marks import LONG
@@ -19,6 +19,7 @@ from tests.store.limits.queues import (
     done,
     in_memory,
     request,
+    steps,
     transaction_of,
 )
 from tests.store.nodes import node_with
@@ -28,10 +29,6 @@ from tests.store.nodes import node_with
 def transaction():
     with closing(in_memory()) as connection:
         yield transaction_of(connection)
-
-
-def steps(waits):
-    return [int(wait.waiter.key) for wait in waits]
 
 
 def fits(wait, running, numbers):
@@ -154,6 +151,7 @@ def test_a_missed_offer_is_repeated_and_then_goes_to_the_end(transaction):
     assert steps(queue.send(after=0.1)) == [1]
     assert steps(queue.send(after=15)) == [2]
     assert steps(queue.rows()) == [2, 1]
+    assert [wait.misses for wait in queue.rows()] == [0, 2]
 
 
 def test_a_delivered_offer_is_dropped_unless_its_step_has_parked_again(transaction):
@@ -171,7 +169,9 @@ def test_a_step_that_parks_without_a_row_gets_a_new_one(transaction):
     [offer] = queue.send(queue.new(), node="gone")
     queue.send(request("withdraw", offer, owner=0, offer=offer.expires))
     assert queue.rows() == []
-    assert [wait.state for wait in queue.send(request("park", offer))] == ["offered"]
+    assert queue.send(request("park", offer, offer=offer.expires)) == []
+    [offer] = queue.send(request("park", offer))
+    assert (offer.state, offer.owner) == ("offered", 0)
 
 
 def test_a_step_that_has_moved_waits_first_in_line_for_its_old_slot(transaction):
@@ -208,7 +208,7 @@ def test_recent_starts_take_few_entries(transaction):
 def test_after_a_jump_of_the_clock_a_lease_lasts_once_more(transaction, jump):
     queue = Queue(transaction, Numbers(1))
     queue.send(queue.new())
-    queue.steady_for = 0
+    queue.steady_for = LEASE - 1
     assert queue.send(after=jump) == []
     queue.steady_for = LEASE
     assert steps(queue.send(after=15)) == [1]
@@ -259,6 +259,8 @@ def test_an_unsteady_clock_forgets_no_start_and_keeps_few_entries(transaction):
     for _ in range(110):
         queue.send(*map(done, queue.send(queue.new(), after=0.1)))
     assert [n for _, n in queue.limit.starts] == [10] + [1] * 100
+    ages = [queue.now - at for at, _ in queue.limit.starts]
+    assert ages == [n * SECOND // 10 for n in range(100, -1, -1)]
 
 
 def test_a_start_on_a_clock_that_is_behind_counts_for_a_whole_span(transaction):
@@ -276,3 +278,101 @@ def test_a_former_try_cannot_park_the_row_of_the_latest(transaction):
     [held] = queue.send(queue.new(), former := queue.new())
     queue.send(request("ask", former, owner=9), request("park", former))
     assert [wait.holder for wait in queue.send(done(held))] == [9]
+
+
+def test_the_stored_form_of_a_queue(transaction):
+    """Hosts of two releases share these rows."""
+    queue = Queue(transaction, Numbers(1))
+    queue.send(queue.new("ann"), queue.new("ann"), queue.new("bob"))
+    now, end = queue.now, queue.now + 15 * SECOND
+    assert [wait[1:] for wait in queue.rows()] == [
+        (1, "ann", "", 1, now, "held", end, 0, "a", 1, 1),
+        (0, "ann", "", 2, now, "waiting", 0, 0, "a", 2, 1),
+        (0, "bob", "", 3, now, "waiting", 0, 0, "a", 3, 1),
+    ]
+    assert transaction.execute("select * from ck_limit_line order by limit_key") == [
+        ("api", "ann", "", 1, 1, 6, 2),
+        ("api", "bob", "", 1, 0, 5, 3),
+    ]
+    assert transaction.execute("select * from ck_limit") == [
+        ("api", 1, 0, 0, 0, 0, 2, 1, 0, end, now, '[6, 1, [], {"": [2, 1, 5]}]')
+    ]
+
+
+def test_data_that_a_later_release_appends_is_ignored(transaction):
+    queue = Queue(transaction, Numbers(1))
+    [held] = queue.send(queue.new(), queue.new())
+    transaction.execute("update ck_limit set data = json_insert(data, '$[#]', 7)")
+    assert (steps(queue.send(done(held))), queue.recounts) == ([2], 0)
+
+
+def test_a_transaction_hands_out_up_to_200_slots(transaction):
+    queue = Queue(transaction, Numbers(500))
+    assert steps(queue.send(*(queue.new() for _ in range(402)))) == [*range(1, 403)]
+    assert queue.batches == [200, 200, 2]
+
+
+@pytest.mark.parametrize("cap", ["concurrency", "per_host"])
+@pytest.mark.parametrize("keys", ["a" * 12, "ab" * 6, "abc" * 4, "abcdefghijkl"])
+def test_one_transaction_refills_all_slots_from_even_lines(transaction, cap, keys):
+    queue = Queue(transaction, Numbers(**{cap: 5}))
+    held = queue.send(*(queue.new("z") for _ in range(5)))
+    queue.send(*map(queue.new, keys))
+    assert steps(queue.send(*map(done, held))) == [6, 7, 8, 9, 10]
+    assert queue.batches == [5]
+
+
+def test_a_full_key_makes_no_limit_due(transaction):
+    queue = Queue(transaction, Numbers(per_key=1))
+    assert steps(queue.send(*map(queue.new, "aabb"))) == [1, 3]
+    assert (queue.batches, queue.limit.due) == ([2], 0)
+
+
+@pytest.mark.parametrize(("key", "holder"), [("ann", 9), ("cid", 2)])
+def test_an_offer_holds_only_for_its_key(transaction, key, holder):
+    queue = Queue(transaction, Numbers(1))
+    [offer] = queue.send(queue.new("ann"), node="gone")
+    queue.send(queue.new("bob"))
+    queue.send(request("ask", offer, owner=9, limit_key=key))
+    assert [wait.holder for wait in queue.rows() if wait.expires] == [holder]
+
+
+def test_a_step_from_before_a_cap_per_host_is_offered_its_slot(transaction):
+    queue = Queue(transaction, Numbers(1))
+    [held] = queue.send(queue.new(), queue.new())
+    queue.numbers = Numbers(per_host=1)
+    offer, grant = queue.send(done(held), queue.new())
+    assert (offer.state, grant.state) == ("offered", "held")
+    queue.send(request("ask", offer))
+    assert [(wait.host, wait.holder) for wait in queue.rows()] == [("a", 0), ("a", 3)]
+
+
+def test_a_former_try_that_parks_leaves_the_place_to_the_latest(transaction):
+    queue = Queue(transaction, Numbers(1))
+    [held] = queue.send(queue.new(), queue.new())
+    queue.send(request("ask", held, owner=9), after=1)
+    [grant] = queue.send(request("park", held))
+    assert (grant.holder, grant.since, queue.limit.waiting) == (9, held.since, 1)
+
+
+def test_a_withdrawal_takes_no_slot_from_its_holder(transaction):
+    queue = Queue(transaction, Numbers(1))
+    asks = queue.new(), queue.new(), queue.new()
+    queue.send(*asks)
+    queue.send(*(Request("withdraw", ask.waiter) for ask in asks[:2]))
+    assert (steps(queue.rows()), queue.limit.numbers) == ([1, 3], Numbers(1))
+
+
+@pytest.mark.parametrize("lost", ["limit", "limit_line", "wait where key = '3'"])
+def test_one_recount_mends_all_counts(transaction, lost):
+    queue = Queue(transaction, Numbers(2))
+    first, _ = queue.send(*(queue.new() for _ in range(4)))
+    transaction.execute(f"delete from ck_{lost}")
+    served = queue.send(done(first)._replace(numbers=queue.numbers))
+    assert (steps(served), queue.recounts) == ([4 if "wait" in lost else 3], 1)
+    queue.send(queue.new())
+    limit, rows = queue.limit, steps(queue.rows())
+    assert (limit.waiting, limit.running, limit.unstarted) == (len(rows) - 2, 2, 2)
+    assert rows == sorted(rows)
+    lines = transaction.execute("select waiting, running from ck_limit_line")
+    assert lines == [(limit.waiting, 2)]
