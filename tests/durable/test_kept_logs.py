@@ -79,6 +79,9 @@ async def use_kept(url):
             [numbers[key]] = await shop.call(Shop.note, "new")
             assert await shop.call(Shop.show) == [*notes, (numbers[key], "new")]
         assert numbers == {"ann": 3, "trimmed": 4, "emptied": 4, "gone": 1, "reborn": 2}
+        # Each release tells anchors from reminders by the same columns.
+        forms = "select distinct kind, due, every, stamp, retry from ck_reminder"
+        assert len(await node.store.database().read(forms)) == 1
         visible = 1 + sum(len(notes) + 1 for notes in NOTES.values())
         with trio.fail_after(60):  # the removals that the store has kept
             while await stored_entries(node) != visible:

@@ -3,6 +3,7 @@
 from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import UTC
+from functools import partial
 from typing import Literal
 
 import pytest
@@ -11,9 +12,17 @@ import trio
 from clusterkit import DurableEntity, Entity, Log, Rejected, call, task
 from clusterkit.actors.durable import state_codec
 from clusterkit.actors.logs import codec_of, entry_codec
+from clusterkit.config import MIB
 from clusterkit.entities.durable import logs
-from clusterkit.errors import ConfigError, DecodeError, NewerState, RemoteFault
+from clusterkit.errors import (
+    ConfigError,
+    DecodeError,
+    EncodeError,
+    NewerState,
+    RemoteFault,
+)
 from clusterkit.store.logs import cleaner as log_cleaner
+from clusterkit.store.logs.rows import PageRequest, discard, read_pages
 from tests.waiting import eventually
 
 from .diaries import SLOW, STORE, Pages, host, in_order, once, overwrite, row, stored
@@ -245,7 +254,7 @@ async def test_init_moves_a_list_into_the_log_and_a_task_appends(sim):
             r"entry of Journal.history cannot be stored: entry: int where",
         ),
         ("add", ("b", "x" * 2**20), "limit is 1,048,576"),
-        ("add", "bcde", "at most 3 entries"),
+        ("add", "bcde", "at most 3 entries and 32 MiB;"),
         ("numbers", [{"limit": 1_000_000}], "from 1 to 1,000, not 1000000"),
         ("numbers", [{"after": "1"}], "after must be the number of an entry"),
         ("write", [False], r"self.history.append\(\) is not allowed in a read-only"),
@@ -277,21 +286,141 @@ async def test_a_renamed_log_is_refused_and_a_removed_one_is_kept(sim, caplog):
     class Renamed(Removed, kind="diary"):
         lines = Log(str)
 
-    _, ref = await started(sim)
+    node, ref = await started(sim)
     await ref.call(Journal.add, "a")
+    await node.entity(Journal, "l").call(Journal.add, "a")
     _, ref = await deployed(sim, Renamed)
     with pytest.raises(
         RemoteFault, match=r"entries in the log 'history'.*'lines' instead"
     ):
         await ref.within(1).call(Renamed.count)
-    _, ref = await deployed(sim, Removed)
+    node, ref = await deployed(sim, Removed)
     assert await ref.call(Removed.count) == 0
-    assert "log_unknown" in caplog.text
+    assert await node.entity(Removed, "l").call(Removed.count) == 0
     _, ref = await deployed(sim, Journal)
     assert await ref.call(Journal.do) == [(1, "a")]
     await ref.call(Journal.do, 2)
     _, ref = await deployed(sim, Renamed)
     assert await ref.call(Renamed.count) == 0
+    [warning] = [r for r in caplog.records if "log_unknown" in r.msg]
+    assert warning.fields == {
+        "entity": "diary/k",
+        "log": "history",
+        "entries": 1,
+        "remedy": "its entries stay; declare the log again to read or trim them",
+    }
+
+
+@once
+async def test_a_class_without_logs_warns_of_stored_entries(sim, caplog):
+    _, ref = await started(sim)
+    await ref.call(Journal.do, *"abcde", 3)
+    await sim.stop("a")
+    # A host loads heads only if one of its classes has a log.
+    node = await sim.start("a", entities=[Plain, Forum], store=STORE)
+    await node.entity(Plain, "k").call(Plain.do, "delete")
+    [warning] = [r for r in caplog.records if "log_unknown" in r.msg]
+    assert warning.fields["entries"] == 3
+
+
+@once
+async def test_a_deletion_counts_no_entries_in_a_store_without_logs(sim):
+    node, _ = await started(sim, Plain)
+    assert await node.store.database().transact(partial(discard, "diary", "k")) == 0
+
+
+@once
+async def test_each_hidden_entry_is_listed_for_removal_once(sim):
+    _, ref = await started(sim)
+    await ref.call(Journal.do, 5)
+    assert row(sim) == (0, None)
+    await ref.call(Journal.do, *"abcde", 1, 3, 3, 4)
+    before = row(sim)
+    await ref.call(Journal.do, 4)
+    assert row(sim) == before
+    ranges = "select first, last from ck_log_removal order by first"
+    assert sim.store(STORE).execute(ranges) == [(1, 2), (3, 3)]
+
+
+@once
+async def test_a_page_has_a_hundred_entries_unless_it_asks_for_up_to_a_thousand(sim):
+    _, ref = await started(sim)
+    await ref.call(Journal.add, *"a" * 102)
+    assert await ref.call(Journal.numbers, {}) == [*range(3, 103)]
+    widest = {"after": 0, "before": 2**63 - 1, "limit": 1000}
+    assert await ref.call(Journal.numbers, widest) == [*range(1, 103)]
+    assert len(await ref.read(Journal.history, **widest)) == 102
+    assert await ref.read(Journal.history, after=2**63 - 1) == []
+
+
+class Pager(Journal, kind="diary"):
+    @call
+    async def grow(self, sizes, **page):
+        """Append entries whose rows have these sizes, and return the numbers of a page."""
+        for size in sizes:
+            self.history.append("x" * (size - len('{"version":1,"state":""}')))
+        return await self.numbers(page)
+
+
+@once
+async def test_a_page_ends_with_the_entry_that_fills_four_mebibytes(sim):
+    node, ref = await started(sim, Pager)
+    assert await ref.call(Pager.grow, [MIB - 1, *[MIB] * 4]) == [2, 3, 4, 5]
+    assert await ref.call(Pager.grow, [30]) == [2, 3, 4, 5, 6]
+    assert await ref.call(Pager.grow, [30], after=0) == [1, 2, 3, 4, 5]
+
+    async def pages(*wanted):
+        requests = [PageRequest("diary", "k", "history", a, None, n) for a, n in wanted]
+        found = await node.store.database().transact(partial(read_pages, requests))
+        return [[number for number, *_ in page] for page in found]
+
+    # A request that gets no page is repeated. An empty page would end the log.
+    assert await pages((1, 9), (0, 1)) == [[2, 3, 4, 5]]
+    assert await pages((5, 1), (6, 1), (0, 9), (6, 1)) == [[6], [7]]
+
+
+@once
+async def test_a_page_does_not_jump_to_new_entries_over_one_that_the_store_lacks(sim):
+    _, ref = await started(sim, Pager)
+    await ref.call(Pager.add, "a", "b")
+    sim.store(STORE).execute("delete from ck_log_entry where number = 2")
+    assert await ref.call(Pager.grow, [30], after=0) == [1]
+
+
+def test_a_turn_appends_up_to_the_documented_limits():
+    logs.require_room("diary/k", 99_999, 32 * MIB)
+    for entries, size in (100_000, 0), (0, 32 * MIB + 1):
+        with pytest.raises(EncodeError) as caught:
+            logs.require_room("diary/k", entries, size)
+        assert str(caught.value) == (
+            "a turn of diary/k can append at most 100,000 entries and 32 MiB; "
+            "post to self.ref, and append the rest in that turn"
+        )
+
+
+@once
+async def test_the_bytes_of_a_turn_include_its_newest_entry(sim, monkeypatch):
+    monkeypatch.setattr(logs, "MAX_BYTES", 25_000)
+    _, ref = await started(sim, Pager)
+    with pytest.raises(RemoteFault, match="can append at most"):
+        await ref.call(Pager.grow, [10_000] * 3)
+    assert await ref.call(Pager.grow, [10_000] * 2) == [1, 2]
+
+
+@pytest.mark.parametrize(
+    "wrong",
+    [
+        {"after": 2**63},
+        {"before": -1},
+        {"after": True},
+        {"limit": 1001},
+        {"limit": 1.0},
+    ],
+)
+async def test_a_read_refuses_numbers_beyond_its_bounds(wrong):
+    [(name, value)] = wrong.items()
+    with pytest.raises(ConfigError, match=f"^{name} must be .*, not {value}"):
+        await Journal().history.read(**wrong)
 
 
 @dataclass
@@ -317,6 +446,8 @@ def test_an_entry_migrates_when_it_is_read():
         codec.decode(b"[]")
     with pytest.raises(ConfigError, match="no log 'gone'; it has lines, same"):
         entry_codec(Chat, "gone")
+    with pytest.raises(ConfigError, match="Plain has no log 'gone'; it has none"):
+        entry_codec(Plain, "gone")
 
 
 @pytest.mark.parametrize(
@@ -325,6 +456,9 @@ def test_an_entry_migrates_when_it_is_read():
         (lambda: {"a": Log(Callable[[], int])}, "entries of Bad.a cannot be stored"),
         (lambda: {"a": Log(str, version=0)}, "version of a log"),
         (lambda: {"a": Log(str, migrate=1)}, "plain function"),
+        (lambda: {"a": Log(str, migrate=started)}, "plain function"),
+        (lambda: {"a": Log(str, version=1_000_001)}, "to 1,000,000, not 1000001"),
+        (lambda: {"a": Log(str, version=True)}, "not True"),
         (lambda: dict.fromkeys("ab", Log(str)), "a Log of its own"),
         (lambda: {"key": Log(str)}, "name"),
         (lambda: {"a" * 201: Log(str)}, "shorten it"),
@@ -333,6 +467,39 @@ def test_an_entry_migrates_when_it_is_read():
 def test_a_wrong_declaration_is_refused(members, text):
     with pytest.raises(ConfigError, match=text):
         state_codec(type("Bad", (Plain,), members()))
+
+
+def test_a_log_may_have_the_longest_name_and_the_highest_version():
+    log = Log(str, version=1_000_000)
+    state_codec(type("Wide", (Plain,), {"ä" * 100: log}))
+    assert (log.name, log.version, Log(str).version) == ("ä" * 100, 1_000_000, 1)
+
+
+@dataclass
+class Question:
+    reply: "Reply"
+
+
+class Forum(DurableEntity[int], kind="forum"):
+    questions = Log(Question)
+
+
+@dataclass
+class Reply:
+    mood: Literal["kind"]
+
+
+@pytest.mark.trio_only("a twin finds the names of the original module")
+def test_an_entry_may_name_a_class_that_is_defined_after_its_log():
+    codec, question = entry_codec(Forum, "questions"), Question(Reply("kind"))
+    assert codec.decode(codec.encode(question)) == question
+
+
+def test_errors_show_the_entries_of_a_class_without_secrets():
+    with pytest.raises(DecodeError, match="rude"):
+        codec_of(Forum.questions).decode(
+            b'{"version":1,"state":{"reply":{"mood":"rude"}}}'
+        )
 
 
 def test_errors_hide_the_entries_of_a_secret_subclass():
@@ -355,6 +522,8 @@ def test_only_a_turn_of_a_durable_entity_has_a_log():
         Cart().history.append("a")
     with pytest.raises(AttributeError, match="plain object"):
         Journal().history.append("a")
+    with pytest.raises(AttributeError, match="change it with append and trim"):
+        Journal().history = []
 
 
 @pytest.mark.parametrize("before", [True, 2.0, "2", None])

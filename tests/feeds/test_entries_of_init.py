@@ -108,6 +108,24 @@ async def test_a_feed_that_ignores_the_log_gets_no_second_snapshot(sim):
 
 
 @once
+async def test_a_feed_of_a_log_that_init_leaves_alone_gets_no_second_snapshot(sim):
+    class Drafting(Chat, kind="diary"):
+        drafts = Log(str)
+
+        @feed
+        def news(self):
+            return self.drafts.last_number
+
+    chat = (await host(sim, Drafting)).entity(Drafting, "k")
+    async with chat.subscribe(Drafting.news) as updates:
+        assert (await anext(updates)).value == 0
+        for line in "hello", "again":
+            await chat.call(Drafting.say, line)
+            assert (await anext(updates)).value == line
+            await trio.sleep(1)
+
+
+@once
 async def test_a_report_does_not_call_the_state_committed(sim):
     node = await host(sim, Chat)
     for handler, is_committed in ((Chat.look, False), (Chat.touch, True)):

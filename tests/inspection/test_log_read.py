@@ -27,6 +27,7 @@ from clusterkit.errors import (
     NoSuchHandler,
 )
 from clusterkit.inspection.requester import Requester
+from clusterkit.inspection.search_operations import REPLY_BYTES, ROW_BYTES
 from clusterkit.inspection.sender import ask
 from tests.aio.running import COOKIE, HERE, on_asyncio
 from tests.inspection.orders import client_of
@@ -171,6 +172,18 @@ async def test_a_page_fits_into_a_message_and_leaves_no_gap(sim):
         assert await numbers(ann, after=4) == [5]
         with pytest.raises(MessageTooLarge, match="entry 6 of history of chat/ann"):
             await ann.read(Chat.history)
+
+
+@few_seeds
+async def test_an_entry_may_fill_the_room_of_an_answer(sim):
+    node = await host(sim, cls=Chat)
+    await node.call("chat/ann", "say", "a")
+    data = b'{"version":1,"state":{"text":"a"}}'
+    room = REPLY_BYTES + ROW_BYTES + len(data)
+    answer = await ask(node._runtime, "read_log", "chat/ann", PAGE | {"room": room})
+    assert [row[::2] for row in answer["rows"]] == [[1, data]]
+    with pytest.raises(MessageTooLarge, match=r"entry 1 of .* has 34 bytes"):
+        await ask(node._runtime, "read_log", "chat/ann", PAGE | {"room": room - 1})
 
 
 @few_seeds
