@@ -26,9 +26,9 @@ Modules:
     lengths for names and for the keys of entities, and checks addresses, URLs and
     durations. `clock.py` is `now`.
 
-    `structured_logging.py` writes log lines: it quotes and cuts their values, throttles
-    repeats, and prints errors if logging is not set up. `json_logs.py` formats them as
-    JSON.
+    `structured_logging.py` writes log lines: it quotes and cuts their values, names
+    `trace_id`, throttles repeats, and prints errors if logging is not set up.
+    `json_logs.py` formats them as JSON.
 
     `stalls.py` keeps a stalled process from timing out, and `shortcuts.py` switches fast
     paths off. `frozen.py` makes cheap dataclasses. `introspection.py` hides the

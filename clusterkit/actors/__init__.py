@@ -7,7 +7,7 @@ the default of `idle` is in `entities/kind.py`. `durable.py` adds the stored sta
 refuses the handlers and methods that a durable entity cannot have, and words
 `NoSuchEntity`. `supervisor.py` adds children, and the default strategy.
 `class_keywords.py` reads `kind=` and the type of the state. `secrecy.py` applies
-`__clusterkit_secret__`.
+`__clusterkit_secret__`, also to the `exc_info` of a crash.
 
 **Members of a class.** `handlers.py` has `@call`, `@cast`, `later` and the names that a
 handler cannot have, and checks the number of its arguments. `stream_handlers.py` has

@@ -14,16 +14,16 @@ Modules:
     over HTTP, `heartbeats.py` says when a member is dead or back. `election.py` picks
     masters by weight and epoch.
 
-    `replica.py` has one node's published keys, and `state_validation.py` bounds the sizes
-    of a key, a value and all together. `bucket_hashes.py` finds differences, and
-    `scuttlebutt.py` repairs them. `vector_clock.py` orders events, and `dissemination.py`
-    estimates rounds of gossip. `validation.py` checks the numbers and lists of peers.
+    `replica.py` has one node's published keys, and `state_validation.py` bounds their
+    number and sizes. `bucket_hashes.py` finds differences, and `scuttlebutt.py` repairs
+    them. `vector_clock.py` orders events, and `dissemination.py` estimates rounds of
+    gossip. `validation.py` checks the numbers and lists of peers.
 
     `backoff.py` doubles the pauses between dials, `restart_intensity.py` those between an
     actor's restarts. `rate_limit.py` limits the rate of received beacons.
     `channel_pattern.py` has the length, wildcards and reserved words of channel names.
     `event_buffer.py` counts and evicts the events of feeds. `histogram.py` has the
-    buckets of metrics, and `latencies.py` the quantiles of a bench.
+    buckets of metrics, and `latencies.py` those of a bench.
 """
 
 from __future__ import annotations

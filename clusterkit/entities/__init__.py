@@ -13,11 +13,12 @@ also logs `entity_lost`, `entity_store_failed`, `entity_save_postponed` and
 those that a full host evicts.
 
 **The other hosts.** The owner of a key is computed in `core/key_placement.py`, because
-clients need it, too. `host_directory.py` has the keys that hosts announce, and logs
-`hosts_changed` and `host_too_old`. It says for how long a newer host that has gone counts
-as restarting, so that calls wait instead of raising `NewerState`. `host_discovery.py`
-delays a new host until it knows the others. `store_watch.py` decides when a host that has
-lost its store gives up its keys, and takes them back.
+clients need it, too. `host_directory.py` reads what hosts announce, leaves out those that
+are offline or ending, and logs `hosts_changed` and `host_too_old`. It says for how long a
+newer host that has gone counts as restarting, so that calls wait instead of raising
+`NewerState`. `host_discovery.py` delays a new host until it knows the others.
+`store_watch.py` decides when a host that has lost its store gives up its keys, and takes
+them back.
 
 **Stored work.** `retry_pause.py` has the doubling and the jitter of the pause after a
 failure, and its cap for posts, reminders and attempts of tasks. Steps have their own cap

@@ -5,9 +5,9 @@
 `load_settings`. `precedence.py` merges the file, the environment and the arguments,
 refuses unknown keys, and starts relative paths at the file's folder. `toml_file.py`
 bounds and parses the file, and finds the line of each key. `environment.py` names the
-variables with secrets, refuses unknown ones, and ignores those of Kubernetes.
-`suggestions.py` words the hints for unknown or missing settings, such as a `cookie` in
-the file.
+variables with secrets other than the cookie, refuses unknown ones, and ignores those of
+Kubernetes. `suggestions.py` words the hints for unknown or missing settings, such as a
+`cookie` in the file.
 
 `values.py` is `Settings`. It decides whether the cookie and the operators' secret come
 from a variable or a file, and refuses incomplete TLS. `entities.py`, `middleware.py` and

@@ -11,6 +11,7 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Final
 
+from clusterkit.cluster.cookies.lookup import COOKIE_VARIABLE
 from clusterkit.settings.suggestions import shown, unknown
 from clusterkit.settings.table import FILE_VARIABLE, PREFIX, VARIABLES
 from clusterkit.settings.value_type import PATH
@@ -21,13 +22,9 @@ if TYPE_CHECKING:
 
     from clusterkit.settings.table import Row
 
-COOKIE_VARIABLE: Final = f"{PREFIX}COOKIE"
-"""The variable that holds the cookie itself. It has no row in the table of settings, so
-that nothing shows it."""
-
 AUTH_VARIABLE: Final = f"{PREFIX}MASTER_LIST_AUTH"
 """The variable that holds the `Authorization` header for the master list. It has no
-row, either."""
+row in the table of settings, so that nothing shows it."""
 
 OPERATOR_VARIABLE: Final = f"{PREFIX}OPERATOR_SECRET"
 """The variable that holds the operators' secret for HTTP. It has no row, either."""

@@ -10,13 +10,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
+from clusterkit.cluster.cookies.lookup import COOKIE_VARIABLE
 from clusterkit.errors import ConfigError
-from clusterkit.settings.environment import (
-    AUTH_VARIABLE,
-    COOKIE_VARIABLE,
-    OPERATOR_VARIABLE,
-    variables,
-)
+from clusterkit.settings.environment import AUTH_VARIABLE, OPERATOR_VARIABLE, variables
 from clusterkit.settings.suggestions import shown, unknown, unknown_key, ways
 from clusterkit.settings.table import CONFIG, FILE_VARIABLE, ROWS
 from clusterkit.settings.value_type import LOCATION, PATH, quoted

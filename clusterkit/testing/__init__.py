@@ -23,8 +23,8 @@ Modules:
     `route.py` applies delay, loss and retransmission. `host.py` repeats a connect, and
     gives each machine ports for TCP (`stream.py`, `pipe.py`) and for UDP (`udp.py`).
     `disk.py` has the faults of a disk, and `store.py` the faults and latency of the
-    store. `app_database.py` holds an application's tables, and bounds the wait for their
-    lock.
+    store; it also lists the stuck tasks of a failed test. `app_database.py` holds an
+    application's tables, and bounds the wait for their lock.
 
     `message_tap.py` feeds `recording.py`, which says how many moments a picture has.
     After a failure, `diagram.py` draws it, and `failure.py` names its file and says how

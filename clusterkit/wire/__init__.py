@@ -24,5 +24,5 @@ the credit of streams.
 **Without a link.** `beacon.py` has the format, size and encryption of beacons, and
 `http_message.py` the format of gossip over HTTP. `beacon_verifier.py` and
 `http_verifier.py` name the reasons to refuse one, such as a replay; the second also
-limits a request's age.
+limits a request's age. Its size is bounded in `httpcluster/transport.py`.
 """

@@ -1,13 +1,14 @@
 """The gossip ring: its actor, its state file and its messages.
 
-`gossip_ring.py` is `node.gossip`, with the defaults of its commands. `view.py` is the
-ring that it shows, also in a shutdown. `core/ring/` makes the decisions. `effects.py`
-carries them out: it logs and publishes changes, conflicts and this node's removal, and
-logs and repeats a failed save. `hooks.py` runs the program's callbacks. `sync.py`
-compares rings, and `fragments.py` sends gossip, long messages in parts.
+`gossip_ring.py` is `node.gossip`, with the defaults of its commands, `AlreadyInRing`,
+`NotInRing` and `removed_by_minority`. `view.py` is the ring that it shows, also in a
+shutdown. `core/ring/` makes the decisions. `effects.py` carries them out: it logs and
+publishes changes, conflicts and this node's removal, and logs and repeats a failed save.
+`hooks.py` runs the program's callbacks. `sync.py` compares rings, and `fragments.py`
+sends gossip, long messages in parts.
 
 `state_file.py` has the file's format, and refuses one that is damaged or of another ring.
-`core/ring/snapshot.py` refuses an old one, and `net/disk.py` one that is in use.
+Its greatest age is in `clusterkit/config.py`. `net/disk.py` refuses one that is in use.
 
 `seeds.py` checks only how seeds are written. `meetings.py` dials them, with pauses, until
 the rings unite, and logs those that are not met. `member_addresses.py` recognises a

@@ -3,8 +3,8 @@
 `snapshot.py` declares the fields of all rows, when a limit counts as stalled, and where
 counts in the store stop. On each node, `reporter.py` measures rates and handler times,
 and bounds the actors in a report. `actor_rows.py` ranks them. `kind_rows.py` counts for
-the durable kinds, and says when the store is slow or down. `tasks.py` lists the oldest
-tasks, and `event_log.py` keeps the latest events. `keepalive.py` is the timer that ends a
+the durable kinds, and says when the store is slow or down. `tasks.py` sorts tasks by age,
+and `event_log.py` keeps the latest events. `keepalive.py` is the timer that ends a
 measurement; its users give the seconds. `queries.py` answers other nodes, in the form of
 `serialization.py`.
 

@@ -16,8 +16,8 @@ share of a shutdown. `disowned.py` frees the name after a cancelled start.
 `instance_end.py` removes an instance's hooks and channel handlers when it ends.
 
 **Supervisors.** `restart_strategy.py` picks the children that restart, and the order and
-the time in which they end. `supervised.py` is the process of a supervisor or its child.
-It divides that time between the handler and `terminate`, and logs `child_not_started`.
+the time in which they end. It raises `ChildGaveUp`. `supervised.py` is the process of a
+supervisor or its child. It keeps time for `terminate`, and logs `child_not_started`.
 
 **Log lines.** `stuck_handlers.py` logs a handler that awaits for too long; one that
 blocks is found by `node/watchdog.py`. `crash_log.py` logs `actor_crashed`,
