@@ -1,6 +1,7 @@
 """Counters of steps, by kind, task and outcome."""
 
 import pytest
+import trio
 
 from clusterkit import Rejected, StepFailed
 from clusterkit.metrics import Metrics
@@ -42,3 +43,21 @@ async def test_outcomes_and_retries_count_once_although_the_task_starts_again(si
     assert len(saga.attempts) > 1
     assert counts() == ([1, 1, 1, 1], 12, 2)
     assert labels(m, "task") == {"work"}
+
+
+@pytest.mark.parametrize("cause", ["held", "unreadable"])
+@once
+async def test_a_step_that_needs_help_counts_as_stuck_at_once(sim, cause):
+    def wrong() -> int:
+        return "text"
+
+    def script(_, run):
+        if cause == "unreadable" and len(saga.attempts) == 1:
+            return run.step("a", str)
+        return run.step("a", wrong)
+
+    saga, m = Saga(script, is_saga=True), Metrics()
+    saga.node = await sim.start("a", entities=[saga.cls], store=STORE, middleware=[m])
+    await saga.call("begin")
+    await trio.sleep(1)
+    assert total(m, "step_stuck_retries_total", kind="order", task="work") == 1

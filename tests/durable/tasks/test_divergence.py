@@ -516,3 +516,113 @@ async def test_a_task_that_returns_at_a_cancel_has_skipped_no_step(sim, caplog):
     await saga.end()
     assert (len(saga.attempts), saga.calls) == (2, ["pay"])
     assert not events(caplog, "task_diverged")
+
+
+@pytest.mark.parametrize(
+    ("skipped", "named"),
+    [("a", "a"), ("ab", "a"), ("b", None), ("bc", None), ("c", "c")],
+)
+@once
+async def test_only_a_branch_beside_the_first_skipped_step_excuses_it(
+    sim, caplog, skipped, named
+):
+    async def script(order, run):
+        async def own(name, seconds):
+            if len(saga.attempts) == 1 or name not in skipped:
+                await run.sleep(name, seconds)
+
+        await own("a", 0.1)
+        await asyncio.sleep(0.1)
+        branch = asyncio.create_task(run.sleep("beside b", 1))
+        await own("b", 0.5)
+        await branch
+        await own("c", 1.5)
+        await run.until("go", lambda: order.state.items)
+
+    saga = Saga(script, "asyncio")
+    await saga.start(sim)
+    await trio.sleep(5)
+    await saga.parked()
+    await saga.call("add", 1)
+    await saga.end()
+    lines = events(caplog, "task_diverged")
+    assert [(line.fields["step"], line.fields["reason"]) for line in lines] == (
+        [(named, "it is stored, but this start skips it and ends")] if named else []
+    )
+
+
+@once
+async def test_all_skipped_steps_are_marked_and_the_first_is_named(sim, caplog):
+    async def script(_, run):
+        for name in "cba" if len(saga.attempts) < 4 else "cx":
+            await run.step(name, nothing)
+
+    saga = Saga(script, is_saga=True)
+    await saga.start(sim)
+    message = await stuck_message(saga, caplog)
+    assert (
+        "'b' of the task work is stored, but this start skips it and begins" in message
+    )
+    assert "run.sleep()" not in message
+    marks = [saga.steps()[name].notes.get("diverged") for name in "cba"]
+    assert marks == [None, True, True]
+
+
+@once
+async def test_a_bug_before_a_stored_step_is_no_divergence(sim, caplog):
+    async def script(_, run):
+        if len(saga.attempts) > 1:
+            raise KeyError
+        await run.step("a", nothing)
+
+    saga = Saga(script, is_saga=True)
+    await saga.start(sim)
+    assert "KeyError" in await stuck_message(saga, caplog)
+    assert "diverged" not in saga.steps()["a"].notes
+
+
+@pytest.mark.parametrize("is_saga", [False, True])
+@once
+async def test_only_a_saga_begins_no_step_for_a_misspelled_name(sim, is_saga):
+    async def script(_, run):
+        try:
+            await run.slep("a", 1)
+        finally:
+            await run.step("undo", saga.effect, "undo")
+
+    saga = Saga(script, is_saga=is_saga)
+    await saga.start(sim)
+    await trio.sleep(0.4)
+    assert saga.calls == ([] if is_saga else ["undo"])
+
+
+@pytest.mark.parametrize(("outside", "starts"), [(0.08, 3), (0.12, 1)])
+@once
+async def test_a_restart_repeats_at_most_100_ms(sim, outside, starts):
+    async def script(_, run):
+        await saga.sleep(outside)
+        with trio.move_on_after(9):  # no restart loses a timer
+            await run.sleep("a", 0.5)
+        await run.sleep("b", 0.5)
+        await saga.together(partial(run.sleep, "c", 0.5), partial(run.sleep, "d", 1))
+
+    saga = Saga(script, is_saga=True)
+    await saga.start(sim)
+    await saga.end()
+    assert len(saga.attempts) == starts
+
+
+@once
+async def test_a_retry_of_a_divergence_ends_the_restarts(sim, caplog):
+    async def script(_, run):
+        for name in "ab":
+            await run.step(name, nothing, len(saga.attempts))
+
+    saga = Saga(script, is_saga=True)
+    await saga.start(sim)
+    await trio.sleep(0.3)
+    assert len(saga.attempts) == 2
+    assert await saga.repair("retry")
+    await saga.end()
+    assert len(saga.attempts) == 3
+    assert not events(caplog, "task_diverged")

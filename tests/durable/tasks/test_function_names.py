@@ -1,5 +1,6 @@
 """A step notes a name by which `entity check` finds its function again."""
 
+import json
 from functools import partial
 
 import pytest
@@ -44,3 +45,28 @@ def test_a_handler_is_found_as_its_function():
 
     till = type("Till", (GenServer,), {"pay": call(pay)})
     assert find_function("self.pay", till) is pay
+
+
+def test_a_name_says_where_its_function_is():
+    def local() -> None: ...
+
+    def name_of(function):
+        step = with_function(Step(OPEN, "step", 1), function, entity)
+        return step.notes.get("function")
+
+    entity = Charge()
+    assert name_of(entity.__call__) == "self.__call__"
+    assert name_of(Charge().__call__) == "Charge.__call__"
+    assert name_of(json.JSONDecoder().decode) == "json.decoder:JSONDecoder.decode"
+    assert name_of(lambda: 0) == "lambda"
+    assert name_of(local) is None
+    local.__qualname__ = "é" * 60
+    assert name_of(local) == "é" * 60
+    local.__qualname__ += "e"
+    assert name_of(local) is None
+
+
+def test_only_a_function_of_an_imported_module_is_found():
+    assert find_function("json:JSONDecoder.decode", Charge) is json.JSONDecoder.decode
+    for name in "json:__name__", "json:gone.decode", "gone:refund", "self.refund":
+        assert find_function(name, Charge) is None

@@ -40,6 +40,7 @@ async def test_other_tasks_run_while_it_skips(sim, monkeypatch, loop, verb):
     await saga.kill()
     assert (await saga.end()).outcome == "done"
     assert seen & {3, 7}  # trio runs the tasks of one round in any order
+    assert seen <= {0, 3, 7, 11}
 
 
 @once
@@ -67,3 +68,20 @@ async def test_a_loser_does_not_run_while_the_winner_skips(sim, monkeypatch):
     await saga.kill()
     assert (await saga.end()).outcome == "done"
     assert saga.calls == ["loser"]
+
+
+@once
+async def test_only_the_first_new_step_waits_for_the_stored_ones(sim):
+    async def script(_, run):
+        await run.sleep("stored", 0)
+        await asyncio.sleep(2)
+        for name in "abc":
+            asyncio.get_running_loop().call_soon(saga.calls.append, "-")
+            await run.step(name, saga.effect, name)
+
+    saga = Saga(script, "asyncio")
+    await saga.start(sim)
+    await trio.sleep(1)
+    await saga.kill()
+    await saga.end()
+    assert "".join(saga.calls) == "-ab-c-"

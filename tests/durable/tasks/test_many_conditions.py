@@ -7,6 +7,7 @@ from functools import partial
 import pytest
 import trio
 
+from clusterkit import Rejected, RetryAfter
 from clusterkit.entities.durable.activation import DurableActivation
 from clusterkit.entities.durable.output_gate import OutputGate
 from clusterkit.entities.durable.tasks.waits import conditions
@@ -17,6 +18,10 @@ from tests.durable.tasks.sagas import Saga, on_both_loops, once
 
 WAITS = 30
 number = ContextVar("number")
+
+
+class NoSuchItem(Rejected, LookupError):
+    pass
 
 
 async def waiting(sim, condition, loop="asyncio"):
@@ -173,3 +178,64 @@ def test_a_condition_that_exits_ends_the_program():
     with pytest.RaisesGroup(SystemExit, allow_unwrapped=True, flatten_subgroups=True):
         simulate(main)
     assert saga.calls == ["exit"]
+
+
+@once
+async def test_a_change_ends_the_pause_of_a_failed_condition(sim):
+    async def script(order, run):
+        def condition():
+            if not order.state.items:
+                raise RetryAfter(100)
+            return run.try_number
+
+        return await run.until("a", condition)
+
+    await (saga := Saga(script)).start(sim)
+    await trio.sleep(1)
+    await saga.call("add", 1)
+    assert (await saga.end(within=1)).result == 2
+
+
+@once
+async def test_a_rejection_is_no_missing_fact(sim):
+    async def script(order, run):
+        def condition():
+            if order.state.items:
+                raise NoSuchItem
+
+        await run.until("a", condition)
+
+    await (saga := Saga(script)).start(sim)
+    await trio.sleep(1)
+    await saga.call("add", 1)
+    assert isinstance((await saga.end(within=1)).error, NoSuchItem)
+
+
+@once
+async def test_a_change_calls_each_false_one_once_and_in_order(sim, monkeypatch):
+    def condition(order, n):
+        called.append(n)
+        return order.state.items[0] and n in true
+
+    monkeypatch.setattr(conditions, "PORTION", 8)
+    called, true = [], [0, 8, 9, 20, WAITS - 1]
+    saga = await waiting(sim, condition)
+    called.clear()
+    await add(saga, 1)
+    assert (called, saga.calls) == ([*range(WAITS), *true], true)
+
+
+@once
+async def test_a_false_one_that_writes_costs_few_more_calls_and_undos(sim, monkeypatch):
+    def condition(order, n):
+        called.append(n)
+        order.state.count += n == 0
+
+    called = []
+    saga = await waiting(sim, condition)
+    called.clear()
+    undos = calls_of(monkeypatch, State, "undo")
+    await add(saga, 1)
+    assert called[-WAITS:] == [*range(WAITS)]
+    assert len(called) <= 3 * WAITS
+    assert len(undos) <= 2 * WAITS.bit_length()

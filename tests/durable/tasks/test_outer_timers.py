@@ -6,6 +6,8 @@ from functools import partial
 import pytest
 import trio
 
+from clusterkit.entities.durable.tasks.concurrency import delayed_steps
+
 from .sagas import Saga, events, once
 from .test_step_order import by_scope, by_shield, by_timeout, by_wait_for, loop_of, take
 
@@ -162,3 +164,120 @@ async def test_no_branch_begins_a_step_that_a_timeout_has_ruled_out(sim, limit):
     await saga.kill()
     await saga.end()
     assert saga.calls == ["pack", "refund"]
+
+
+@pytest.mark.long_cases
+@pytest.mark.parametrize(
+    ("limit", "seconds", "waits"),
+    [(by_timeout, 100, 3), (by_scope, 100, 3), (by_timeout, None, 0)],
+)
+@once
+async def test_a_step_awaits_a_longer_timeout_only_for_the_former_time(
+    sim, limit, seconds, waits
+):
+    async def deliver(run):
+        await take(saga, run, "step", "pack", 1)
+        await saga.sleep(2 if run.attempt == 1 else 0)
+        began = sim.now
+        await take(saga, run, "step", "ship", 0)
+        return sim.now - began
+
+    async def old(_, run):
+        await limit(partial(deliver, run), 2.5)
+        await run.sleep("rest", 100)
+
+    async def new(_, run):
+        saga.calls.append(await limit(partial(deliver, run), seconds))
+
+    saga = Saga(old, loop_of(limit), is_saga=True)
+    await saga.start(sim)
+    await trio.sleep(3)
+    saga.script = new
+    await saga.kill()
+    await saga.end()
+    assert saga.calls[:2] == ["pack", "ship"]
+    assert waits <= saga.calls[2] < waits + (1.1 if waits else 0.1)
+
+
+@pytest.mark.long_cases
+@pytest.mark.parametrize(
+    ("timer", "longest", "waits"),
+    [("outer", 9, 3), ("inner", 9, 2), ("outer", 0.5, 0.5), (None, 9, 0)],
+)
+@once
+async def test_an_outcome_awaits_a_removed_step_for_the_time_that_its_timer_has_gained(
+    sim, monkeypatch, timer, longest, waits
+):
+    async def deliver(run):
+        await take(saga, run, "step", "a", 1)
+        last = partial(take, saga, run, "step", "b", 2)
+        await by_timeout(last, 100 if timer == "inner" else None)
+
+    async def old(_, run):
+        await take(saga, run, "step", "before", 1)
+        await by_shield(partial(deliver, run), 2)
+        await run.sleep("apologize", 100)
+
+    async def new(_, run):
+        await take(saga, run, "step", "before", 1)
+        began = sim.now
+        await by_timeout(partial(deliver, run), 100 if timer == "outer" else None)
+        return sim.now - began
+
+    monkeypatch.setattr(delayed_steps, "LONGEST_WAIT", longest)
+    saga = Saga(old, "asyncio")
+    await saga.start(sim)
+    await trio.sleep(4.5)
+    saga.script = new
+    await saga.kill()
+    assert (await saga.end()).result == pytest.approx(waits, abs=0.1)
+
+
+@once
+async def test_each_outcome_waits_only_for_the_timers_before_it(sim):
+    async def script(_, run):
+        async def branch(name, delay, seconds):
+            await asyncio.sleep(delay)
+            await take(saga, run, "step", name, seconds)
+            ends[name] = sim.now - began
+
+        began = sim.now
+        times = {"a": (0, 0.8), "b": (0, 1.4), "c": (0, 3), "x": (1, 0), "y": (2, 0)}
+        await asyncio.gather(*(branch(name, *each) for name, each in times.items()))
+        await run.sleep("rest", 1)
+
+    saga, ends = Saga(script, "asyncio"), {}
+    await saga.start(sim)
+    await trio.sleep(3.5)
+    ends.clear()
+    await saga.kill()
+    await saga.end()
+    assert "".join(ends) == "axbyc"
+    assert [*ends.values()] == pytest.approx([0, 1, 1, 2, 2], abs=0.1)
+
+
+@pytest.mark.parametrize("has_sibling", [False, True])
+@pytest.mark.parametrize("outer", [100, pytest.param(None, marks=pytest.mark.long)])
+@once
+async def test_no_branch_trips_its_timeout_to_await_another(sim, has_sibling, outer):
+    async def deliver(run):
+        await take(saga, run, "step", "pack", 0.5)
+        await saga.sleep(9 if run.attempt == 1 else 0.1 * has_sibling)
+        ship = partial(take, saga, run, "step", "ship", 0)
+        await saga.together(partial(by_timeout, ship, 0.5 if outer else None))
+
+    async def script(_, run):
+        siblings = [asyncio.create_task(run.sleep("beside", 4))] if has_sibling else []
+        began = sim.now
+        await by_timeout(partial(deliver, run), 1 if run.attempt == 1 else outer)
+        took = sim.now - began
+        await run.sleep("rest", 2)
+        await asyncio.gather(*siblings)
+        return took
+
+    saga = Saga(script, "asyncio", is_saga=True)
+    await saga.start(sim)
+    await trio.sleep(1.5)
+    await saga.kill()
+    assert (await saga.end()).result < 0.9
+    assert saga.calls == ["pack", "ship"]

@@ -5,7 +5,9 @@ from functools import partial
 import pytest
 import trio
 
+from clusterkit import RetryAfter
 from clusterkit.store.database import Database
+from tests.durable.tasks import families
 from tests.durable.tasks.sagas import (
     DAY,
     IDLE,
@@ -283,3 +285,163 @@ async def test_parked_tasks_add_no_request_to_an_idle_host(sim, monkeypatch):
     await saga.kill()
     assert await count() <= without
     assert saga.attempts == [1]
+
+
+@pytest.mark.parametrize(("draw", "seconds"), [(min, DAY / 2), (max, DAY)])
+@once
+async def test_a_daily_check_comes_after_12_to_24_hours(
+    sim, monkeypatch, draw, seconds
+):
+    async def script(order, run):
+        try:
+            await approval(order, run)
+        finally:
+            saga.calls.append(sim.now)
+
+    saga = Saga(script)
+    await saga.start(sim)
+    monkeypatch.setattr(saga.node._runtime.kernel.rng, "uniform", draw)
+    await saga.parked()
+    [parked_at] = saga.calls
+    assert saga.alarms() == pytest.approx([parked_at + seconds - sim.now], abs=0.2)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("steps", "state"), [(250, "parked"), (251, "running")])
+@once
+async def test_a_parent_with_over_250_steps_stays_for_a_day(sim, steps, state):
+    async def script(order, run):
+        names = map(str, range(steps - 2))
+        await family.together(*(partial(run.sleep, name, 0) for name in names))
+        await family.child(order, run, 1)
+        await family.child(order, run, 3 * DAY)
+
+    family = families.Family(script, families.nap, is_saga=False)
+    await family.start(sim)
+    await trio.sleep(3 * IDLE)
+    await sim.skip(DAY - 60)
+    assert family.records()[-1] == ("work/steps", state)
+    await sim.skip(60)
+    await family.parked()
+
+
+@once
+async def test_a_change_wakes_no_task_that_has_given_up_its_condition(sim):
+    async def script(order, run):
+        with trio.move_on_after(0.1):
+            await approval(order, run)
+        await nap(order, run)
+
+    saga = Saga(script)
+    await saga.start(sim)
+    await saga.parked()
+    await saga.call("add", 1)
+    assert saga.records() == [("work/steps", "parked")]
+
+
+@once
+async def test_the_first_step_of_another_task_wakes_no_condition(sim):
+    saga = Saga(lambda order, run: (nap if run.key else approval)(order, run))
+    await saga.start(sim)
+    await saga.parked()
+    await saga.call("begin", "other")
+    await trio.sleep(1)
+    assert [state for _, state in saga.records()] == ["parked", "running"]
+
+
+@once
+async def test_the_alarm_is_that_of_the_first_deadline_or_retry(sim):
+    def pay() -> None:
+        raise RetryAfter(200)
+
+    async def script(order, run):
+        await saga.together(
+            partial(nap, order, run),
+            partial(run.step, "pay", pay),
+            partial(run.sleep, "first", 100),
+        )
+
+    saga = Saga(script)
+    await saga.start(sim)
+    began = sim.wall()
+    for due in 100, 200:
+        await saga.parked()
+        assert saga.alarms() == pytest.approx([began + due - sim.wall()], abs=0.2)
+        await sim.skip(100)
+
+
+@once
+async def test_a_task_is_parked_only_after_a_second_of_waiting(sim):
+    saga = Saga(nap)
+    saga.cls.idle = 0.1
+    await saga.start(sim)
+    for state in "running", "parked":
+        await trio.sleep(0.9)
+        assert saga.records() == [("work/steps", state)]
+
+
+@once
+async def test_steps_without_a_task_go_and_hide_no_others(sim):
+    async def script(order, run):
+        await run.step(f"pay {run.key}", saga.effect, run.key)
+        await approval(order, run)
+
+    saga = Saga(script)
+    await saga.start(sim, begins=False)
+    for key in "abc":
+        await saga.call("begin", key)
+    await saga.parked()
+    for end in "min", "max":
+        saga.store.execute(
+            f"delete from ck_task where id = (select {end}(id) from ck_task)"
+        )
+    await saga.call("add", 1)
+    await trio.sleep(1)
+    assert (sorted(saga.calls), len(saga.ends), saga.steps()) == ([*"abc"], 1, {})
+
+
+@once
+async def test_an_alarm_that_is_due_in_an_outage_comes_after_it(sim, caplog):
+    saga = Saga(lambda _, run: run.sleep("nap", 8))
+    await saga.start(sim)
+    await saga.parked()
+    saga.store.fill()
+    await trio.sleep(3)
+    assert events(caplog, "tasks_not_read")
+    assert not events(caplog, "tasks_wait")
+    saga.store.heal()
+    await saga.end(within=2)
+
+
+@once
+async def test_only_a_second_of_unchanged_waiting_makes_up_for_a_kill(sim):
+    async def script(order, run):
+        for n in range(3):
+            with trio.move_on_after(0.7):
+                await run.sleep(f"{run.attempt} {n}", DAY)
+        saga.calls.append(run.steps.record.status.deaths)
+        with trio.move_on_after(1.2):
+            await approval(order, run)
+        saga.calls.append(run.steps.record.status.deaths)
+
+    saga = Saga(script)
+    await saga.start(sim)
+    await trio.sleep(0.5)
+    await saga.kill()
+    await saga.end()
+    assert saga.calls == [1, 0]
+
+
+@once
+async def test_only_the_first_alarm_adds_the_indexes_for_parked_tasks(sim):
+    def indexes():
+        return {
+            *saga.store.execute("select name from sqlite_master where type = 'index'")
+        }
+
+    saga = Saga(nap)
+    await saga.start(sim)
+    await trio.sleep(2)
+    before = indexes()
+    await saga.parked()
+    assert len(indexes() - before) == 4

@@ -1,5 +1,7 @@
 """`sim.skip` passes the waits of a task, and parks it as real time would."""
 
+from functools import partial
+
 import pytest
 import trio
 
@@ -80,3 +82,23 @@ async def test_a_skip_waits_until_a_slow_store_has_the_alarm(sim):
     began = sim.wall()
     await sim.skip(DAY)
     assert [run.result - began for run in saga.ends] == pytest.approx([DAY / 4], abs=9)
+
+
+@once
+async def test_a_skip_shortens_each_wait_in_memory(sim):
+    async def nap(run, seconds):
+        began = sim.wall()
+        await run.sleep(str(seconds), seconds)
+        saga.calls.append(sim.wall() - began)
+
+    def script(_, run):
+        return saga.together(*(partial(nap, run, n) for n in (303, 30, 200)))
+
+    saga = Saga(script)
+    saga.cls.idle = DAY
+    await saga.start(sim)
+    await trio.sleep(1)
+    await sim.skip(299)
+    await saga.end()
+    assert saga.calls == pytest.approx([30, 200, 303], abs=0.3)
+    assert saga.attempts == [1]

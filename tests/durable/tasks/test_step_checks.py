@@ -15,7 +15,7 @@ OTHER_HOST = (
 )
 
 
-@pytest.mark.parametrize(("late_answer", "work"), [(2, 0), (0, 0.1)])
+@pytest.mark.parametrize(("late_answer", "work"), [(1.1, 0), (0, 0.01)])
 @once
 async def test_an_old_commit_stands_for_no_check(sim, monkeypatch, late_answer, work):
     request = Database.request
@@ -97,3 +97,44 @@ async def test_no_step_begins_in_finally_if_the_host_ends_after_a_commit(
     await committed.wait()
     await getattr(sim, end)("a")
     assert saga.calls == ["a"]
+
+
+@pytest.mark.parametrize(("seconds", "checks"), [(0.9, 1), (1.1, 2)])
+@once
+async def test_a_slow_check_is_repeated_once(sim, monkeypatch, seconds, checks):
+    request = Database.request
+
+    async def slow(*args, **kwargs):
+        answer = await request(*args, **kwargs)
+        await trio.sleep(seconds)
+        return answer
+
+    def since(began) -> float:
+        return sim.now - began
+
+    async def script(order, run):
+        await trio.sleep(1)
+        monkeypatch.setattr(Database, "request", slow)
+        return await run.step("a", since, sim.now)
+
+    saga = Saga(script)
+    await saga.start(sim)
+    assert (await saga.end()).result == pytest.approx(checks * seconds, abs=0.1)
+
+
+@once
+async def test_the_commit_of_each_verb_stands_for_a_check(sim):
+    def since(began) -> float:
+        return sim.now - began
+
+    async def script(order, run):
+        saga.store.latency(0.05)
+        verbs = (run.update, lambda: 0), (run.until, lambda: 1), (run.sleep, 0)
+        for n, (verb, argument) in enumerate(verbs):
+            await verb(str(n), argument)
+            saga.calls.append(await run.step(f"after {n}", since, sim.now))
+
+    saga = Saga(script)
+    await saga.start(sim)
+    await saga.end()
+    assert saga.calls == [0, 0, 0]

@@ -104,6 +104,8 @@ async def test_a_task_goes_on_if_its_move_is_called_off(sim, loop):
     await trio.sleep(1.5)
     assert len(batch.tries) == 2
     batch.node.set_online(True)
+    await trio.sleep(1.1)
+    assert len(batch.tries) == 3
     assert await batch.hosts() == ["aaa", "aaa"]
     assert batch.attempts == [1]
 

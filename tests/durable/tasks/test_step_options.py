@@ -79,6 +79,9 @@ async def test_bad_times_are_refused(sim):
         for bad in (0, -1, nan, True, "1", now()):
             with pytest.raises(ConfigError, match="timeout must be"):
                 await run.step("a", limited, 1, timeout=bad)
+        for bad in (0, -1, 2.0, True, "1"):
+            with pytest.raises(ConfigError, match="tries must be 1 or more"):
+                await run.step("a", limited, 1, tries=bad)
         for bad in (NAIVE, NAIVE.date(), nan, True, "1"):
             with pytest.raises(ConfigError, match="time zone"):
                 await run.sleep("a", bad)
@@ -96,6 +99,7 @@ async def test_bad_times_are_refused(sim):
     await saga.start(sim)
     assert (await saga.end()).outcome == "done"
     assert len(saga.calls) == 10
+    assert saga.calls[1] - saga.calls[0] >= 0.5  # the usual pause
     assert 0.09 < saga.calls[-1] - saga.calls[-2] < 0.5
 
 
@@ -185,3 +189,50 @@ def test_the_options_and_the_reserve_on_a_real_node(start, loop, tmp_path, monke
     saga = Saga(script, loop, is_saga=True)
     start(main())
     assert (saga.ends[0].result, saga.calls) == (3, ["refund"])
+
+
+@pytest.mark.parametrize(("is_saga", "tries"), [(False, 1), (True, 2)])
+@once
+async def test_only_a_saga_tries_again_after_a_config_error(sim, is_saga, tries):
+    def misconfigured() -> None:
+        saga.calls.append("try")
+        raise ExceptionGroup("of a task group", [OSError(), ConfigError("wrong")])
+
+    saga = Saga(lambda _, run: run.step("a", misconfigured, tries=2), is_saga=is_saga)
+    await saga.start(sim)
+    assert type((await saga.end()).error) is StepFailed
+    assert len(saga.calls) == tries
+
+
+@once
+async def test_the_try_number_is_unknown_to_a_step_of_another_run(sim):
+    async def script(_, run):
+        def read() -> int:
+            return runs[0].try_number
+
+        runs.append(run)
+        await run.step("read", read)
+        await run.sleep("rest", DAY)
+
+    saga, runs = Saga(script), []
+    await saga.start(sim)
+    await trio.sleep(0.5)
+    await saga.call("begin", "other")
+    await trio.sleep(0.5)
+    [run] = saga.ends
+    assert (run.key, run.error.type) == ("other", "ConfigError")
+
+
+@once
+async def test_the_pause_after_many_tries_is_at_most_an_hour(sim, monkeypatch):
+    async def script(_, run):
+        def pay() -> None:
+            raise RetryAfter(0) if run.try_number < 14 else OSError
+
+        await run.step("pay", pay)
+
+    await (saga := Saga(script)).start(sim)
+    monkeypatch.setattr(saga.node._runtime.kernel.rng, "uniform", max)
+    await trio.sleep(3)
+    step = saga.steps()["pay"]
+    assert (step.tries, step.retry - step.began - step.took) == (14, 3600e6)

@@ -9,6 +9,7 @@ import pytest
 import trio
 
 from clusterkit import Rejected, aio
+from clusterkit.entities.durable.tasks.concurrency import running_tries
 from clusterkit.errors import CallError
 from tests.aio.running import until
 
@@ -367,9 +368,12 @@ async def test_a_long_wait_for_a_try_is_logged(sim, caplog):
         "asyncio",
     )
     await saga.start(sim)
-    await saga.end(within=70)
+    await trio.sleep(60.5)
+    assert not events(caplog, "step_left_running")
+    await trio.sleep(1)
     [line] = events(caplog, "step_left_running")
     assert "step=a" in line.getMessage()
+    await saga.end(within=5)
 
 
 @long
@@ -385,9 +389,9 @@ async def test_a_plain_task_outlasts_a_try_that_never_ends(sim, compensates):
 
     saga = Saga(script, "asyncio")
     await saga.start(sim)
-    await trio.sleep(290)
+    await trio.sleep(300.5)
     assert not saga.calls + saga.ends
-    assert (await saga.end()).outcome == "done"
+    assert (await saga.end(within=1)).outcome == "done"
 
 
 @long
@@ -505,3 +509,17 @@ async def test_a_step_that_is_stored_without_its_order_returns(sim, order):
     await saga.kill()
     assert (await saga.end()).result == ("pay", "ship")
     assert saga.calls == ["pay", "ship"]
+
+
+@once
+async def test_a_saga_outwaits_the_limit_of_a_plain_task(sim, monkeypatch):
+    monkeypatch.setattr(running_tries, "WARN_AFTER", 1)
+    monkeypatch.setattr(running_tries, "PLAIN_LIMIT", 2)
+
+    def script(_, run):
+        return by_shield(partial(take, saga, run, "step", "a", 5), 1)
+
+    saga = Saga(script, "asyncio", is_saga=True)
+    await saga.start(sim)
+    await saga.end()
+    assert saga.calls == ["a"]

@@ -13,10 +13,11 @@ import trio
 
 from clusterkit import Log, Rejected, StepFailed, aio, call, now, saga
 from clusterkit.entities.durable.tasks.steps import quota as step_quota
-from clusterkit.errors import DecodeError, EncodeError
+from clusterkit.errors import ConfigError, DecodeError, EncodeError
 from clusterkit.wire.state.condition import ConditionCodec
 from clusterkit.wire.state.result import result_codec
 from clusterkit.wire.state.row import StateCodec
+from tests.durable.tasks.families import Family
 from tests.durable.tasks.sagas import DAY, Saga, events, on_both_loops, once
 
 AT = datetime(2030, 1, 1, tzinfo=UTC)
@@ -192,3 +193,93 @@ async def test_a_rejection_that_changes_in_the_store_is_logged(sim, secret, capl
         for r in events(caplog, "rejection_changed")
     ]
     assert logged == ([] if secret else [("enum", "Vetoed", "reason, nested")])
+
+
+@once
+async def test_a_task_has_room_for_10_000_of_each_kind_and_1000_more(sim):
+    async def fill(quota, prefix, count, *, is_child):
+        for n in range(count):
+            await quota.admit(f"{prefix}{n}", is_child=is_child)
+        with pytest.raises(ConfigError) as refusal:
+            await quota.admit("last", is_child=is_child)
+        assert str(refusal.value) == (
+            "the step 'last' of the task work cannot begin: a task has at most 10,000 "
+            f"{'children' if is_child else 'steps'} and 16 MiB of results, and then 1,000 "
+            "small steps to compensate; let it return, and start it again in its hook"
+        )
+
+    async def script(entity, run):
+        await family.child(entity, run, 1)
+        for name in "ab":
+            await run.sleep(name, 0)
+        for is_child, stored in (False, 2), (True, 1):
+            quota = step_quota.StepQuota(run.steps.record, lambda function: function())
+            await fill(quota, "first", 10_000 - stored, is_child=is_child)
+            await fill(quota, "reserve", 1000, is_child=is_child)
+
+    family = Family(script, loop="trio", is_saga=False)
+    await family.start(sim)
+    assert (await family.end()).error is None
+
+
+@pytest.mark.parametrize("room", [0, 1])
+@once
+async def test_a_task_is_full_when_its_results_reach_the_limit(sim, monkeypatch, room):
+    monkeypatch.setattr(step_quota, "MAX_RESULT", 2**20 + room)
+
+    async def late() -> str:
+        await asyncio.sleep(2)
+        return "x" * 2000
+
+    async def script(_, run):
+        async def branch():
+            for name in "ab":
+                await run.step(name, order.effect, "x" * (2**19 - 2))
+            await asyncio.sleep(1)
+            await run.until("next", bool, timeout=0)
+
+        verbs = run.step("late", late), branch()
+        return await asyncio.gather(*verbs, return_exceptions=True)
+
+    order = Saga(script, "asyncio")
+    await order.start(sim)
+    result, following = (await order.end()).result
+    if room:
+        assert (result, following) == ("x" * 2000, None)
+    else:
+        assert result.message.startswith("the task has 1 MiB of results already")
+        assert "'next' of the task work cannot begin" in str(following)
+
+
+@pytest.mark.parametrize("verb", ["update", "child"])
+@pytest.mark.parametrize("secret", [False, True])
+@once
+async def test_an_unreadable_result_is_logged_with_its_remedy(
+    sim, verb, secret, caplog
+):
+    class Size(Enum):
+        SMALL = 1
+
+    class Other(aio.DurableEntity[None], kind="job"):
+        @saga(public=True)
+        async def work(self, run, number: int) -> Size: ...
+
+    def size() -> Size: ...
+
+    async def script(entity, run):
+        if verb == "child":
+            await run.child(
+                "a", entity.node.entity(family.job_cls, 1), Other.work, 43210
+            )
+        else:
+            await run.update("a", size if len(family.attempts) > 1 else lambda: 86420)
+
+    family = Family(script, **{"secret_job" if verb == "child" else "secret": secret})
+    await family.start(sim)
+    await trio.sleep(1)
+    [line] = events(caplog, "step_unreadable")
+    assert line.levelname == "ERROR"
+    assert ("86420" in line.fields["error"]) != secret
+    assert ("`tasks retry`" in line.fields["remedy"]) == (verb == "child")
+    step = family.steps()["a"]
+    assert step.retry - step.began == pytest.approx(600e6, abs=1e5)

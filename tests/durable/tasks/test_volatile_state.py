@@ -181,3 +181,34 @@ async def test_a_host_warns_once_if_it_cannot_see_timers(sim, monkeypatch, caplo
     await saga.call("add", 1)
     await saga.end()
     assert len(events(caplog, "task_timers_unseen")) == 1
+
+
+@once
+async def test_cancelled_timers_neither_pile_up_nor_hide_a_pending_one(sim, caplog):
+    async def script(order, run):
+        with anyio.move_on_after(2 * IDLE):
+            for _ in range(100):
+                asyncio.get_running_loop().call_later(DAY, int).cancel()
+            saga.calls.append(len(run.steps.volatile.timers))
+            await item(order, run)
+
+    saga = Saga(script, "asyncio")
+    await saga.start(sim)
+    await saga.end()
+    [kept] = saga.calls
+    assert kept <= 4
+
+
+@once
+async def test_a_run_warns_once_however_long_it_stays(sim, caplog):
+    async def script(order, run):
+        with anyio.move_on_after(DAY):
+            await trio.sleep(IDLE / 2)
+            await item(order, run)
+
+    await Saga(script).start(sim)
+    await trio.sleep(1.4 * IDLE)
+    assert not warnings(caplog)
+    await trio.sleep(LONG)
+    await sim.stop("a")  # it logs the repeats that it has left out
+    assert len(warnings(caplog)) == 1

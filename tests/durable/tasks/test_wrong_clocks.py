@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 import pytest
 import trio
 
-from clusterkit import DurableEntity, call
+from clusterkit import DurableEntity, Rejected, RetryAfter, call
 from clusterkit.store.clock_guard import PROBATION
 from tests.durable.tasks.sagas import DAY, Saga, once
 from tests.marks import some_long
@@ -144,3 +144,60 @@ async def test_no_reminder_of_a_durable_entity_comes_early(sim, ahead):
     await trio.sleep(WAIT + 10)
     assert len(late) == 2
     assert min(late) >= 0
+
+
+@once
+async def test_a_sleep_of_no_time_and_a_rejection_need_no_right_clock(sim):
+    def refuse():
+        raise Rejected
+
+    async def script(_, run):
+        await run.sleep("no time", 0)
+        await run.until("refused", refuse, timeout=WAIT)
+
+    saga = Saga(script)
+    await saga.start(sim, begins=False)
+    saga.store.set_clock(DAY)
+    await saga.call("begin")
+    assert type((await saga.end(within=1)).error) is Rejected
+
+
+@once
+async def test_a_wrong_clock_stores_no_deadline_and_parks_no_task(sim):
+    async def script(order, run):
+        if run.key:
+            await run.until("endless", bool)
+        await timeout(order, run)
+
+    saga = Saga(script)
+    await saga.start(sim, begins=False)
+    saga.store.set_clock(DAY)
+    await saga.call("begin")
+    await saga.call("begin", "endless", key="other")
+    await trio.sleep(8)
+    assert [*saga.steps()] == ["endless"]
+    assert [state for _, state in saga.records()] == ["running"] * 2
+
+
+@pytest.mark.parametrize(
+    ("back", "is_held", "tries"), [(4, False, 1), (9, False, 2), (9, True, 1)]
+)
+@once
+async def test_a_clock_that_goes_far_back_ends_a_pause_but_no_hold(
+    sim, back, is_held, tries
+):
+    async def charge() -> None:
+        saga.calls.append("charge")
+        await trio.sleep(3)
+        if is_held:
+            return "unstorable"
+        raise RetryAfter(WAIT)
+
+    saga = Saga(lambda _, run: run.step("charge", charge), is_saga=True)
+    await saga.start(sim)
+    await trio.sleep(3.5)
+    saga.store.set_clock(-back)
+    await saga.kill()
+    await saga.call("show")
+    await trio.sleep(2)
+    assert len(saga.calls) == tries

@@ -1,0 +1,66 @@
+"""A deploy gives the name of a stored step to another verb or function."""
+
+import pytest
+import trio
+
+from .sagas import DAY, Saga, events, once
+
+
+async def deployed(sim, old, new):
+    async def script(_, run):
+        await old(run)
+        await run.sleep("rest", DAY)
+
+    await (saga := Saga(script)).start(sim)
+    await trio.sleep(0.5)
+    saga.script = lambda _, run: new(run)
+    await saga.kill()
+    await saga.call("show")
+    return saga
+
+
+@once
+async def test_an_open_step_of_another_verb_leaves_no_deadline(sim):
+    saga = await deployed(
+        sim,
+        lambda run: run.until("a", bool, timeout=DAY),
+        lambda run: run.sleep("a", 1),
+    )
+    assert (await saga.end(within=3)).outcome == "done"
+
+
+@pytest.mark.parametrize(
+    ("value", "function", "error"),
+    [
+        (0, int, "until that is timed out"),
+        (1, lambda: 1, "no return annotation"),
+    ],
+)
+@once
+async def test_an_outcome_that_a_step_cannot_read_waits(
+    sim, caplog, value, function, error
+):
+    saga = await deployed(
+        sim,
+        lambda run: run.until("a", lambda: value, timeout=0),
+        lambda run: run.step("a", function),
+    )
+    await trio.sleep(1)
+    [line] = events(caplog, "step_unreadable")
+    assert error in line.fields["error"]
+    assert not saga.ends
+
+
+@once
+async def test_a_result_that_can_be_read_again_is_no_longer_failing(sim):
+    async def old(run):
+        await run.step("a", int)
+        await run.sleep("rest", DAY)
+
+    saga = await deployed(sim, old, lambda run: run.step("a", str))
+    await trio.sleep(1)
+    assert saga.steps()["a"].is_failing
+    saga.script = lambda _, run: old(run)
+    await saga.kill()
+    await trio.sleep(10)
+    assert saga.steps()["a"].status == "done"
