@@ -347,3 +347,30 @@ async def test_a_host_shows_no_old_figures_in_an_outage_and_polls_on(sim):
     await trio.sleep(20)
     store.up()
     await until(lambda: broker_of(a).busiest, 8)
+
+
+@pytest.mark.parametrize(
+    ("options", "state"), [({}, "waiting"), ({"is_used": False}, "held")]
+)
+@once
+async def test_a_returned_slot_uses_up_the_rate_unless_it_was_unused(
+    sim, options, state
+):
+    a = await sim.start("a", entities=ENTITIES, store=STORE)
+    numbers = Numbers(rate=1, span=100_000_000)
+    first, second = await reach("held", a, 1, numbers), ask(a, 2, numbers)
+    first.close(**options)
+    first.close()
+    await trio.sleep(0.5)
+    assert (first.state, first.is_valid, second.state) == ("closed", False, state)
+
+
+@once
+async def test_a_try_that_leaves_before_it_hears_of_its_slot_uses_up_no_rate(sim):
+    a, store = await sim.start("a", entities=ENTITIES, store=STORE), sim.store(STORE)
+    numbers = Numbers(rate=1, span=100_000_000)
+    store.latency(0.2)
+    first, second = ask(a, 1, numbers), ask(a, 2, numbers)
+    await trio.sleep(0.1)
+    first.close()
+    await until(lambda: second.is_valid, 3)

@@ -521,7 +521,7 @@ async def test_a_refused_step_asks_again_every_ten_seconds(sim, monkeypatch):
 
 
 async def leave_thread(sim):
-    """Start a saga whose first step leaves work behind; return it with that work."""
+    """Start a task whose first step leaves work behind; return it with that work."""
 
     async def script(_, run):
         async def act() -> None:
@@ -530,7 +530,7 @@ async def leave_thread(sim):
         await run.step("s", act, limit=ONE)
         await run.step("next", jobs.act, "k")
 
-    jobs, work = Jobs(), Future()
+    jobs, work = Jobs(is_saga=False), Future()
     jobs.script = script
     await jobs.line_up(sim, "")
     return jobs, work
@@ -554,7 +554,7 @@ async def test_the_lost_slot_of_an_ended_try_does_not_restart_its_task(sim, capl
     await until(lambda: events(caplog, "slot_lost"), 6)
     await trio.sleep(2)
     work.set_result(None)
-    assert await jobs.drain() == "k"
+    assert (await jobs.drain(), jobs.attempts) == ("k", [1])
 
 
 @pytest.mark.long
@@ -610,3 +610,29 @@ async def test_an_entity_takes_only_the_offers_that_a_step_can_use(sim, parked):
     assert await offer("a", id_, "later", "one") is not parked
     assert jobs.parked_keys() == ["a"] * parked
     assert await offer("a", id_, "s", "one") is True
+
+
+@once
+async def test_a_try_that_ends_during_a_shutdown_keeps_no_place(sim):
+    jobs = Jobs(grace=5, is_saga=False)
+    await jobs.line_up(sim, "a")
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(sim.stop, "a")
+        await trio.sleep(2)
+        jobs.held.clear()
+    assert (jobs.calls, jobs.line()) == (["k"], ["a"])
+
+
+@once
+async def test_a_wait_that_times_out_leaves_its_line_while_its_task_goes_on(sim):
+    async def script(entity, run):
+        with trio.move_on_after(99 if entity.key == "k" else 2):
+            await jobs.step(entity, run)
+        await trio.sleep(9)
+
+    jobs = Jobs("trio", is_saga=False)
+    jobs.script = script
+    await jobs.line_up(sim, "a")
+    assert jobs.line() == ["a", "k"]
+    await trio.sleep(2.5)
+    assert jobs.line() == ["k"]
