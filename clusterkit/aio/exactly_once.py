@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Concatenate, Final, ParamSpec, TypeVar, o
 import trio
 
 from clusterkit.actors.turn import current_turn
-from clusterkit.entities.durable.once_ids import check_id, confirm_turn, overdue_work
+from clusterkit.entities.durable import once_ids
 from clusterkit.entities.durable.tasks.steps.step_try import StepTry, current_try
 from clusterkit.errors import ConfigError
 from clusterkit.names import Duration, to_seconds
@@ -160,9 +160,9 @@ class ExactlyOnce:
         async def work(transaction: AppTransaction) -> bytes:
             await use.begin(transaction)
             # Only now, since the id may have expired while this waited for a connection.
-            overdue = overdue_work(step, turn, self._keep)
+            overdue = once_ids.overdue_work(step, turn, self._keep)
             if overdue and not await take_permit(transaction, key):
-                overdue.hold(refusal := _forgotten(key, self._keep))
+                overdue.hold(refusal := once_ids.forgotten(key, self._keep))
                 raise refusal
             result = await self._result(function(transaction.db, *args, **kwargs))
             if turn is not None and turn.intent is not None:
@@ -178,7 +178,7 @@ class ExactlyOnce:
             )
         turn = current_turn.get()
         turn = None if turn is None or turn.has_ended else turn
-        used = check_id(key, turn, self._keep)
+        used = once_ids.check_id(key, turn, self._keep)
         used.add(key)
         try:
             if turn is not None:
@@ -294,15 +294,6 @@ class _Use:
             self._limit.reschedule(asyncio.get_running_loop().time() + MAX_OVERTIME)
 
 
-def _forgotten(key: str, keep: float) -> ConfigError:
-    return ConfigError(
-        f"ExactlyOnce may have run the id {key!r} more than keep={keep:g} s ago, and "
-        "forgotten it; check whether its SQL has taken effect. If so, add the id and its "
-        "result to ck_once. If not, add the id with `run:` before it. Then retry",
-        may_pass=True,
-    )
-
-
 def _checked_key(key: str) -> str:
     key = check_text(key, "the id for ExactlyOnce", MAX_ID)
     if not key:
@@ -324,7 +315,7 @@ def _check_call(function: object) -> None:
 
 
 async def _confirm(turn: Any) -> None:
-    runtime, wait = turn.activation.runtime, partial(confirm_turn, turn)
+    runtime, wait = turn.activation.runtime, partial(once_ids.confirm_turn, turn)
     if runtime.binding and runtime.binding.loop is asyncio.get_running_loop():
         await runtime.binding.run_on_trio(wait)
     else:  # a handler on trio has used `aio.run`

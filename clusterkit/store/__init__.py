@@ -21,28 +21,27 @@ of `find` is one range of positions (`pages.py`). The database parses the whole 
 each change, on PostgreSQL once for each index. There any index also ends the updates in
 place for all kinds, which gives the vacuum more work.
 
-**Values.** `store.py` refuses reserved kinds, and logs what a save, a load or an erasure
-had to leave out. `rows.py` bounds the length of kinds and keys, raises `Stale`, and
-repeats an `update`. `scan.py` has the pages of a table's `keys`, `values` and `items`.
-How long a tombstone or an unused lock stays is in `compare_and_set.py`.
+**Values.** `store.py` refuses reserved kinds, and logs `value_unchecked` and what a save
+or an erasure leaves out. `rows.py` bounds the length of kinds and keys, raises `Stale`,
+and repeats an `update`. `scan.py` has the pages of a table's `keys`, `values` and
+`items`. How long a tombstone or an unused lock stays is in `compare_and_set.py`.
 
 **Requests.** `location.py` parses the URL, and has the default prefix. `dialect.py`
-renders SQL for each engine. `batch.py` bounds a batch and its queue. `database.py` has
-the pauses between retries, raises `StoreDown`, and logs and probes an outage;
-`time_limit.py` is only its timer. `pool.py` closes spare connections. `sqlite.py` has the
-oldest version of SQLite, its pragmas, lock files and errors.
+renders SQL and table options for each engine. `batch.py` bounds a batch and its queue.
+`database.py` has the pauses between retries, raises `StoreDown`, logs and probes an
+outage, and makes reads wait for the standby; `time_limit.py` is only its timer. `pool.py`
+closes spare connections. `sqlite.py` has the oldest version of SQLite, its pragmas, lock
+files and errors.
 
 **Schema.** `schema.py` also writes the script of `store sql`, and checks the format, the
 encoding and the rights at a start. `check.py` has the warnings of `store check`.
 `index_build.py` builds an index under load and logs that, and `sequences.py` repairs ids
-that lag. `sql_views.py` has the view `ck_entity`, and `logs/view.py` has `ck_entity_log`.
+that lag. `sql_views.py` has the view `ck_entity`, and functions such as `ck_position`.
 
 **Durable rows.** `statements.py` defines `CommitStatement` and `LoadSubquery`.
 `answer_rows.py` has the format of answers, what an erasure leaves of them, and the
-lifetime of idempotency keys. `erasure.py` removes a key from all tables. `tasks/`,
-`logs/` and `limits/` have the rows of these features.
+lifetime of idempotency keys. `erasure.py` removes a key from all tables.
 
 **Time.** `store_clock.py` estimates the store's time. `clock_guard.py` decides whether it
-has jumped, and how long a new time must hold. `lease_clock.py` is the clock of leases on
-SQLite.
+has jumped, and how long a new time must hold. `lease_clock.py` times leases on SQLite.
 """

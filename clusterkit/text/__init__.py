@@ -7,8 +7,8 @@ and `$HOME`. `spelling.py` finds the name for "did you mean", and `syntax_hints.
 explains broken JSON or TOML.
 
 **Out.** `units.py` formats counts, sizes and durations, for commands and the dashboard.
-`tasks.py` has the words for the states of tasks and steps, and picks the step that a list
-shows. `passwords.py` has the mask for all secrets, and finds passwords in URLs and
-connection strings. `escapes.py` escapes control characters, and puts a margin before
-further lines. `tracebacks.py` cuts and escapes a traceback for the log.
+`tasks.py` lists the states of tasks and steps, and picks the step that a list shows.
+`passwords.py` has the mask for all secrets, and finds passwords in URLs and connection
+strings. `escapes.py` escapes control characters, and puts a margin before further lines.
+`tracebacks.py` cuts and escapes a traceback for the log.
 """

@@ -11,13 +11,13 @@ No module imports a driver before the application has done so, and none needs a 
 
 `drivers.py` refuses an unknown connection or autocommit for a post, and `sources.py` does
 so for `ExactlyOnce`. `post_insert.py` builds the insert of a post, refuses it in a turn,
-and explains a missing table or right.
+and explains a missing table or right, or a read-only transaction.
 
 `sqlalchemy_transactions.py` and `django_transactions.py` keep a transaction on one
 connection; the latter also warns of SQLite's deferred mode. `sql_text.py` tells whether a
 statement writes, and has the errors for a function that commits or rolls back.
 `alembic_plugin.py` hides the store's tables from migrations.
 
-`once_table.py` also creates `ck_once`, and sweeps expired ids. How long they are kept is
-an option in `aio/exactly_once.py`.
+`once_table.py` also creates `ck_once`, refuses a read-only transaction, and sweeps
+expired ids. How long they are kept is an option in `aio/exactly_once.py`.
 """

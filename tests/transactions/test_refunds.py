@@ -2,8 +2,7 @@
 
 import pytest
 
-from clusterkit.aio import exactly_once
-from clusterkit.entities.durable import activation, reminders
+from clusterkit.entities.durable import activation, once_ids, reminders
 from clusterkit.entities.durable.intents import Intent
 from tests.durable.rules import returns, returns_later
 
@@ -11,7 +10,7 @@ from .refund_world import Schedule, play
 
 RULES = {
     "a turn checks the revision": (
-        returns_later(exactly_once, "confirm_turn"),
+        returns_later(once_ids, "confirm_turn"),
         "confirmed 1",
         {"faults": ("split",), "ways": ("post",)},
     ),
@@ -37,7 +36,7 @@ RULES = {
     ),
     **{
         f"an old {way} waits for an operator": (
-            returns(exactly_once, "overdue_work"),
+            returns(once_ids, "overdue_work"),
             "refunded 2",
             {"faults": ("kill",), "ways": (way,), "failures": 0.5, "keep": 1},
         )

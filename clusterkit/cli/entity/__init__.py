@@ -17,6 +17,6 @@ their states. A check decodes states, posts, tasks and steps with the next class
 (`next_release.py`), and tries `init` (`dry_init.py`).
 
 `stored_names.py` fetches kinds, keys and limits for Tab, and bounds their number and the
-wait. The options and the keys per batch are in `node/commands/specs/entity.py`, the bytes
-per batch in `import_.py`. The host's side of each action is in `inspection/`.
+wait. The options and an import's keys per batch are in `node/commands/specs/entity.py`,
+its bytes in `import_.py`. `inspection/` has the host's side, and an export's page size.
 """

@@ -72,10 +72,10 @@ entities that have posts or tasks in the store, with a backoff after a failed st
 **Deploys.** `tables.py` checks the tables at a host's start, and warns if it must do
 without one (`outcomes_not_kept`, `intents_not_kept`). `versions.py` notices and logs rows
 of a newer release; how long calls wait for its hosts is in `entities/host_directory.py`.
-`field_history.py` tells a removed field from a renamed one. `indexes.py` builds a class's
-indexes, tries again after `index_not_built`, and says how long `find` waits for one.
+`field_history.py` records retired fields, at the interval of `versions.py`. `indexes.py`
+builds indexes, retries after `index_not_built`, and says how long `find` waits for one.
 
-**`ExactlyOnce`.** `once_ids.py` refuses an id that is random or used twice, and a post
+**`ExactlyOnce`.** `once_ids.py` refuses an id that is random or used twice, and work
 older than `keep`. `intents.py` stores a note before each use, and `reminders.py` refuses
 to change a reminder that has failed after one.
 """

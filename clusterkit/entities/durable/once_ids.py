@@ -67,6 +67,16 @@ def overdue_work(
     return work if work.since is not None and work.since < oldest else None
 
 
+def forgotten(key: str, keep: float) -> ConfigError:
+    """Return the refusal for the id of overdue work."""
+    return ConfigError(
+        f"ExactlyOnce may have run the id {key!r} more than keep={keep:g} s ago, and "
+        "forgotten it; check whether its SQL has taken effect. If so, add the id and its "
+        "result to ck_once. If not, add the id with `run:` before it. Then retry",
+        may_pass=True,
+    )
+
+
 def _check_message(key: str, turn: Turn, keep: float) -> None:
     name = turn.activation.name
     if turn.has_random_id_in(key):

@@ -13,11 +13,10 @@ and saves it. The pause after a failure is in `entities/retry_pause.py`.
 
 `schedule.py` computes a reminder's next time and `missed`, and says whether a second
 `remind` replaces it, also in `init`. It has the lease of a claim, and the most failures
-that count. `rows.py` has the stored format. `table.py` makes a host's requests, with the
-statements of `sql.py`, which also says when a reminder is overdue. `clock_watch.py`
-corrects and logs the times of a clock that was ahead. `repairs.py` lists and drops for
-operators.
+that count. `rows.py` has the stored format, but `/cron` and `/next` are in
+`store/schema.py`. `table.py` makes a host's requests, with the statements of `sql.py`,
+which also says when a reminder is overdue. `clock_watch.py` corrects and logs the times
+of a clock that was ahead. `repairs.py` lists and drops for operators.
 
-Cron lines are read in `locks/cron_line.py`, and their times computed in
-`locks/schedule.py`.
+`locks/cron_line.py` reads cron lines, and `locks/schedule.py` computes their times.
 """

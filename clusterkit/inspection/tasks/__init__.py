@@ -2,7 +2,7 @@
 
 `listing.py` reads and filters open tasks. It has the states and fields of tasks and
 steps, and bounds the steps, also of a timeline. `outcomes.py` reads ended tasks, and
-`live.py` asks the hosts for running steps.
+`live.py` asks the hosts for running steps. `node/commands/tasks.py` adds `no_host`.
 
 `groups.py` decides which tasks form a group: it masks ids in errors, and says when a step
 is slow. It also orders the groups, and bounds the sample of waiting and ended tasks.
@@ -10,6 +10,5 @@ is slow. It also orders the groups, and bounds the sample of waiting and ended t
 `dashboard_groups.py` and `timeline.py` answer the dashboard.
 
 `results.py` repeats the request of `ActorRef.result`, raises its timeout, and bounds how
-many a caller has open. How long a host holds one is in
-`entities/durable/tasks/result_waits.py`.
+many a caller has open. `entities/durable/tasks/result_waits.py` holds it on the host.
 """

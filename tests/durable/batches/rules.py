@@ -312,7 +312,7 @@ RULES = {
         family(*(job(n, "pool", 2, key=SHARED) for n in range(2))),
     ),
     "the end of a parent cancels its children": needs(
-        returns(durable_tasks, "cancel_child"),
+        returns(outbox, "cancel_children"),
         "progress",
         family(job(1, children=(ENDLESS,)), action="cancel"),
     ),

@@ -16,12 +16,12 @@ cancel`. `recovery/` moves it to the next host.
 
 **Bugs.** `stuck_rule.py` says which errors make a saga stuck, and has the bounds of its
 pause. `stuck.py` stores such a task, also one whose arguments no longer fit, and logs
-`task_stuck`. `stuck_count.py` has the query that counts them for a metric.
-`stored_errors.py` cuts the error of a task or step to its stored length.
+`task_stuck`. `stuck_count.py` counts them for a metric. `stored_errors.py` cuts the error
+of a task or step to its stored length.
 
-**End.** `hook_turn.py` runs the hook. `task_outcome.py` says which tasks leave an
-outcome, how many steps it lists, and how long it is kept. `task_result.py` encodes the
-result of a public task, and says what `ref.result` raises for one that has failed or was
-cancelled. `result_waits.py` holds that request on the host, and says for how long;
-`inspection/tasks/results.py` repeats it.
+**End.** `hook_turn.py` runs the hook, and deletes a state of `None` after a public task.
+`task_outcome.py` says which tasks leave an outcome, how many steps it lists, and how long
+it is kept. `task_result.py` encodes the result of a public task, and says what
+`ref.result` raises for one that has failed or was cancelled. `result_waits.py` holds that
+request on the host, and says for how long; `inspection/tasks/results.py` repeats it.
 """

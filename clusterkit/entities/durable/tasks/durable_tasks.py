@@ -13,11 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.entities.durable.limits.parked_steps import withdraw_all
 from clusterkit.entities.durable.tasks import attempts, hook_turn, launch, stuck
-from clusterkit.entities.durable.tasks.children.outbox import (
-    WAS_CANCELLED,
-    cancel_child,
-    tell_parent,
-)
+from clusterkit.entities.durable.tasks.children import outbox
 from clusterkit.entities.durable.tasks.lifecycle import (
     CANCELLED,
     ENDED,
@@ -168,7 +164,7 @@ class DurableTasks(Tasks):
                 if has_result(record):
                     keep_outcome(turn, record, "cancelled", None)
                 self.apply(turn, record, Event.END)
-                tell_parent(turn, record.parent, WAS_CANCELLED)
+                outbox.tell_parent(turn, record.parent, outbox.WAS_CANCELLED)
 
     def move_volatile(self, old: Turn, new: Turn) -> None:
         """Move the starts of the tasks that are not durable from one turn to another."""
@@ -216,8 +212,8 @@ class DurableTasks(Tasks):
         self._changes[turn][record] = status
         turn.after_undo(partial(setattr, record, "status", record.status))
         record.status = status
-        for name in record.open_steps if status is ENDED else ():
-            cancel_child(turn, record, name)
+        if status is ENDED:
+            outbox.cancel_children(turn, record)
         if record.spec.durable:
             turn.add_source(self)
 

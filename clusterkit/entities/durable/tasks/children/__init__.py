@@ -7,9 +7,9 @@
 
 Posts take effect once, and in their order. So a cancel never overtakes its start.
 
-`child_step.py` is `run.child` in the parent, and checks its arguments. `outbox.py` names
-and writes the three posts. `inbox.py` handles them, and refuses a start whose task is no
-longer public. Their tries are counted in `entities/durable/posts/delivery.py`.
-`erasure.py` tells the other side when a key is erased. The number of children is bounded
-in `steps/quota.py`.
+`child_step.py` is `run.child` in the parent, and checks its arguments. `outbox.py` writes
+the three posts, and cancels an ended task's children. `inbox.py` handles them, and
+refuses a start whose task is no longer public. Their tries are in
+`entities/durable/posts/retries.py`. `erasure.py` tells the other side when a key is
+erased. `steps/quota.py` bounds the children.
 """

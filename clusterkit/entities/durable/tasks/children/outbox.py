@@ -51,6 +51,12 @@ def cancel_child(turn: Turn, record: TaskRecord, name: str) -> None:
         )
 
 
+def cancel_children(turn: Turn, record: TaskRecord) -> None:
+    """Let the turn that ends a task cancel its open children."""
+    for name in record.open_steps:
+        cancel_child(turn, record, name)
+
+
 def tell_parent(turn: Turn, parent: Parent | None, outcome: Step) -> None:
     """Let a turn post the outcome of a task, if that has a parent."""
     if parent is not None:

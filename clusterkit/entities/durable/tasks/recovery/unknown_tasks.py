@@ -91,8 +91,7 @@ async def end_unknown(turn: Turn, only: int | None = None) -> bool:
         if await tables.may_write(OUTCOMES):
             keep_outcome(turn, record, "cancelled", None)
         outbox.tell_parent(turn, record.parent, outbox.WAS_CANCELLED)
-        for step in record.open_steps:
-            outbox.cancel_child(turn, record, step)
+        outbox.cancel_children(turn, record)
         turn.add(statements.DELETED, (id_,))
         turn.add(statements.STEPS_DELETED, id_range(id_))
         turn.add(statements.ALARM_DELETED, (str(id_),))

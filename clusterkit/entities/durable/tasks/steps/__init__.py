@@ -6,20 +6,20 @@ step's `tries`, `timeout` and `limit`, and refuses a step inside another.
 `message_id`, and `turn.py` runs an update or a condition. `commits.py` checks the
 revision before a try, and awaits the commit after it.
 
-`outcomes.py` decides which errors end a step, and which get another try. `retry_times.py`
-has the longest pause between tries and the pause after an unreadable result, and reads
-`RetryAfter`. `stored_steps.py` loads and writes the rows. `quota.py` bounds a task's
-steps and children, and has the reserve of a full task. `telemetry.py` logs steps that are
-retried, failed, held, unreadable or unstorable, and `rejection_changed`; it says from
-which try the metrics count a step as stuck. `function.py` notes the function's name for
-`entity check`.
+`outcomes.py` decides which errors end a step at once. `retry_times.py` has the longest
+pause between tries and the pause after an unreadable result, and reads `RetryAfter`; the
+first pause is in `entities/retry_pause.py`. `stored_steps.py` loads and writes the rows.
+`quota.py` bounds a task's steps and children, and has the reserve of a full task.
+`telemetry.py` logs steps that are retried, failed, held, unreadable or unstorable, and
+`rejection_changed`; it says from which try the metrics count a step as stuck.
+`function.py` notes the function's name for `entity check`.
 
 `replay.py` follows a run through the stored steps, and refuses a name that is used twice.
 `divergence.py` notices a later start that does not repeat them, and logs `task_diverged`.
-`arguments.py` copies a step's arguments, and says which of their values are compared. In
-a test, `simulated_restarts.py` starts a saga again after each step.
+It also keeps a step under `finally` from beginning after a `NameError`. `arguments.py`
+copies a step's arguments, and says which of their values are compared. In a test,
+`simulated_restarts.py` starts a saga again after each step.
 
 The fields of a step's row and the length of its name are in `store/tasks/step_rows.py`.
-The encoding of results, and their most bytes for a step and for a whole task, are in
-`wire/state/result.py`.
+`wire/state/result.py` encodes results, and bounds the bytes of a step and of a task.
 """
