@@ -1,4 +1,4 @@
-"""A deploy gives the name of a stored step to another verb or function."""
+"""A later start finds a stored step that does not fit its verb or function."""
 
 import pytest
 import trio
@@ -29,6 +29,7 @@ async def test_an_open_step_of_another_verb_leaves_no_deadline(sim):
     assert (await saga.end(within=3)).outcome == "done"
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("value", "function", "error"),
     [
@@ -64,3 +65,13 @@ async def test_a_result_that_can_be_read_again_is_no_longer_failing(sim):
     await saga.kill()
     await trio.sleep(10)
     assert saga.steps()["a"].status == "done"
+
+
+@once
+async def test_a_step_whose_open_row_is_damaged_begins_anew(sim):
+    saga = Saga(lambda _, run: run.sleep("a", DAY if run.attempt == 1 else 1))
+    await saga.start(sim)
+    await trio.sleep(0.5)
+    saga.store.execute("update ck_answer set data = x'c1' where id like 's%'")
+    await saga.kill()
+    assert (await saga.end()).outcome == "done"

@@ -518,6 +518,7 @@ async def test_a_task_that_returns_at_a_cancel_has_skipped_no_step(sim, caplog):
     assert not events(caplog, "task_diverged")
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("skipped", "named"),
     [("a", "a"), ("ab", "a"), ("b", None), ("bc", None), ("c", "c")],
@@ -596,6 +597,7 @@ async def test_only_a_saga_begins_no_step_for_a_misspelled_name(sim, is_saga):
     assert saga.calls == ([] if is_saga else ["undo"])
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(("outside", "starts"), [(0.08, 3), (0.12, 1)])
 @once
 async def test_a_restart_repeats_at_most_100_ms(sim, outside, starts):
@@ -626,3 +628,53 @@ async def test_a_retry_of_a_divergence_ends_the_restarts(sim, caplog):
     await saga.end()
     assert len(saga.attempts) == 3
     assert not events(caplog, "task_diverged")
+
+
+@once
+async def test_only_the_steps_under_the_error_of_a_stuck_saga_are_marked(sim):
+    async def script(_, run):
+        with trio.move_on_after(9):  # so that it has one start
+            try:
+                {}["harmless"]
+            except KeyError:
+                await run.step("handled", nothing)
+            await run.step("between", nothing)
+            try:
+                {}["bug"]
+            except KeyError as error:
+                await run.step("refund", nothing)
+                await run.step("mail", nothing)
+                raise ValueError from error
+
+    saga = Saga(script, is_saga=True)
+    await saga.start(sim)
+    await trio.sleep(0.3)
+    names = "handled", "between", "refund", "mail"
+    marks = [saga.steps()[name].notes.get("diverged") for name in names]
+    assert marks == [None, None, "bug", "bug"]
+
+
+@once
+async def test_a_mutable_argument_may_differ_after_parking(sim, caplog):
+    async def script(_, run):
+        with trio.move_on_after(9):  # so that no restart follows
+            await run.step("a", nothing, Facts(count=len(saga.attempts)))
+        await run.until("parked", lambda: len(saga.attempts) > 1, timeout=10)
+
+    saga = Saga(script, is_saga=True)
+    await saga.start(sim)
+    await saga.parked()
+    await ends_quietly(saga, caplog)
+
+
+@once
+async def test_a_branch_may_skip_a_step_or_begin_one_before_the_methods(sim, caplog):
+    async def script(_, run):
+        await saga.together(partial(run.step, f"branch {len(saga.attempts)}", nothing))
+        await run.step("own", nothing)
+        await run.sleep("parked", 10)
+
+    saga = Saga(script)
+    await saga.start(sim)
+    await saga.parked()
+    await ends_quietly(saga, caplog)

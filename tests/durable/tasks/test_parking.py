@@ -287,6 +287,7 @@ async def test_parked_tasks_add_no_request_to_an_idle_host(sim, monkeypatch):
     assert saga.attempts == [1]
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(("draw", "seconds"), [(min, DAY / 2), (max, DAY)])
 @once
 async def test_a_daily_check_comes_after_12_to_24_hours(

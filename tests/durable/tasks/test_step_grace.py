@@ -251,3 +251,50 @@ async def test_a_retry_that_is_due_in_a_shutdown_is_left_to_the_next_host(sim):
     await sim.restart("a")
     await saga.end()
     assert saga.calls[2:] == [("", 2)]
+
+
+@pytest.mark.long_cases
+@pytest.mark.parametrize("rival", ["timer", "sleep"])
+@once
+async def test_no_rival_ends_a_task_whose_retry_is_due_in_a_shutdown(sim, rival):
+    async def script(_, run):
+        async def work() -> None:
+            if run.key:  # it keeps the grace going
+                await asyncio.sleep(5)
+            elif run.try_number == 1:
+                raise RetryAfter(2)
+
+        if run.key:
+            return await run.step("slow", work)
+        limit = asyncio.sleep(3) if rival == "timer" else run.sleep("limit", 3)
+        tasks = [*map(asyncio.create_task, [run.step("book", work), limit])]
+        await asyncio.wait(tasks, return_when="FIRST_COMPLETED")
+        return None
+
+    saga = Saga(script, "asyncio", grace=10)
+    await saga.start(sim)
+    await saga.call("begin", "slow")
+    await trio.sleep(1)
+    await sim.stop("a")
+    assert [run.key for run in saga.ends] == ["slow"]
+
+
+@once
+async def test_a_task_with_no_further_try_ends_in_the_grace(sim):
+    async def script(_, run):
+        async def work(seconds) -> None:
+            await trio.sleep(seconds)
+
+        await run.step("work", work, 5 if run.key else 2)
+        await run.until("true", lambda: True)
+        await run.sleep("no time", 0)
+
+    saga = Saga(script, is_saga=True, grace=10)
+    await saga.start(sim)
+    await saga.call("begin", "slow")
+    await trio.sleep(1)
+    await sim.stop("a")
+    assert [(run.key, run.outcome) for run in saga.ends] == [
+        ("", "done"),
+        ("slow", "done"),
+    ]

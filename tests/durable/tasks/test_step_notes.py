@@ -10,6 +10,7 @@ import trio
 
 from clusterkit import Rejected, RetryAfter, StepFailed, now
 from clusterkit.entities.durable.tasks.steps import quota
+from clusterkit.errors import ConfigError
 
 from .sagas import DAY, Saga, events, once
 from .test_step_order import by_scope, by_timeout, loop_of, take
@@ -130,6 +131,7 @@ async def test_a_datetime_and_a_refused_result_are_marked(sim, monkeypatch):
     assert noted(saga, "full") == {"large": True}
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("limit", [by_timeout, by_scope])
 @once
 async def test_a_timeout_is_noted_at_the_step_in_it_and_the_first_after_it(sim, limit):
@@ -199,3 +201,33 @@ async def test_a_task_can_react_between_the_first_four_outcomes_of_a_commit(sim)
     saga = await stored(sim, script, 3)
     order = noted(saga, "order")
     assert {order[name] for name in noted(saga, "follows")} == {5, 6}
+
+
+@once
+async def test_a_plain_task_notes_no_timer_and_a_mistake_is_no_cancellation(sim):
+    async def script(saga, run):
+        with suppress(ConfigError):
+            await run.step("without annotation", lambda: 1)
+        with trio.move_on_after(0.5):
+            await take(saga, run, "step", "a", 0)
+            await trio.sleep_forever()
+
+    saga = await stored(sim, script, 1, "trio")
+    assert ({*saga.steps()}, noted(saga, "expired")) == ({"a", "rest"}, {})
+
+
+@pytest.mark.long_cases
+@pytest.mark.parametrize("limit", [by_timeout, by_scope])
+@once
+async def test_only_a_timeout_that_expires_is_noted_and_also_in_a_branch(sim, limit):
+    async def script(saga, run):
+        async def deliver(name, seconds):
+            await take(saga, run, "step", name, 0)
+            await saga.sleep(seconds)
+
+        await limit(partial(deliver, "in time", 0.2), 0.5)
+        await limit(partial(deliver, "late", 9), 0.5)
+        await saga.together(partial(take, saga, run, "step", "refund", 9))
+
+    saga = await stored(sim, script, 1, loop_of(limit), is_saga=True)
+    assert noted(saga, "expired") == {"refund": [2, 1]}

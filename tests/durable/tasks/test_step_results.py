@@ -222,6 +222,7 @@ async def test_a_task_has_room_for_10_000_of_each_kind_and_1000_more(sim):
     assert (await family.end()).error is None
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("room", [0, 1])
 @once
 async def test_a_task_is_full_when_its_results_reach_the_limit(sim, monkeypatch, room):
@@ -251,6 +252,7 @@ async def test_a_task_is_full_when_its_results_reach_the_limit(sim, monkeypatch,
         assert "'next' of the task work cannot begin" in str(following)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("verb", ["update", "child"])
 @pytest.mark.parametrize("secret", [False, True])
 @once
@@ -283,3 +285,26 @@ async def test_an_unreadable_result_is_logged_with_its_remedy(
     assert ("`tasks retry`" in line.fields["remedy"]) == (verb == "child")
     step = family.steps()["a"]
     assert step.retry - step.began == pytest.approx(600e6, abs=1e5)
+
+
+@pytest.mark.long_cases
+@pytest.mark.parametrize(("limit", "fits"), [(8, False), (9, True)])
+@once
+async def test_a_result_counts_once_if_its_row_is_written_again(
+    sim, monkeypatch, limit, fits
+):
+    monkeypatch.setattr(step_quota, "MAX_RESULT", limit)
+
+    async def script(_, run):
+        # The second start diverges, and the third removes the note of that.
+        await run.step(
+            "a", order.effect, "other" if len(order.attempts) == 2 else "sample"
+        )
+        await order.sleep(0.05)
+        await run.step("b", order.effect, "b")
+
+    order = Saga(script, is_saga=True)
+    await order.start(sim)
+    await trio.sleep(3)
+    assert len(order.attempts) > 2
+    assert order.calls == ["sample", *"b" * fits]

@@ -179,6 +179,7 @@ async def test_a_wrong_clock_stores_no_deadline_and_parks_no_task(sim):
     assert [state for _, state in saga.records()] == ["running"] * 2
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("back", "is_held", "tries"), [(4, False, 1), (9, False, 2), (9, True, 1)]
 )
@@ -201,3 +202,32 @@ async def test_a_clock_that_goes_far_back_ends_a_pause_but_no_hold(
     await saga.call("show")
     await trio.sleep(2)
     assert len(saga.calls) == tries
+
+
+@pytest.mark.long
+@once
+async def test_a_wait_in_memory_follows_a_new_time_within_a_minute(sim):
+    saga = Saga(lambda _, run: run.sleep("wait", DAY))
+    saga.cls.idle = 3 * DAY
+    await saga.start(sim)
+    began = sim.now
+    await trio.sleep(1)
+    saga.store.set_clock(DAY)
+    await saga.call("add", 1)
+    await saga.end(within=began + 60.5 - sim.now)
+
+
+@once
+async def test_a_wait_that_begins_at_a_wrong_time_is_stored_from_its_beginning(sim):
+    saga = Saga(sleep)
+    await saga.start(sim, begins=False)
+    saga.store.set_clock(DAY)
+    await saga.call("begin")
+    began = sim.wall()
+    await trio.sleep(2.5)
+    assert not saga.steps()
+    saga.store.set_clock(0)
+    await trio.sleep(2)
+    step = saga.steps()["wait"]
+    assert step.began / 1e6 == pytest.approx(began, abs=0.1)
+    assert step.deadline - step.began == WAIT * 1e6
