@@ -3,6 +3,8 @@
 import pytest
 import trio
 
+from clusterkit import Rejected, task
+from clusterkit.errors import RemoteFault
 from tests.tasks.test_tasks import (
     Worker,
     cancel,
@@ -65,3 +67,39 @@ async def test_two_cancels_in_one_handler_both_wait_for_the_one_hook():
         await ref.call(Worker.begin, forever)
         await ref.call(Worker.do, cancel_twice)
     assert seen == [(["finally", "cancelled", "hook ended"], False)] * 2
+
+
+@virtual
+async def test_a_crash_leaves_out_the_hook_of_a_task_that_has_ended_before():
+    async def crash(self):
+        await trio.sleep(2)
+        raise ValueError
+
+    async with worker() as (_, ref, log):
+        await ref.call(Worker.begin, second)
+        with pytest.raises(RemoteFault):
+            await ref.call(Worker.do, crash)
+        await trio.sleep(1)
+        assert log == ["terminate ValueError"]
+
+
+@virtual
+async def test_a_task_without_a_hook_ends_while_a_handler_runs(caplog):
+    class Hookless(Worker):
+        @task
+        async def bare(self, run):
+            await trio.sleep(1)
+            raise Rejected
+
+    async def watch(self):
+        for key in "", "cancelled":
+            await self.bare[key].start()
+        await self.bare["cancelled"].cancel()
+        before = self.bare.keys
+        await trio.sleep(2)
+        return before, self.bare.keys
+
+    async with worker(Hookless) as (_, ref, _):
+        assert await ref.call(Worker.do, watch) == (("",), ())
+    [line] = [r for r in caplog.records if getattr(r, "event", "") == "task_failed"]
+    assert (line.levelname, line.fields.get("key")) == ("ERROR", None)

@@ -319,7 +319,8 @@ async def test_a_timeout_may_end_the_wait_for_a_turn_but_not_the_turn(caplog):
         await ref.call(Worker.do, busy)
         await trio.sleep(5)
         assert (log[:2], log[-1]) == (["timeout", "in"], "terminate RuntimeError")
-    assert "was cut short" in logged(caplog, "actor_crashed")[0]["error"]
+    error = logged(caplog, "actor_crashed")[0]["error"]
+    assert re.search(r"work was cut short by Cancelled\w* at \S+\.py:\d+", error)
 
 
 @virtual

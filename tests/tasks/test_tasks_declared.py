@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+from abc import ABC, abstractmethod
 from datetime import timedelta
 from math import inf, nan
+from typing import get_overloads
 
 import pytest
 import trio
 
-from clusterkit import DurableEntity, Entity, GenServer, TaskRun, aio, call, task
+from clusterkit import DurableEntity, Entity, GenServer, TaskRun, aio, call, saga, task
 from clusterkit.errors import ConfigError
 from clusterkit.testing import simulated
 from tests.unit.nodes import alone, virtual
@@ -53,8 +55,11 @@ def test_options_are_checked():
     for grace in -1, inf, nan, "60", True:
         with pytest.raises(ConfigError, match="grace must be"):
             task(grace=grace)
-    with pytest.raises(ConfigError, match="attempts must be 1 or more, not 0"):
-        task(durable=True, attempts=0)
+    for attempts in 0, 1.5, True:
+        with pytest.raises(
+            ConfigError, match=f"attempts must be 1 or more, not {attempts}"
+        ):
+            task(durable=True, attempts=attempts)
     with pytest.raises(ConfigError, match="add durable=True"):
         task(attempts=2)
     assert Base._clusterkit_tasks["job"].grace == 60
@@ -190,3 +195,54 @@ async def test_a_post_starts_a_public_task_under_each_of_its_names(sim):
     for method, name in (Twice.first, "first"), (Twice.second, "second"):
         await ref.post(method)
         assert await ref.result(method) == name
+
+
+@pytest.mark.parametrize("mark", [task, saga])
+def test_the_overloads_show_the_true_defaults(mark):
+    defaults = mark.__kwdefaults__
+    assert (defaults["grace"], defaults["attempts"], defaults["public"]) == (
+        0,
+        5,
+        False,
+    )
+    for overload in get_overloads(mark):
+        assert (overload.__kwdefaults__ or {}).items() <= defaults.items()
+
+
+def test_a_hook_takes_nothing_but_its_run():
+    def more(self, run, extra): ...
+
+    for hook in more, yields, 5:
+        with pytest.raises(ConfigError, match=r"takes \(self, run\)"):
+            task(work).ended(hook)
+
+
+def test_only_an_abstract_task_makes_its_class_abstract():
+    class Template(ABC):
+        concrete = task(work)
+
+        @task
+        @abstractmethod
+        async def missing(self, run): ...
+
+    assert Template.__abstractmethods__ == {"missing"}
+
+
+@pytest.mark.parametrize(
+    ("mark", "remedy"),
+    [(saga, "write @task"), (task(durable=True), "remove durable=True")],
+)
+def test_the_remedy_for_a_plain_entity_fits_the_mark(mark, remedy):
+    with pytest.raises(ConfigError, match=f"make it one, or {remedy}$"):
+
+        class Plain(Entity, kind="plain"):
+            job = mark(work)
+
+
+def test_a_run_for_a_unit_test_is_a_first_attempt():
+    run = TaskRun("job", "k")
+    assert (run.attempt, repr(run)) == (1, "<TaskRun job['k'] running>")
+    run.outcome = "done"
+    assert repr(run) == "<TaskRun job['k'] done>"
+    with pytest.raises(RuntimeError, match="so it has no steps"):
+        _ = run.try_number

@@ -10,6 +10,7 @@ from clusterkit import Middleware, Rejected
 from clusterkit.entities.durable.tasks import repairs
 from tests.durable.tasks.families import Family, nap
 from tests.durable.tasks.sagas import DAY, events, on_both_loops, once
+from tests.waiting import eventually
 
 
 @on_both_loops
@@ -111,7 +112,9 @@ async def test_a_child_that_is_dropped_fails_its_step(sim):
     family = Family(lambda *at: family.child(*at, 1), is_saga=False)
     family.hook_error = ValueError
     await family.start(sim)
-    assert (await family.end(120)).error.type == "TaskGaveUp"
+    error = (await family.end(120)).error
+    assert error.type == "TaskGaveUp"
+    assert "is dropped: it gave up, and then its hook has crashed" in str(error)
 
 
 @pytest.mark.parametrize("erased", [("order", "k"), ("job", "10")])
@@ -188,3 +191,57 @@ async def test_an_erasure_posts_nothing_to_its_own_key(sim):
     await family.parked()
     await family.node.erase("job", 1)
     assert family.store.execute("select kind from ck_post") == [("order",)]
+
+
+@once
+async def test_an_erasure_reads_a_longer_post_and_skips_a_damaged_one(sim):
+    class Outage(Middleware):
+        def incoming(self, message):
+            if message.event == "work":
+                raise OSError
+
+    family = Family(lambda *at: family.gather(*at, [1, 2], key="j"))
+    await family.start(sim, middleware=[Outage()])
+    await trio.sleep(0.3)
+    for (old,) in family.store.execute("select data from ck_post"):
+        new = (
+            old[:20] if b'"c1"' in old else b"\x97" + old[1:] + b"\xc0"
+        )  # a seventh item
+        family.store.execute(
+            "update ck_post set data = :new where data = :old", old=old, new=new
+        )
+    await family.node.erase("job", "j")
+    [error] = (await family.end()).error.exceptions
+    assert (error.step, error.type) == ("c2", "Cancelled")
+
+
+@once
+async def test_an_erasure_cancels_only_open_children_whatever_their_keys(sim):
+    async def script(entity, run):
+        await family.child(entity, run, 0, key="done")
+        await asyncio.gather(
+            family.child(entity, run, DAY, key="a/b/c"), run.sleep("rest", DAY)
+        )
+
+    await (family := Family(script, nap)).start(sim)
+    await family.parked()
+    await family.node.erase("order", "k")
+    assert family.store.execute("select kind, key from ck_post") == [("job", "a/b/c")]
+
+
+@once
+async def test_the_late_outcome_of_a_cancelled_child_wakes_no_parent(sim):
+    async def script(entity, run):
+        with suppress(TimeoutError):
+            async with asyncio.timeout(1):
+                await family.child(entity, run, DAY)
+        await run.sleep("rest", DAY)
+
+    family = Family(script, nap, is_saga=False)
+    family.hook_error = ValueError  # delays the outcome
+    await family.start(sim)
+    await eventually(lambda: ("work/steps", "parked") in family.records())
+    family.hook_error = None
+    await eventually(lambda: family.job_ends)
+    await trio.sleep(1)
+    assert (family.records(), family.attempts) == ([("work/steps", "parked")], [1])

@@ -21,13 +21,15 @@ from clusterkit.entities.durable.tasks.steps import (
     simulated_restarts,
 )
 from clusterkit.entities.durable.tasks.waits import parking
-from clusterkit.errors import ConfigError, EncodeError, StepFailed
+from clusterkit.errors import ConfigError, EncodeError, NoSuchEntity, StepFailed
 from clusterkit.inspection.tasks.listing import TaskFilter
 from clusterkit.inspection.tasks.outcomes import ended_timeline
+from clusterkit.metrics import Metrics
 from clusterkit.store.tasks.record_rows import Parent
 from clusterkit.testing import simulated
 from tests.durable.tasks.families import Family, nap
 from tests.durable.tasks.sagas import DAY, STORE, Facts, events, on_both_loops, once
+from tests.metrics.samples import total
 
 
 class NoStock(Rejected):
@@ -377,3 +379,71 @@ async def test_a_repaired_parent_waits_again_for_the_child_that_it_has_left(sim)
     assert family.steps()["c10"].status == "open"
     assert (await family.end()).outcome == "done"
     assert family.job_ends == [("10", "done")]
+
+
+@once
+async def test_a_start_that_is_refused_for_an_unknown_entity_is_final_too(sim):
+    class Guard(Middleware):
+        def outgoing(self, message):
+            if message.event == "work":
+                raise NoSuchEntity("job/1")
+
+    family = one_child()
+    await family.start(sim, middleware=[Guard()])
+    assert (await family.end()).error.type == "NoSuchEntity"
+
+
+@once
+async def test_a_parent_without_room_for_a_result_can_compensate(sim, monkeypatch):
+    async def script(entity, run):
+        with pytest.raises(StepFailed):
+            await family.child(entity, run, 1)
+        await run.sleep("compensate", 0)
+
+    await (family := Family(script, nap)).start(sim)
+    await trio.sleep(0.5)
+    monkeypatch.setattr(step_quota, "MAX_RESULT", 0)
+    monkeypatch.setattr(step_quota, "SMALL_RESULT", 0)
+    assert (await family.end()).outcome == "done"
+
+
+@once
+async def test_an_outcome_is_stored_with_its_duration_and_counted(sim):
+    async def job(entity, run, number):
+        if await nap(entity, run, number) == 2:
+            raise NoStock
+        return number
+
+    async def script(entity, run):
+        await family.child(entity, run, 1)
+        with pytest.raises(NoStock):
+            await family.child(entity, run, 2)
+        with pytest.raises(StepFailed):
+            await family.child(entity, run, DAY)
+        await run.sleep("rest", DAY)
+
+    await (family := Family(script, job)).start(sim, middleware=[metrics := Metrics()])
+    await trio.sleep(6)
+    await family.call_job("cancel", DAY)
+    await trio.sleep(0.5)
+    steps = [family.steps()[f"c{n}"] for n in (1, 2, DAY)]
+    assert [(s.status, round(s.took / 1e6)) for s in steps] == [
+        ("done", 1),
+        ("rejected", 2),
+        ("failed", 3),
+    ]
+    for step in steps:
+        assert not {"waits_for", "secret", "full"} & step.notes.keys()
+        assert total(metrics, "step_ends_total", outcome=step.status, kind="order") == 1
+
+
+@once
+async def test_the_log_names_a_child_by_its_parent_also_after_a_restart(sim, caplog):
+    await (family := one_child(nap, 2)).start(sim)
+    await trio.sleep(1)
+    family.hook_error = ValueError
+    await family.kill()
+    await trio.sleep(2)
+    assert (
+        events(caplog, "task_stuck")[0].fields["task"] == "work (child c2 of order/k)"
+    )

@@ -1,6 +1,7 @@
 """The laws of a task's life, on random walks through `transition`."""
 
 from random import Random
+from types import SimpleNamespace
 
 import pytest
 
@@ -98,3 +99,78 @@ def test_a_reload_refunds_the_open_attempt_and_no_earlier_one():
     }
     assert (1, 1) in deaths
     assert all(before == after for before, after in deaths)
+
+
+DEATH, CRASH = "OPEN LOAD ", "OPEN CRASH RELEASE "
+
+
+def status_after(story, attempts=ATTEMPTS):
+    status = started(attempts)
+    for name in story.split():
+        status = transition(status, Event[name], attempts)
+    return status
+
+
+@pytest.mark.parametrize(
+    ("story", "stored"),
+    [
+        # state, attempt, unfinished, crashes, deaths, failures, is_paused
+        ("", ("running", 0, 0, 0, 0, 0, False)),
+        ("LOAD RELOAD", ("running", 0, 0, 0, 0, 0, False)),
+        ("OPEN WITHDRAW", ("running", 0, 0, 0, 0, 0, False)),
+        ("OPEN RELEASE OPEN", ("running", 2, 1, 0, 0, 0, False)),
+        ("OPEN RELOAD", ("running", 1, 0, 0, 0, 0, False)),
+        (DEATH * 2 + "LOAD", ("running", 2, 2, 0, 2, 2, True)),
+        (DEATH * 2 + "END_PAUSE", ("running", 2, 2, 0, 2, 2, False)),
+        (DEATH * 2 + "OPEN PROGRESS", ("running", 3, 1, 0, 0, 2, False)),
+        (DEATH * 2 + "OPEN RECOVER", ("running", 3, 3, 0, 2, 0, False)),
+        (CRASH * 2, ("running", 2, 0, 2, 0, 2, True)),
+        (CRASH + DEATH + "OPEN PARK", ("parked", 3, 0, 1, 0, 0, False)),
+        ("OPEN PARK WAKE OPEN", ("running", 1, 1, 0, 0, 0, False)),
+        ("OPEN RELEASE STICK WAKE OPEN", ("running", 2, 1, 0, 0, 1, False)),
+        (DEATH * 2 + "STICK", ("parked", 2, 2, 0, 2, 2, False)),
+        ("CANCEL", ("cancelled", 1, 0, 0, 0, 0, False)),
+        ("CANCEL OPEN WITHDRAW STICK", ("cancelled", 1, 0, 0, 0, 1, True)),
+        (CRASH + DEATH + "OPEN CANCEL", ("cancelled", 3, 1, 0, 0, 0, False)),
+        (DEATH * 5 + "OPEN", ("gave up", 5, 1, 0, 0, 5, False)),
+        (DEATH * 3 + CRASH * 2 + "OPEN", ("gave up", 5, 1, 2, 0, 5, False)),
+    ],
+)
+def test_what_the_next_host_reads_after_a_story(story, stored):
+    assert status_after(story)[:8] == (*stored, False)
+
+
+@pytest.mark.parametrize(
+    ("story", "attempts", "left"),
+    [
+        ("", 1, 5),
+        ("", 4, 5),
+        ("", 7, 7),
+        ("OPEN BEGIN RELEASE ", 2, 2),
+        (CRASH, 3, 2),
+        ("CANCEL ", 1, 5),
+        ("CANCEL ", 7, 7),
+        (CRASH + "OPEN RELEASE ", 1, 5),
+    ],
+)
+def test_a_hook_or_a_method_that_has_not_begun_has_at_least_five_attempts(
+    story, attempts, left
+):
+    states = [
+        status_after(f"{story}{DEATH * n}OPEN", attempts).stored_state
+        for n in (left - 1, left)
+    ]
+    assert status_after(story, attempts).stored_state == states[0] != states[1]
+
+
+@pytest.mark.parametrize(
+    ("failure", "pauses"),
+    [
+        (DEATH, [0, 0, 4, 64, 600, 600]),
+        (CRASH, [0, 0, 1, 2, 4, 8]),
+        ("OPEN PROGRESS LOAD ", [0, 0, 1, 2, 4, 8]),
+    ],
+)
+def test_the_longest_pauses_are_the_documented_ones(failure, pauses):
+    unlucky = SimpleNamespace(uniform=max)
+    assert [status_after(failure * n, 9).pause(unlucky) for n in range(6)] == pauses

@@ -577,3 +577,96 @@ async def test_a_wait_that_times_out_leaves_another_one_its_prompt_result(sim):
     short, long = await together(job.within(1).result(Job.work), job.result(Job.work))
     assert (type(short), long) == (CallTimeout, "done")
     assert sim.now - began == pytest.approx(2.5, abs=0.2)
+
+
+@once
+async def test_a_host_forgets_a_wait_that_has_ended(sim):
+    await run(await job_on(sim), Job.work, "a", 1)
+    assert (
+        repr(sim.nodes["a"]._runtime.entities.durables.results)
+        == "<ResultWaits for 0 tasks>"
+    )
+
+
+@once
+async def test_results_that_are_read_together_keep_their_keys(sim):
+    node, sizes = (
+        await sim.start("a", entities=[Job], store=STORE),
+        [1, 2, 70_000, 3, 70_001, 4],
+    )
+    jobs = [node.entity(Job, size).within(1) for size in sizes]
+    for job, size in zip(jobs, sizes, strict=True):
+        await run(job, Job.repeat, "x", size)
+    with trio.fail_after(0.5):
+        results = await together(*(job.result(Job.repeat) for job in jobs))
+    assert [*map(len, results)] == sizes
+
+
+@pytest.mark.parametrize(
+    ("errors", "name"),
+    [
+        ([KeyError()], "KeyError"),
+        ([Bounced(), Rejected()], "Bounced"),
+        ([Bounced(), KeyError()], "ExceptionGroup"),
+    ],
+)
+@once
+async def test_a_group_fails_as_its_only_error_or_its_first_rejection(
+    sim, errors, name
+):
+    class Branching(DurableEntity[None], kind="job"):
+        @task(durable=True, public=True)
+        async def work(self, run) -> None:
+            raise ExceptionGroup("", errors)
+
+    with pytest.raises(Bounced if name == "Bounced" else StepFailed):
+        await run(await job_on(sim, Branching), Branching.work)
+    assert rows(sim, "task_outcome", "error_type") == [(name,)]
+
+
+@once
+async def test_a_public_task_may_take_its_run_among_its_arguments(sim):
+    class Wrapped(DurableEntity[None], kind="job"):
+        @saga(public=True)
+        async def work(self, *args) -> int:
+            return sum(args[1:])
+
+    assert await run(await job_on(sim, Wrapped), Wrapped.work, 1, 2) == 3
+
+
+@pytest.mark.parametrize("reason", ["private", "unknown"])
+@once
+async def test_only_the_last_task_removes_the_row_and_only_if_it_is_public(sim, reason):
+    class Starter(Job, kind="job"):
+        @saga
+        async def private(self, run) -> None:
+            await run.sleep("nap", 0)
+
+        @call
+        async def begin(self):
+            await self.private.start()
+
+    job = await job_on(sim, Starter)
+    if reason == "private":
+        await job.call(Starter.begin)
+        await trio.sleep(1)
+    else:
+        await job.post(Job.work, "a", DAY)
+        await trio.sleep(8)
+        sim.store(STORE).execute("update ck_task set name = 'newer'")
+        await run(job, Job.repeat, "x", 1)
+    [(value,)] = rows(sim, "state", "value")
+    assert value is not None
+
+
+@once
+async def test_a_refused_post_leaves_an_outcome_only_for_a_task_that_it_would_start(
+    sim,
+):
+    job = await job_on(sim, middleware=[guard := Guard()])
+    guard.refused = "act"
+    await job.post(Job.act, "nothing")
+    for _ in range(2):
+        await job.post(Job.work, "a", DAY)
+    await trio.sleep(1)
+    assert (len(rows(sim, "post")), rows(sim, "task_outcome")) == (2, [])

@@ -1,7 +1,9 @@
 """The timers of durable tasks on real event loops."""
 
 import asyncio  # noqa: TID251
+from contextvars import Context, copy_context
 from functools import partial
+from math import inf
 from types import SimpleNamespace
 
 import anyio
@@ -121,4 +123,22 @@ def test_a_node_leaves_a_wrapper_that_lies_on_top_of_its_own(run_loop, tmp_path)
         await ran.wait()
 
     saga = Saga(lambda *_: asyncio.sleep(0), "asyncio")
+    run_loop(main)
+
+
+@pytest.mark.long
+def test_a_timer_belongs_to_its_context_and_an_endless_one_to_none(run_loop, tmp_path):
+    async def script(_, run):
+        loop, found = asyncio.get_running_loop(), []
+        for delay, context in (100, Context()), (inf, None), (100, copy_context()):
+            timer = loop.call_later(delay, print, context=context)
+            found.append(run.steps.volatile.has_timer())
+            timer.cancel()
+        return found
+
+    async def main():
+        async with host(saga, tmp_path / "a.db") as node:
+            assert await result_on(node, saga) == [False, False, True]
+
+    saga = Saga(script, "asyncio")
     run_loop(main)

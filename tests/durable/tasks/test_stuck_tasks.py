@@ -3,7 +3,7 @@
 import asyncio  # noqa: TID251
 from functools import partial
 from itertools import pairwise
-from types import SimpleNamespace
+from types import FunctionType, SimpleNamespace
 
 import pytest
 import trio
@@ -14,6 +14,8 @@ from clusterkit import aio
 from clusterkit.actors.callables import result_of
 from clusterkit.cli.output.tasks import step_error
 from clusterkit.entities.durable.tasks import stuck, stuck_count
+from clusterkit.entities.durable.tasks.stored_errors import MAX_LINE, stored_line
+from clusterkit.entities.retry_pause import full_pause
 from clusterkit.errors import ConfigError, Rejected, StepFailed
 from clusterkit.inspection.tasks.listing import TaskFilter, select
 from clusterkit.metrics import Metrics
@@ -304,6 +306,7 @@ async def take_turns(order, run):
         lambda: order.state.items.append(1),
         lambda: order.history.append("a"),
         order.delete,
+        lambda: order.remind("later", after=100),
         order.work["other"].start,
         order.work.cancel,
     ):
@@ -399,3 +402,173 @@ async def test_each_engine_counts_the_stuck_and_the_held(
         with trio.fail_after(30):
             while await read(states_and_count) != (keys, 2):
                 await trio.sleep(0.05)
+
+
+@pytest.fixture
+def no_jitter(monkeypatch):
+    monkeypatch.setattr(stuck, "retry_pause", lambda n, _, most: full_pause(n, most))
+
+
+@once
+async def test_each_failure_doubles_the_stored_pause_up_to_ten_minutes(sim, no_jitter):
+    saga, found = buggy("task"), []
+    await saga.start(sim)
+    for _ in range(11):
+        await trio.sleep(0.2)
+        [task], [left] = await failed(saga), saga.alarms()
+        found.append((task["step"]["failures"], round(left)))
+        assert await saga.repair("retry")
+    assert found == [*enumerate([1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 600], 1)]
+
+
+@pytest.mark.parametrize(("seconds", "failures"), [(3599.5, 2), (3600.5, 1)])
+@pytest.mark.long
+@once
+async def test_the_pauses_begin_anew_after_an_hour(
+    sim, caplog, no_jitter, seconds, failures
+):
+    saga = buggy("task")
+    await saga.start(sim)
+    await trio.sleep(0.2)
+    await sim.crash("a")
+    await sim.skip(saga.alarms()[0] + seconds)
+    saga.node = await sim.restart("a")
+    await trio.sleep(0.4)
+    assert [e.fields["tries"] for e in events(caplog, "task_stuck")] == [1, failures]
+
+
+@pytest.mark.parametrize(
+    ("where", "is_saga"), [("task", True), ("hook", True), ("hook", False)]
+)
+@pytest.mark.long
+@once
+async def test_the_log_has_the_remedy_and_one_traceback(sim, caplog, where, is_saga):
+    await buggy(where, is_saga=is_saga).start(sim)
+    await trio.sleep(0.3)
+    [line] = events(caplog, "task_stuck")
+    fields = {name: value for name, value in line.fields.items() if value is not None}
+    assert fields.pop("at").startswith(f"{__file__}:")
+    assert fields == {
+        "entity": "order/k",
+        "task": "work",
+        "tries": 1,
+        "error": "NameError: typo",
+        "remedy": f"mend the {where} or roll back; it goes on within ten minutes, "
+        "or at `tasks retry --of order/k`",
+    }
+    traced = [record.event for record in caplog.records if record.exc_text]
+    assert traced == ["task_stuck" if is_saga else "actor_crashed"]
+    assert all(e.fields["event"] == "ended" for e in events(caplog, "actor_crashed"))
+
+
+@pytest.mark.parametrize("secret", [False, True])
+@once
+async def test_the_log_has_a_hint_unless_the_error_is_secret(sim, caplog, secret):
+    async def script(*_):
+        await trio.sleep(1)
+
+    await Saga(script, "asyncio", is_saga=True, secret=secret).start(sim)
+    await trio.sleep(0.3)
+    [line] = events(caplog, "task_stuck")
+    assert ("hint=" in line.getMessage()) != secret
+
+
+@once
+async def test_a_stuck_hook_of_a_cancelled_task_keeps_its_pauses(sim, no_jitter):
+    saga = buggy("hook")
+    saga.script = lambda _, run: run.sleep("rest", 100)
+    await saga.start(sim)
+    await saga.call("cancel")
+    await trio.sleep(5)
+    await saga.kill()
+    await trio.sleep(3)
+    assert [round(b - a) for a, b in pairwise(saga.failures)] == [1, 2, 4]
+
+
+@once
+async def test_a_count_rises_with_each_page_and_falls_only_at_the_last(
+    sim, monkeypatch
+):
+    async def unstorable() -> int:
+        return object()
+
+    async def script(order, run):
+        if order.key in "ade":
+            await run.step("a", unstorable)
+        if order.key == "f":
+            await run.step("a", fail, OSError())
+        raise NameError
+
+    def pages(count, transaction):
+        counts = [count := count.advanced("order", transaction) for _ in range(4)]
+        return [(each.total, each.held, "".join(each.keys)) for each in counts]
+
+    monkeypatch.setattr(stuck_count, "PAGE", 3)
+    monkeypatch.setattr(stuck, "retry_pause", lambda *_: 600.0)
+    saga = Saga(script, is_saga=True)
+    await saga.start(sim, begins=False)
+    for key in "abcdefg":
+        await saga.call("begin", key=key)
+    await trio.sleep(10)
+    read = saga.node.store.database().read_in_background
+    rising = await read(partial(pages, stuck_count.StuckCount()))
+    assert rising == [(3, 1, "bc"), (5, 3, ""), (6, 3, "g"), (6, 3, "bc")]
+    falling = await read(partial(pages, stuck_count.StuckCount(9, held=4)))
+    assert falling == [(9, 4, "bc"), (9, 4, ""), *rising[2:]]
+
+
+@once
+async def test_a_run_that_gets_stuck_does_not_count_as_failed(sim):
+    saga, metrics = buggy("task"), Metrics()
+    await saga.start(sim, begins=False)
+    await deploy(saga, saga.cls, middleware=[metrics])
+    await saga.call("begin")
+    await trio.sleep(0.3)
+    assert total(metrics, "task_ends_total", outcome="cut")
+    assert not total(metrics, "task_ends_total", outcome="failed")
+
+
+@once
+async def test_a_bug_in_the_cleanup_of_a_cancelled_saga_is_only_logged(sim, caplog):
+    async def script(_, run):
+        try:
+            await run.sleep("rest", 100)
+        finally:
+            raise NameError
+
+    await (saga := Saga(script, is_saga=True)).start(sim)
+    await trio.sleep(1)
+    await saga.call("cancel")
+    run = await saga.end(within=1)
+    assert (run.outcome, run.error) == ("cancelled", None)
+    assert [e.event for e in events(caplog, "task_stuck", "task_failed")] == [
+        "task_failed"
+    ]
+
+
+@pytest.mark.parametrize("is_saga", [False, True])
+@pytest.mark.long
+@once
+async def test_unfit_arguments_fail_a_task_without_steps_unless_it_is_a_saga(
+    sim, caplog, is_saga
+):
+    class Next(clusterkit.DurableEntity[Facts], kind="order"):
+        @(clusterkit.saga if is_saga else clusterkit.task(durable=True))
+        async def work(self, run, added): ...
+
+    await (saga := Saga(lambda *_: saga.sleep(100))).start(sim)
+    await deploy(saga, Next)
+    await trio.sleep(0.3)
+    assert saga.records() == [("work/steps", "parked")] * is_saga
+    [line] = events(caplog, "task_stuck", "task_failed", "tasks_wait")
+    assert line.event == ("task_stuck" if is_saga else "task_failed")
+
+
+def test_the_place_of_an_error_keeps_the_end_of_a_long_path():
+    code = fail.__code__.replace(co_filename="/deep" * 200 + "/orders.py")
+    with pytest.raises(KeyError) as raised:
+        FunctionType(code, {})(KeyError()).send(None)
+    line = stored_line(raised.value)
+    assert len(line) <= MAX_LINE
+    assert f"/deep/orders.py:{code.co_firstlineno + 1}" in line
+    assert stored_line(KeyError()) is None

@@ -52,6 +52,7 @@ async def test_an_outcome_has_the_last_steps_until_it_expires(sim, loop, end, da
     assert [step[0] for step in json.loads(steps)] == [*map(str, range(2, 52))]
     assert json.loads(steps)[-1][1] == ("cancelled" if end == "cancelled" else "done")
     assert "a result" not in str(stored(sim, "*"))
+    assert stored(sim, "result") == [(None,)]
     for seconds, left in (days * DAY - 100, 1), (200, 0):
         await sim.stop("a")
         await sim.skip(seconds)

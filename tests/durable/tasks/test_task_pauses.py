@@ -6,6 +6,7 @@ import pytest
 import trio
 
 from clusterkit import DurableEntity, TaskGaveUp, call, task
+from clusterkit.entities.durable.tasks import lifecycle
 from clusterkit.errors import RemoteFault
 from clusterkit.testing import simulated
 from tests.durable.tasks.test_task_records import LONG, STORE, World
@@ -266,3 +267,57 @@ async def test_a_hook_has_one_message_id_for_each_start(sim, caplog):
     assert of_hooks[0] == of_hooks[1] != of_hooks[2]
     assert len({*of_turns}) == 3
     assert "message_id_random entity=checkout/k task=charge" in caplog.text
+
+
+@once
+async def test_the_next_host_waits_only_for_the_rest_of_a_pause(sim, monkeypatch):
+    monkeypatch.setattr(lifecycle, "retry_pause", lambda *_: 10.0)
+    await (world := Webhooks(sim)).fire(sim)
+    await trio.sleep(4)
+    await sim.stop("a")
+    await sim.restart("a")
+    await trio.sleep(8)
+    assert [round(b - a) for a, b in pairwise(world.requests)] == [0, 10]
+
+
+@once
+async def test_the_age_of_a_task_does_not_shorten_the_pause_after_a_death(
+    sim, monkeypatch
+):
+    monkeypatch.setattr(lifecycle, "retry_pause", lambda *_: 3.0)
+    world = await World(sim).start()
+    await world.do(("start", "n", ("turn", ("add", "x")), LONG))
+    for n, pause in (2, 0), (3, 3):
+        await trio.sleep(1)
+        await world.kill_and_restart()
+        assert round(await attempt(world, n)) == pause
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("seconds", "pause"), [(299.5, 10), (300.5, 0)])
+@once
+async def test_a_run_that_fails_after_five_minutes_is_repeated_at_once(
+    sim, monkeypatch, seconds, pause
+):
+    world = Webhooks(sim)
+
+    class Slow(world.cls, kind="webhook"):
+        @task(durable=True)
+        async def deliver(self, run):
+            world.requests.append(sim.now)
+            await trio.sleep(seconds if world.requests[1:] else 0)
+            raise ConnectionError
+
+    monkeypatch.setattr(lifecycle, "retry_pause", lambda *_: 10.0)
+    world.cls = Slow
+    await world.fire(sim)
+    await trio.sleep(312)
+    _, second, third = world.requests
+    assert round(third - second - seconds) == pause
+
+
+@once
+async def test_a_hook_repeats_a_task_that_succeeds_without_a_pause(sim):
+    world = await World(sim, hook=[("start", "n", 0.2)]).start()
+    await world.do(("start", "n", 0.2))
+    assert await attempt(world, 6) < 1.5

@@ -7,7 +7,6 @@ import pytest
 import trio
 
 from clusterkit import DurableEntity, TaskGaveUp, TaskRunning, call, task
-from clusterkit.entities.durable.tasks import durable_tasks
 from clusterkit.entities.durable.tasks.recovery import task_recovery
 from clusterkit.errors import (
     ConfigError,
@@ -197,11 +196,10 @@ async def test_a_new_start_follows_the_hook_of_the_cancelled_one(sim):
 
 
 @once
-async def test_starts_cannot_outrun_the_hooks_without_bound(sim, monkeypatch):
-    monkeypatch.setattr(durable_tasks, "MAX_QUEUED", 3)
+async def test_starts_cannot_outrun_the_hooks_without_bound(sim):
     world = await World(sim).start()
-    with pytest.raises(TaskRunning, match="3 cancelled runs of the task work"):
-        await world.do(*[("start", "n"), "cancel"] * 4)
+    with pytest.raises(TaskRunning, match="1000 cancelled runs of the task work"):
+        await world.do(*[("start", "n"), "cancel"] * 1001)
     await world.do(*[("start", "n"), "cancel"] * 2, ("start", "last"))
     await world.settled()
     assert world.lines() == ["cancelled None", "cancelled None", "done last"]
@@ -350,6 +348,7 @@ async def test_deaths_use_up_the_attempts_unless_a_turn_makes_progress(
     await world.settled()
     [run] = world.hooks
     assert isinstance(run.error, TaskGaveUp) == gives_up
+    assert ("2 attempts: its host has died in each" in str(run.error)) == gives_up
     assert [attempt for attempt, _ in world.begun] == [1, 2, 3][: 3 - gives_up]
 
 
@@ -392,7 +391,10 @@ async def test_a_turn_that_always_crashes_uses_up_the_attempts(sim):
     )
     await world.settled()
     assert world.lines() == ["x", "x", "x", "failed None"]
-    assert "in 3 its own turn or hook" in str(world.hooks[0].error)
+    assert str(world.hooks[0].error) == (
+        "the task work has used up its 3 attempts: in 3 its own turn or hook has crashed "
+        "the entity; remove the cause that the logs show, and start it again"
+    )
 
 
 @once
@@ -564,3 +566,23 @@ async def test_a_new_host_cuts_a_slow_sweep_short(sim, monkeypatch):
     await sim.start("b", entities=[Other], store=STORE, seeds=[world.node.address])
     await trio.sleep(2)
     assert [key for _, (key, _), _ in reads[:5]] == ["", "", "k0", "k1", "k2"]
+
+
+@once
+async def test_a_task_without_failures_stores_only_its_arguments(sim):
+    world = await World(sim, attempts=5).start()
+    await world.do("light", ("start", "n", LONG))
+    assert world.records("data") == [
+        (world.node.store.encode([[LONG], {"note": "n"}]),)
+    ]
+
+
+@pytest.mark.long
+@once
+async def test_tasks_of_one_turn_end_in_the_order_of_their_starts_after_a_restart(sim):
+    world = await World(sim, hook=[1]).start()
+    assert await world.do(("start", "a"), "cancel", ("start", "b"), "cancel") == []
+    assert await world.do(("start", "c")) == [""]
+    await world.kill_and_restart()
+    await world.settled()
+    assert world.lines() == ["cancelled None", "cancelled None", "done c"]

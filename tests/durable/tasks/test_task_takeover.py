@@ -1,6 +1,7 @@
 """In a partition whose sides all reach the store, one side runs a durable task."""
 
 from collections import Counter
+from itertools import pairwise
 
 import pytest
 import trio
@@ -8,8 +9,10 @@ import trio
 from clusterkit import DurableEntity, call, task
 from clusterkit.actors.turn import WAKE
 from clusterkit.entities import pacer
+from clusterkit.entities.durable.tasks.recovery import takeover
 from clusterkit.entities.durable.tasks.recovery.takeover import Takeover
-from clusterkit.errors import NewerState
+from clusterkit.entities.retry_pause import full_pause
+from clusterkit.errors import NewerState, StoreError
 from clusterkit.testing import simulated
 from tests.durable.tasks.test_task_records import STORE
 from tests.waiting import eventually
@@ -310,3 +313,106 @@ async def test_a_loser_neither_takes_nor_declines_the_offer_of_a_slot(sim):
     offer = f"walk/{key}", WAKE, ("slot", id_, "send", "api"), {}, 5
     answers = [await sim.nodes[side]._runtime.call(side, *offer) for side in sides]
     assert answers == [True, None]
+
+
+async def lose(world, handler, *, to_attempt=False):
+    """Commit as a rival does; return the seconds until the lone host runs the task again."""
+    store, begun, since = world.sim.store(STORE), len(world.begun), world.sim.now
+    store.execute("update ck_state set version = version + 1 where key = 'k'")
+    store.execute("update ck_task set attempt = attempt + :n", n=int(to_attempt))
+    await world.call("a", handler)
+    while len(world.begun) == begun:
+        assert world.sim.now < since + 60
+        await trio.sleep(0.1)
+    return world.sim.now - since
+
+
+async def commits_in(sim, seconds):
+    query, versions = "select version from ck_state where key = 'k'", set()
+    for _ in range(2 * seconds):
+        versions.update(sim.store(STORE).execute(query))
+        await trio.sleep(0.5)
+    return len(versions) - 1
+
+
+@pytest.mark.parametrize(
+    ("step", "pauses"), [(1000, [0, 0, 4, 8]), (1.2, [0, 0, 0, 0])]
+)
+@pytest.mark.long
+@once
+async def test_pauses_begin_with_the_third_loss_since_any_progress(
+    sim, monkeypatch, step, pauses
+):
+    monkeypatch.setattr(takeover, "retry_pause", lambda n, _: full_pause(n, 300))
+    world = await Sides(sim, step).part("a")
+    for pause in pauses:
+        await trio.sleep(1.5)
+        assert pause <= await lose(world, world.cls.note) < pause + 0.7
+    await trio.sleep(1.5)
+    if not any(pauses):
+        assert [int(await lose(world, world.cls.note)) for _ in range(3)] == [0, 0, 4]
+
+
+@once
+async def test_a_silent_rival_has_ten_seconds_and_then_sees_heartbeats(sim):
+    world = await Sides(sim, 1000).part("a")
+    await trio.sleep(1)
+    assert 10.8 <= await lose(world, world.cls.show, to_attempt=True) < 11.75
+    assert await commits_in(sim, 1) == 1
+    assert await commits_in(sim, 16) == 5
+
+
+@once
+async def test_a_second_loss_shows_a_rival_even_without_its_attempt(sim):
+    world = await Sides(sim, 1000).part("a")
+    await trio.sleep(1)
+    for heartbeats in 0, 2:
+        assert 0.8 <= await lose(world, world.cls.show) < 1.5
+        assert await commits_in(sim, 5) == heartbeats
+
+
+@once
+async def test_a_conflict_ends_with_its_tasks_and_the_next_begins_anew(sim):
+    world = await Sides(sim, 1000).part("a")
+    for _ in range(3):
+        await trio.sleep(1)
+        assert await lose(world, world.cls.show) < 1.5
+        assert await commits_in(sim, 1) == 0
+        await world.call("a", world.cls.remove)
+        await trio.sleep(1)
+        await world.call("a", world.cls.begin)
+
+
+@once
+async def test_an_outage_of_the_store_slows_the_polls_and_is_no_silence(
+    sim, monkeypatch
+):
+    async def outage():
+        await trio.sleep(5)
+        with monkeypatch.context() as patch:
+            patch.setattr(
+                type(sim.nodes["a"]._runtime.entities.durables), "load", refuse
+            )
+            await trio.sleep(10)
+
+    async def refuse(*_):
+        polls.append(sim.now)
+        raise StoreError("down")
+
+    world, polls = await Sides(sim, 1000).part("a"), []
+    await trio.sleep(1)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(outage)
+        assert 25 <= await lose(world, world.cls.show, to_attempt=True) < 27
+    assert min(b - a for a, b in pairwise(polls)) > 0.7
+
+
+@pytest.mark.parametrize(("seconds", "heartbeats"), [(290, 2), (310, 0)])
+@pytest.mark.long
+@once
+async def test_a_single_loss_is_forgotten_after_five_minutes(sim, seconds, heartbeats):
+    world = await Sides(sim, 1000).part("a")
+    for pause in 1, seconds:
+        await trio.sleep(pause)
+        await lose(world, world.cls.show)
+    assert await commits_in(sim, 5) == heartbeats

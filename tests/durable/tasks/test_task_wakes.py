@@ -5,7 +5,8 @@ import trio
 
 from clusterkit import DurableEntity, task
 from clusterkit.actors.turn import WAKE
-from clusterkit.entities.durable.tasks import lifecycle
+from clusterkit.entities.durable.tasks import lifecycle, repairs
+from clusterkit.errors import NotSaved
 from clusterkit.names import OWNER
 from tests.durable.tasks.sagas import DAY, STORE, Facts, Saga, once
 
@@ -106,3 +107,52 @@ async def test_a_retry_does_not_revive_a_cancelled_task(sim):
     await trio.sleep(1)
     assert [await saga.repair(each) for each in ("cancel", "retry")] == [True, False]
     assert ((await saga.end()).outcome, saga.attempts) == ("cancelled", [1])
+
+
+@once
+async def test_a_repair_that_the_store_refuses_fails_at_once(sim):
+    saga = await parked_saga(sim)
+    saga.store.execute(
+        "create trigger refuse before update on ck_task "
+        "begin select raise(abort, 'read only'); end"
+    )
+    with pytest.raises(NotSaved):
+        await saga.repair("cancel")
+
+
+@pytest.mark.parametrize("action", ["retry", "of a later release"])
+@once
+async def test_a_repair_with_nothing_to_do_wakes_no_task(sim, action):
+    saga = await parked_saga(sim)
+    assert not await saga.repair(action)
+    await trio.sleep(1)
+    assert (saga.attempts, len(saga.alarms())) == ([1], 1)
+
+
+@once
+async def test_an_alarm_without_a_record_goes_and_leaves_the_others(sim):
+    saga = await parked_saga(sim)
+    await saga.call("begin", "other")
+    await saga.parked()
+    [(id_,)] = saga.store.execute(
+        "delete from ck_task where task_key = '' returning id"
+    )
+    for action, left in ("retry", 2), ("alarm", 1):
+        assert not await repairs.request(saga.node._runtime, "order/k", action, id_, 5)
+        assert len(saga.alarms()) == left
+
+
+@pytest.mark.parametrize("cls", [Bare, Renamed])
+@pytest.mark.long
+@once
+async def test_a_cancel_ends_one_unknown_task_once(sim, cls):
+    await (saga := Saga(lambda _, run: run.sleep("rest", DAY))).start(sim)
+    await saga.call("begin", "other")
+    await sim.stop("a")
+    runtime = (await sim.start("b", entities=[cls], store=STORE))._runtime
+    [(first,), _] = saga.store.execute("select id from ck_task order by id")
+    for id_, is_found in (1, False), (first, True), (first, False):
+        assert await repairs.request(runtime, "order/k", "cancel", id_, 5) == is_found
+    assert saga.store.execute("select task_key from ck_task") == [("other",)]
+    outcomes = saga.store.execute("select task_key, outcome from ck_task_outcome")
+    assert outcomes == [("", "cancelled")]

@@ -6,7 +6,7 @@ import trio
 from clusterkit import DurableEntity, call, task
 from clusterkit.entities.durable.tasks.recovery import unknown_tasks
 from clusterkit.errors import StoreError
-from clusterkit.testing import simulate
+from clusterkit.testing import simulate, simulated
 
 
 class Bare(DurableEntity[int], kind="trial"):
@@ -85,8 +85,25 @@ def test_a_search_that_fails_is_repeated(caplog, monkeypatch):
         await sim.start("new", entities=[Bare], store="app.db")
         await trio.sleep(10)
         monkeypatch.undo()
+        await trio.sleep(19.5)
         assert not warnings(caplog)
-        await trio.sleep(unknown_tasks.RETRY)
+        await trio.sleep(1)
         assert len(warnings(caplog)) == 1
 
     simulate(main)
+
+
+@pytest.mark.long
+@simulated(seeds=[0])
+async def test_only_a_departure_makes_one_host_search_again(sim, caplog):
+    old = await sim.start("old", entities=[Old], store="app.db")
+    await old.entity(Old, "a").call(Old.begin)
+    await trio.sleep(3)
+    for name in "abc":
+        await sim.start(name, entities=[Bare], store="app.db", seeds=[old.address])
+    await sim.converged()
+    await trio.sleep(1)
+    assert len(warnings(caplog)) == 3
+    await sim.stop("old")
+    await trio.sleep(2)
+    assert len(warnings(caplog)) == 4
