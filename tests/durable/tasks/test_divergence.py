@@ -20,6 +20,7 @@ from clusterkit import Rejected, aio
 from clusterkit.entities.durable.tasks.steps import simulated_restarts
 from clusterkit.entities.durable.tasks.steps.arguments import copied, digest
 from clusterkit.errors import CallError
+from clusterkit.store.tasks.step_rows import STUCK
 from clusterkit.testing import simulate
 from tests.aio.running import HERE, until
 
@@ -678,3 +679,23 @@ async def test_a_branch_may_skip_a_step_or_begin_one_before_the_methods(sim, cap
     await saga.start(sim)
     await saga.parked()
     await ends_quietly(saga, caplog)
+
+
+@once
+async def test_the_remedy_is_that_for_the_first_skipped_step(sim):
+    async def script(_, run):
+        with trio.move_on_after(9):  # so that no restart follows
+            if len(saga.attempts) == 1:
+                await run.step("pay", nothing)
+                try:
+                    {}["bug"]
+                finally:
+                    await run.step("refund", nothing)
+
+    saga = Saga(script, is_saga=True)
+    await saga.start(sim)
+    await trio.sleep(1.4)
+    assert saga.steps()[STUCK].error_message.startswith(
+        "the step 'pay' of the task work is stored, but this start skips it and ends; "
+        "code outside of steps runs at each start"
+    )

@@ -212,3 +212,17 @@ async def test_a_run_warns_once_however_long_it_stays(sim, caplog):
     await trio.sleep(LONG)
     await sim.stop("a")  # it logs the repeats that it has left out
     assert len(warnings(caplog)) == 1
+
+
+@once
+async def test_the_code_behind_a_timer_gets_a_second_before_parking(sim):
+    async def script(order, run):
+        await saga.together(partial(item, order, run), partial(saga.sleep, 2))
+
+    saga = Saga(script)
+    saga.cls.idle = 0.1
+    await saga.start(sim)
+    await trio.sleep(2)
+    for state in "running", "parked":
+        await trio.sleep(0.9)
+        assert saga.records() == [("work/steps", state)]
