@@ -70,6 +70,7 @@ async def test_a_page_that_fails_is_logged_and_read_again_each_second(
     world = await World(sim).start()
     await world.do(("start", "n", LONG))
     await sim.crash("a")
+    caplog.clear()  # the crash may have cut a read short
     with monkeypatch.context() as patch:
         patch.setattr(task_recovery, "_page", refuse)
         await sim.restart("a")
