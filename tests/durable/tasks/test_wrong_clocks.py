@@ -212,6 +212,7 @@ async def test_a_wait_in_memory_follows_a_new_time_within_a_minute(sim):
     await saga.start(sim)
     began = sim.now
     await trio.sleep(1)
+    await sim.skip(100)  # skipped time does not move that check
     saga.store.set_clock(DAY)
     await saga.call("add", 1)
     await saga.end(within=began + 60.5 - sim.now)
