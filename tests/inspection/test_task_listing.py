@@ -226,10 +226,10 @@ def test_a_timeline_says_whether_it_is_cut(store, monkeypatch, count, more):
 
 
 def test_a_view_reads_two_rows_for_each_step_that_it_may_show(store, monkeypatch):
-    monkeypatch.setattr(listing, "MAX_STEPS", 2)
+    monkeypatch.setattr(listing, "MAX_STEPS", 3)
     add_task(store, 1, series(DONE, "abcdefg"))
-    assert names(shown(store)[0]["steps"]) == [*"abcd"]
-    assert names(timeline(store)["steps"]) == [*"cd"]
+    assert names(shown(store)[0]["steps"]) == [*"abcdef"]
+    assert names(timeline(store)["steps"]) == [*"def"]
 
 
 def test_after_too_many_steps_further_tasks_show_only_open_ones(store, monkeypatch):
