@@ -323,6 +323,7 @@ async def take_turns(order, run):
 @once
 async def test_a_bare_turn_only_reads_and_an_error_only_undoes(sim, caplog, loop):
     saga = Saga(take_turns, loop, is_saga=True)
+    saga.cls.handle_reminder = lambda *_: None
     await saga.start(sim)
     assert (await saga.end()).result == [2]
     assert not [r for r in caplog.records if r.levelname == "ERROR"]
