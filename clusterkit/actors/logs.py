@@ -93,9 +93,9 @@ class Log(Generic[T]):
     log with `ActorRef.read`. Deleting the entity deletes its logs.
 
     The store knows a log by the name of its attribute, so keep that name. If a key has
-    entries in a log that its class lacks, they stay, and the host logs `log_unknown`. If the
-    class has a new log instead, that looks like a rename, and the key does not load. To retire
-    a log, trim all its entries first.
+    entries in a log that its class lacks, they stay. A host that has any log then warns with
+    `log_unknown`. If the class has a new log instead, that looks like a rename, and the key
+    does not load. To retire a log, trim all its entries first.
 
     Args:
         entry_type: The type of an entry: anything that `DurableEntity.state` can be. For a
