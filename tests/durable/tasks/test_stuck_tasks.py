@@ -367,6 +367,7 @@ def test_a_real_node_under_uvloop(tmp_path):
             await until(lambda: saga.ends)
 
     saga = Saga(script, "asyncio", is_saga=True, attempts=1)
+    saga.cls.handle_reminder = lambda *_: None
     saga.ends = Ends()
     uvloop.run(main())
     assert [(run.result, run.attempt) for run in saga.ends] == [([2], 3)]
