@@ -69,6 +69,66 @@ def test_a_removal_survives_two_farewells_in_reverse_order():
     assert_faultless(2_184, RealNode)
 
 
+def test_a_farewell_that_answers_a_meeting_does_not_bring_its_sender_back():
+    assert_faultless(5_553_714_579, RealNode)
+
+
+def two_rings(*, had_joined, exits=("leave",)):
+    """The ring of a and b lists e, which is not in it. e has left that of c and d."""
+    world = World(0, RealNode, Weather())
+    a, _, c, _, e = world.nodes.values()
+    a.insert("b")
+    c.insert("d")
+    world.drain()
+    world.cut = set() if had_joined else {"a", "b"}
+    a.insert("e")
+    world.drain()
+    world.cut = {"a", "b"}
+    c.insert("e")
+    world.drain()
+    if "leave" in exits:
+        e.leave()
+    for weight in range(1, 9):
+        c.update("e" if "update" in exits else "d", weight)
+    if "remove" in exits:
+        c.remove("e")
+        e.greet("c")
+    world.drain()
+    assert (a.lists(), c.lists(), e.lists()) == (set("abe"), set("cd"), {"e"})
+    return world
+
+
+def unite_unheard(world, pair):
+    world.cut = {"e"}
+    world.nodes[pair[0]].meet(pair[1])
+    world.drain()
+
+
+@pytest.mark.parametrize("pair", ["ac", "ca"])
+@pytest.mark.parametrize("exits", ["leave", "remove", "leave remove", "leave update"])
+def test_a_meeting_does_not_bring_back_a_node_that_left_both_rings(pair, exits):
+    world = two_rings(had_joined=True, exits=exits.split())
+    unite_unheard(world, pair)
+    world.restart("e", wiped=False)
+    world.calm_down()
+    assert [node.lists() for node in world.up()] == [*[set("abcd")] * 4, {"e"}]
+    world.nodes["b"].insert("e")
+    world.calm_down()
+    assert all(node.lists() == set("abcde") for node in world.up())
+
+
+@pytest.mark.parametrize("pair", ["ac", "ca"])
+@pytest.mark.parametrize("when", ["before", "after"])
+def test_a_meeting_keeps_an_insert_that_its_node_has_not_heard_of(pair, when):
+    world = two_rings(had_joined=when == "after")
+    unite_unheard(world, pair)
+    if when == "after":
+        world.nodes["b"].remove("e")
+        world.nodes["b"].insert("e")
+    world.calm_down()
+    assert all(node.lists() == set("abcde") for node in world.up())
+
+
 def test_a_farewell_is_confirmed_only_when_it_is_saved():
     world = World(0, RealNode, Weather(names="abc"))
     a, b, c = world.nodes.values()

@@ -144,22 +144,9 @@ def decline(step: Step, sender: str, theirs: RingState) -> None:
 
     If the peer's ring lists this node, report to it that the node has left.
     """
-    local = step.local
     step.drop(sender, "stale")
-    if not _is_listed_by_another_ring(local, theirs):
-        return
-    listed = theirs.entries[local.name].member
-    # The lowest stamp that is later: it undoes this request and nothing that came
-    # after.
-    least = Stamp(
-        listed.lamport + 1,
-        present=False,
-        name=local.name,
-        incarnation=local.incarnation,
-    )
-    local.record_departure(theirs.ring_ids, least)
-    local.advance_time(least.lamport)
-    report_departure(step, sender, theirs, local.departure_from(theirs) or least)
+    if _is_listed_by_another_ring(step.local, theirs):
+        report_departure(step, sender, theirs, step.local.stay_out(theirs))
 
 
 def _has_left_since(mine: RingState, peer: str, incarnation: int, lamport: int) -> bool:

@@ -279,6 +279,30 @@ class LocalState:
         ids = state.ring_ids & self.left.keys()
         return max((self.left[i].stamp for i in ids), default=None)
 
+    def stay_out(self, theirs: RingState) -> Stamp:
+        """Refuse a membership in another ring; return the stamp of that departure."""
+        # The lowest stamp that is later: it undoes nothing that came after.
+        lamport = theirs.entries[self.name].member.lamport + 1
+        least = Stamp(
+            lamport, present=False, name=self.name, incarnation=self.incarnation
+        )
+        self.record_departure(theirs.ring_ids, least)
+        self.advance_time(lamport)
+        return self.departure_from(theirs) or least
+
+    def is_kept_by_mistake(self, theirs: RingState) -> bool:
+        """Return whether a meeting has kept this node, which had left both rings.
+
+        One of them had not heard of that yet, and has undone the other's removal.
+        """
+        stamps = {self.left[i].stamp for i in theirs.ring_ids & self.left.keys()}
+        if len(stamps) <= 1:
+            return False
+        entry, last = theirs.entries[self.name], max(stamps)
+        # An insert since the last departure would have written the record, too.
+        is_undone = entry.record.stamp < last < entry.member
+        return is_undone or entry.member == last._replace(present=True)
+
     def forget(self, now: float, ttl: float) -> None:
         """Forget removals, departures and handovers older than `ttl` seconds."""
         self.now = now

@@ -145,6 +145,8 @@ def _on_other_ring(step: Step, sender: str, message: Message) -> None:
         step.send_digest(sender, Kind.ASK)
         return
     stamp, departure = theirs.entries[local.name].member, local.departure_from(theirs)
+    if local.is_kept_by_mistake(theirs):
+        departure = local.stay_out(theirs)
     if departure is not None and departure > stamp:
         # Do not answer a farewell. Its sender has left that ring, too, and if both
         # nodes have something to hand over to it, they would answer each other for
