@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from clusterkit.errors import SizeDiffers
 from clusterkit.locks.fencing_token import next_token
 from clusterkit.locks.owner import Owner, parse_owner
-from clusterkit.store.lease_clock import adopt_clock
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -84,7 +83,6 @@ def join(
     be on their way.
     """
     execute, name = transaction.execute, options.key
-    adopt_clock(transaction)
     # Nodes that know only the previous size refuse any other in the lock's row.
     shown = options.previous_size or options.size
     ticket, size = next_token(name, shown, transaction)

@@ -5,7 +5,6 @@ prefix and schema replace `ck_`. All times are microseconds. These words are rep
 
     {wall}        the engine's time since 1970
     {now}         the engine's clock for leases; it may start anew when a machine boots
-    {offset}      on SQLite, how far {now} is ahead of the machine; see `lease_clock`
     {dead}        whether the row of `ck_claim` has expired
     {most}        the function for the greatest of its arguments; {least} likewise
     {for_update}  locks selected rows; nothing on SQLite, which has one writer at a time
@@ -34,6 +33,7 @@ BY_INDEX: Final = """set_config('enable_bitmapscan', 'off', true)
 
 # Not now(), which is when the transaction began: it may have waited for long since.
 _CLOCK: Final = "(extract(epoch from clock_timestamp()) * 1000000)::bigint"
+# Nodes of 0.3.0 write this offset, and count their leases by it.
 _OFFSET: Final = (
     "coalesce((select stamp from ck_state where kind = '_clock' and key = ''), 0)"
 )
@@ -59,7 +59,6 @@ _WORDS: Final = {
     "sqlite": {
         "wall": "wall_clock()",
         "now": _LEASE_CLOCK,
-        "offset": _OFFSET,
         # The upper bound finds claims from before a reboot.
         "dead": f"(expires - {_LEASE_CLOCK} not between 1 and ttl)",
         "most": "max",

@@ -3,11 +3,8 @@
 For a node's estimate of the store's wall clock, see `store_clock`.
 
 The lease clock is monotonic, so setting the time ends no lease. Linux adds an offset to
-that clock in each time namespace, as in a container that was restored or migrated. So a
-store has an offset of its own, and each process converts to it.
-
-While nobody holds or awaits a lock, a process sets the store's offset to its own. Release
-0.1.0 does not convert, and thus keeps working with the nodes of its namespace.
+that clock in each time namespace, as in a container that was restored or migrated. So each
+process subtracts its offset.
 """
 
 from __future__ import annotations
@@ -16,18 +13,10 @@ import os
 import time
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
-
-if TYPE_CHECKING:
-    from clusterkit.store.engine import Transaction
+from typing import Final
 
 JUMP_NS: Final = 1_000_000
 """A change between wall clock and monotonic clock after which the offset is read again."""
-
-_ADOPT: Final = """
-replace into ck_state (kind, key, version, stamp, value)
-select '_clock', '', {wall}, clock_offset(), x'c0'
-where {offset} <> clock_offset() and not exists (select 1 from ck_claim where not {dead})"""
 
 
 class MachineClock:
@@ -39,33 +28,16 @@ class MachineClock:
 
     def now(self) -> int:
         """Return the time."""
-        return self._read() // 1000
-
-    def offset(self) -> int:
-        """Return how far the clock of this process is ahead."""
-        self._read()
-        return self._offset_ns // 1000
-
-    def _read(self) -> int:
         # A fork or a restore can move a running process to another namespace. Its wall
         # clock stays, so the lead of that clock shows the move without a system call.
         while True:
             own = time.monotonic_ns()
             lead = time.time_ns() - own
             if self._lead_ns is not None and abs(lead - self._lead_ns) < JUMP_NS:
-                return own - self._offset_ns
+                return (own - self._offset_ns) // 1000
             if (offset := _namespace_offset()) is not None:
                 self._offset_ns = offset
             self._lead_ns = lead
-
-
-def adopt_clock(transaction: Transaction) -> None:
-    """Let leases count by this process's clock, unless a claim lives by another one.
-
-    Call it before claims are added or removed. PostgreSQL has only the server's clock.
-    """
-    if transaction.dialect.engine == "sqlite":
-        transaction.execute(_ADOPT)
 
 
 def _namespace_offset() -> int | None:

@@ -271,7 +271,6 @@ class _Connection:
             made.execute("pragma secure_delete = on").fetchall()
             made.create_function("wall_clock", 0, lambda: time.time_ns() // 1000)
             made.create_function("lease_clock", 0, self._clock.now)
-            made.create_function("clock_offset", 0, self._clock.offset)
         except BaseException:
             made.close()
             raise

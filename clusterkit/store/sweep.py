@@ -20,7 +20,6 @@ import trio
 from clusterkit.errors import StoreError
 from clusterkit.store.clock_guard import ClockGuard
 from clusterkit.store.compare_and_set import KEPT_US
-from clusterkit.store.lease_clock import adopt_clock
 from clusterkit.store.schema import EXPIRING, OUTCOMES, may_write
 from clusterkit.structured_logging import log
 
@@ -178,7 +177,6 @@ async def sweep_table(garbage: Garbage, database: Database) -> None:
 
 def _step(garbage: Garbage, cursor: Row, transaction: Transaction) -> tuple[int, Row]:
     """Return how many rows it has removed, and the key to go on from; () at the end."""
-    adopt_clock(transaction)
     key, given = ", ".join(garbage.first), dict(zip(garbage.first, cursor, strict=True))
     among = garbage.sqlite_index if transaction.dialect.engine == "sqlite" else "true"
     rows = (

@@ -63,7 +63,6 @@ class MemoryStore:
         define = self._connection.create_function
         define("wall_clock", 0, lambda: round((wall() + self._ahead) * 1e6))
         define("lease_clock", 0, lambda: round(trio.current_time() * 1e6))
-        define("clock_offset", 0, lambda: 0)
         define("randomblob", 1, rng.randbytes)
 
     def __repr__(self) -> str:

@@ -83,25 +83,40 @@ def execute(path, sql, *values):
 
 
 def claim(path, name, left):
-    """Add a claim of 10 minutes as a node does that knows only its own clock."""
-    expires = time.monotonic_ns() // 1000 + left
+    """Add a claim of 10 minutes that ends so long after the machine's time."""
+    expires = lease_clock.MachineClock().now() + left
     row = f"lock/{name}", HOUR // 6, expires
     execute(path, "insert into ck_claim values (?, 1, 'x old', 1, ?, ?)", *row)
 
 
 @pytest.mark.parametrize("offset", [0, HOUR, -HOUR])
-async def test_nodes_that_do_not_convert_work_with_those_of_their_namespace(
-    sqlite_url, monkeypatch, offset
+async def test_leases_count_by_the_offset_that_an_older_node_has_stored(
+    sqlite_url, offset
 ):
-    monkeypatch.setattr(lease_clock, "_namespace_offset", lambda: offset * 1000)
     async with node_with(sqlite_url) as node:
-        claim(sqlite_url, "old", HOUR // 6)
+        sql = "insert into ck_state values ('_clock', '', 1, ?, x'c0')"
+        execute(sqlite_url, sql, offset)
+        claim(sqlite_url, "old", offset + HOUR // 6)
         await sweep(node.store.database())
         assert not await is_free(node, "old")
         async with node.lock("new", ttl=600):
             sql = "select expires from ck_claim where name = 'lock/new'"
             [(expires,)] = execute(sqlite_url, sql)
-            assert 0 < expires - time.monotonic_ns() // 1000 <= HOUR // 6
+            assert 0 < expires - offset - lease_clock.MachineClock().now() <= HOUR // 6
+
+
+@pytest.mark.parametrize("offset", [HOUR, -HOUR])
+async def test_locks_and_sweeps_do_not_move_the_clock_of_a_limits_leases(
+    sqlite_url, monkeypatch, offset
+):
+    monkeypatch.setattr(lease_clock, "_namespace_offset", lambda: offset * 1000)
+    async with node_with(sqlite_url) as node:
+        database, clock = node.store.database(), lease_clock.MachineClock()
+        before = clock.now()
+        assert await is_free(node, "any")
+        await sweep(database)
+        [(now,)] = await database.read("select {now}")
+        assert before <= now <= clock.now()
 
 
 @pytest.mark.parametrize("left", [-1, 100 * HOUR], ids=["expired", "before a reboot"])
@@ -113,12 +128,11 @@ async def test_a_dead_claim_holds_nothing(sqlite_url, left):
 
 def test_the_clock_follows_a_process_into_another_namespace(monkeypatch):
     clock, real = lease_clock.MachineClock(), time.monotonic_ns
-    before, offset = clock.now(), clock.offset() + HOUR
+    before, offset = clock.now(), (lease_clock._namespace_offset() or 0) // 1000 + HOUR
     with monkeypatch.context() as moved:
         moved.setattr(time, "monotonic_ns", lambda: real() + HOUR * 1000)
         moved.setattr(lease_clock, "_namespace_offset", lambda: offset * 1000)
         assert before - 1 <= clock.now() < before + HOUR
-        assert clock.offset() == offset
 
 
 if __name__ == "__main__":
