@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import sys
 from copy import copy
+from functools import partial
 from typing import (
     TYPE_CHECKING,
     Any,
@@ -468,15 +469,14 @@ def call(
             `read_only`. Or its name is private, or one that `GenServer` uses. Or it is
             read-only, and its class is no `DurableEntity`.
     """
-    if function is None:
-        return lambda function: CallHandler(
-            function,
-            concurrent=concurrent,
-            cancellable=cancellable,
-            time_limit=time_limit,
-            read_only=read_only,
-        )
-    return CallHandler(function, read_only=read_only)
+    decorate = partial(
+        CallHandler,
+        concurrent=concurrent,
+        cancellable=cancellable,
+        time_limit=time_limit,
+        read_only=read_only,
+    )
+    return decorate if function is None else decorate(function)
 
 
 @overload
@@ -506,11 +506,8 @@ def cast(
     Raises:
         ConfigError: As for `call`.
     """
-    if function is None:
-        return lambda function: CastHandler(
-            function, concurrent=concurrent, time_limit=time_limit
-        )
-    return CastHandler(function)
+    decorate = partial(CastHandler, concurrent=concurrent, time_limit=time_limit)
+    return decorate if function is None else decorate(function)
 
 
 class _Later:

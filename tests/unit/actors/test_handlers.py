@@ -248,3 +248,13 @@ def test_an_actor_without_an_abstract_handler_cannot_be_created(mark):
     with pytest.raises(TypeError, match="abstract method"):
         Unfinished()
     Square()
+
+
+@pytest.mark.parametrize("mark", [call, cast])
+def test_options_count_beside_the_function_too(mark):
+    async def fetch(self):
+        pass
+
+    handler = mark(fetch, concurrent=True, time_limit=5).handler
+    assert (handler.concurrent, handler.time_limit) == (True, 5)
+    assert call(fetch, cancellable=True).handler.cancellable
