@@ -35,6 +35,7 @@ class Op:
     holders: set
     alone: set = field(default_factory=set)
     """The nodes that had it while alone in their ring, and then left that ring."""
+    former_holders: set = field(default_factory=set)
     exempt: bool = False
 
 
@@ -81,12 +82,13 @@ class Judge:
         before = op.holders
         op.holders = {n.name for n in self.nodes.values() if knows(n, now[n.name], op)}
         op.alone |= {n for n in before - op.holders if self.circle(n, op) <= {n}}
+        op.former_holders |= before
         if op.holders:
             return
         op.exempt = True
         removals = [r for r in self.ops if (r.kind, r.name) == ("remove", op.name)]
         if any(
-            r.stamp >= op.stamp and r.by in before | {op.by} and self.is_void(r)
+            r.stamp >= op.stamp and r.by in op.former_holders and self.is_void(r)
             for r in removals
         ):
             return  # it is a void removal, or one has overwritten it
@@ -210,7 +212,7 @@ def knows(node, its_rings, op):
     for ids, registers in its_rings:
         if ids & op.ids and covers(registers, op):
             return True
-    gone = op.name == node.name and op.kind in {"remove", "leave"}
+    gone = op.name == node.name and op.kind != "update"
     return gone and any(node.left[i] >= op.stamp for i in op.ids & node.left.keys())
 
 

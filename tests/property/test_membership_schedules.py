@@ -73,6 +73,21 @@ def test_a_farewell_that_answers_a_meeting_does_not_bring_its_sender_back():
     assert_faultless(5_553_714_579, RealNode)
 
 
+def test_a_meeting_does_not_undo_a_leave_beside_a_void_removal():
+    assert_faultless(1_008_308, RealNode)
+
+
+def test_a_removal_by_a_member_that_is_not_yet_known_counts():
+    assert_faultless(1_057_324, RealNode)
+
+
+@pytest.mark.parametrize(
+    ("seed", "make"), [(1_019_272, RealNode), (1_037_470, ModelNode)]
+)
+def test_a_write_may_be_replaced_before_its_handover_is_confirmed(seed, make):
+    assert_faultless(seed, make)
+
+
 def two_rings(*, had_joined, exits=("leave",)):
     """The ring of a and b lists e, which is not in it. e has left that of c and d."""
     world = World(0, RealNode, Weather())
@@ -125,6 +140,19 @@ def test_a_meeting_keeps_an_insert_that_its_node_has_not_heard_of(pair, when):
     if when == "after":
         world.nodes["b"].remove("e")
         world.nodes["b"].insert("e")
+    world.calm_down()
+    assert all(node.lists() == set("abcde") for node in world.up())
+
+
+@pytest.mark.parametrize("messages", range(5))
+def test_a_node_that_left_both_rings_can_meet_their_union_at_any_moment(messages):
+    world = two_rings(had_joined=True, exits=("leave", "remove"))
+    unite_unheard(world, "ac")
+    world.cut = set()
+    world.nodes["a"].greet("e")
+    for _ in range(messages):
+        world.hand(*world.wire.pop(0))
+    world.nodes["e"].meet("a")
     world.calm_down()
     assert all(node.lists() == set("abcde") for node in world.up())
 

@@ -291,17 +291,21 @@ class LocalState:
         return self.departure_from(theirs) or least
 
     def is_kept_by_mistake(self, theirs: RingState) -> bool:
-        """Return whether a meeting has kept this node, which had left both rings.
+        """Return whether a meeting has kept this node for a side that it had left.
 
-        One of them had not heard of that yet, and has undone the other's removal.
+        That side had not heard of it yet. The node has left two rings that are now united,
+        or has left one ring by itself while a side of it removed the node.
         """
         stamps = {self.left[i].stamp for i in theirs.ring_ids & self.left.keys()}
-        if len(stamps) <= 1:
+        if not stamps or any(map(theirs.entries.is_member, self.meeting)):
             return False
         entry, last = theirs.entries[self.name], max(stamps)
-        # An insert since the last departure would have written the record, too.
-        is_undone = entry.record.stamp < last < entry.member
-        return is_undone or entry.member == last._replace(present=True)
+        has_left_all = last.is_by(self.name) and theirs.ring_ids <= self.left.keys()
+        # `unite` reuses the stamp of a removal, and unlike an insert writes no record.
+        is_undone = entry.member == last._replace(present=True) or (
+            entry.record.stamp < last < entry.member
+        )
+        return is_undone and (len(stamps) > 1 or has_left_all)
 
     def forget(self, now: float, ttl: float) -> None:
         """Forget removals, departures and handovers older than `ttl` seconds."""

@@ -69,6 +69,10 @@ class Stamp(NamedTuple):
     """The writer's count in its vector clock after the operation. A clock with a lower
     count has not seen the operation. It never decides the order of two operations."""
 
+    def is_by(self, name: str) -> bool:
+        """Return whether a node wrote it itself; `remove_dead` only uses its name."""
+        return self.name == name and self.incarnation > 0
+
     def to_plain(self) -> list[Any]:
         """Return the fields as a list, with presence as 0 or 1."""
         return [self.lamport, int(self.present), *self[2:]]

@@ -25,6 +25,9 @@ def void_removals(mine: Registers, theirs: Registers, sender: str) -> frozenset[
     if not lost or is_inserted_again(sender, mine, theirs):
         return lost
     side = (sender, *theirs.present)
+    if sender not in mine and sender in theirs:
+        # A new node is on the side of the node that has admitted it.
+        sender = theirs[sender].record.stamp.name
     if mine.is_member(sender) or not any(_is_expelled(n, mine, theirs) for n in side):
         return frozenset()
     return lost
@@ -126,8 +129,7 @@ def _removed(mine: Registers, theirs: Registers) -> frozenset[str]:
 
 def _has_left(name: str, entries: Registers) -> bool:
     """Return whether an absent node has left by itself."""
-    stamp = entries[name].member
-    return stamp.name == name and stamp.incarnation > 0
+    return entries[name].member.is_by(name)
 
 
 def _remover(name: str, entries: Registers, holder: str) -> str:
