@@ -30,6 +30,12 @@ def test_slow_work_runs_once_and_gets_done_through_random_faults(sim_seed, numbe
     assert counts["runs"], story
 
 
+@pytest.mark.long
+def test_the_audit_allows_the_pause_after_two_sides_collide_over_a_post():
+    violations, _, story = workshop_world.play(workshop_world.Schedule.draw(138842977))
+    assert not violations, story
+
+
 @pytest.mark.full
 def test_the_audit_knows_that_no_read_stores_the_init_of_a_deleted_key(sim_seed):
     mix = {"close": 3, "read": 3, "refuse": 1, "report": 1, "browse": 1}

@@ -332,9 +332,28 @@ class Audit:
                 for run in stored
                 if began < run.ended < ended
             )
-            if is_due and len(self._callers(key, began, ended)) < 2 and not is_moving:
+            if is_moving or self._both_back_off(stored, began, ended):
+                continue
+            if is_due and len(self._callers(key, began, ended)) < 2:
                 text = f"no stored work at {key} has counted from {began:.2f} to {ended:.2f}"
                 yield Violation("progress", key, text)
+
+    def _both_back_off(self, stored, began, ended):
+        """Return whether one collision over a post, and the pause after it, fill a time.
+
+        The pauses are random, so hosts may collide. They double, from the length of a turn.
+        """
+        lost = [run for run in stored if began < run.ended < ended]
+        if len(lost) != 2 or lost[0].host == lost[1].host:
+            return False
+        first, second = sorted(lost, key=lambda run: run.began)
+        is_post = self.customers.works[first.number].way not in {"task", "reminder"}
+        if not (is_post and first.number == second.number):
+            return False
+        earlier = [run for run in self.runs[first.number] if run.began < first.began]
+        losses = sum(run.host == first.host for run in earlier)
+        pause = (first.ended - first.began) * (1 + 2**losses)
+        return second.began < first.ended and ended < first.ended + pause
 
     def _present(self, work):
         for run in self.runs[work.number]:

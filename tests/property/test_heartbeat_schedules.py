@@ -48,6 +48,7 @@ class World:
 
     def restart(self, name, incarnation):
         self.nodes[name] = Heartbeats(name, incarnation, 1.0, 99)
+        self.due[name] = max(self.due[name], self.now)
         self.given_up = {pair for pair in self.given_up if name not in pair}
 
     def run(self, seconds):
@@ -88,6 +89,17 @@ class World:
             elif ended not in node.returning(self.now):
                 self.given_up.add((name, ended))
 
+    def patience(self):
+        """Return the seconds that phi still grants ended nodes; long gaps have raised it."""
+        lives = [
+            node.life(name)
+            for node in self.nodes.values()
+            for name in filter(node.is_alive, node)
+            if name not in self.nodes
+        ]
+        ends = (life.arrivals.mean + 6 * life.arrivals.deviation for life in lives)
+        return max(ends, default=0)
+
     def agrees(self):
         """Return whether all running nodes take each other for alive, and no others."""
         return all(
@@ -114,4 +126,5 @@ def test_a_node_that_has_ended_is_never_alive_again(sim_seed, part):
                 world.end(rng.choice(running))
         world.partition(1)
         world.run(60)
+        world.run(world.patience())
         assert world.agrees(), seed
