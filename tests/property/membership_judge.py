@@ -23,6 +23,8 @@ class Op:
     ids: frozenset
     meetings: bool
     """Whether its node took part in a pending request to unite rings."""
+    has_answered: bool
+    """Whether the named node's answer to such a request was under way."""
     others_meet: bool
     """Whether another node had sent a request to unite rings that was still pending."""
     listed_at: tuple
@@ -170,8 +172,14 @@ class Judge:
 
     def cause(self, gone):
         """Return whether something made a node a member again after `gone`."""
+        # A meeting admits its peer above any removal, and so above a leave that one hides.
+        is_hidden = any(
+            (op.kind, op.name) == ("remove", gone.name) and op.stamp[0] >= gone.stamp[0]
+            for op in self.ops
+        )
         return (
             gone.meetings
+            or (gone.kind == "leave" and gone.has_answered and is_hidden)
             or self.wiped[gone.name] >= gone.step
             or any(at > gone.step and gone.name in pair for at, *pair in self.meets)
             or any(

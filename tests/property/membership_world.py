@@ -258,6 +258,7 @@ class World:
         return {
             "ids": node.ids,
             "meetings": node.name in askers | asked,
+            "has_answered": any((s, k) == (name, "answer") for s, _, k in meetings),
             "others_meet": bool(askers - {node.name}),
             "elsewhere": any(not other.ids & node.ids for other in listing),
             "member_since": tuple(node.registers()[node.name][0]),

@@ -88,6 +88,11 @@ def test_a_write_may_be_replaced_before_its_handover_is_confirmed(seed, make):
     assert_faultless(seed, make)
 
 
+@pytest.mark.parametrize("seed", [1_086_861, 1_100_179])
+def test_a_pending_meeting_may_win_over_its_peers_leave_and_removal(seed):
+    assert_faultless(seed, RealNode)
+
+
 def two_rings(*, had_joined, exits=("leave",)):
     """The ring of a and b lists e, which is not in it. e has left that of c and d."""
     world = World(0, RealNode, Weather())

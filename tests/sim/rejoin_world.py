@@ -55,6 +55,7 @@ class Life:
     """Whether it was started during a partition."""
     belongs: bool | None = True
     """None if the rules allow both."""
+    remover: str | None = None
 
 
 class Directory:
@@ -257,7 +258,11 @@ class World:
         elif young or life.born_apart or self.lives[step.other].born_apart:
             life.belongs = None
         else:
-            life.belongs = False
+            life.belongs, life.remover = False, step.other
+        # A removal that only a removed node knows is void.
+        for other, its in self.lives.items():
+            if its.remover == name and its.belongs is False and other in by.ring:
+                its.belongs = None
         await by.gossip.remove(name)
 
     async def _remove_down(self, step):

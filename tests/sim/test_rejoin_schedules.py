@@ -21,3 +21,10 @@ def test_nodes_find_each_other_again_after_random_faults(sim_seed, source):
         schedule = Schedule.draw(seed, source)
         faults, story = play(schedule)
         assert not faults, report(schedule, faults, story)
+
+
+@pytest.mark.long
+def test_a_removal_may_be_void_if_its_remover_is_removed_at_once():
+    schedule = Schedule.draw(27_768_587, "named")
+    faults, story = play(schedule)
+    assert not faults, report(schedule, faults, story)
