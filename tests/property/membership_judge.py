@@ -24,7 +24,7 @@ class Op:
     meetings: bool
     """Whether its node took part in a pending request to unite rings."""
     has_answered: bool
-    """Whether the named node's answer to such a request was under way."""
+    """Whether the named node's answer to such a request was under way, and awaited."""
     others_meet: bool
     """Whether another node had sent a request to unite rings that was still pending."""
     listed_at: tuple

@@ -88,6 +88,10 @@ class RealNode:
     def left(self):
         return {i: p.stamp for i, p in self.membership._local.left.items()}
 
+    @property
+    def meeting(self):
+        return self.membership._local.meeting
+
     def lists(self):
         return set(self.membership.state.entries.present)
 
@@ -258,7 +262,10 @@ class World:
         return {
             "ids": node.ids,
             "meetings": node.name in askers | asked,
-            "has_answered": any((s, k) == (name, "answer") for s, _, k in meetings),
+            "has_answered": any(
+                (s, kind) == (name, "answer") and name in self.nodes[t].meeting
+                for s, t, kind in meetings
+            ),
             "others_meet": bool(askers - {node.name}),
             "elsewhere": any(not other.ids & node.ids for other in listing),
             "member_since": tuple(node.registers()[node.name][0]),

@@ -245,7 +245,7 @@ FOUND = [
     ("hand_over", None, 9),
     ("outlived", None, 2_897),
     ("once", None, 36_052),
-    ("absorb", None, 43_113),
+    ("absorb", None, 139_689),
     ("join_ends_nothing", "meet", 7),
     ("awaited", "meet", 1_477),
     ("generation", "leave", 258),
@@ -258,7 +258,7 @@ def first_fault(rules, ops, start):
     for seed in range(start, start + 20_000):
         make = partial(ModelNode, rules=rules)
         world = World(seed, make, weather(seed, ops)).run()
-        if world.faults:
+        if world.faults and not World(seed, ModelNode, world.weather).run().faults:
             return seed
     return None
 

@@ -56,6 +56,7 @@ class Life:
     belongs: bool | None = True
     """None if the rules allow both."""
     remover: str | None = None
+    removed_at: float = -HOUR
 
 
 class Directory:
@@ -156,6 +157,10 @@ class World:
     async def _kill_one(self, name):
         if self.node(name) is not None:
             await self.sim.crash(self.lives[name].host)
+            if name not in self.schedule.disks:
+                self._doubt_removals(
+                    name, [self.node(n) for n in self.up() if self.lives[n].belongs]
+                )
 
     def _after_restart(self, name):
         """Return whether the next life of a name belongs to the ring."""
@@ -165,6 +170,11 @@ class World:
         life = self.lives[name]
         life.number += 1
         life.belongs = self._after_restart(name)
+        # Ages travel in whole seconds, so a process that others still list cannot tell
+        # whether so recent a removal means it.
+        is_listed = any(name in self.node(other).ring for other in self.up())
+        if life.belongs and is_listed and self.sim.now - life.removed_at < 1:
+            life.belongs = None
         life.born, life.born_apart = self.sim.now, self.split
 
     async def _again(self, name, address=None):
@@ -243,6 +253,9 @@ class World:
         node = self.node(name)
         if node is None or not node.gossip.name or not self._may_move(name):
             return
+        is_listed = any(name in self.node(n).ring for n in self.up() if n != name)
+        if is_listed and node.ring.number_nodes() == 1:
+            return  # the others list its former process, and it knows nobody to tell
         self.lives[name].belongs = False
         await node.gossip.leave()
 
@@ -258,12 +271,22 @@ class World:
         elif young or life.born_apart or self.lives[step.other].born_apart:
             life.belongs = None
         else:
-            life.belongs, life.remover = False, step.other
+            life.belongs = False
+        life.remover, life.removed_at = by.name, self.sim.now
         # A removal that only a removed node knows is void.
-        for other, its in self.lives.items():
-            if its.remover == name and its.belongs is False and other in by.ring:
-                its.belongs = None
+        peers = [self.node(n) for n in self.up() if n in by.ring]
+        is_in = self.lives[by.name].belongs and all(by.name in p.ring for p in peers)
+        if not (is_in or life.belongs):
+            life.belongs = None
+        self._doubt_removals(name, [by])
         await by.gossip.remove(name)
+
+    def _doubt_removals(self, remover, nodes):
+        """Let the removals by a node be lost, if none of some nodes has them."""
+        for name, life in self.lives.items():
+            is_its = life.remover == remover and life.belongs is False
+            if is_its and all(name in node.ring for node in nodes):
+                life.belongs = None
 
     async def _remove_down(self, step):
         await self._kill_one(step.name)
@@ -299,6 +322,7 @@ class World:
         name, before = step.name, self.lives[step.name]
         if self.node(name) is None:
             return
+        has_joined = self.node(name).ring.number_nodes() > 1
         self.sim.pause(before.host)
         await trio.sleep(step.lasts)
         self.moves += 1
@@ -311,9 +335,9 @@ class World:
         await trio.sleep(YOUNG)
         successor = self.node(name)
         others = successor.ring.weights().keys() - {name} if successor else ()
-        if any(map(successor.kernel.is_connected, others)):
+        if has_joined and any(map(successor.kernel.is_connected, others)):
             self.sim.resume(before.host)
-        else:  # nobody knows the second one, so the first one might rightly go on
+        else:  # nobody knows one of them, so the first one might rightly go on
             await self.sim.crash(before.host)
 
     # The end of a run.

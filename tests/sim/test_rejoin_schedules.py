@@ -7,7 +7,7 @@ import pytest
 from tests.marks import some_long
 
 from .rejoin_run import play, report
-from .rejoin_schedule import SOURCES, Schedule
+from .rejoin_schedule import SOURCES, Schedule, Step
 
 EACH = 2
 """Schedules for each seed and source."""
@@ -24,7 +24,23 @@ def test_nodes_find_each_other_again_after_random_faults(sim_seed, source):
 
 
 @pytest.mark.long
-def test_a_removal_may_be_void_if_its_remover_is_removed_at_once():
-    schedule = Schedule.draw(27_768_587, "named")
+@pytest.mark.parametrize("seed", [5_039, 27_768_587])
+def test_a_removal_may_be_void_if_its_remover_is_removed_too(seed):
+    schedule = Schedule.draw(seed, "named")
     faults, story = play(schedule)
     assert not faults, report(schedule, faults, story)
+
+
+@pytest.mark.parametrize(
+    "source", some_long(["seeds", "named", "nameless"], "named", "nameless")
+)
+@pytest.mark.parametrize(
+    "first", some_long(["remove", "remove_down", "leave"], "remove_down", "leave")
+)
+def test_a_node_that_has_come_back_stays_out_after_the_next_removal(source, first):
+    kinds = first, "restart", "remove"
+    steps = tuple(Step(15.0, kind, "c", "a", 5.0) for kind in kinds)
+    schedule = Schedule(0, source, "abc", "abc", steps)
+    faults, story = play(schedule)
+    assert not faults, report(schedule, faults, story)
+    assert story[-1].endswith("a:ab b:ab c:c")

@@ -30,7 +30,7 @@ class Partings:
     def __init__(self, membership: Membership, runtime: Runtime) -> None:
         self._membership = membership
         self._runtime = runtime
-        # Rings left before this node last joined or had others.
+        # Departures before this node last joined or had others. One ring can have several.
         self._earlier = membership.parted
         self._began = trio.current_time()
         self._is_listed = False  # by another member, in this run of the node

@@ -32,6 +32,7 @@ if TYPE_CHECKING:
 
     from clusterkit.core.ring.cause import Cause
     from clusterkit.core.ring.effects import Effect
+    from clusterkit.core.ring.registers import Stamp
     from clusterkit.core.vector_clock import VectorClock
 
 _SAVES_PER_TTL = 16
@@ -201,9 +202,9 @@ class Membership:
         return sorted(self._local.meeting)
 
     @property
-    def parted(self) -> frozenset[int]:
-        """The ids of rings that this node recently left or was removed from."""
-        return frozenset(self._local.left)
+    def parted(self) -> frozenset[Stamp]:
+        """The stamps by which this node recently left rings, or was removed from them."""
+        return frozenset(departure.stamp for departure in self._local.left.values())
 
     @property
     def alone(self) -> bool:
