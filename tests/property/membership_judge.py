@@ -23,8 +23,6 @@ class Op:
     ids: frozenset
     meetings: bool
     """Whether its node took part in a pending request to unite rings."""
-    has_answered: bool
-    """Whether the named node's answer to such a request was under way, and awaited."""
     others_meet: bool
     """Whether another node had sent a request to unite rings that was still pending."""
     listed_at: tuple
@@ -38,6 +36,8 @@ class Op:
     alone: set = field(default_factory=set)
     """The nodes that had it while alone in their ring, and then left that ring."""
     former_holders: set = field(default_factory=set)
+    has_answered: bool = False
+    """Whether the named node's answer to a meeting was under way, and awaited."""
     exempt: bool = False
 
 
