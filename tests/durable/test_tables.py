@@ -91,7 +91,7 @@ async def test_a_commit_keeps_replaces_or_deletes_the_value(store_url):
             ) == [False, True, False, False]
 
 
-async def test_a_load_has_the_answers_that_have_not_expired(store_url):
+async def test_a_load_has_the_answers_even_if_they_seem_expired(store_url):
     async with opened(store_url) as (tables, _):
         rows = [("c1", LATER, b"x"), ("c1", LATER, b"\0"), ("c2", LATER, b"")]
         rows += [("c3", 1, b""), ("k-old", 1, b""), ("kл", LATER, b"\xff")]
@@ -99,14 +99,16 @@ async def test_a_load_has_the_answers_that_have_not_expired(store_url):
         many = [(f"k{n}", LATER, b"") for n in range(KNOWN_KEYS + 1)]
         await commit(tables, "b", rows={ANSWERED: many})
         a, b = await together(tables.load("k", "a"), tables.load("k", "b"))
-        assert sorted(a.rows[CALLERS]) == rows[1:3]
+        assert sorted(a.rows[CALLERS]) == rows[1:4]
         assert sorted(a.rows[KEYS]) == [("k-old",), ("kл",)]
         assert (b.rows[CALLERS], len(b.rows[KEYS])) == ([], KNOWN_KEYS)
         assert await together(
             tables.read_keys("k", "a", ["k1", "kл"]), tables.read_keys("k", "b", ["k1"])
         ) == [[rows[-1]], [many[1]]]
         await commit(
-            tables, "a", rows={FORGOTTEN: [("c1",)], ANSWERED: [("c2", LATER, b"y")]}
+            tables,
+            "a",
+            rows={FORGOTTEN: [("c1",), ("c3",)], ANSWERED: [("c2", LATER, b"y")]},
         )
         assert (await tables.load("k", "a")).rows[CALLERS] == [("c2", LATER, b"y")]
 

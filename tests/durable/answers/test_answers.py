@@ -149,6 +149,7 @@ async def test_a_call_past_its_end_is_refused_and_its_row_is_pruned(sim):
     answers = shop.activation.answers
     shop.store.set_clock(400)
     await shop.send(2, "read")
+    await shop.activation.durables.tables.clock.read_steady()
     await prune(shop.activation.durables.tables.database)
     assert shop.rows() == []
     for _ in range(2):
@@ -166,12 +167,29 @@ async def test_a_pruned_call_stays_refused_when_the_clock_goes_back(sim):
     end = shop.end()
     await shop.send(1, "add", end=end)
     shop.store.set_clock(HOUR)
+    await shop.activation.durables.tables.clock.read_steady()
     await shop.reload()
     await shop.send(2, "read")
     shop.store.set_clock(0)
     await shop.send(3, "read")  # its check reads the clock
     assert isinstance(await shop.send(1, "add", end=end), WrongTime)
     assert await shop.ref.call(shop.Till.add) == 2
+
+
+@pytest.mark.parametrize("reloads", [False, True])
+@once
+async def test_a_clock_that_is_briefly_ahead_loses_no_awaited_answer(sim, reloads):
+    shop = await Shop.open(sim)
+    end = shop.end()
+    assert await shop.send(1, "add", end=end) == 1
+    shop.store.set_clock(HOUR)
+    await shop.activation.durables.tables.clock.read()
+    if reloads:
+        await shop.reload()
+    assert await shop.send(2, "add") == 2
+    shop.store.set_clock(0)
+    await shop.reload()
+    assert await shop.send(1, "add", end=end, repeat=True) == 1
 
 
 @pytest.mark.parametrize("ahead", [-24 * HOUR, 24 * HOUR])

@@ -118,11 +118,14 @@ class DeduplicationCache:
             self._rows = pack_rows(rows)
 
     def _load_callers(self, loaded: Loaded) -> None:
+        now = min(loaded.now, self._activation.durables.tables.clock.at_least())
         for row_id, expires, data in loaded.rows[CALLERS]:
-            self._row_of(caller_of(row_id)).load(expires, data)
+            if expires > now:
+                self._row_of(caller_of(row_id)).load(expires, data)
         for row_id, expires in loaded.rows[PAGES]:
-            caller, page = AnswerPage.parse(row_id, expires)
-            self._row_of(caller).add_page(page)
+            if expires > now:
+                caller, page = AnswerPage.parse(row_id, expires)
+                self._row_of(caller).add_page(page)
 
     def _row_of(self, caller: bytes) -> CallerRow:
         if (row := self._callers.get(caller)) is None:
@@ -373,8 +376,13 @@ class DeduplicationCache:
         )
 
     def _prune(self, now: int) -> None:
-        """Forget the callers whose calls have all ended, every few minutes."""
-        if now >= self._pruned_at + PRUNE_INTERVAL:
+        """Forget the callers whose calls have all ended, every few minutes.
+
+        A clock that has jumped may come back. A caller's next commit would then have
+        replaced a row with answers that it still awaits.
+        """
+        is_due = now >= self._pruned_at + PRUNE_INTERVAL
+        if is_due and self._activation.durables.tables.clock.is_steady:
             self._rows = {c: r for c, r in self._callers.items() if r.expires > now}
             self._pruned_at = now
 

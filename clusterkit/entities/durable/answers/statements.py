@@ -3,8 +3,9 @@
 The first letter of a row's `id` says what the row holds; see `store.answer_rows`.
 
 `c` is a caller with its latest answers, `p` a page of further answers, and `k` an
-idempotency key. In a load, `wanted` is the entity that is loaded, and `wanted.now` the
-store's time. In a commit, the table `given` has the rows that the turns have added.
+idempotency key. In a load, `wanted` is the entity that is loaded. A load returns
+expired rows too, since the store's clock may be ahead. In a commit, the table `given`
+has the rows that the turns have added.
 """
 
 from __future__ import annotations
@@ -19,23 +20,23 @@ KNOWN_KEYS: Final = 256
 CALLERS: Final = LoadSubquery(
     {"id": str, "expires": int, "data": bytes},
     """select id, expires, data from ck_answer where kind = wanted.kind
-    and key = wanted.key and id >= 'c' and id < 'd' and expires > wanted.now""",
+    and key = wanted.key and id >= 'c' and id < 'd'""",
 )
-"""The answers of all callers that have not expired."""
+"""The answers of all callers."""
 
 PAGES: Final = LoadSubquery(
     {"id": str, "expires": int},
     """select id, expires from ck_answer where kind = wanted.kind
-    and key = wanted.key and id >= 'p' and id < 'q' and expires > wanted.now""",
+    and key = wanted.key and id >= 'p' and id < 'q'""",
 )
-"""The pages of answers that have not expired, without their data."""
+"""The pages of answers, without their data."""
 
 KEYS: Final = LoadSubquery(
     {"id": str},
     f"""select id from ck_answer where kind = wanted.kind and key = wanted.key
     and id >= 'k' and id < 'l' limit {KNOWN_KEYS}""",  # noqa: S608
 )
-"""The ids of some idempotency keys; also expired ones, since the clock may be ahead."""
+"""The ids of some idempotency keys."""
 
 ANSWERED: Final = CommitStatement(
     "answered",
