@@ -97,6 +97,15 @@ class Rule:
         return any(v.promise in self.breaks.split() for v in violations)
 
 
+class ExpiryRule(Rule):
+    """A rule for answers that expire during a call. Hosts soon trust a jump of the clock."""
+
+    def play(self, seed):
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr("clusterkit.store.clock_guard.PROBATION", 0.0)
+            return super().play(seed)
+
+
 class WorkRule(Rule):
     """A rule that the workshops notice. Its mix has their ways."""
 
@@ -332,13 +341,13 @@ RULES = {
         "gamble",
         {"accounts": 12, "seconds": 8},
     ),
-    "a call is refused after its end": Rule(
+    "a call is refused after its end": ExpiryRule(
         returns(DeduplicationCache, "_refuse_past_end"),
         "once",
         "store_clock store_clock lost_answers",
         "note",
     ),
-    "a call in doubt gets no new end": Rule(
+    "a call in doubt gets no new end": ExpiryRule(
         repeat_after_the_end, "once", "store_clock store_clock lost_answers", "note"
     ),
     "the caller repeats": Rule(
