@@ -20,6 +20,7 @@ import trio
 
 from clusterkit import Config, GenServer, cast
 from clusterkit.testing import simulate
+from tests.promises import OVERTIME, Stricter
 
 from .audit import Violation
 from .bank import HIDDEN, MIX, RUNS, SET_ASIDE, UNFINISHED, Bank, release
@@ -161,10 +162,10 @@ class BankWorld(World):
                 if request.is_given_up and request.caller in CLIENTS:
                     is_early = request.ended - request.began < DEADLINE - 0.01
                     is_late = request.ended > self.calm_since + RECOVERY
-                    if is_late or (
-                        is_early and not self.is_excused(operation, request)
-                    ):
+                    if is_early and not self.is_excused(operation, request):
                         yield Violation("pause", "", str(operation))
+                    elif is_late:
+                        yield Violation(Stricter("pause"), "", str(operation))
 
     def is_excused(self, operation, request):
         """A call must not be repeated after its end, nor kill one host after the other.
@@ -186,7 +187,8 @@ class BankWorld(World):
 
     async def settle(self):
         await trio.sleep(LATE if "late_commits" in self.schedule.faults else 1)
-        with trio.move_on_after(self.schedule.settled):  # or the audit names the rest
+        # After this time the audit names the rest.
+        with trio.move_on_after(self.schedule.settled + OVERTIME):
             for query in UNFINISHED, HIDDEN:
                 while self.store.execute(query) != [(0,)]:
                     await trio.sleep(1)

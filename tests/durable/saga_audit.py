@@ -1,6 +1,6 @@
 """What must hold between the runs of steps, the commits, and the books at the end.
 
-| promise | meaning |
+| kind | meaning |
 |---|---|
 | `repeat` | no step begins after its outcome is stored, and that outcome never changes |
 | `once` | each update, condition, hook, post, log entry and keyed call has applied once |
@@ -27,6 +27,7 @@ from typing import NamedTuple
 
 from clusterkit.actors.tasks.methods import ATTEMPTS
 from clusterkit.store.tasks.step_rows import DONE, TIMED_OUT, Step
+from tests.promises import Stricter
 
 from .audit import Violation
 from .workshop_audit import ORDERLY, RECOVERY, REPEATS
@@ -169,22 +170,32 @@ class Audit:
         if not len(ids) == len({x[:2] for x in ids}) == len({x[2] for x in ids}):
             self.violations.append(Violation("ids", "", str(sorted(ids))))
 
-    def _began_after(self, run, at, host):
-        """Return whether a run began when its host had to know of a commit."""
-        return run.began > at + (run.host != host) * IN_FLIGHT
+    def _check_before(self, run, commit, kind):
+        """Check that a run began before its host had to know of a commit.
+
+        The manual does not say how soon a stale host learns of another host's commit.
+        """
+        at, host, *_ = commit
+        if run.began > at + (run.host != host) * IN_FLIGHT:
+            may_be_stale = run.host != host and self._deaths()
+            kind = Stricter(kind) if may_be_stale else kind
+            self._fail(kind, f"{run} began after {commit}")
+
+    def _deaths(self):
+        return sum(f.name not in {*ORDERLY, *DEPLOYS} for f in self._faults)
 
     def _check_runs(self):
         stored, end = self._stored, self._world.commits.ends.get(self._saga.number)
         runs = [run for run in self._runs if run.part in STEPS]
         for run in runs:
-            if run.part in stored and self._began_after(run, *stored[run.part][:2]):
-                self._fail("repeat", f"{run} began after {stored[run.part]}")
-            if end and run.part not in UNDO and self._began_after(run, *end):
-                self._fail("resumes", f"{run} began after the end at {end}")
+            if run.part in stored:
+                self._check_before(run, stored[run.part], "repeat")
+            if end and run.part not in UNDO:
+                self._check_before(run, end, "resumes")
         if aborted := stored.get("aborted"):
             for run in runs:
-                if run.part in FORWARDS and self._began_after(run, *aborted[:2]):
-                    self._fail("resumes", f"{run} began after {aborted}")
+                if run.part in FORWARDS:
+                    self._check_before(run, aborted, "resumes")
             for name in sorted(FORWARDS.intersection(stored)):
                 if stored[name].at > aborted.at:
                     self._fail("resumes", f"{name} was stored after {aborted}")
@@ -208,8 +219,8 @@ class Audit:
             if len(verdicts) > 1:
                 self._fail("verdict", f"it has stored both of {names}")
             for run in self._runs if verdicts else ():
-                if run.part in cancelled and self._began_after(run, *verdicts[0][:2]):
-                    self._fail("verdict", f"{run} began after {verdicts[0]}")
+                if run.part in cancelled:
+                    self._check_before(run, verdicts[0], "verdict")
         # A restart begins the timer anew, but parking must not.
         is_undisturbed = self._world.schedule.plan and not self._faults
         if is_undisturbed and "insured" in stored and saga.rest > saga.patience:
@@ -253,9 +264,11 @@ class Audit:
             is_right = saga.action == "cancel" and done >= UNDO
             self.counts["cancelled"] += 1
         else:
-            deaths = sum(f.name not in {*ORDERLY, *DEPLOYS} for f in self._faults)
+            deaths = self._deaths()
             has_given_up = saga.number in self._world.commits.ends
-            is_right = has_given_up and deaths >= ATTEMPTS and done >= UNDO
+            is_right = has_given_up and deaths and done >= UNDO
+            if is_right and deaths < ATTEMPTS:  # one fault may cost several attempts
+                self._fail(Stricter("outcome"), f"it gave up after {deaths} faults")
             self.counts["given up"] += 1
         if not is_right:
             self._fail("outcome", f"{hooks} after {sorted(done)} of {[*stored]}")

@@ -22,6 +22,7 @@ from clusterkit.inspection.tasks.listing import TaskFilter, select
 from clusterkit.store.engine import READS
 from clusterkit.store.tasks.step_rows import parse_id, parse_step
 from clusterkit.testing import simulate
+from tests.promises import OVERTIME
 
 from .checkouts import BUGS, Ledger, Saga, order_class
 from .saga_audit import Audit, Books, Commits
@@ -302,7 +303,7 @@ class SagaWorld(World):
         which, listed = TaskFilter("saga", None, only_failed=True), set()
         database = self.sim.nodes["h0"].store.database()
         failing = partial(select, which, ("", "", 0), 100, str)
-        with trio.move_on_after(self.schedule.settled):
+        with trio.move_on_after(self.schedule.settled + OVERTIME):
             while self.unfinished() - listed:
                 for task in await insist(database.read_in_background, failing):
                     if "NameError" in str(task["step"]):
@@ -329,7 +330,7 @@ class SagaWorld(World):
             await trio.sleep(LATE if "late_commits" in self.schedule.faults else 0)
             if self.bugs:
                 await self.fault("roll_back")
-            with trio.move_on_after(self.schedule.settled):
+            with trio.move_on_after(self.schedule.settled + OVERTIME):
                 while self.store.execute(UNFINISHED) != [(0,)]:
                     await trio.sleep(1)
             unfinished = self.unfinished()

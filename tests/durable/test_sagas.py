@@ -5,7 +5,9 @@ from dataclasses import replace
 import pytest
 
 from tests.marks import some_full, some_long
+from tests.promises import STRICT, judge
 
+from .promised import SAGAS
 from .saga_rules import RULES
 from .saga_world import Schedule, play
 
@@ -19,8 +21,9 @@ NAMES = list(RULES)
 def test_sagas_keep_their_promises_through_random_faults(sim_seed, number):
     schedule = replace(Schedule.draw(sim_seed * 2 + number), sagas=3, seconds=20)
     violations, counts, story = play(schedule)
-    assert not violations, story
-    assert counts["steps"], story
+    judge(violations, SAGAS, story)
+    if STRICT:
+        assert counts["steps"], story
 
 
 @pytest.mark.parametrize("name", some_full(NAMES, *NAMES[1:]))

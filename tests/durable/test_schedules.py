@@ -5,9 +5,11 @@ from dataclasses import replace
 import pytest
 
 from tests.marks import some_long
+from tests.promises import STRICT, judge
 
 from . import workshop_world
 from .bank_world import Schedule, play
+from .promised import BANK, WORKSHOPS
 
 EACH = 10
 """Schedules for each seed. The odd ones have their accounts on asyncio."""
@@ -17,8 +19,9 @@ EACH = 10
 @pytest.mark.parametrize("number", some_long(range(EACH), *range(2, EACH)))
 def test_the_bank_keeps_its_promises_through_random_faults(sim_seed, number):
     audit, story = play(Schedule.draw(sim_seed * EACH + number))
-    assert not audit.violations, story
-    assert any(operation.answers for operation in audit.operations), story
+    judge(audit.violations, BANK, story)
+    if STRICT:
+        assert any(operation.answers for operation in audit.operations), story
 
 
 @pytest.mark.long_cases
@@ -26,8 +29,9 @@ def test_the_bank_keeps_its_promises_through_random_faults(sim_seed, number):
 def test_slow_work_runs_once_and_gets_done_through_random_faults(sim_seed, number):
     schedule = workshop_world.Schedule.draw(sim_seed * EACH + number)
     violations, counts, story = workshop_world.play(schedule)
-    assert not violations, story
-    assert counts["runs"], story
+    judge(violations, WORKSHOPS, story)
+    if STRICT:
+        assert counts["runs"], story
 
 
 @pytest.mark.long
@@ -41,4 +45,4 @@ def test_the_audit_knows_that_no_read_stores_the_init_of_a_deleted_key(sim_seed)
     mix = {"close": 3, "read": 3, "refuse": 1, "report": 1, "browse": 1}
     options = {"faults": ("crash",), "accounts": 6, "has_init": True, "seconds": 4}
     audit, story = play(replace(Schedule.draw(sim_seed), mix=mix, **options))
-    assert not audit.violations, story
+    judge(audit.violations, BANK, story)

@@ -4,7 +4,7 @@ They share its hosts and faults. They have their own kind, since a deletion woul
 journals that the world audits. A host outside of the cluster has their class without its
 task. Each of its commits makes the cluster's activation stale.
 
-| promise | meaning |
+| kind | meaning |
 |---|---|
 | `begins` | each acknowledged task begins and ends, unless its key is deleted |
 | `deleted` | an acknowledged deletion leaves no task, step or alarm, and no step begins after it |
@@ -18,6 +18,7 @@ from itertools import count
 import trio
 
 from clusterkit import DurableEntity, aio, call, task
+from tests.promises import Stricter
 
 from .audit import Violation
 from .saga_audit import IN_FLIGHT
@@ -151,9 +152,8 @@ class Trials:
                 if not deleted and not began:
                     self._fail("begins", key, f"{step} of {number} has not begun")
                 elif deleted and began and began > deleted + IN_FLIGHT:
-                    self._fail(
-                        "deleted", key, f"{step} of {number} began at {began:.2f}"
-                    )
+                    text = f"{step} of {number} began at {began:.2f}"
+                    self._fail(Stricter("deleted"), key, text)
         audit.violations += self._violations
         audit.counts += self._counts + Counter(trials=len(self._keys))
         return audit

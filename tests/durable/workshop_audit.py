@@ -1,6 +1,6 @@
 """What must hold between the runs of work, the faults, and the journals at the end.
 
-| promise | meaning |
+| kind | meaning |
 |---|---|
 | `once` | each part of a work has counted once, or never if its order did not count |
 | `waste` | only a fault makes a part run again, and each fault only a few times |
@@ -26,6 +26,7 @@ from math import inf
 from typing import NamedTuple
 
 from clusterkit import Config
+from tests.promises import Stricter
 
 from .audit import DONE, NOT_DONE, REJECTED, UNKNOWN, Violation
 
@@ -275,7 +276,7 @@ class Audit:
                     works = [self.customers.works[number] for number in is_open]
                     if rest > RECOVERY + max(self._pause(w, run.began) for w in works):
                         text = f"{key} has rested for {rest:.1f} s before {run}"
-                        yield Violation("progress", key, text)
+                        yield Violation(Stricter("progress"), key, text)
         for fault in self.faults:
             if fault.name == "split":
                 yield from self._progress_in_split(fault, by_key)
@@ -336,7 +337,7 @@ class Audit:
                 continue
             if is_due and len(self._callers(key, began, ended)) < 2:
                 text = f"no stored work at {key} has counted from {began:.2f} to {ended:.2f}"
-                yield Violation("progress", key, text)
+                yield Violation(Stricter("progress"), key, text)
 
     def _both_back_off(self, stored, began, ended):
         """Return whether one collision over a post, and the pause after it, fill a time.
@@ -407,7 +408,7 @@ class Audit:
         if self._has_given_up(work) and work.fate != "crashes":
             self.counts["given up"] += 1
             if not self._of(work, "begin"):
-                yield "given-up", "it was given up before it had begun"
+                yield Stricter("given-up"), "it was given up before it had begun"
             names = [fault.name for fault in self.faults]
             deaths = sum(REPEATS[name] for name in names)
             killers = {
@@ -417,5 +418,7 @@ class Audit:
                 w.way != "task" for w in killers
             )
             is_bystander &= self.attempts > 1
-            if deaths < self.attempts or set(names) <= ORDERLY or is_bystander:
+            if set(names) <= ORDERLY:
                 yield "given-up", f"it was given up after {names}"
+            elif deaths < self.attempts or is_bystander:
+                yield Stricter("given-up"), f"it was given up after {names}"

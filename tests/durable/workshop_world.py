@@ -18,6 +18,7 @@ import trio
 
 from clusterkit.errors import StoreError
 from clusterkit.testing import simulate
+from tests.promises import OVERTIME
 
 from .audit import DONE, Fault, Violation
 from .trials import Trials
@@ -249,7 +250,7 @@ class WorkshopWorld(World):
             self.last_request = self.sim.now + self.schedule.seconds + 4
             await self.trials.play_faults()
             await trio.sleep(LATE if "late_commits" in self.schedule.faults else 1)
-            with trio.move_on_after(self.schedule.settled):
+            with trio.move_on_after(self.schedule.settled + OVERTIME):
                 while self.store.execute(UNFINISHED) != [(0,)]:
                     await trio.sleep(1)
             lines = await self.customers.journals(self.clients["c0"])

@@ -22,6 +22,7 @@ from typing import Any, NamedTuple
 
 from clusterkit.actors.tasks.methods import ATTEMPTS
 from tests.durable.audit import Violation
+from tests.promises import Stricter
 
 WORDS = (
     "note", "mail", "first", "second", "refuse", "begin", "cancel", "step", "end", "wipe", "spoilt",
@@ -185,11 +186,13 @@ def _check_tab(tab, runs, journal, schedule):
     ids, renewals = {}, -schedule.greets
     for before, seen in pairwise([None, *tab.seen]):
         if ids.setdefault(seen.id.rpartition("-")[0], seen.run) != seen.run:
-            yield "order", f"two runs share the epoch of {seen}"
+            yield Stricter("order"), f"two runs share the epoch of {seen}"
         goes_on = before and before.run == seen.run and seen.opening != "fresh"
         if seen.what != "snapshot":
             if not (goes_on and _is_next(before, seen, runs[seen.run])):
                 yield "order", f"{before} is followed by {seen}"
+            elif not _has_next_id(before, seen):
+                yield Stricter("order"), f"the id of {seen} does not follow {before}"
             continue
         if seen.detail[0] != journal[: len(seen.detail[0])]:
             yield "committed", f"the journal does not begin with {seen}"
@@ -207,12 +210,13 @@ def _is_next(before, seen, published):
     if seen.serial <= before.serial:
         return False
     *skipped, event = published[before.serial : seen.serial]
+    is_same = event == Event(seen.what, seen.detail)
+    return is_same and all(other.is_undone for other in skipped)
+
+
+def _has_next_id(before, seen):
     epoch, _, number = before.id.rpartition("-")
-    return (
-        all(other.is_undone for other in skipped)
-        and event == Event(seen.what, seen.detail)
-        and seen.id == f"{epoch}-{int(number) + 1}"
-    )
+    return seen.id == f"{epoch}-{int(number) + 1}"
 
 
 def _jobs(journal):
@@ -261,16 +265,19 @@ def _check_job(lines, attempts, schedule, deaths):
             "TaskGaveUp": failures >= (ATTEMPTS if is_cancelled else schedule.attempts),
         }
         if not is_earned.get(how):
-            yield "outcomes", f"has ended with {how}"
+            # One fault may cost several attempts.
+            is_allowed = how == "TaskGaveUp" and not schedule.is_orderly
+            kind = Stricter("outcomes") if is_allowed else "outcomes"
+            yield kind, f"has ended with {how}"
     if len({a.attempt for a in attempts}) < len(attempts):
         yield "attempts", "has had one attempt twice"
     if any(a.ended == inf for a in attempts):
         yield "lost", "still runs"
     # After a crash of its own turn the room goes on while its other jobs work.
     if any(a.run == b.run and not a.has_crashed for a, b in pairwise(attempts)):
-        yield "starts", "has started twice in one run"
+        yield Stricter("starts"), "has started twice in one run"
     if not deaths and any(a.ended > b.began for a, b in pairwise(attempts)):
-        yield "starts", "has run twice at a time"
+        yield Stricter("starts"), "has run twice at a time"
     if schedule.is_graceful:
         if len(attempts) > 1:
             yield "grace", "has started again"

@@ -21,9 +21,10 @@ import pytest
 import trio
 
 from clusterkit import GenServer, aio, task
-from clusterkit.errors import ClusterError, NotSaved
+from clusterkit.errors import CallTimeout, ClusterError, NotSaved
 from clusterkit.testing import simulate
 from tests.durable.world import CLIENTS, FAULTS, HOSTS, LATE, World, play_seeds
+from tests.promises import OVERTIME, Stricter
 
 from .audit import WORDS, Record, Tab, audit, open_jobs
 from .rooms import MIX, Refused, draw_request, follow, may_fail, room_class
@@ -124,9 +125,14 @@ class Schedule:
         return self.is_durable and self.attempts > 0
 
     @property
+    def is_orderly(self):
+        """Whether hosts hand their keys over in all faults."""
+        return set(self.faults) <= set(ORDERLY)
+
+    @property
     def is_graceful(self):
         """Whether nothing gives a reason to cut a job."""
-        is_orderly = set(self.faults) <= set(ORDERLY) and "crash" not in self.mix
+        is_orderly = self.is_orderly and "crash" not in self.mix
         return is_orderly and (self.grace == AMPLE or not self.faults)
 
     @property
@@ -228,8 +234,11 @@ class RoomWorld(World):
         except Refused:
             return
         except ClusterError as error:
-            self.record.check(may_fail(error), "errors", key, f"{what}: {error!r}")
-            self.record.check(not self.schedule.is_smooth, "smooth", key, repr(error))
+            text = f"{what}: {error!r}"
+            self.record.check(may_fail(error), Stricter("errors"), key, text)
+            # The manual does not say how long the pause of a move is.
+            kind = Stricter("smooth") if isinstance(error, CallTimeout) else "smooth"
+            self.record.check(not self.schedule.is_smooth, kind, key, text)
         else:
             if what == "mail" and (self.schedule.is_durable or self.schedule.is_smooth):
                 self.record.mailed.append((key, *arguments))
@@ -281,7 +290,7 @@ class RoomWorld(World):
 
     async def expect(self, problems, seconds):
         """Wait until there are no problems; those that stay are broken promises."""
-        with trio.move_on_after(seconds):
+        with trio.move_on_after(seconds + OVERTIME):
             while any(problems()):
                 await trio.sleep(min(1, seconds / 10))
         for promise, key, text in problems():
@@ -329,14 +338,15 @@ class RoomWorld(World):
         """Each room agrees that all is settled, and its next event reaches all tabs."""
         for key in self.keys:
             room = self.clients[CLIENTS[0]].entity(self.room, key)
-            with trio.fail_after(self.schedule.settled):
+            with trio.fail_after(self.schedule.settled + OVERTIME):
                 while not (line := await _noted(room, self.room.note)):
                     await trio.sleep(1)
             self.record.answered.append((key, line))
             jobs, names = await room.call(self.room.look)
             self.record.check(not jobs, "lost", key, f"{jobs} count as running")
             is_right = set(names) == self.names(key)
-            self.record.check(is_right, "presence", key, f"has the watchers {names}")
+            text = f"has the watchers {names}"  # at once, unlike in `unsettled`
+            self.record.check(is_right, Stricter("presence"), key, text)
         await self.expect(self.unsettled, PROMPT)
 
 

@@ -32,6 +32,7 @@ from clusterkit.errors import (
     TaskRunning,
 )
 from tests.kinds import either
+from tests.promises import Stricter
 
 from .audit import Attempt, Event, Seen, Tab
 
@@ -118,7 +119,7 @@ def room_class(record, schedule):
             is_overdue = reason == "TimeoutError" and "pause" in schedule.faults
             record.check(
                 reason in REASONS or is_overdue,
-                "errors",
+                Stricter("errors"),
                 self.key,
                 f"it ends: {reason}",
             )
@@ -342,7 +343,8 @@ async def follow(record, tab: Tab, find, rng):
                 await _read(record, tab, updates, rng)
         except ClusterError as error:
             is_fine = not is_open and may_fail(error)
-            record.check(is_fine, "errors", tab.room, f"{tab.name}: {error!r}")
+            kind = "errors" if is_open else Stricter("errors")
+            record.check(is_fine, kind, tab.room, f"{tab.name}: {error!r}")
         if tab.is_closed:
             return
         await either.sleep(rng.choice([0.01, 0.3, 2]))

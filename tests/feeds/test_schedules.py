@@ -5,7 +5,9 @@ from dataclasses import replace
 import pytest
 
 from tests.marks import some_long
+from tests.promises import STRICT, judge
 
+from .promised import ROOMS
 from .room_world import Schedule, play
 
 EACH = 20
@@ -22,5 +24,6 @@ def test_rooms_keep_their_promises_through_random_faults(sim_seed, number):
     if not (violations or counts["events"] or counts["attempts"]):
         # The draw has left nothing to check, so add watchers and work.
         violations, counts, story = play(replace(schedule, tabs=4, rest=0, seconds=30))
-    assert not violations, story
-    assert counts["events"] or counts["attempts"], story
+    judge(violations, ROOMS, story)
+    if STRICT:
+        assert counts["events"] or counts["attempts"], story

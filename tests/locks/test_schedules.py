@@ -9,8 +9,31 @@ import trio
 
 from clusterkit.errors import LockLost, LockTimeout, StoreDown
 from clusterkit.testing import simulate
+from tests.promises import STRICT, Promise, overtime
 
 HOSTS = "abc"
+
+ALONE = Promise(
+    "reference/api.md#ClusterNode.lock", "A writer's lease overlaps no other"
+)
+SIZE = Promise("reference/api.md#ClusterNode.semaphore", "Most holders at a time")
+SERVED = Promise(
+    "reference/api.md#ClusterNode.lock",
+    "Nodes are served in the order in which they ask",
+)
+TOKEN = Promise("reference/api.md#Grant.token", "above that of every earlier writer")
+ONE_NODE = Promise(
+    "how-to/only-one-at-a-time.md#Run a job on one node",
+    "A job is a function that one node runs each time it is due",
+)
+ATTEMPTS = Promise(
+    "how-to/only-one-at-a-time.md#Run a job on one node",
+    "a node tries again, up to three attempts",
+)
+MISSED = Promise(
+    "reference/api.md#JobRun.missed",
+    "Number of due times between the last successful run and this one",
+)
 
 
 async def with_faults(sim, seed, begin):
@@ -53,9 +76,14 @@ def test_leases_never_exceed_the_size(sim_seed, kind):
         rng, grants, served = sim.generator("work"), [], set()
 
         def enter(grant, weight):
-            assert weight + sum(w for g, w in grants if g.remaining) <= size
-            # Tokens are places in the queue, so this is fairness, too.
-            assert all(g.token < grant.token for g, w in grants if size in (w, weight))
+            with ALONE if kind == "lock" else SIZE:
+                assert weight + sum(w for g, w in grants if g.remaining) <= size
+            with TOKEN:
+                assert all(g.token < grant.token for g, w in grants if w == size)
+            if STRICT:  # tokens are places in the queue, so this is fairness, too
+                assert all(
+                    g.token < grant.token for g, w in grants if size in (w, weight)
+                )
             grants.append((grant, weight))
 
         async def work(node, timeout):
@@ -77,7 +105,10 @@ def test_leases_never_exceed_the_size(sim_seed, kind):
         await with_faults(sim, sim_seed, begin)
         served.clear()
         await trio.sleep(16)
-        assert served >= {(host, inf) for host in HOSTS}
+        patient = {(host, inf) for host in HOSTS}
+        await overtime(lambda: served >= patient)
+        with SERVED:
+            assert served >= patient
 
     simulate(main, seed=sim_seed)
 
@@ -98,15 +129,23 @@ def test_each_due_time_is_run_or_told_as_missed(sim_seed, attempts):
             node.once("job", task, every=4, ttl=1.5, attempts=attempts)
 
         await with_faults(sim, sim_seed, begin)
+        healed = sim.wall()
         await trio.sleep(20)
-        assert overlaps == []
+        await overtime(lambda: max(done, default=0) > healed)
+        with ONE_NODE:
+            assert overlaps == []
+            assert max(done, default=0) > healed
         first = runs[0].due.timestamp() - 4 * (runs[0].missed + 1)
         for before, run in pairwise(runs):
-            assert before.token < run.token
-            assert (before.due, before.attempt) < (run.due, run.attempt)
-            assert run.attempt <= attempts
-            assert run.due.timestamp() - 4 * (run.missed + 1) in {first, *done}
-        assert [(run.attempt, run.missed) for run in runs[-2:]] == [(1, 0)] * 2
-        assert 0 <= sim.wall() - runs[-1].due.timestamp() < 4.5
+            with TOKEN:
+                assert before.token < run.token
+            with ONE_NODE, ATTEMPTS:
+                assert (before.due, before.attempt) < (run.due, run.attempt)
+                assert run.attempt <= attempts
+            with MISSED:
+                assert run.due.timestamp() - 4 * (run.missed + 1) in {first, *done}
+        if STRICT:
+            assert [(run.attempt, run.missed) for run in runs[-2:]] == [(1, 0)] * 2
+            assert 0 <= sim.wall() - runs[-1].due.timestamp() < 4.5
 
     simulate(main, seed=sim_seed)

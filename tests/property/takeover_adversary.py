@@ -11,6 +11,8 @@ import itertools
 import random
 from typing import TYPE_CHECKING, TypeVar
 
+from tests.promises import OVERTIME
+
 from .takeover_handshake import Dial
 from .takeover_world import World
 
@@ -159,6 +161,6 @@ def run_schedule(
         ways = rng.choice(((True, True), (True, False), (False, True)))
         world.reachable[one, other], world.reachable[other, one] = ways
     world.note("-- stable")
-    world.settle(rng)
+    world.settle(rng, 5.0 + OVERTIME)
     world.journal.close()
     return world

@@ -10,6 +10,8 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple
 
+from tests.promises import Stricter
+
 if TYPE_CHECKING:
     from .takeover_model import Link, Process
     from .takeover_rules import Message
@@ -123,4 +125,4 @@ class Journal:
         if not (arrived or entry.outcomes):
             self.fault("lost", f"{entry.message}: no report")
         if len(entry.outcomes) > 1:
-            self.fault("misreported", f"{entry.message}: {entry}")
+            self.fault(Stricter("misreported"), f"{entry.message}: {entry}")

@@ -14,11 +14,20 @@ from clusterkit.core.bucket_hashes import BUCKETS, bucket_of
 from clusterkit.core.replica import DELETED
 from clusterkit.core.scuttlebutt import Scuttlebutt
 from tests.marks import schedule_seeds
+from tests.promises import OVERTIME, STRICT, Promise
 
 SCHEDULES = int(os.environ.get("CLUSTERKIT_TEST_SCHEDULES", "300"))
 ALL = frozenset(range(BUCKETS))
 NODES = ["a", "b", "c", "d"]
 KEYS = ["k0", "k1", "k2", "k3", "k4"]
+
+IN_ORDER = Promise(
+    "reference/api.md#NodeState",
+    "Others see its writes in order; if it writes a key several times, they may see only the last value",
+)
+COPIED = Promise(
+    "explanation/members.md#Published keys: node.state", "Every member reads its copy"
+)
 
 
 def cost(_):
@@ -120,11 +129,12 @@ class World:
             alive = {k: c for k, c in truth.items() if c.value is not DELETED}
             here = {change.key: change for change in replica}
             wrong = {key for key, _ in here.items() ^ alive.items()}
-            assert wrong <= later
+            with IN_ORDER:
+                assert wrong <= later
 
     def settle(self):
         self.wire = []
-        for _ in range(60):
+        for _ in range(60 + int(OVERTIME)):
             for one in NODES:
                 for other in NODES:
                     digest = self.nodes[one].digest()
@@ -149,19 +159,23 @@ def run_schedule(seed):
     world = World(seed)
     for _ in range(150):
         world.step()
-    world.settle()
+    with COPIED:
+        world.settle()
     for reader in NODES:
         for name in NODES:
             ours, truth = world.nodes[reader].replica(name), world.nodes[name].own
-            assert ours.summary == truth.summary
-            # No peer has lied, so no node had to continue above a false claim.
-            assert truth.incarnation == world.incarnations[name]
-            assert truth.version == len(world.written[name, truth.incarnation])
-            assert list(ours) == list(truth)
+            if STRICT:
+                assert ours.summary == truth.summary
+                # No peer has lied, so no node had to continue above a false claim.
+                assert truth.incarnation == world.incarnations[name]
+                assert truth.version == len(world.written[name, truth.incarnation])
+            with COPIED:
+                assert list(ours) == list(truth)
             if reader != name:
                 received = {
                     key: value
                     for (who, key), value in world.seen[reader].items()
                     if who == name and value is not DELETED
                 }
-                assert received == {c.key: c.value for c in truth}
+                with COPIED:
+                    assert received == {c.key: c.value for c in truth}

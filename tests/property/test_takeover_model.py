@@ -14,6 +14,10 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from tests import promises
+from tests.promises import STRICTER, Promise
+from tests.sim.promised import CALLED_ONCE, DELIVERED, NOT_SENT, UNDELIVERED
+
 from .takeover_adversary import run_schedule
 from .takeover_handshake import Dial
 from .takeover_rules import Rules
@@ -25,6 +29,22 @@ from tests.marks import schedule_seeds
 
 SCHEDULES = int(os.environ.get("CLUSTERKIT_TEST_SCHEDULES", "3000"))
 
+PROMISES = {
+    "duplicated": [DELIVERED, CALLED_ONCE],
+    "reordered": [DELIVERED, CALLED_ONCE],
+    "lost": [DELIVERED, UNDELIVERED],
+    "misreported": [NOT_SENT, UNDELIVERED],
+    "stray": [
+        Promise(
+            "explanation/delivery.md#Outcomes of a call",
+            "A call returns the handler's value",
+        )
+    ],
+    "protocol": STRICTER,
+    "half resumed": STRICTER,
+    "stuck": STRICTER,
+}
+
 # Random schedules: nothing is lost or duplicated, and Links are up 5 s after the last
 # fault.
 
@@ -32,8 +52,8 @@ SCHEDULES = int(os.environ.get("CLUSTERKIT_TEST_SCHEDULES", "3000"))
 def assert_faultless(seed: int, names: str) -> None:
     if run_schedule(seed, Rules(), names).journal.faults:
         world = run_schedule(seed, Rules(), names, trace=True)
-        story = "\n".join([*world.trace, *map(str, world.journal.faults)])
-        pytest.fail(f"seed {seed}, processes {names}\n{story}", pytrace=False)
+        story = "\n".join([f"seed {seed}, processes {names}", *world.trace])
+        promises.judge(world.journal.faults, PROMISES, story)
 
 
 @pytest.mark.long

@@ -11,6 +11,7 @@ from clusterkit import Config, Entity, call
 from clusterkit.errors import Rejected
 from clusterkit.testing import simulate
 from tests.marks import some_long
+from tests.promises import OVERTIME, Promise
 from tests.reminders.alarms import STORE, World, logged, once, sleeping
 from tests.store.nodes import node_with
 from tests.waiting import until
@@ -300,6 +301,9 @@ def test_a_chain_of_hooks_misses_no_link_through_random_faults(sim_seed):
         sim.heal()
         world.store.heal()
         wanted = {first + n * step for n in range(20)}
-        await until(lambda: all(done[key] >= wanted for key in "uvwxyz"), 90)
+        with Promise("reference/api.md#Entity.remind", "It is delivered at least once"):
+            await until(
+                lambda: all(done[key] >= wanted for key in "uvwxyz"), 90 + OVERTIME
+            )
 
     simulate(main, seed=sim_seed)

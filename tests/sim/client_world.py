@@ -15,13 +15,15 @@ from random import Random
 import trio
 
 from clusterkit import GenServer, call, create_client
-from clusterkit.errors import ClusterError, NodeDown
+from clusterkit.errors import CallTimeout, ClusterError, NodeDown
 from clusterkit.events import StateUpdated
 from clusterkit.testing.sim import PORT
+from tests.promises import OVERTIME, Promise, Stricter
 
 from .carts import Cart, cart, key_at
+from .promised import AT_MOST_ONCE, NOT_SENT, ONLY_A_PAUSE, SAVED
 from .rejoin_schedule import Schedule, Step
-from .rejoin_world import SETTLED, Directory, Fault, World
+from .rejoin_world import SETTLED, Directory, World
 from .rings import SOON, listening
 
 KINDS = (
@@ -33,6 +35,22 @@ KEYS = [f"key{n}" for n in range(12)]
 
 CATCH_UP = 10.0
 """Virtual seconds after which a client that makes no calls is up to date, too."""
+
+PROMISES = {
+    "deploy": [ONLY_A_PAUSE],
+    "cart": [SAVED, AT_MOST_ONCE, NOT_SENT],
+    "client": [
+        Promise(
+            "reference/api.md#ClusterClient",
+            "Calls to entities and to named nodes then go on, and the client finds a given node at its new address",
+        ),
+        Promise(
+            "reference/api.md#ClusterClient",
+            "After a change of the connected node, the client joins its channels again",
+        ),
+    ],
+}
+"""By the kind of a fault that the world finds."""
 
 
 class Here(GenServer):
@@ -90,9 +108,9 @@ class ClientWorld(World):
     """Plays a schedule while clients use the nodes."""
 
     users: dict[str, User] = field(default_factory=dict)
-    found: list[Fault] = field(default_factory=list)
+    found: list[tuple[str, str]] = field(default_factory=list)
     fates: dict[tuple[str, int], str] = field(default_factory=dict)
-    failures: list[ClusterError] = field(default_factory=list)
+    failures: list[tuple[str, str]] = field(default_factory=list)
     numbers: count = field(default_factory=count)
 
     async def run(self):
@@ -145,7 +163,12 @@ class ClientWorld(World):
                 if len(self.schedule.given) > 1:
                     await client.call("here", "where")
             except ClusterError as error:
-                self.failures.append(error)
+                # The promise is for entities, and does not say how long their pause is.
+                is_allowed = self.fates[item] == "done" or isinstance(
+                    error, CallTimeout
+                )
+                kind = Stricter("deploy") if is_allowed else "deploy"
+                self.failures.append((kind, repr(error)))
                 if isinstance(error, NodeDown) and self.fates[item] != "done":
                     self.fates[item] = error.outcome
 
@@ -165,7 +188,7 @@ class ClientWorld(World):
             await self._again(name, self._new_address(name) if moves else None)
             await self._settle()
             await trio.sleep(step.pause)
-        self.found += [Fault("deploy", repr(error)) for error in self.failures[:3]]
+        self.found += self.failures
 
     async def _power(self, step):
         await self._cut_power(step.name)
@@ -222,7 +245,11 @@ class ClientWorld(World):
             states = {m.state for n in self.up() for m in self.node(n).members.all()}
             return states == {"alive"} and not self.faults()
 
-        with trio.fail_after(SETTLED):
+        meets_again = Promise(
+            "explanation/members.md#Failure detection",
+            "the member is alive again as soon as they succeed",
+        )
+        with meets_again, trio.fail_after(SETTLED + OVERTIME):
             while not is_settled():
                 await trio.sleep(0.1)
 
@@ -233,13 +260,21 @@ class ClientWorld(World):
         await self._settle()
         await trio.sleep(CATCH_UP)
         self.tell("check")
+        deadline = self.sim.now + OVERTIME
         for name, user in self.users.items():
-            try:
-                with trio.fail_after(SETTLED):
-                    await self._check_user(user)
-            except (ClusterError, AssertionError, trio.TooSlowError) as error:
-                self.found.append(Fault(name, repr(error)))
+            while (error := await self._error_of(user)) and self.sim.now < deadline:
+                await trio.sleep(CATCH_UP)
+            if error:
+                self.found.append(("client", f"{name}: {error!r}"))
                 self.tell(f"  {name}: {error!r} {user.client.kernel.links()}")
+
+    async def _error_of(self, user):
+        try:
+            with trio.fail_after(SETTLED):
+                await self._check_user(user)
+        except (ClusterError, AssertionError, trio.TooSlowError) as error:
+            return error
+        return None
 
     async def _check_user(self, user):
         client, nodes = user.client, [*map(self.node, self.schedule.names)]
@@ -266,4 +301,4 @@ class ClientWorld(World):
         allowed = {"done": {1}, "not sent": {0}, "unknown": {0, 1}}
         for item, fate in self.fates.items():
             if held[item] not in allowed[fate]:
-                self.found.append(Fault("cart", f"{item}: {fate}, {held[item]} times"))
+                self.found.append(("cart", f"{item}: {fate}, {held[item]} times"))

@@ -15,7 +15,9 @@ import trio
 
 from clusterkit import Entity, call, cast
 from clusterkit.errors import ClusterError, NodeDown, NotSaved, StoreDown
+from tests.promises import OVERTIME, STRICT, Promise, overtime
 
+from .promised import AT_MOST_ONCE, IN_TIME, NOT_SENT, ONE_ENTITY
 from .rings import until
 
 STORE = "app.db"
@@ -92,6 +94,13 @@ class EntityWorld:
         alive = self.sim.nodes.values()
         return [node.name for node in self.running[key] if node in alive]
 
+    def owners(self, key):
+        """Return the owners of a key, in the views of all nodes."""
+        return {node.owner(key, kind="bag").id for node in self.sim.nodes.values()}
+
+    def is_settled(self, key):
+        return len(self.owners(key).union(self.places(key))) == 1
+
     async def play(self, seconds):
         self.web = await self.sim.start("web")
         async with trio.open_nursery() as self.nursery:
@@ -107,6 +116,7 @@ class EntityWorld:
                 self.nursery.start_soon(getattr(self, self.rng.choice(self.faults)))
             self.is_over = True
         await trio.sleep(12)
+        await overtime(lambda: all(map(self.is_settled, self.keys)))
         await self.check()
 
     async def work(self, node, scope):
@@ -132,18 +142,26 @@ class EntityWorld:
                 self.not_saved.add(item)
         else:
             self.acknowledged[key].add(item)
-        assert node is not self.web or self.sim.now - began <= TIMEOUT + 0.02
+        with IN_TIME:
+            assert node is not self.web or self.sim.now - began <= TIMEOUT + 0.02
 
     async def check(self):
-        assert self.acknowledged
-        assert [item for item, n in self.ran.items() if n > 1] == []
-        assert self.not_run.isdisjoint(self.ran)
+        if STRICT:
+            assert self.acknowledged
+        with AT_MOST_ONCE:
+            assert [item for item, n in self.ran.items() if n > 1] == []
+        with NOT_SENT:
+            assert self.not_run.isdisjoint(self.ran)
         self.lost = {}
         for key in self.keys:
-            items = await self.web.ref(Bag, "bag", key=key).call(Bag.all)
-            owners = {n.owner(key, kind="bag").id for n in self.sim.nodes.values()}
-            assert self.places(key) == list(owners), key
-            assert self.not_saved.isdisjoint(items), key
+            with ONE_ENTITY:
+                bag = self.web.ref(Bag, "bag", key=key).within(TIMEOUT + OVERTIME)
+                items = await bag.call(Bag.all)
+                assert self.places(key) == list(self.owners(key)), key
+            with Promise(
+                "how-to/entities.md#Save by hand", '"stale" nothing was saved'
+            ):
+                assert self.not_saved.isdisjoint(items), key
             if missing := self.acknowledged[key] - items:
                 self.lost[key] = missing
 

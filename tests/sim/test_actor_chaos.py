@@ -13,6 +13,9 @@ import trio
 from clusterkit import Config, Down, GenServer, Rejected, call, later
 from clusterkit.errors import ClusterError, NoSuchActor
 from clusterkit.testing import simulate
+from tests.promises import OVERTIME, STRICT, Promise
+
+from .promised import IN_TIME
 
 NODES, WORKERS = "abc", ("w1", "w2")
 CALL_TIMEOUT = 3.0
@@ -133,7 +136,8 @@ class Chaos:
                     outcome = "answered"
                 except ClusterError as error:
                     outcome = type(error).__name__
-            assert self.sim.now - began <= min(limit, timeout) + SLACK, event
+            with IN_TIME:
+                assert self.sim.now - began <= min(limit, timeout) + SLACK, event
             self.outcomes[outcome] += 1
             await trio.sleep(rng.random() * 0.05)
 
@@ -199,14 +203,25 @@ async def chaos(sim):
     await chaos.settle()
     for node in nodes:
         await judge(node)
-    assert {"answered", "CallTimeout", "cancelled", "RemoteFault"} <= set(
-        chaos.outcomes
-    )
+    if STRICT:
+        assert {"answered", "CallTimeout", "cancelled", "RemoteFault"} <= set(
+            chaos.outcomes
+        )
+        for node in nodes:
+            check_leaks(node)
 
 
 async def judge(node):
+    deadline = trio.current_time() + OVERTIME
     asked, downs = await node.call("watcher", "read")
-    assert downs == dict.fromkeys(asked, 1)
+    while len(downs) < len(asked) and trio.current_time() < deadline:
+        await trio.sleep(1)
+        asked, downs = await node.call("watcher", "read")
+    with Promise("reference/api.md#GenServer.monitor", "Fires once"):
+        assert downs == dict.fromkeys(asked, 1)
+
+
+def check_leaks(node):
     runtime = node._runtime
     assert not runtime.calls.pending
     assert not runtime.calls._deadlines

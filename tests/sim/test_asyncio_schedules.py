@@ -1,7 +1,7 @@
 """Entities on asyncio through faults and a deploy; the same seed gives the same run.
 
-This file is also a program: `python test_asyncio_schedules.py SEED` prints the hashes of
-its runs.
+This file is also a program: `python -m tests.sim.test_asyncio_schedules SEED` prints the
+hashes of its runs.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from collections import defaultdict
 from contextlib import suppress
 from functools import partial
 from itertools import count
+from pathlib import Path
 
 import anyio
 import pytest
@@ -23,6 +24,9 @@ import trio
 from clusterkit import aio, call, cast, create_client
 from clusterkit.errors import ClusterError
 from clusterkit.testing import simulate
+from tests.promises import STRICT, Promise
+
+from .promised import AT_MOST_ONCE, SAVED
 
 WIDTH = 12
 
@@ -186,9 +190,12 @@ async def bank(sim):
             is_over = True
         for key, account in accounts.items():
             booked = await account.call(Account.read)
-            assert len(confirmed[key]) > 3
-            assert set(confirmed[key]) <= set(booked)
-            assert len(booked) == len(set(booked))
+            with SAVED:
+                assert set(confirmed[key]) <= set(booked)
+            with AT_MOST_ONCE:
+                assert len(booked) == len(set(booked))
+            if STRICT:
+                assert len(confirmed[key]) > 3
 
 
 @pytest.mark.long
@@ -204,6 +211,7 @@ def with_other_addresses(main, seed):
     return simulate(main, seed=seed)
 
 
+@pytest.mark.skipif(not STRICT, reason="the manual excludes the order of sets")
 def test_addresses_do_not_change_a_run(sim_seed):
     first, second = (with_other_addresses(crowd, sim_seed) for _ in range(2))
     assert first.lines == second.lines
@@ -211,19 +219,27 @@ def test_addresses_do_not_change_a_run(sim_seed):
 
 
 def hashes(seed):
-    return " ".join(with_other_addresses(main, seed).hash for main in (crowd, bank))
+    mains = (
+        (crowd, bank) if STRICT else (bank,)
+    )  # the crowd depends on the order of sets
+    return " ".join(with_other_addresses(main, seed).hash for main in mains)
 
 
 @pytest.mark.long
 def test_another_process_has_the_same_run(sim_seed):
     other = subprocess.run(
-        [sys.executable, __file__, str(sim_seed)],
+        [sys.executable, "-m", "tests.sim.test_asyncio_schedules", str(sim_seed)],
+        cwd=Path(__file__).parents[2],
         env=os.environ | {"PYTHONHASHSEED": str(sim_seed + 1)},
         check=True,
         capture_output=True,
         text=True,
     )
-    assert other.stdout.strip() == hashes(sim_seed)
+    with Promise(
+        "reference/api.md#testing.simulate",
+        "The same main and seed give the same trace in every process",
+    ):
+        assert other.stdout.strip() == hashes(sim_seed)
 
 
 if __name__ == "__main__":

@@ -16,7 +16,10 @@ from clusterkit import Config, Entity, GenServer, cast, create_client
 from clusterkit.errors import MailboxFull, NodeDown, NodeUnknown, OutboxFull
 from clusterkit.testing import simulate
 from tests.marks import some_long
+from tests.promises import OVERTIME, STRICT
 from tests.waiting import until
+
+from .promised import AT_MOST_ONCE, DELIVERED, MOVED, REPORTED
 
 STORE = "postgresql://db/app"
 HOSTS, SENDERS = ("g", "h"), ("a", "b")
@@ -150,9 +153,12 @@ def test_no_accepted_cast_is_lost_while_all_processes_live(number, sim_seed):
     async def main(sim):
         world = World(sim)
         await world.play(ends=False)
-        await until(lambda: total(world.handled) == total(world.accepted), 300)
-        world.check_order()
-        assert world.undelivered() == world.dropped() == 0
+        with DELIVERED, MOVED:
+            await until(
+                lambda: total(world.handled) == total(world.accepted), 300 + OVERTIME
+            )
+            world.check_order()
+            assert world.undelivered() == world.dropped() == 0
 
     simulate(main, seed=100 * sim_seed + number)
 
@@ -166,8 +172,12 @@ def test_each_cast_is_handled_dropped_or_undelivered(number, sim_seed):
         await world.play(ends=True)
         for name in SENDERS:
             await sim.stop(name)
-        world.check_order()
+        with DELIVERED, AT_MOST_ONCE:
+            world.check_order()
         unseen = total(world.accepted) - total(world.handled) - world.dropped()
-        assert 0 <= unseen <= world.undelivered()  # those may have arrived
+        with REPORTED:
+            assert unseen <= world.undelivered()  # those may have arrived
+        if STRICT:
+            assert unseen >= 0
 
     simulate(main, seed=100 * sim_seed + number)

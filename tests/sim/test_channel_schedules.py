@@ -6,6 +6,7 @@ import trio
 
 from clusterkit.core.channel_pattern import matches
 from clusterkit.testing import simulate
+from tests.promises import Promise, overtime
 
 from .rings import form
 
@@ -13,6 +14,15 @@ NAMES = "abc"
 CHANNELS = ("k.a", "k.b")
 PATTERNS = (*CHANNELS, "k.*", "*")
 STEPS = 50
+
+ONCE_IN_ORDER = Promise(
+    "explanation/services.md#Channels",
+    "The messages of one sender arrive in order, and at most once",
+)
+KEPT = Promise(
+    "reference/api.md#Channels",
+    "A member that was cut off gets the kept messages when it is back",
+)
 
 
 class World:
@@ -81,17 +91,23 @@ class World:
         for channel in CHANNELS:
             self.kept.pop((name, channel), None)
 
-    def judge(self):
+    def check_order(self):
         for log in (*self.former, *self.logs.values()):
             got = [(message.node, message.value) for message in log]
             assert len(set(got)) == len(got), "a message arrived twice"
             for name in NAMES:
                 sent = [m.value for m in log if m.node == name and not m.is_kept]
                 assert sent == sorted(sent), "messages arrived out of order"
-        for (_, pattern), log in self.logs.items():
-            for (node, channel), value in self.kept.items():
-                if matches(pattern, channel):
-                    assert value in [m.value for m in log if m.node == node]
+
+    def missing(self):
+        """Return the kept messages that a handler has not got."""
+        return [
+            (name, pattern, value)
+            for (name, pattern), log in self.logs.items()
+            for (node, channel), value in self.kept.items()
+            if matches(pattern, channel)
+            and value not in [m.value for m in log if m.node == node]
+        ]
 
 
 def test_messages_are_ordered_and_unique_and_kept_ones_arrive(sim_seed):
@@ -100,6 +116,10 @@ def test_messages_are_ordered_and_unique_and_kept_ones_arrive(sim_seed):
         for number in range(1, STEPS):
             await world.step(number)
         await trio.sleep(60)
-        world.judge()
+        await overtime(lambda: not world.missing())
+        with ONCE_IN_ORDER:
+            world.check_order()
+        with KEPT:
+            assert not world.missing()
 
     simulate(main, seed=sim_seed)

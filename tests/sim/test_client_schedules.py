@@ -6,8 +6,9 @@ import pytest
 
 from clusterkit.testing.sim import simulate
 from tests.marks import some_long
+from tests.promises import judge
 
-from .client_world import ClientSchedule, ClientWorld
+from .client_world import PROMISES, ClientSchedule, ClientWorld
 from .rejoin_run import report
 
 EACH = 6
@@ -22,6 +23,6 @@ def test_clients_reach_every_host_again_after_random_faults(sim_seed, number):
     async def main(sim):
         world = ClientWorld(sim, schedule)
         faults = await world.run()
-        assert not faults, report(schedule, faults, world.story)
+        judge(faults, PROMISES, report(schedule, [], world.story))
 
     simulate(main, seed=schedule.seed)

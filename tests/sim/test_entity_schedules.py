@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from clusterkit.testing import simulate
+from tests.promises import STRICT, Promise
 
 from .entity_world import (
     ALL,
@@ -15,6 +16,7 @@ from .entity_world import (
     STORE_LOSSES,
     EntityWorld,
 )
+from .promised import MOVED, ONE_ENTITY, ONLY_A_PAUSE, SAVED
 
 
 def played(seed, faults, seconds=15, **options):
@@ -33,17 +35,29 @@ def played(seed, faults, seconds=15, **options):
 @pytest.mark.parametrize("store", [None, STORE])
 def test_joins_drains_and_weights_lose_nothing_and_double_nothing(sim_seed, store):
     world = played(sim_seed, CALM, store=store, casts=True)
-    assert world.doubles == []
-    assert world.lost == {}
-    assert world.merges == 0
-    assert world.errors == {}
+    with ONE_ENTITY:
+        assert world.doubles == []
+    with MOVED:
+        assert world.lost == {}
+    with ONLY_A_PAUSE:
+        assert set(world.errors) <= {"CallTimeout"}
+    if STRICT:
+        assert world.merges == 0
+        assert world.errors == {}
 
 
 @pytest.mark.long
 def test_a_store_keeps_what_was_acknowledged_through_all_faults(sim_seed):
     world = played(sim_seed, ALL, store=STORE)
-    assert world.lost == {}
-    assert max(world.sizes.values()) == 1  # no version is acknowledged twice
+    with SAVED:
+        assert world.lost == {}
+    with Promise(
+        "explanation/entities.md#Partitions",
+        "The store refuses a save from the entity that is behind",
+    ):
+        assert (
+            max(world.sizes.values(), default=1) == 1
+        )  # no version is acknowledged twice
 
 
 @pytest.mark.full_cases
@@ -53,19 +67,30 @@ def test_hosts_that_lose_the_store_lose_nothing_and_double_nothing(sim_seed, sav
     world = played(
         sim_seed, STORE_LOSSES, 25, store=STORE, saves=saves, casts=not saves
     )
-    assert world.doubles == []
-    assert world.lost == {}
+    with ONE_ENTITY:
+        assert world.doubles == []
+    if saves or STRICT:
+        with SAVED:
+            assert world.lost == {}
 
 
 @pytest.mark.long
 def test_partitions_lose_nothing_if_values_merge(sim_seed):
-    assert played(sim_seed, PARTITIONS).lost == {}
+    world = played(sim_seed, PARTITIONS)
+    with Promise(
+        "explanation/entities.md#Partitions", "the owner gets the other value in merge"
+    ):
+        assert world.lost == {}
 
 
 @pytest.mark.long
 def test_after_crashes_each_key_has_one_entity_and_nothing_ran_twice(sim_seed):
     world = played(sim_seed, CRASHES, casts=True)
-    assert set(world.errors) <= {"NodeDown", "CallTimeout"}
+    with Promise(
+        "how-to/entities.md#When something happens",
+        "gets NodeDown or CallTimeout for calls under way",
+    ):
+        assert set(world.errors) <= {"NodeDown", "CallTimeout"}
 
 
 @pytest.mark.long

@@ -2,15 +2,30 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 import trio
 
 from clusterkit.events import Demotion, Promotion
 from clusterkit.testing import simulate
+from tests.promises import OVERTIME, Promise, overtime
 
 from .rings import form, until
 from .test_masters import agree
 
 NAMES = "abcde"
+
+UNIQUE = Promise(
+    "reference/api.md#Masters", "Epochs are unique. A later master has a greater epoch"
+)
+AGREED = Promise(
+    "reference/api.md#Masters",
+    "Nodes that can reach each other come to agree on the masters",
+)
+TOLD = Promise(
+    "explanation/services.md#Masters",
+    "It gets the event Promotion when it is chosen, and Demotion when it loses the role",
+)
 
 
 async def disturb(sim, terms):
@@ -48,11 +63,13 @@ async def follow(node, *, task_status):
         held = None
         async for event in events:
             if isinstance(event, Promotion):
-                assert event.epoch not in EPOCHS
+                with UNIQUE:
+                    assert event.epoch not in EPOCHS
                 EPOCHS.append(event.epoch)
                 held = event.epoch
             else:
-                assert event.epoch == held
+                with TOLD:
+                    assert event.epoch == held
                 held = None
 
 
@@ -67,11 +84,15 @@ def test_random_schedules_end_with_one_master_and_unique_epochs(sim_seed):
             for _ in range(12):
                 await disturb(sim, terms)
             sim.heal()
-            await until(lambda: agree(list(sim.nodes.values()), 1), 30)
-            await trio.sleep(7)  # until demoted nodes are eligible again
-            assert agree(list(sim.nodes.values()), 1)
+            is_agreed = partial(agree, list(sim.nodes.values()), 1)
+            with AGREED:
+                await until(is_agreed, 30 + OVERTIME)
+                await trio.sleep(7)  # until demoted nodes are eligible again
+                await overtime(is_agreed)
+                assert is_agreed()
             own = {name: [e for e in EPOCHS if e[1] == name] for name in NAMES}
-            assert all(epochs == sorted(epochs) for epochs in own.values())
+            with UNIQUE:
+                assert all(epochs == sorted(epochs) for epochs in own.values())
             terms.cancel_scope.cancel()
 
     simulate(main, seed=sim_seed)

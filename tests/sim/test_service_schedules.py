@@ -15,6 +15,7 @@ from clusterkit.events import (
     ServiceUp,
 )
 from clusterkit.testing import simulate
+from tests.promises import OVERTIME, Promise
 
 from .rings import form, listening, until
 
@@ -22,6 +23,18 @@ NAMES = "abcd"
 OFFERED = ("cache", "db")
 TURNS = (ServicesReady, ServicesNotReady)
 STEPS = 40
+
+PROVIDED = Promise(
+    "reference/api.md#Services",
+    "A service has a provider while the provider's node is a member, is not known to be dead, and has not withdrawn the service",
+)
+SET_UP = Promise(
+    "reference/api.md#Services.setup", "They run one after another for each provider"
+)
+ALTERNATE = Promise(
+    "reference/api.md#Services",
+    "For each provider ServiceUp and ServiceDown alternate; so do ServicesReady and ServicesNotReady",
+)
 
 
 class World:
@@ -130,12 +143,14 @@ def test_random_schedules_end_with_the_right_providers(sim_seed):
                 world.add_hook(name)
             for number in range(STEPS):
                 await world.step(number)
-            await until(world.is_known, 200)
+            with PROVIDED, SET_UP:
+                await until(world.is_known, 200 + OVERTIME)
             await trio.sleep(1)
-        assert providers(received) == world.announced
         turns = [type(event) for event in received if isinstance(event, TURNS)]
-        assert turns[0::2] == [ServicesReady] * len(turns[0::2])
-        assert turns[1::2] == [ServicesNotReady] * len(turns[1::2])
-        assert len(turns) % 2 == services.is_ready
+        with ALTERNATE:
+            assert providers(received) == world.announced
+            assert turns[0::2] == [ServicesReady] * len(turns[0::2])
+            assert turns[1::2] == [ServicesNotReady] * len(turns[1::2])
+            assert len(turns) % 2 == services.is_ready
 
     simulate(main, seed=sim_seed)

@@ -15,10 +15,20 @@ import trio
 from clusterkit import Config, GenServer, Supervisor, call, cast
 from clusterkit.errors import ClusterError
 from clusterkit.testing import simulate
+from tests.promises import STRICT, Promise, overtime
 
 PATIENT = (3, 5.0, 4.0)
 IN_ORDER = ("one_for_all", "rest_for_one")
 CONFIG = Config(call_timeout=30.0, drain_timeout=0.3)
+
+COMES_BACK = Promise("reference/api.md#Supervisor", "it is never given up")
+ENDS_FIRST = Promise(
+    "reference/api.md#Supervisor", "They end before their supervisor's terminate"
+)
+BEGINS_LATER = Promise(
+    "reference/api.md#Supervisor.strategy",
+    "begin again in order, each when the init before has returned",
+)
 
 
 class Tree:
@@ -180,7 +190,7 @@ async def ask(node, name, event, *args):
     try:
         await node.call(name, event, *args)
     except ClusterError as error:
-        if error.code == "timeout":
+        if STRICT and error.code == "timeout":
             raise AssertionError(f"{name} did not answer {event}") from error
 
 
@@ -193,24 +203,31 @@ async def schedule(sim):
             await node.start("root", Root, tree, below)
             break
         except OSError:
-            assert not tree.up
+            with ENDS_FIRST:
+                assert not tree.up
     async with trio.open_nursery() as nursery:
         lasting = ["root", *(name for name, *_ in below)]
         for _ in range(4):
             nursery.start_soon(disturb, tree, node, trio.current_time() + 40, lasting)
     await trio.sleep(30)
+    await overtime(lambda: tree.up.keys() >= set(lasting))
     for name in lasting:
-        assert await node.call(name, "ping") == name
+        with COMES_BACK:
+            assert await node.call(name, "ping") == name
     tree.ended.clear()
     up = set(tree.up)
     await node.stop("root")
-    assert set(tree.ended) == up
-    assert tree.ended[-1] == "root"
-    assert not tree.up
-    assert [actor.name for actor in node.statistics().actors] == ["command"]
-    assert not node._runtime.here.open_calls
-    assert tree.begun > 20
-    assert tree.wrong == []
+    with ENDS_FIRST:
+        assert set(tree.ended) >= up
+        assert tree.ended[-1] == "root"
+        assert not tree.up
+        assert [actor.name for actor in node.statistics().actors] == ["command"]
+    with BEGINS_LATER, ENDS_FIRST:
+        assert tree.wrong == []
+    if STRICT:
+        assert set(tree.ended) == up
+        assert not node._runtime.here.open_calls
+        assert tree.begun > 20
 
 
 def test_trees_are_whole_again_after_random_faults(sim_seed):

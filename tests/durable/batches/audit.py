@@ -2,7 +2,7 @@
 
 This module does no I/O: the simulator and real processes share it.
 
-| promise | meaning |
+| kind | meaning |
 |---|---|
 | `concurrency`, `per_key`, `per_host` | no more calls run at once |
 | `rate` | no more calls start in any span |
@@ -20,6 +20,7 @@ from math import inf
 from typing import NamedTuple
 
 from tests.durable.audit import Violation
+from tests.promises import Stricter
 
 from .jobs import FIRST_LIMITS, LIMITS, SHARED, TRIES
 
@@ -48,6 +49,14 @@ class Freeze(NamedTuple):
     host: str
     began: float
     ended: float
+
+
+def _may_be_frozen(call, freezes):
+    """Return whether a call may have a slot of a frozen host, which the manual excuses."""
+    return any(
+        f.host == call.host and f.began <= call.ended and call.began <= f.ended + LEASE
+        for f in freezes
+    )
 
 
 class Audit:
@@ -94,7 +103,9 @@ class Audit:
                     f"{c.id} on {c.host} at {c.began:.3f}" for c in counted[promise]
                 ]
                 self.counts[f"full {promise}"] += len(found) == most
-                self.expect(len(found) <= most, promise, call.part, ", ".join(found))
+                sure = [c for c in counted[promise] if not _may_be_frozen(c, freezes)]
+                kind = promise if len(sure) > most else Stricter(promise)
+                self.expect(len(found) <= most, kind, call.part, ", ".join(found))
 
     def check_outcomes(self, outcomes, ledger):
         """Compare the clients' `outcomes`, by number, with the plans and the effects."""

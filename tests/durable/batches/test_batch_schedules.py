@@ -2,7 +2,9 @@
 
 import pytest
 
+from tests.durable.promised import BATCHES
 from tests.marks import some_full
+from tests.promises import judge
 
 from .rules import RULES
 from .world import Schedule, play
@@ -18,7 +20,7 @@ SEEDS = 20
 @pytest.mark.parametrize("number", [1, 2, 3, 4, 5])
 def test_batches_keep_their_promises_through_random_faults(sim_seed, number):
     violations, _, story = play(Schedule.draw(sim_seed * 5 + number))
-    assert not violations, story
+    judge(violations, BATCHES, story)
 
 
 @pytest.mark.parametrize("name", some_full(NAMES, *NAMES[1:]))

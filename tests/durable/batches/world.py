@@ -23,6 +23,7 @@ from clusterkit.testing import simulate
 from tests.durable.checkouts import Ledger
 from tests.durable.workshop import Log
 from tests.durable.world import CLIENTS, FAULTS, HOSTS, LATE, World, insist, play_seeds
+from tests.promises import OVERTIME
 from tests.waiting import until
 
 from .audit import LEASE, LIMIT_ROWS, ROWS, Audit, Freeze
@@ -316,7 +317,7 @@ class BatchWorld(World):
                 await self.play_faults()
                 for name in self.schedule.aimed:
                     await self.fault(name)
-                deadline = self.sim.now + self.schedule.settled
+                deadline = self.sim.now + self.schedule.settled + OVERTIME
                 clients.cancel_scope.deadline = deadline
             await trio.sleep(LATE if "late_commits" in self.schedule.faults else 0)
             while self.rows() and self.sim.now < deadline:

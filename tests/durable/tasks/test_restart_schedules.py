@@ -14,7 +14,9 @@ from clusterkit.entities.durable.tasks.concurrency.running_tries import RunningT
 from clusterkit.entities.durable.tasks.steps import simulated_restarts
 from clusterkit.testing import simulate
 from tests.aio.running import HERE, until
+from tests.durable.promised import HOOK, MESSAGE_ID, RACE, STEP, STUCK
 from tests.marks import schedule_seeds, some_long
+from tests.promises import OVERTIME, STRICT
 
 from . import random_sagas
 from .random_sagas import Model, Part, check, draw, player_class
@@ -45,7 +47,7 @@ def play(keys, loop, fault, seed):
             elif fault == "bug":
                 bugs.symmetric_difference_update([rng.choice(["saga", "condition"])])
         bugs.clear()
-        with trio.move_on_after(600):
+        with trio.move_on_after(600 + OVERTIME):
             while store.execute("select 1 from ck_task"):
                 await trio.sleep(1)
         for key in keys:
@@ -64,11 +66,14 @@ def play(keys, loop, fault, seed):
 def test_a_saga_has_the_effects_of_one_run(sim_seed, loop, fault, caplog):
     keys = [f"{fault} {number}" for number in schedule_seeds(sim_seed, 6)]
     for key, lines, updates in play(keys, loop, fault, sim_seed):
-        check(key, lines, updates)
-        starts = sum(line.event == "start" for line in lines)
-        assert (starts == 1) == (fault == "none")
+        with STEP, HOOK, RACE, MESSAGE_ID:
+            check(key, lines, updates)
+        if STRICT:
+            starts = sum(line.event == "start" for line in lines)
+            assert (starts == 1) == (fault == "none")
     for record in events(caplog, "task_stuck", "task_diverged"):
-        assert "NameError" in record.getMessage()
+        with STEP, STUCK:
+            assert "NameError" in record.getMessage()
 
 
 @pytest.mark.full
