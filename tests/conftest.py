@@ -21,18 +21,25 @@ from clusterkit import shortcuts
 from tests import builds
 from tests.marks import FULL, LONG
 
-pytest_plugins = ["tests.kinds.plugin", "tests.registrations", "tests.store.fixtures"]
+pytest_plugins = [
+    "tests.kinds.plugin",
+    "tests.registrations",
+    "tests.remainder",
+    "tests.store.fixtures",
+]
 
-# On CI Hypothesis would load a profile of its own, which repeats the same
-# examples for ever; and its deadline of 200 ms flakes on a shared machine.
+# The laws ask for more than the manual promises, so only the profile `long` draws new
+# examples. The default deadline of 200 ms flakes on a shared machine.
 settings.register_profile(
     "house",
     deadline=None,
-    derandomize=False,
+    derandomize=True,
     print_blob=True,
     max_examples=60 if FULL else 20,
 )
-settings.register_profile("long", settings.get_profile("house"), max_examples=500)
+settings.register_profile(
+    "long", settings.get_profile("house"), max_examples=500, derandomize=False
+)
 PROFILE = os.environ.get("HYPOTHESIS_PROFILE", "house")
 settings.load_profile(PROFILE)
 
@@ -135,7 +142,8 @@ def pytest_generate_tests(metafunc):
     """Run a test once for each `sim_seed`, and in the full run the actors' both ways."""
     if FULL and _runs_both_ways(metafunc.definition):
         general = pytest.param("general", marks=pytest.mark.long)  # so it has no twin
-        metafunc.parametrize("_way", ["shortcuts", general], indirect=True)
+        usual = pytest.param("shortcuts", id=pytest.HIDDEN_PARAM)  # as in the quick run
+        metafunc.parametrize("_way", [usual, general], indirect=True)
     if "sim_seed" in metafunc.fixturenames:
         first = metafunc.config.getoption("first_seed")
         seeds = range(first, first + metafunc.config.getoption("seeds"))

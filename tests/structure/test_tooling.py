@@ -1,4 +1,4 @@
-"""The pins follow pyproject.toml, and the hooks for commits follow bin/test."""
+"""The pins follow pyproject.toml, CI follows the README, and the hooks follow bin/test."""
 
 import re
 import tomllib
@@ -52,6 +52,13 @@ def test_each_dependency_has_a_pin_that_it_allows(python):
 def test_a_pin_is_a_name_and_a_version_without_an_address():
     pin = re.compile(r"[\w-]+==[\w.]+( ; [^/@]+)?")
     assert [line for line in pins() if not pin.fullmatch(line)] == []
+
+
+def test_ci_runs_the_first_commands_of_the_readme():
+    commands = (TOP / "README.md").read_text().split("```sh\n")[1].split("```")[0]
+    script = (TOP / "bin/test-readme").read_text()
+    assert re.findall(r"(?m)^in_a_copy \w+ (.*)", script) == commands.splitlines()
+    assert "\nbash bin/test-readme " in (TOP / ".ci/run").read_text()
 
 
 def test_a_commit_and_a_test_run_have_every_check():

@@ -1,9 +1,15 @@
 """The variables of the tests hide no test from CI, and disturb no node."""
 
+import json
 import re
+import subprocess
+import sys
 from pathlib import Path
 
+import pytest
+
 from clusterkit import load_settings
+from tests.remainder import GROWS
 
 TOP = Path(__file__).parents[2]
 
@@ -23,3 +29,40 @@ def test_only_the_marks_let_a_test_wait_for_a_variable():
     ]
     assert files == [TOP / "tests/conftest.py"]
     assert "export CLUSTERKIT_TEST_FULL=1" in (TOP / ".ci/run").read_text()
+
+
+def test_the_full_run_knows_each_way_in_which_a_test_grows():
+    """`GROWS` reads only the file of a test, so it has to name what a helper passes on."""
+    helpers = {
+        path.relative_to(TOP / "tests").as_posix()
+        for path in TOP.glob("tests/**/*.py")
+        if not path.name.startswith("test_") and GROWS.search(path.read_text())
+    }
+    assert helpers == {
+        "marks.py",  # few_seeds
+        "store/nodes.py",  # ROUNDS
+        "conftest.py",  # the examples of Hypothesis, and further cases
+        "kinds/plugin.py",  # further cases
+        "property/wire_values.py",  # only strategies
+        "bench/heartbeat.py",
+        "remainder.py",
+    }
+
+
+@pytest.mark.long
+def test_the_full_run_leaves_out_only_what_has_passed_at_its_full_size(tmp_path):
+    def passed(*options, **environ):
+        command = [sys.executable, "-m", "pytest", "-p", "tests.remainder", *options]
+        environ |= {"PYTHONPATH": str(TOP), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+        subprocess.run(command, cwd=tmp_path, env=environ, check=True)
+        return {name.split("::")[1] for name in json.loads(file.read_text())}
+
+    (tmp_path / "test_grows.py").write_text("def test_grows(few_seeds=0): pass")
+    (tmp_path / "test_stays.py").write_text(
+        "import os, pytest\n"
+        "def test_passes(): pass\n"
+        "def test_skips(): os.getenv('CI') or pytest.skip()"
+    )
+    file = tmp_path / ".pytest_cache/v/clusterkit/passed"
+    assert passed() == {"test_grows", "test_passes"}
+    assert passed(f"--except-passed={file}", CI="1") == {"test_grows", "test_skips"}
