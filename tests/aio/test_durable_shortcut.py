@@ -165,7 +165,7 @@ async def play(seed, store):
     return outcomes, incoming.seen
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("loop", "store"),
     [(a, b) for a in ("asyncio", "uvloop") for b in ("sqlite", "postgres")],
@@ -244,6 +244,7 @@ async def test_calls_keep_their_order_with_those_of_the_general_path(sqlite_url,
     assert len(taken) == 4
 
 
+@pytest.mark.long
 @on_asyncio
 async def test_only_the_owner_of_a_key_takes_the_shortcut(sqlite_url, taken):
     async with host(sqlite_url) as a, host(sqlite_url, "b", seeds=[a.address]) as b:

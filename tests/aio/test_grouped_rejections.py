@@ -58,6 +58,7 @@ class Errors(Middleware):
             raise
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("is_watched", [True, False])
 @pytest.mark.parametrize(
     ("base", "group"), [(GenServer, in_nursery), (aio.GenServer, in_task_group)]

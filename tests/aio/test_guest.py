@@ -187,6 +187,7 @@ def test_a_block_that_is_cancelled_at_any_time_ends_its_actors(run):
     assert started
 
 
+@pytest.mark.long
 def test_guests_speak_tls(run):
     async def main():
         tls, large = certificates.files, os.urandom(500_000)
@@ -200,6 +201,7 @@ def test_guests_speak_tls(run):
     run(main())
 
 
+@pytest.mark.long
 def test_signals_stay_with_the_program(new_runner):
     async def main():
         async with aio.create_cluster("a", **GUEST) as node:

@@ -12,6 +12,7 @@ from tests.sim.carts import Cart
 from tests.unit.runtime.middleware.test_middleware import hooked
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("sender", ["node", "client"])
 @pytest.mark.parametrize("target", ["one", "cart/k"])
 def test_calls_from_asyncio_keep_their_order_and_show_a_cancellation(sender, target):

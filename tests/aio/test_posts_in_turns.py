@@ -52,6 +52,7 @@ async def received(node, receiver, send):
     return notes
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("where", ["loop", "thread"])
 @on_asyncio
 async def test_the_post_of_an_asyncio_client_joins_the_turn(tmp_path, where):
@@ -67,6 +68,7 @@ async def test_the_post_of_an_asyncio_client_joins_the_turn(tmp_path, where):
         ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_in_thread", [True, False])
 @on_asyncio
 async def test_the_post_of_a_blocking_client_joins_the_turn(tmp_path, is_in_thread):

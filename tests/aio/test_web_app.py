@@ -74,6 +74,7 @@ async def under_uvicorn(application):
             await serving
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "kind",
     [

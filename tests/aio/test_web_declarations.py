@@ -122,6 +122,7 @@ def test_the_documents_are_the_same(name):
     assert ours == theirs
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     "overridden", ["nothing", pytest.param("another", marks=pytest.mark.long), "itself"]
 )

@@ -142,11 +142,13 @@ def test_the_first_use_keeps_its_timeout(silent, kind, use, monkeypatch):
             TIMED[use](front)
 
 
+@pytest.mark.long
 def test_the_first_meeting_keeps_its_timeout(silent):
     with lazy("node", silent, config=PATIENT) as node, pytest.raises(NodeDown):
         node.meet(silent, timeout=0.05)
 
 
+@pytest.mark.long
 def test_a_silent_seed_does_not_fail_the_first_call_to_an_own_actor(silent):
     with lazy("node", silent, config=PATIENT, actors={"store": Store}) as node:
         assert node.call("store", "read", timeout=1) == {}
@@ -165,6 +167,7 @@ class Slow(Store):
         await trio.to_thread.run_sync(self.gate.wait)
 
 
+@pytest.mark.long
 def test_a_slow_start_outlives_its_first_use_and_holds_up_no_other_node():
     gate = threading.Event()
     with ExitStack() as stack:

@@ -43,6 +43,7 @@ def test_a_reader_that_is_freed_in_the_thread_of_the_node_ends_its_handler():
         assert source.ended.wait(20)
 
 
+@pytest.mark.long
 def test_the_error_of_a_block_outlasts_the_node():
     with blocking.create_cluster("a", **HERE) as node:
         next(reader := relay(node.start("source", Source)))

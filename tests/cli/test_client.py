@@ -117,6 +117,7 @@ async def test_a_failed_first_connection_is_not_retried(destination, start_node)
         await PersistentConnection(to).run()
 
 
+@pytest.mark.long
 async def test_a_changed_cookie_is_reported_once(start_node, destination):
     messages = []
     async with trio.open_nursery() as nursery:

@@ -54,6 +54,7 @@ async def test_cookies_shows_fingerprints_of_each_member(at_foo, two):
     assert "old" not in ran.out
 
 
+@pytest.mark.long
 async def test_cookies_lists_members_that_do_not_answer(at_foo, two):
     await two[0].gossip.insert("gone@127.0.0.1:1")
     row = (await at_foo("cookies", "--timeout", "0.5")).data[-1]
@@ -96,6 +97,7 @@ async def test_an_unrelated_cookie_is_accepted_only_with_force(at_foo, two, file
     assert two[0].kernel.cookies == [b"another"]
 
 
+@pytest.mark.long
 async def test_a_rotation_step_by_step_on_two_machines(at_foo, two):
     foo, bar = two
     for step in (1, 2, 3):
@@ -116,6 +118,7 @@ async def test_a_rotation_step_by_step_on_two_machines(at_foo, two):
     assert foo.statistics().rejected == bar.statistics().rejected == {}
 
 
+@pytest.mark.long
 async def test_a_rotation_with_one_file_for_all(cli, start_node, files):
     shared = files(".clusterkit.cookie", "old")
     async with (
@@ -160,6 +163,7 @@ async def test_a_forced_step_on_all_members_succeeds_while_one_is_down(at_foo, t
     assert "of bar, gone, then bring gone back, then" in ran.data["next"]
 
 
+@pytest.mark.long
 async def test_a_member_that_cannot_read_its_file_gets_the_blame(at_foo, two):
     two[1].cookies.file.chmod(0o640)
     ran = await at_foo("cookie", "rotate", "--all")
@@ -174,6 +178,7 @@ async def test_a_member_without_a_file_needs_a_restart(at_foo, two, start_node):
     assert "file of bar, then restart baz with a copy of" in ran.data["next"]
 
 
+@pytest.mark.long
 async def test_the_advice_works_beside_a_cookie_in_the_environment(
     at_foo, cli, two, monkeypatch
 ):

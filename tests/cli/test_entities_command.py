@@ -43,6 +43,7 @@ async def bar(foo, start_node):
         yield node
 
 
+@pytest.mark.long
 async def test_entities_are_called_counted_and_listed(at_foo, bar):
     for key in KEYS:
         assert (await at_foo("cast", f"cart/{key}", "put", 5)).status == 0
@@ -65,6 +66,7 @@ async def test_entities_are_called_counted_and_listed(at_foo, bar):
     ]
 
 
+@pytest.mark.long
 async def test_mistakes_are_errors_without_a_wait(at_foo, foo, bar):
     for line, text in {
         "call card/x add 1": "there are hosts for cart",
@@ -85,6 +87,7 @@ async def test_mistakes_are_errors_without_a_wait(at_foo, foo, bar):
             await foo.call("_node@bar", *query)
 
 
+@pytest.mark.long
 async def test_stopped_and_failing_nodes_are_named(
     at_foo, foo, bar, start_node, monkeypatch
 ):

@@ -173,6 +173,7 @@ def failures(ran, by="key"):
     return [(f[by], f["error"]) for f in ran.json["data"]["failures"]]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("engine", ENGINES)
 async def test_export_then_import_gives_the_same_rows(at_foo, foo, file, caplog):
     for key in (KEY, "a", "b"):

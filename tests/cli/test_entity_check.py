@@ -99,6 +99,7 @@ def failed_steps(ran):
     return {one["error"].split("'")[1] for one in ran.json["data"]["failures"]}
 
 
+@pytest.mark.long
 @both
 async def test_results_are_read_by_their_functions(foo, check, monkeypatch):
     monkeypatch.setattr(export_pages, "PAGE", 4)

@@ -156,6 +156,7 @@ async def test_keys_are_listed_in_pages(entity, foo):
         assert r"\u202e" in shown
 
 
+@pytest.mark.long
 async def test_the_output_of_show_is_a_file_for_edit(entity, foo, order, home, caplog):
     await foo.entity(Order, "1").call(Order.place, "long " * 5000)
     cut = (await entity("show", "order/1", terminal=True)).out
@@ -282,6 +283,7 @@ async def test_delete_needs_a_yes(entity, order):
     assert await order() == ["open", 0]
 
 
+@pytest.mark.long
 async def test_an_entity_that_hangs_is_ended(entity, foo, order, monkeypatch):
     async def hang():
         with pytest.raises(ClusterError):
@@ -300,6 +302,7 @@ async def test_an_entity_that_hangs_is_ended(entity, foo, order, monkeypatch):
     ).out == "order/2 does not run\n"
 
 
+@pytest.mark.long
 async def test_guards_refuse_each_action(entity, foo, order, guard, home, monkeypatch):
     file = home / "new.json"
     file.write_text('{"revision": 1, "state": {}}')

@@ -177,6 +177,7 @@ async def no_entries_remain(node):
     assert await count(node, "log_entry") == 0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("engine", ENGINES)
 async def test_an_import_restores_numbers_and_times(at_foo, foo, ann, export, import_):
     await ann.call(Chat.say, *"abcdefgh", HOSTILE)
@@ -213,6 +214,7 @@ async def test_a_state_alone_leaves_its_log(at_foo, ann, import_, tmp_path):
     assert await texts(ann) == ["a", "b"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("engine", ENGINES)
 async def test_another_log_needs_overwrite(ann, import_):
     lines = chat(5, 12)
@@ -227,6 +229,7 @@ async def test_another_log_needs_overwrite(ann, import_):
         assert await ann.call(Chat.say, "later") == 13
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("engine", ENGINES)
 async def test_an_interrupted_import_changes_nothing(ann, import_, before_request):
     await ann.call(Chat.say, "old")
@@ -333,6 +336,7 @@ async def test_bad_lines_are_named(foo, import_):
     assert [key async for key in foo.store.keys("chat")] == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("engine", ENGINES)
 async def test_check_and_rewrite_read_entries(at_foo, foo, ann):
     async def entity(action, *words):

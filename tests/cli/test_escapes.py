@@ -85,6 +85,7 @@ def test_each_command_is_walked():
     assert walked | NO_TEXT_OF_THE_CLUSTER == set(COMMANDS)
 
 
+@pytest.mark.long
 async def test_text_of_the_cluster_is_escaped(at_foo):
     with_escapes = set()
     for line in QUERIES:

@@ -40,6 +40,7 @@ def cells(text):
     return [re.sub(" {2,}", "|", line) for line in text.splitlines()]
 
 
+@pytest.mark.long
 @once
 async def test_a_limit_with_its_keys_and_holders(sim):
     await busy(sim)
@@ -132,6 +133,7 @@ async def test_keys_are_hidden_like_other_values(sim, options):
             await typed(sim, "limits show smtp --prefix a")
 
 
+@pytest.mark.long
 @once
 async def test_middleware_hides_the_steps_of_an_entity_and_their_keys(sim):
     await busy(sim, middleware=[guard := Guard()])
@@ -174,6 +176,7 @@ class Letter(DurableEntity[None], kind="letter"):
         await run.sleep("pause", 1000)
 
 
+@pytest.mark.long
 @once
 async def test_a_step_names_its_child(sim):
     async def script(entity, run):
@@ -201,6 +204,7 @@ async def foo(start_node, request, engine):
         yield node
 
 
+@pytest.mark.long
 @engines
 async def test_awkward_names_in_pages_tables_and_completion(
     client, at_foo, monkeypatch

@@ -109,6 +109,7 @@ async def test_a_hung_step_has_its_name_and_age_on_any_host(sim, loop, verb):
     assert revisions() == before
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("fault", ["slow", "dead", "earlier"])
 @once
 async def test_a_host_without_an_answer_leaves_the_list_whole(sim, fault, monkeypatch):
@@ -263,6 +264,7 @@ async def test_each_engine_leads_from_a_parent_to_its_children(store_url):
         assert child["outcome"] == "failed"
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     "options", [{}, {"secret": True}, {"node": {"config": Config(show_values=False)}}]
 )

@@ -19,6 +19,7 @@ from clusterkit.cli.main import VERSION
 ROOT = Path(clusterkit.__file__).parents[1]
 
 
+@pytest.mark.long
 async def test_a_result_is_one_line_and_nothing_else(program, foo):
     ran = await program("-p", foo.port, "nodes")
     assert ran.out == (
@@ -169,7 +170,7 @@ print(gc.get_freeze_count() > 0)
 """
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("name", "arguments", "expected"),
     [

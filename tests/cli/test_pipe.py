@@ -44,6 +44,7 @@ def pipe(piped):
     return lambda *typed: piped("\n".join(typed).encode())
 
 
+@pytest.mark.long
 async def test_each_command_prints_one_line(program, foo):
     ran = await program("-p", foo.port, stdin=b"ping\ninsert x 127.0.0.1 1\nweight x")
     assert answers(ran) == [

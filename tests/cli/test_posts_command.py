@@ -102,6 +102,7 @@ async def send(node, to, items, errors):
     await node.entity(Box, "from").call(Box.send, to, items)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "engine", some_long(["sqlite", "postgres", "pgbouncer"], "postgres", "pgbouncer")
 )
@@ -245,6 +246,7 @@ async def test_actions_and_kinds_are_completed(client):
         assert [offer.word for offer in offers(line, names.snapshot)] == words
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("engine", some_long(["sqlite", "postgres"], "postgres"))
 async def test_a_post_that_is_hurried_after_it_was_read_runs_once(
     at_foo, foo, monkeypatch

@@ -77,6 +77,7 @@ async def test_run_prints_ready_serves_its_actors_and_prints_stopped(run, cli):
     assert (ran.status, ran.out) == (0, "stopped foo\n")
 
 
+@pytest.mark.long
 def test_ctrl_c_shuts_the_node_down_in_good_order(run):
     with run("foo", "--ring", "blue") as foo:
         assert foo.read_line().endswith(" ring=blue")
@@ -162,6 +163,7 @@ def failure(ran):
     return ran.status, json.loads(ran.out)["error"]["code"]
 
 
+@pytest.mark.long
 def test_a_damaged_state_file_is_refused_with_the_remedy(home):
     (home / "state" / "clusterkit" / "ring").mkdir(parents=True)
     (home / "state" / "clusterkit" / "ring" / "foo.state").write_text("{")

@@ -79,6 +79,7 @@ def test_the_server_is_imported_before_the_node_runs(process, home, monkeypatch)
         assert foo.read_line() == "True"
 
 
+@pytest.mark.long
 async def test_an_address_in_use_is_reported(cli):
     with socket.create_server(("127.0.0.1", 0)) as taken:
         bind = f"127.0.0.1:{taken.getsockname()[1]}"

@@ -37,7 +37,7 @@ FULL = "cluster-cli: cannot write to stdout: No space left on device\n"
 CLOSED = "cluster-cli: cannot write to stdout: it is closed\n"
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("words", ["--version", "help", "nonsense", "-p 1 nodes"])
 def test_a_full_stdout_is_reported_once_with_status_1(shell, words):
     status, _, err = shell(words, ">/dev/full")

@@ -14,6 +14,7 @@ def unreachable(home, monkeypatch):
     return f"postgresql://me:hunter2@/app?host={home}&port=1&password=hunter2"
 
 
+@pytest.mark.long_cases
 async def test_the_printed_sql_makes_a_store_and_check_makes_none(
     cli, store_url, request
 ):
@@ -34,7 +35,8 @@ async def test_the_printed_sql_makes_a_store_and_check_makes_none(
 @pytest.mark.parametrize(
     ("words", "status"),
     [
-        ("run a -p 0 --store", 3),  # the documented unit restarts after all but 2
+        # The documented unit restarts after all but 2.
+        pytest.param("run a -p 0 --store", 3, marks=pytest.mark.long),
         ("store check", 3),
         ("config show --store", 0),
         ("run a --stor", 2),

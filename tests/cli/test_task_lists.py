@@ -83,6 +83,7 @@ async def test_only_text_repeats_the_filters(sim):
     }
 
 
+@pytest.mark.long
 @once
 async def test_the_pages_of_a_group_are_full_and_the_last_has_no_cursor(sim):
     web = await cluster(sim)

@@ -42,6 +42,7 @@ async def foo(start_node, request, monkeypatch):
         yield node
 
 
+@pytest.mark.long
 async def test_a_check_reads_the_results_that_have_not_expired(foo, at_foo):
     done = await at_foo("entity", "check", "mail", f"{__name__}:Mail")
     assert (done.status, done.data["results"]) == (0, 2)

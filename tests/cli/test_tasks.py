@@ -172,6 +172,7 @@ def states(data):
     return {each["key"]: each["state"] for each in data["tasks"]}
 
 
+@pytest.mark.long
 @both
 async def test_it_lists_filters_and_pages(foo, at_foo):
     assert (await at_foo("tasks", terminal=True)).out == "no tasks\n"
@@ -203,6 +204,7 @@ async def test_it_lists_filters_and_pages(foo, at_foo):
     assert "until approval" in (await at_foo("tasks", terminal=True)).out
 
 
+@pytest.mark.long
 @both
 async def test_retry_and_cancel_reach_running_tasks(foo, at_foo, caplog):
     await place(foo, "a", "bad1", "bad2", "bad3")
@@ -348,6 +350,7 @@ async def test_a_change_of_a_group_outlasts_its_connection(
     assert states((await at_foo("tasks")).data) == {"good": "waiting"}
 
 
+@pytest.mark.long
 async def test_a_change_that_is_not_made_is_an_error(foo, at_foo):
     await place(foo, "a")
     await foo.entity(Order, "a").call(Order.nap)
@@ -379,6 +382,7 @@ async def test_a_change_that_is_not_made_is_an_error(foo, at_foo):
     )
 
 
+@pytest.mark.long
 async def test_middleware_guards_each_action(foo, at_foo, guard):
     await place(foo, "bad1", "bad2")
     guard.refused = "order/bad1"
@@ -395,6 +399,7 @@ async def test_middleware_guards_each_action(foo, at_foo, guard):
     assert [each["state"] for each in await stored_tasks(foo)] == ["retrying"] * 2
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("config", [{}, {"show_values": False}])
 async def test_steps_are_shown_without_results_and_secrets(foo, at_foo, config):
     OUTAGE[0] += HOSTILE
@@ -452,7 +457,7 @@ async def test_many_retries_are_logged_with_a_count(foo, at_foo, caplog):
     assert caplog.text.count("task_cancelled") == 15
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("words", [(), ("--all",)])
 async def test_a_retry_finds_each_failing_task_among_others(foo, at_foo, words):
     await place(foo, *(f"bad{n}" for n in range(5)))
@@ -462,6 +467,7 @@ async def test_a_retry_finds_each_failing_task_among_others(foo, at_foo, words):
     assert ran.data["changed"] == 5
 
 
+@pytest.mark.long
 async def test_a_node_that_refuses_the_list_retries_in_batches(
     foo, at_foo, monkeypatch
 ):

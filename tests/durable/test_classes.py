@@ -414,6 +414,7 @@ async def test_names_of_a_durable_entity_reach_its_turn(sim, base):
     assert one != other
 
 
+@pytest.mark.long_cases
 @both
 @pytest.mark.parametrize(
     ("event", "remedy"),

@@ -69,6 +69,7 @@ async def test_posts_are_taken_by_the_index_among_dead_rows(postgres, postgres_u
         assert "Seq Scan" not in plan
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("cleared", [False, True])
 async def test_a_reminder_that_is_claimed_meanwhile_ends(
     postgres, postgres_url, cleared
@@ -82,6 +83,7 @@ async def test_a_reminder_that_is_claimed_meanwhile_ends(
         assert await database.read("select name from ck_reminder") == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "change",
     [partial(renewed, DAILY), partial(postponed, DAILY, 1, 5.0)],

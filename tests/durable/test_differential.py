@@ -65,6 +65,7 @@ FAULTS = {
 """Each has a patch that puts the fault back, and what the test says then."""
 
 
+@pytest.mark.long
 @pytest.mark.full_cases
 @pytest.mark.parametrize(("part", "length"), [(0, 30), *LONG])
 def test_all_places_agree(sim_seed, part, length, sqlite_url, postgres):

@@ -155,6 +155,7 @@ async def test_a_kept_file_works(sqlite_url):
     await use_kept(shutil.copy(KEPT / "store.db", sqlite_url))
 
 
+@pytest.mark.long
 async def test_a_kept_dump_works(postgres):
     postgres.execute("drop schema if exists kept_durable cascade")
     postgres.execute((KEPT / "postgres.sql").read_text(encoding="utf-8"))

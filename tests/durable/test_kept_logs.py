@@ -9,6 +9,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from unittest.mock import patch
 
+import pytest
 import trio
 
 from clusterkit import DurableEntity, Log, call
@@ -92,6 +93,7 @@ async def test_a_kept_file_works(sqlite_url):
     await use_kept(shutil.copy(KEPT / "store.db", sqlite_url))
 
 
+@pytest.mark.long
 async def test_a_kept_dump_works(postgres):
     postgres.execute("drop schema if exists kept_logs cascade")
     postgres.execute((KEPT / "postgres.sql").read_text(encoding="utf-8"))

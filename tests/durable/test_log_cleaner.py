@@ -63,6 +63,7 @@ async def test_a_transaction_is_bounded_in_statements_entries_and_bytes(
         assert await database.read("select id from ck_log_removal") == []
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("long_id", [-1, 0], ids=["import", "deletion"])
 async def test_a_long_range_takes_turns_with_later_ones(store_url, long_id):
     long = f"""insert into ck_log_removal values ({long_id}, 0, 'chat', 'k', 'history', 3, 1, 3000)"""

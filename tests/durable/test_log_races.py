@@ -95,6 +95,7 @@ async def assert_no_garbage(node, ref):
     assert len(await read("select 1 from ck_reminder")) == 2 * len(heads)
 
 
+@pytest.mark.long
 @simulated(seeds=range(3))
 async def test_pages_match_a_copy_while_commits_are_slow_or_in_doubt(sim):
     node = await host(sim, Journal)

@@ -95,6 +95,7 @@ async def assert_missing(order):
             await use()
 
 
+@pytest.mark.long
 @once
 async def test_an_entity_exists_from_its_assignment_until_its_deletion(sim):
     await host(sim, Order)
@@ -130,6 +131,7 @@ async def test_a_post_and_an_idempotency_key_may_overtake_the_creation(sim):
         assert await order.idempotent("hook").call(Order.pay, 10) == 11
 
 
+@pytest.mark.long
 @once
 async def test_a_step_and_an_update_are_tried_until_the_entity_exists(sim):
     node = await host(sim, Order)

@@ -108,6 +108,7 @@ async def reads(batch):
 USES = calls, calls_with_key, watches, reads
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("use", USES)
 @once
 async def test_a_request_waits_for_the_creation(sim, use):
@@ -121,6 +122,7 @@ async def test_a_request_waits_for_the_creation(sim, use):
     assert await batch.result(Batch.process) == 7
 
 
+@pytest.mark.long
 @once
 async def test_posts_that_create_nothing_leave_the_entity_missing(sim):
     node = await host(sim, Batch)

@@ -218,6 +218,7 @@ class Bank:
         return self.node.entity(self.cls, "ann")
 
 
+@pytest.mark.long
 @once
 async def test_a_post_waits_with_those_behind_it_until_a_rollback(sim, caplog):
     bank = Bank(sim)

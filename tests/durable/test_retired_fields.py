@@ -56,6 +56,7 @@ async def assert_loads(node, cls):
     assert await node.entity(cls, "cold").call(cls.add) == 2
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("options", [{}, {"name": "Entry"}, {"version": 2}])
 @once
 async def test_a_cold_key_loads_after_a_removal_and_an_addition(sim, options):
@@ -64,6 +65,7 @@ async def test_a_cold_key_loads_after_a_removal_and_an_addition(sim, options):
     await assert_loads(await sim.start("new", entities=[cls], store=STORE), cls)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     "history",
     [
@@ -84,6 +86,7 @@ async def test_a_rename_stays_refused(sim, history):
         await node.entity(cls, "cold").within(1).call(cls.add)
 
 
+@pytest.mark.long
 @once
 async def test_each_kind_has_its_own_history(sim):
     await deploy(sim, release("a euros"))
@@ -94,6 +97,7 @@ async def test_each_kind_has_its_own_history(sim):
         await node.find(cls, {"user": "ann"})
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("stays", "leaves"), [("a", "a badge"), ("a badge", "a")])
 @once
 async def test_the_release_that_stays_counts(sim, stays, leaves):
@@ -138,6 +142,7 @@ async def test_a_real_store_keeps_the_history(store_url):
                 await assert_loads(node, cls)
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("own_names")
 @once
 async def test_a_waiting_post_and_a_task_run_after_a_removal_and_an_addition(sim):

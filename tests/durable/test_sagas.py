@@ -17,6 +17,7 @@ SEEDS = 40
 NAMES = list(RULES)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("number", some_long([2, 3], 3))
 def test_sagas_keep_their_promises_through_random_faults(sim_seed, number):
     schedule = replace(Schedule.draw(sim_seed * 2 + number), sagas=3, seconds=20)

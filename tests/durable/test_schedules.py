@@ -15,7 +15,7 @@ EACH = 10
 """Schedules for each seed. The odd ones have their accounts on asyncio."""
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("number", some_long(range(EACH), *range(2, EACH)))
 def test_the_bank_keeps_its_promises_through_random_faults(sim_seed, number):
     audit, story = play(Schedule.draw(sim_seed * EACH + number))

@@ -90,6 +90,7 @@ async def test_an_administrator_adds_the_tables_for_a_user_without_the_right(pos
     await start(url)
 
 
+@pytest.mark.long
 async def test_the_documented_backup_has_all_tables(postgres):
     page = Path(__file__).parents[2] / "docs" / "how-to" / "store.md"
     [pattern] = re.findall(

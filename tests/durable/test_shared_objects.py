@@ -74,6 +74,7 @@ async def boxes(sim, cls=Mailbox, hosted=None):
     return node.entity(cls, "ann"), node.entity(cls, "bob")
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("how", "place"),
     [

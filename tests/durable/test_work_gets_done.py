@@ -151,6 +151,7 @@ async def split(sim):
     await trio.sleep(10)
 
 
+@pytest.mark.long_cases
 @pytest.mark.full_cases
 @pytest.mark.parametrize("seconds", some_long([25, 600], 600))
 @pytest.mark.parametrize("way", WAYS)
@@ -295,6 +296,7 @@ async def test_a_post_that_ends_during_a_shutdown_takes_effect_once(sim):
     assert await (await sim.restart("a")).call("job/k", "done") == ["slow 1"]
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("has_value", [False, True])
 @pytest.mark.parametrize("way", ["post", "reminder"])
 @once

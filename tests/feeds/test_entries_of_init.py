@@ -65,6 +65,7 @@ async def follow(chat, cls, which, shown):
                 shown.append(update.value)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("cls", "which"),
     [

@@ -13,6 +13,7 @@ SEEDS = 32
 NAMES = list(RULES)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", some_full(NAMES, *NAMES[1:]))
 def test_a_promise_breaks_without_the_rule(name):
     assert any(RULES[name].is_missed(seed) for seed in range(SEEDS))

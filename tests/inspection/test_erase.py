@@ -111,6 +111,7 @@ def test_on_threads(tmp_path):
         assert [node.erase(Till, "ann") for _ in "12"] == [True, False]
 
 
+@pytest.mark.long
 async def test_an_erasure_names_the_tables_that_it_may_not_write(postgres, caplog):
     name = postgres.fresh_name()
     postgres.execute(f"create user {name}")

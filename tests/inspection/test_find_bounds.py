@@ -156,6 +156,7 @@ async def test_a_client_waits_for_a_host_although_its_contact_is_older(
         assert keys_of(await client.find(Order, OPEN, **BOUNDS)) == []
 
 
+@pytest.mark.long
 @few_seeds
 async def test_find_all_goes_through_pages_while_the_loop_changes_them(sim):
     await place(node := await host(sim), 5, note="x" * 400_000)  # two fill a page
@@ -181,6 +182,7 @@ async def test_on_asyncio(sqlite_url):
         assert keys == ["o1", "o2", "o3"]
 
 
+@pytest.mark.long
 def test_in_threads(sqlite_url):
     with blocking.create_cluster("a", **HERE, entities=[Order], store=sqlite_url) as a:
         for n in range(5):

@@ -104,7 +104,7 @@ async def put(node, cls, kind, states):
     await node.store.database().transact(insert)
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 async def test_pages_agree_with_a_model(store_url):
     rng, hits = Random(1), 0
     things = {

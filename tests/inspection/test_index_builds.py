@@ -197,6 +197,7 @@ async def test_saves_go_on_during_a_build_and_an_interrupted_one_is_repeated(
     ) == [(3,)]
 
 
+@pytest.mark.long
 async def test_an_administrator_builds_for_a_user_without_the_right(postgres, caplog):
     name = postgres.fresh_name()
     dialect = Dialect("postgresql", "p_", name)

@@ -64,7 +64,7 @@ async def test_states_and_schedules_are_shown(sim):
     assert await shown(sim, "reminders --of trial/cy") == "no reminders"
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("refuses", "left"),
     [

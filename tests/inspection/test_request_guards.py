@@ -43,6 +43,7 @@ def refused(name=TOOL.name):
     return pytest.raises(Rejected, match=f"{name} may not use payments")
 
 
+@pytest.mark.long
 @once
 async def test_each_kind_of_guard_refuses_each_operation_for_a_tool(sim):
     guard = Guard()

@@ -90,6 +90,7 @@ def changed_copy(folder, replacements):
         pytest.skip(f"the source of this trio does not have {unused}")
 
 
+@pytest.mark.long
 @pytest.mark.full_cases
 @pytest.mark.parametrize(
     "change",

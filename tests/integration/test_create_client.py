@@ -61,6 +61,7 @@ async def test_a_client_with_another_cookie_is_refused():
                 pass
 
 
+@pytest.mark.long
 async def test_a_client_of_encrypted_nodes():
     async with running("a", tls=files("a")) as a:
         given = {"nodes": [a.address], "cookie": COOKIE}

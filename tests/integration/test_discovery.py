@@ -63,6 +63,7 @@ WAYS = {
 }
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("way", WAYS)
 async def test_two_nodes_find_each_other(way, port):
     beacons = Beacons(port=port, **WAYS[way])

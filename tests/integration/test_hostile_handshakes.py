@@ -133,6 +133,7 @@ async def test_an_old_frame_repeated_on_its_connection_is_refused():
 # Many dialers
 
 
+@pytest.mark.long
 async def test_an_honest_node_gets_in_despite_many_slow_handshakes():
     """Each of them sends a byte often enough for a timeout per read."""
     hello = Dialer(Identity(name="drip", incarnation=1), b"x", bytes(32)).hello()

@@ -52,6 +52,7 @@ GARBAGE = {
 }
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("name", GARBAGE)
 async def test_garbage_is_refused_and_counted(name):
     async with running("b") as b:
@@ -65,6 +66,7 @@ async def test_garbage_is_refused_and_counted(name):
         await is_well(b)
 
 
+@pytest.mark.long
 async def test_random_garbage_is_refused():
     rng = Random(1)
     async with running("b") as b:
@@ -80,6 +82,7 @@ async def test_random_garbage_is_refused():
         await is_well(b)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("length", [1025, 1 << 20, 1 << 30, 0xFFFFFFFF])
 async def test_a_frame_over_the_limit_is_refused_by_its_length(length):
     async with running("b") as b:
@@ -90,6 +93,7 @@ async def test_a_frame_over_the_limit_is_refused_by_its_length(length):
         await is_well(b)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("part", [0, 1, 4, 20, -1])
 async def test_an_incomplete_greeting_leaves_nothing_behind(part):
     async with running("b") as b:
@@ -205,6 +209,7 @@ async def test_an_honest_node_gets_in_despite_many_unfinished_handshakes():
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.long
 async def test_refused_connections_leave_no_socket_open():
     def open_files():
         return len(list(Path("/proc/self/fd").iterdir()))
@@ -236,7 +241,7 @@ async def impostor(behave):
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("name", [*GARBAGE, "silence", "hang up"])
 async def test_dialling_a_listener_that_is_no_node_does_no_harm(name):
     async def behave(stream):

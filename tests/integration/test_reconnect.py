@@ -56,7 +56,7 @@ async def test_casts_both_ways_survive_cuts_at_any_byte(seed):
         assert a.statistics().undelivered == b.statistics().undelivered == {}
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 async def test_calls_survive_cuts_at_any_byte_and_run_once(seed):
     async with wired(config=FAST) as (a, b, wires):
@@ -91,6 +91,7 @@ async def test_large_messages_survive_cuts_in_the_middle_of_a_frame(seed):
         assert got(b) == blobs
 
 
+@pytest.mark.long
 async def test_a_half_open_connection_loses_nothing():
     """Both ends believe that the connection is open, but all bytes are lost."""
     async with wired(config=FAST) as (a, b, wires):
@@ -139,6 +140,7 @@ async def test_a_pending_call_survives_a_cut():
         await until(lambda: answers)
 
 
+@pytest.mark.long
 async def test_an_unreachable_peer_is_down_and_comes_back():
     """Only `a` is impatient, so no handshake has to fit into its `down_after`."""
     async with (

@@ -71,6 +71,7 @@ async def is_refused(a, b, error=TlsRefused):
     return str(caught.value)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("made", [files, contexts], ids=["files", "contexts"])
 async def test_calls_and_casts_both_ways(made):
     async with two(made) as (a, b):
@@ -89,6 +90,7 @@ async def test_nodes_join_and_leave_a_ring():
         await until(lambda: sorted(b.ring.weights()) == ["b"])
 
 
+@pytest.mark.long
 async def test_large_messages_both_ways():
     data = Random(0).randbytes(1 << 20)
     async with two() as (a, b), trio.open_nursery() as nursery:
@@ -222,6 +224,7 @@ async def test_a_node_with_tls_never_falls_back_to_plaintext():
         assert b"hello" not in received
 
 
+@pytest.mark.long
 async def test_a_certificate_of_another_ca_is_refused_at_both_ends():
     async with (
         running("b", tls=files("b")) as b,
@@ -234,6 +237,7 @@ async def test_a_certificate_of_another_ca_is_refused_at_both_ends():
         await is_well(b)
 
 
+@pytest.mark.long
 async def test_a_certificate_that_expires_while_its_node_runs_is_refused(monkeypatch):
     async with AsyncExitStack() as stack:
         with monkeypatch.context() as patch:
@@ -365,6 +369,7 @@ async def relay(made, target):
     listener.close()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("made", [files, contexts], ids=["files", "contexts"])
 async def test_a_relay_with_its_own_valid_certificate_is_detected(made):
     """Both ends see a valid certificate, but not that of the other node."""
@@ -383,6 +388,7 @@ async def test_a_relay_with_its_own_valid_certificate_is_detected(made):
         await is_well(b, made)
 
 
+@pytest.mark.long
 async def test_the_log_says_that_there_may_be_a_relay(caplog):
     async with (
         running("b", tls=files("b")) as b,
@@ -406,7 +412,7 @@ GARBAGE = {
 }
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("name", GARBAGE)
 async def test_garbage_is_refused_and_counted(name):
     async with running("b", tls=files("b")) as b:
@@ -422,7 +428,7 @@ async def test_garbage_is_refused_and_counted(name):
         await is_well(b)
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("after", [0, 1, 5, 200])
 async def test_an_unfinished_handshake_ends_at_its_deadline(after):
     async with running("b", tls=files("b"), config={"handshake_timeout": 0.3}) as b:
@@ -437,6 +443,7 @@ async def test_an_unfinished_handshake_ends_at_its_deadline(after):
         assert b.statistics().rejected == {"timeout": 1}
 
 
+@pytest.mark.long
 async def test_a_dial_ends_if_the_listener_stops_the_handshake():
     config = {"down_after": 0.4, "dial_timeout": 0.1}
     async with running("a", tls=files("a"), config=config) as a:

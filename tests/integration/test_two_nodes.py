@@ -61,6 +61,7 @@ async def test_many_callers_share_one_connection():
         assert len(a.kernel.links()) == 1
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     "size", [0, 1, 65_535, 65_536, 65_537, 131_072, 1_000_000, 16_000_000]
 )
@@ -164,6 +165,7 @@ async def test_unknown_actors_and_events_are_answered_at_once():
             await a.call("sink@b", "nonsense")
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     "name", ["_stop", "_ready", "_node", "error", "command", "ring"]
 )

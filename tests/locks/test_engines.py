@@ -57,7 +57,7 @@ async def test_a_semaphore_has_one_size_while_it_is_in_use(store_url):
         await take(node.semaphore("x", size=3, timeout=0))
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 async def test_contending_writers_never_overlap(store_url):
     tokens = []
 

@@ -1,5 +1,6 @@
 """Which waiters listen for releases, and how soon the others notice one."""
 
+import pytest
 import trio
 
 from clusterkit.locks.claim import FRONT
@@ -32,6 +33,7 @@ async def test_only_the_front_of_a_queue_listens_and_only_while_it_waits(sim):
     assert not listeners
 
 
+@pytest.mark.long
 @scenario
 async def test_without_notices_waiters_look_more_often_while_their_queue_moves(sim):
     async def work(node):

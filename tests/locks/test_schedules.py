@@ -67,7 +67,7 @@ async def with_faults(sim, seed, begin):
     store.latency(0.002)
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("kind", ["lock", "semaphore"])
 def test_leases_never_exceed_the_size(sim_seed, kind):
     size = 100 if kind == "lock" else 2

@@ -49,6 +49,7 @@ async def test_a_queue_that_moves_grows_old_without_a_stall_and_then_has_no_seri
     assert not labels(metrics, "limit")
 
 
+@pytest.mark.long
 @once
 async def test_a_wait_for_a_slow_rate_is_no_stall(sim):
     saga = queue(lambda _: Limit("smtp", rate=(1, DAY)), 1)

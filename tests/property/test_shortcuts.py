@@ -52,6 +52,7 @@ def expect_agreement(seed, off=""):
         pytest.fail("\n".join([f"seed {seed}: {short}", *differences(short, off)]))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("group", some_long(GROUPS, *GROUPS[1:]))
 def test_a_program_has_the_same_outcome_both_ways(sim_seed, group):
     first = (sim_seed * len(GROUPS) + group) * GROUP
@@ -90,6 +91,7 @@ def modules_that_run(off):
     return found
 
 
+@pytest.mark.long
 def test_with_the_switch_off_no_shortcut_handles_a_message():
     compiled = {
         f"{name.removeprefix(f'{fastpath.__name__}.')}.py" for name in builds.compiled()

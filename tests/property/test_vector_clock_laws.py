@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import json
 
+import pytest
 from hypothesis import assume, given, strategies as st
 
 from clusterkit.core import VectorClock
@@ -134,6 +135,7 @@ def test_incremented_clock_strictly_descends_the_old_one(a, actor, now):
     assert not a.descends(later)
 
 
+@pytest.mark.long
 @given(CLOCKS, ACTORS, TIMES)
 def test_remove_undoes_the_insert_of_a_new_actor(a, actor, now):
     assume(actor not in a)

@@ -42,6 +42,7 @@ async def test_reminders_that_fail_together_do_not_come_again_together(sim):
     assert len([a for a, b in pairwise(times) if b - a > 10_000]) >= 8
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("n", "hosts"), [(40, "a"), pytest.param(150, "abc", marks=pytest.mark.long)]
 )

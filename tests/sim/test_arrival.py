@@ -21,7 +21,7 @@ async def listening(sim, names, **options):
     return heard
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize(
     "options",
     [

@@ -233,6 +233,7 @@ async def has_children(done):
         await asyncio.shield(cleans_up_slowly(done))
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("work", [cleans_up_slowly, ignores_cancellation, has_children])
 @pytest.mark.parametrize("way", ["begin", "spawn"])
 @pytest.mark.parametrize("is_paused", [False, True])

@@ -61,6 +61,7 @@ async def expect_answers(sim, asker, peers):
         asker.channels.leave(channel)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("full_mesh", [pytest.param(2, marks=pytest.mark.long), 50])
 def test_a_node_gets_the_answer_to_a_request_after_its_join(sim_seed, full_mesh):
     async def main(sim):
@@ -73,6 +74,7 @@ def test_a_node_gets_the_answer_to_a_request_after_its_join(sim_seed, full_mesh)
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("slow", [("web", "a"), ("a", "b"), ("web", "b")])
 def test_a_client_gets_the_answer_whichever_link_is_slow(sim_seed, slow):
     async def main(sim):

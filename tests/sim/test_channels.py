@@ -161,6 +161,7 @@ def test_a_handler_that_raises_gets_the_next_message(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_a_slow_handler_loses_the_newest_messages_and_delays_no_other(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab")
@@ -194,6 +195,7 @@ def test_a_slow_handler_loses_the_newest_messages_and_delays_no_other(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_kept_messages_are_delivered_to_handlers_that_join_later(sim_seed):
     async def main(sim):
         nodes = a, b, c = await form(sim, "abc")
@@ -271,6 +273,7 @@ def test_messages_of_an_overruled_master_are_dropped(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_a_message_that_a_master_keeps_ends_with_its_epoch(sim_seed):
     async def main(sim):
         nodes = a, b, c = await form(sim, "abc")
@@ -363,6 +366,7 @@ def test_a_message_is_not_sent_if_the_outbox_is_full(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_broken_links_cause_no_duplicates_and_keep_the_order(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab")
@@ -452,6 +456,7 @@ def test_each_handler_gets_its_own_copy_of_a_kept_message(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_a_partition_does_not_repeat_kept_messages(sim_seed):
     async def main(sim):
         nodes = a, b, _ = await form(sim, "abc")
@@ -474,6 +479,7 @@ def test_a_partition_does_not_repeat_kept_messages(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_a_message_that_is_no_longer_kept_is_not_repeated():
     async def main(sim):
         nodes = a, b, _ = await form(sim, "abc")
@@ -492,6 +498,7 @@ def test_a_message_that_is_no_longer_kept_is_not_repeated():
     simulate(main)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("channel", ["", "x y", "_x", "x.*", "master", "x" * 101])
 @pytest.mark.parametrize("seen_first", [True, False])
 def test_kept_messages_with_an_invalid_channel_are_ignored(channel, seen_first):

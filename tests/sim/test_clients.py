@@ -361,6 +361,7 @@ def test_casts_that_may_be_lost_are_reported(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_events_of_members_and_of_published_state(sim_seed):
     async def main(sim):
         a, b = await cluster(sim, "ab")

@@ -124,6 +124,7 @@ def test_a_former_process_that_wakes_ends(sim_seed, source, restarts):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("source", ["seeds", "beacons", "command"])
 def test_a_second_process_of_a_name_displaces_no_live_one(sim_seed, source):
     async def main(sim):

@@ -62,6 +62,7 @@ def over_http(main, seed):
     simulate(in_world, seed=seed)
 
 
+@pytest.mark.long_cases
 def test_nodes_that_are_listed_just_after_their_start_meet(sim_seed, directory):
     async def main(sim):
         await directory.start(sim, "")
@@ -103,6 +104,7 @@ def test_two_groups_meet_before_their_srv_records_expire(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("former", [0, 300])
 @pytest.mark.parametrize("status", [200, 503])
 def test_nodes_that_list_themselves_meet(sim_seed, server, former, status):
@@ -149,6 +151,7 @@ def test_nodes_that_list_themselves_meet_over_http(sim_seed, server, former):
     over_http(main, sim_seed)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("end", ["stop", "crash"])
 def test_a_seed_over_http_is_found_after_many_members_have_gone(sim_seed, end):
     async def main(world):

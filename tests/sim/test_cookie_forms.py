@@ -9,6 +9,7 @@ from clusterkit.testing.sim import simulate
 from .rings import at
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("one", "other"),
     [("monster\n", "monster"), ("monster", "monster\r\n"), ('"monster"', "monster\n")],

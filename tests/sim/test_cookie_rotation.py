@@ -33,7 +33,7 @@ async def rotate(sim, cookies):
 
 
 @pytest.mark.full_cases
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
 def test_a_rotation_loses_no_message_under_load(seed):
     async def main(sim):

@@ -78,6 +78,7 @@ async def test_settled_hosts_are_not_asked(sim):
     assert a._runtime.local("_entities").handled == before
 
 
+@pytest.mark.long
 @once
 async def test_a_move_waits_for_the_handler_and_takes_the_mailbox_along(sim):
     ends = []

@@ -25,6 +25,7 @@ async def restart_beside_master(sim, end, away, patience=1.0):
     assert again.masters.all() == master.masters.all() == (epoch,)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("patience", [0, 1])
 @pytest.mark.parametrize("away", [0.1, 7, pytest.param(80, marks=pytest.mark.long)])
 @pytest.mark.parametrize("end", ["stop", "crash", "silent"])

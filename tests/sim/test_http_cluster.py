@@ -35,6 +35,7 @@ def run_world(scenario, seed=0, limit=3600.0, **world):
     return simulate(main, seed=seed, limit=limit)
 
 
+@pytest.mark.long
 def test_ten_nodes_learn_of_each_other_and_of_all_keys(sim_seed):
     async def scenario(world):
         began = trio.current_time()
@@ -88,6 +89,7 @@ def test_all_nodes_notice_a_crash_and_a_restart(sim_seed):
     run_world(scenario, sim_seed)
 
 
+@pytest.mark.long
 def test_a_node_stays_offline_until_it_is_set_online(sim_seed):
     async def scenario(world):
         nodes = await formed(world, 5)
@@ -224,6 +226,7 @@ def test_a_node_that_is_dead_for_a_day_is_forgotten_for_good():
     run_world(scenario, limit=3 * DAY)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("wall", [3 * 3600.0, -3 * 3600.0, -9e8])
 def test_clocks_may_be_hours_apart(sim_seed, wall):
     async def scenario(world):

@@ -75,6 +75,7 @@ def mixed_faults(sim, count, seconds):
     return faults
 
 
+@pytest.mark.long
 def test_links_broken_at_any_byte_lose_no_message(sim_seed):
     async def main(sim):
         async with pair(sim) as ledger:
@@ -97,6 +98,7 @@ def test_links_broken_with_a_full_window_lose_no_message(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_mixed_faults_lose_no_cast_and_repeat_no_call(sim_seed):
     async def main(sim):
         async with pair(sim) as ledger:
@@ -125,6 +127,7 @@ def test_dials_from_both_sides_at_once_lead_to_one_connection(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("dialler", ["a", "b"])
 def test_it_is_enough_if_one_side_can_dial(sim_seed, dialler):
     async def main(sim):
@@ -160,6 +163,7 @@ def test_a_link_is_up_again_half_a_second_after_an_outage():
     simulate(main)
 
 
+@pytest.mark.long
 def test_a_link_is_up_again_a_tenth_of_a_second_after_a_reset():
     async def main(sim):
         a, b = await form(sim, "ab")

@@ -47,6 +47,7 @@ async def form_candidates(sim, letters, weights=(), **options):
     return nodes
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("required", [1, 2, 3])
 def test_the_candidates_with_the_greatest_weights_are_chosen(sim_seed, required):
     async def main(sim):

@@ -77,7 +77,7 @@ def test_nodes_that_move_one_after_the_other_stay_in_the_ring(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("source", ["seed", "list"])
 @pytest.mark.parametrize("host", ["a.lan", "A.LAN", "fd00::a", "fd00:0:0:0:0:0:0:a"])
 def test_a_node_is_found_however_its_address_is_written(sim_seed, caplog, source, host):

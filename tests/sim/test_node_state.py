@@ -183,6 +183,7 @@ def test_keys_are_reconciled_after_a_partition(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_deletions_older_than_the_tombstones_still_reach_a_member(sim_seed):
     async def main(sim):
         config = Config(state_tombstone_ttl=20.0)

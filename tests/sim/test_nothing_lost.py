@@ -21,6 +21,7 @@ from .schedules import FAULTS, Schedule
 PARTS, EACH = 10, 20
 
 
+@pytest.mark.long_cases
 @pytest.mark.full_cases
 @pytest.mark.parametrize("part", some_long(range(PARTS), *range(2, PARTS)))
 def test_messages_arrive_or_are_reported_in_short_schedules(sim_seed, part):

@@ -97,6 +97,7 @@ async def test_a_snapshot_has_the_rates_of_all_members(sim):
     assert seen["a"].share + seen["b"].share == pytest.approx(1)
 
 
+@pytest.mark.long
 @simulated
 async def test_of_many_actors_the_notable_ones_are_shown(sim):
     a, b = await form(sim, "ab")
@@ -154,6 +155,7 @@ async def test_viewers_share_a_gathering_and_leave_nothing_behind(sim):
         await look(a)
 
 
+@pytest.mark.long
 @simulated
 async def test_members_without_a_report_delay_nobody(sim):
     a, _, c, d = await form(sim, "abcd")
@@ -178,6 +180,7 @@ async def test_members_without_a_report_delay_nobody(sim):
     assert (await look(a))["b"].problem == ""
 
 
+@pytest.mark.long
 @simulated
 async def test_a_relay_that_hangs_does_not_hide_its_group(sim):
     a, *_ = await form(sim, "abcde", config=Config(full_mesh=4))

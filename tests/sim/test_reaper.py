@@ -65,7 +65,7 @@ def test_a_forgotten_member_is_not_dialled_and_loses_its_keys(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("groups", ["a bcde", "ab cde", "ab cd", "a b c"])
 def test_nodes_reconnect_after_a_partition_longer_than_forget_after(sim_seed, groups):
     async def main(sim):

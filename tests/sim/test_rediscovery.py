@@ -80,6 +80,7 @@ def test_a_dead_member_that_was_removed_is_found_after_a_restart(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_a_member_removed_during_a_partition_stays_out(sim_seed):
     async def main(sim):
         a, b, c = await found(sim, "abc")

@@ -38,7 +38,7 @@ def test_a_node_removed_while_it_was_down_comes_back(sim_seed, directory, disk):
 
 
 @pytest.mark.full_cases
-@pytest.mark.long_cases
+@pytest.mark.long
 @BY
 def test_a_removed_node_stays_alone_until_it_is_restarted(sim_seed, directory, disk):
     async def main(sim):

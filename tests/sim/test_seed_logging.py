@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 import trio
 
 from clusterkit.testing import simulated
@@ -9,6 +10,7 @@ from clusterkit.testing import simulated
 once = simulated(seeds=[0])
 
 
+@pytest.mark.long
 @once
 async def test_a_missing_seed_is_logged_at_growing_intervals(sim, caplog):
     await sim.start("a", seeds=["ghost@a:7999"])

@@ -89,6 +89,7 @@ def test_a_node_can_offer_several_services_and_use_its_own(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("how", ["withdraw", "crash", "stop", "remove"])
 def test_events_report_the_loss_of_a_provider_and_the_next_one(sim_seed, how):
     async def main(sim):
@@ -186,6 +187,7 @@ def test_a_new_hook_runs_for_existing_providers(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_a_provider_is_not_used_until_its_hook_succeeds(sim_seed):
     async def main(sim):
         a, b, c = await form(sim, "abc")
@@ -305,6 +307,7 @@ async def raise_incarnation(node, by):
     await by.call(f"{MEMBERS}@{node.name}", "tell", {node.name: claim})
 
 
+@pytest.mark.long
 def test_a_node_whose_incarnation_rises_stays_provider_and_master(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab")
@@ -323,6 +326,7 @@ def test_a_node_whose_incarnation_rises_stays_provider_and_master(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_a_live_provider_that_does_not_confirm_its_keys_comes_back(
     sim_seed, monkeypatch
 ):
@@ -384,6 +388,7 @@ def test_an_info_that_cannot_be_sent_is_rejected():
     simulate(main)
 
 
+@pytest.mark.long
 def test_a_node_is_ready_only_after_a_hook_for_an_existing_provider(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab")
@@ -527,6 +532,7 @@ def test_a_provider_that_restarts_with_the_same_info_is_set_up_again(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("key", "value"),
     [
@@ -551,6 +557,7 @@ def test_invalid_announcements_of_services_are_ignored(key, value):
     simulate(main)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("how", ["update", "withdraw", "restart"])
 def test_a_cancelled_hook_finishes_before_the_next_run(sim_seed, how):
     async def main(sim):

@@ -86,6 +86,7 @@ LIVES = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.full_cases
 @pytest.mark.parametrize("life", some_long(LIVES, *list(LIVES)[1:]))
 def test_a_node_that_ends_at_any_moment_of_its_meeting_is_gone(sim_seed, life):

@@ -25,6 +25,7 @@ def rings(sim):
     return sorted({members(node) for node in sim.nodes.values()})
 
 
+@pytest.mark.long_cases
 @pytest.mark.full_cases
 @pytest.mark.parametrize("small", ["d", "de"])
 @pytest.mark.parametrize("removal", ["none", "command", "automatic"])

@@ -47,6 +47,7 @@ async def test_a_host_compares_versions_as_soon_as_it_learns_that_it_was_away(si
     assert await at_b.call(Cart.get) == [1, 2]
 
 
+@pytest.mark.long
 @once
 async def test_it_compares_again_after_a_late_save_of_the_other_host(sim):
     at_a, at_b = await take_over_from_frozen_host(sim)

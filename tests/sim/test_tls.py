@@ -21,6 +21,7 @@ def test_mixed_faults_lose_no_message(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_a_ring_forms_and_survives_a_crash(sim_seed):
     async def main(sim):
         for name in "abc":

@@ -49,6 +49,7 @@ async def open_four(node):
     assert sorted(place for place, _ in results) == [0, 1, 2, 3]
 
 
+@pytest.mark.long
 async def test_spare_connections_close_and_later_the_last_one(postgres, monkeypatch):
     monkeypatch.setattr("clusterkit.store.pool.SPARE", 0.05)
     user = new_user(postgres)

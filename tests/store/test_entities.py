@@ -1,5 +1,7 @@
 """Entities on real engines."""
 
+import pytest
+
 from clusterkit.entities.saving.revalidation import close_stale
 from tests.sim.carts import Cart, cart, counts, each
 from tests.store.nodes import node_with
@@ -8,6 +10,7 @@ from tests.waiting import until
 KEYS = ["alice@example.com", 'a/b "c" \\ %s :kind', "鍵 🙂", "007", "null"]
 
 
+@pytest.mark.long_cases
 async def test_values_outlive_their_node_and_stale_entities_end(store_url):
     async with node_with(store_url, entities={"cart": Cart}) as node:
         await each(KEYS, lambda key: cart(node, key).call(Cart.add, key))

@@ -188,6 +188,7 @@ async def test_an_address_may_move_to_another_database_with_a_lower_timeline(
         assert await node.store.load("k", "a") == (version, 1)
 
 
+@pytest.mark.long
 async def test_one_lost_connection_ends_the_idle_ones(postgres, postgres_url):
     async with node_with(postgres_url) as node:
         database, table = node.store.database(), node.store.table("t")

@@ -40,7 +40,7 @@ async def saving(store):
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("fault", "how"),
     [

@@ -167,6 +167,7 @@ async def test_versions_grow_across_sweeps_and_a_clock_that_goes_back(sim, monke
     assert await store.save("k", "a", deleted, 3) > second > first
 
 
+@pytest.mark.long
 @few_seeds
 async def test_a_member_with_another_store_is_reported_once(sim, caplog):
     def reported():
@@ -242,6 +243,7 @@ async def appends_under_faults(sim):
     sim.trace(f"{found} {database.execute('select * from ck_format, ck_state')}")
 
 
+@pytest.mark.long
 def test_updates_take_effect_as_reported_and_a_seed_repeats_its_run(sim_seed):
     first, second = (simulate(appends_under_faults, seed=sim_seed) for _ in range(2))
     assert first.lines == second.lines

@@ -393,6 +393,7 @@ async def test_a_repeat_renews_its_row_and_expired_rows_are_deleted(shop):
     assert shop.stock == 5
 
 
+@pytest.mark.long
 @with_each(["engine-pysqlite"])
 async def test_each_hundredth_use_deletes_up_to_a_thousand_rows(shop):
     async with shop.open() as once:

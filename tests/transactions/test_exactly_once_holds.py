@@ -97,6 +97,7 @@ async def retry_failed(node):
     assert await repairs.request(node._runtime, name, "retry", held["id"], 5)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("way", some_long(WAYS, *WAYS[1:]))
 @pytest.mark.parametrize(("prefix", "left", "stock"), [("", 5, 9), ("run:", 8, 8)])
 @one_seed

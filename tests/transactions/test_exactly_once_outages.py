@@ -214,6 +214,7 @@ async def test_a_relative_store_is_recognised_in_another_directory(shop):  # noq
     assert (shop.stock, shop.runs) == (9, 1)
 
 
+@pytest.mark.long
 @with_each(["async-maker-aiosqlite"])
 async def test_an_error_does_not_swallow_a_cancellation_at_the_end(shop):  # noqa: F811
     async def step(id_):

@@ -277,6 +277,7 @@ def test_the_guards_work_where_an_old_release_rejects_their_target(app):
     assert app.count("bill") == [1, 0]
 
 
+@pytest.mark.long
 @with_each(["psycopg", "psycopg2"])
 def test_two_phases_commit_two_databases_but_not_for_the_function(app):
     sessions = orm.sessionmaker(app.main, binds={Note: app.other}, twophase=True)

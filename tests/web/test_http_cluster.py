@@ -48,6 +48,7 @@ def alive(cluster):
     return sorted(cluster.members.alive())
 
 
+@pytest.mark.long
 async def test_three_nodes_see_each_other_and_their_state():
     async with (
         served("a") as a,
@@ -72,6 +73,7 @@ async def test_three_nodes_see_each_other_and_their_state():
         assert [name for name, row in rows.items() if row.monitor] == ["c"]
 
 
+@pytest.mark.long
 async def test_the_pages_work_as_for_a_node_with_links():
     async with (
         served("a") as a,
@@ -141,6 +143,7 @@ async def test_a_captured_request_cannot_be_replayed():
             assert a.refused["replayed"] == 3
 
 
+@pytest.mark.long
 async def test_a_member_is_not_dialled_at_a_url_that_is_not_allowed():
     async with trio.open_nursery() as nursery:
         reached = []

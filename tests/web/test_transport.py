@@ -90,6 +90,7 @@ async def test_an_invalid_response_raises_no_answer(response, monkeypatch):
             await post(url, b"ask")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("goes_on", [True, False])
 async def test_a_response_that_never_ends_is_cut_off(goes_on, monkeypatch):
     monkeypatch.setattr(transport, "WITHIN", 0.5)

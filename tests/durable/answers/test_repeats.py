@@ -277,6 +277,7 @@ async def test_a_handler_that_ends_its_process_kills_four_hosts(sim):
     assert len(sim.nodes) == 2
 
 
+@pytest.mark.long
 @once
 async def test_a_host_that_restarts_counts_each_time(sim):
     async def restart():
@@ -445,6 +446,7 @@ async def test_keys_posts_and_repeats_wait_for_a_durable_host(sim):
     assert await till.call(Till.add, 0) == 111
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("seconds", [1, 7])
 @pytest.mark.parametrize("till", [Till, PlainTill])
 @once

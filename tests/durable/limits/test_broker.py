@@ -125,6 +125,7 @@ async def test_a_host_that_stops_gives_its_slots_back(sim):
     await until(lambda: second.is_valid, 7)
 
 
+@pytest.mark.long
 @once
 async def test_many_limits_share_transactions_and_idle_ones_cost_none(sim):
     a, _ = await two_hosts(sim)

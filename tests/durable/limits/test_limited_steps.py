@@ -158,6 +158,7 @@ async def test_a_timeout_begins_with_the_slot(sim, loop):
     assert not jobs.line()
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("event", ["cancel", "remove"])
 @parked_or_not
 @once
@@ -412,6 +413,7 @@ async def test_a_wrong_limit_ends_no_plain_task(sim, caplog, wrong):
     assert await jobs.drain(20) == "k"
 
 
+@pytest.mark.long
 @on_both_loops
 @once
 async def test_a_line_moves_on_after_a_deploy_has_renamed_its_step(sim, loop):
@@ -444,6 +446,7 @@ async def test_a_line_moves_on_past_the_sagas_that_a_deploy_has_broken(sim):
     assert sorted(await jobs.drain(30)) == [*"abck"]
 
 
+@pytest.mark.long
 @once
 async def test_slow_handlers_hold_up_no_line_and_use_up_no_rate(sim):
     jobs = Jobs()

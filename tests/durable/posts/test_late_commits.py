@@ -38,6 +38,7 @@ def deliver_page(transaction, ahead):
     return ids, page.is_full
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("seed", range(4))
 def test_the_posts_of_a_late_commit_keep_their_order(store, seed):
     rng, host, late = Random(seed), store.session(), store.begin()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 import trio
 
 from clusterkit.entities.durable.answers import idempotency_keys
@@ -9,6 +10,7 @@ from tests.durable.test_slow_work import Seen, desk_with, once
 from tests.durable.tills import STORE
 
 
+@pytest.mark.long
 @once
 async def test_the_look_ups_of_keyed_posts_do_not_starve_a_call(sim, monkeypatch):
     monkeypatch.setattr(idempotency_keys, "MAX_KNOWN", 1)  # each key needs a read

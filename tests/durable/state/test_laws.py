@@ -165,6 +165,7 @@ KINDS = st.recursive(LEAVES | st.just(Kind(Any, JSON)), larger, max_leaves=6)
 any_speed = settings(suppress_health_check=list(HealthCheck))
 
 
+@pytest.mark.long
 @any_speed
 @given(KINDS, st.data())
 def test_a_value_of_the_declared_type_loads_equal(kind, data):

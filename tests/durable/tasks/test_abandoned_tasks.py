@@ -42,6 +42,7 @@ async def posts(node, **values):
     return await run_posts(node._runtime, node.store.database(), TOOL, values)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("cls", [Bare, Renamed])
 @pytest.mark.parametrize("deletes", [False, True])
 @once

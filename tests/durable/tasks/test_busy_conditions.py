@@ -9,6 +9,7 @@ from clusterkit import call
 from tests.durable.tasks.sagas import Saga, on_both_loops, once
 
 
+@pytest.mark.long_cases
 @on_both_loops
 @pytest.mark.parametrize("rival", ["deadline", "message"])
 @pytest.mark.parametrize("consumes", [False, True])

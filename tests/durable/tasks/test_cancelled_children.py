@@ -154,6 +154,7 @@ async def test_a_held_loop_does_not_make_a_cancelled_child_overdue(sim, caplog):
     assert not events(caplog, "actor_crashed")
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("erased", ["order", "job"])
 @pytest.mark.parametrize("when", ["posted", "running", "parked"])
 @once

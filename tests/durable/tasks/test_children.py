@@ -107,6 +107,7 @@ async def test_each_start_sees_the_outcomes_in_one_order(sim, loop):
     assert seen == [seen[0]] * len(seen)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("secret", [{}, {"secret": True}, {"secret_job": True}])
 @pytest.mark.parametrize("cls", [NoStock, ValueError])
 @once
@@ -124,6 +125,7 @@ async def test_a_failure_reaches_the_parent_without_secrets(sim, cls, secret):
     assert ("hunter2" in str(error)) == (not secret)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("fault", ["bug", "hook", "result"])
 @once
 async def test_the_parent_of_a_stuck_child_waits(sim, fault, caplog):

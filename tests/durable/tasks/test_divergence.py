@@ -189,6 +189,7 @@ async def test_no_restart_loses_work_or_time(sim, loop, case, caplog):
     assert saga.calls == ["slow"]
 
 
+@pytest.mark.long_cases
 @on_both_loops
 @pytest.mark.parametrize("case", ["name", "argument", "return", "reject", "branches"])
 @pytest.mark.parametrize(
@@ -363,6 +364,7 @@ async def test_a_simulation_finds_a_random_field(sim, wrap, caplog):
     await saga.end()
 
 
+@pytest.mark.long_cases
 @on_both_loops
 @pytest.mark.parametrize("is_branch", [False, True])
 @pytest.mark.parametrize("bug", ["name", "method", "key"])

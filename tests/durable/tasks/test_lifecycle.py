@@ -47,6 +47,7 @@ def test_a_task_takes_exactly_the_documented_edges():
     assert taken == EDGES
 
 
+@pytest.mark.long
 def test_each_other_event_is_refused():
     for status in {after for *_, after in walks()}:
         refused = [event for event in Event if not allows(status, event)]
@@ -64,12 +65,14 @@ def test_at_most_one_attempt_is_open_and_no_count_is_negative():
             assert event is Event.OPEN
 
 
+@pytest.mark.long
 def test_only_deaths_and_crashes_use_up_attempts():
     for _, _, event, after in walks(without=(Event.LOAD, Event.CRASH)):
         assert after.stored_state != GAVE_UP
         assert (after.state is State.ENDED) == (event is Event.END)
 
 
+@pytest.mark.long
 def test_a_bug_neither_uses_up_nor_restores_an_attempt():
     for attempts, before, event, after in walks():
         if event is Event.STICK:
@@ -81,6 +84,7 @@ def test_a_bug_neither_uses_up_nor_restores_an_attempt():
             assert not woken.pause(Random(0))
 
 
+@pytest.mark.long
 def test_a_task_that_kills_each_host_ends():
     for attempts, first in {(attempts, after) for attempts, *_, after in walks()}:
         status = first
@@ -91,6 +95,7 @@ def test_a_task_that_kills_each_host_ends():
         assert status.state is State.ENDED, first
 
 
+@pytest.mark.long
 def test_a_reload_refunds_the_open_attempt_and_no_earlier_one():
     deaths = {
         (before.deaths, after.deaths)

@@ -43,6 +43,7 @@ async def test_other_tasks_run_while_it_skips(sim, monkeypatch, loop, verb):
     assert seen <= {0, 3, 7, 11}
 
 
+@pytest.mark.long
 @once
 async def test_a_loser_does_not_run_while_the_winner_skips(sim, monkeypatch):
     monkeypatch.setattr(step_order, "SLICE", 1)

@@ -66,6 +66,7 @@ async def test_lanes_take_turns_and_keep_their_order(sim, backlog):
         assert trio.current_time() - began == pytest.approx(ticks * TICK)
 
 
+@pytest.mark.long_cases
 @on_both_loops
 @pytest.mark.parametrize("seconds", [2, pytest.param(20, marks=pytest.mark.long)])
 @pytest.mark.parametrize("verb", ["sleep", "until", "retry"])
@@ -93,6 +94,7 @@ async def test_a_common_time_is_paced_and_hung_steps_block_none(
     assert_paced(times)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("is_one_entity", [False, True])
 @pytest.mark.parametrize("is_stuck", [False, True])
 @once
@@ -119,6 +121,7 @@ async def test_the_starts_after_a_deploy_are_paced(sim, is_stuck, is_one_entity)
     assert_paced(times)
 
 
+@pytest.mark.long_cases
 @on_both_loops
 @pytest.mark.parametrize("rival", ["sleep", "step", "update", "until"])
 @once
@@ -213,6 +216,7 @@ async def test_idle_entities_end_as_fast_as_new_ones_start(sim, caller, verb):
     assert 0 < len([*nodes["a"]._runtime.entities.activations()]) < 2 * MANY
 
 
+@pytest.mark.long
 @on_both_loops
 @once
 async def test_work_keeps_up_with_the_steady_calls_that_cause_it(sim, loop):

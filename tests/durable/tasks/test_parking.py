@@ -101,6 +101,7 @@ async def test_an_alarm_wakes_a_sleeper_on_any_host_and_a_change_does_not(sim, l
     assert saga.attempts == [1, 1]
 
 
+@pytest.mark.long
 @once
 async def test_daily_checks_are_spread_and_notice_a_change_in_the_store(sim):
     saga = Saga(approval)
@@ -188,6 +189,7 @@ async def test_a_crash_of_a_handler_waits_for_a_step_and_not_for_a_wait(sim):
     assert (saga.calls, saga.attempts) == (["slow"], [1, 2])
 
 
+@pytest.mark.long
 @on_both_loops
 @once
 async def test_kills_do_not_use_up_the_attempts_of_a_task_that_waits(sim, loop):

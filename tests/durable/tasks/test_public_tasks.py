@@ -148,6 +148,7 @@ async def test_a_job_takes_few_commits_and_leaves_no_row(sim):
     assert await run(mail, Mail.send, "bob") == "sent to bob"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("engine", ["sqlite", "postgres"])
 async def test_each_post_gets_its_own_result(request, engine):
     async def series(job):
@@ -219,6 +220,7 @@ async def test_the_shortest_timeout_finds_a_stored_result(sim, timeout):
     assert await job.within(timeout).result(Job.work) == "a"
 
 
+@pytest.mark.long
 @once
 async def test_a_result_that_cannot_be_stored_or_sent(sim, caplog):
     job = await job_on(sim, config=Config(max_message=2**20))
@@ -279,6 +281,7 @@ async def test_a_secret_failure_keeps_only_its_class_until_it_is_erased(sim):
         await job.within(1).result(Job.work)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("end", ["crash", pytest.param("stop", marks=pytest.mark.long)])
 @once
 async def test_a_wait_lets_its_task_park_and_outlasts_all_hosts(sim, end):
@@ -318,6 +321,7 @@ async def test_thousands_wait_and_hold_up_nothing(sim):
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.long
 @once
 async def test_waits_leave_room_for_other_calls(sim):
     config = Config(inbound_calls=20)
@@ -342,6 +346,7 @@ class Earlier(DurableEntity[None], kind="job"):
         return text
 
 
+@pytest.mark.long
 @once
 async def test_a_host_without_the_public_task(sim):
     await job_on(sim)
@@ -399,6 +404,7 @@ async def test_a_rejection_is_no_crash_and_a_wait_is_no_inspection(sim, caplog):
     assert {"_result", "_inspect"}.intersection(labels(metrics, "event")) == {"_result"}
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("what", ["state", "log", "task", "initial", "nothing"])
 @once
 async def test_the_row_stays_while_the_entity_has_anything(sim, what):
@@ -509,6 +515,7 @@ async def test_no_post_overtakes_one_whose_task_is_searched_for_a_result(sim):
     assert delivered == ["act", "pause", "work", "note"]
 
 
+@pytest.mark.long
 @once
 async def test_a_wait_names_an_outage_of_the_store_and_outlasts_it(sim):
     job = await job_on(sim)

@@ -57,6 +57,7 @@ def key_of(node, host):
     return next(key for key in keys if node.owner(key, kind="order").id == host)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("way", ["shutdown", "move", "leave"])
 @on_both_loops
 @once
@@ -75,6 +76,7 @@ async def test_the_next_host_goes_on_when_the_tries_are_stored(sim, loop, way):
     assert await batch.hosts() == ["abb", "abb"]
 
 
+@pytest.mark.long
 @on_both_loops
 @once
 async def test_a_try_that_outlasts_the_grace_is_repeated(sim, loop):
@@ -136,6 +138,7 @@ async def test_a_lone_host_stores_a_failed_try_and_begins_no_other(sim, loop):
     assert (saga.steps()["fail"].tries, saga.steps()["slow"].status) == (1, "done")
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("rival", ["timer", "sleep", "until"])
 @pytest.mark.parametrize("has_fallback", [False, True])
 @once

@@ -40,6 +40,7 @@ async def test_a_slow_try_fails_and_the_next_has_its_own_time(sim, loop):
     assert (await saga.end()).result == 3
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("verb", "when"),
     [

@@ -137,6 +137,7 @@ async def test_a_race_keeps_its_winners(sim, race, seed):
     assert len(saga.calls) == len(set(saga.calls))
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     "verb",
     ["step", *(pytest.param(v, marks=long) for v in ("update", "until", "sleep"))],
@@ -159,6 +160,7 @@ async def test_a_timeout_comes_at_each_start(sim, limit, verb):
     assert saga.calls == ["fallback"] or limit is by_shield
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("limit", [by_timeout, by_wait_for])
 @pytest.mark.parametrize("inner", ["sleep", "timeout"])
 @pytest.mark.parametrize("killed_at", [3, pytest.param(5, marks=long)])

@@ -49,6 +49,7 @@ VALUES = [
 ]
 
 
+@pytest.mark.long
 @once
 async def test_a_condition_returns_each_type_of_the_state_at_each_start(sim):
     seen = []

@@ -84,6 +84,7 @@ async def test_pauses_double_to_ten_minutes_until_a_rollback(sim, loop, where, i
     assert saga.calls == ["charge", "ship"]
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("where", ["task", "hook"])
 @pytest.mark.parametrize("secret", [False, True])
 @once

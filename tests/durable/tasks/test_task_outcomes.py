@@ -30,6 +30,7 @@ def stored(sim, columns):
     return sim.store(STORE).execute(f"select {columns} from ck_task_outcome")
 
 
+@pytest.mark.long_cases
 @on_both_loops
 @pytest.mark.parametrize(
     ("end", "days"), [("done", 1), ("failed", 30), ("cancelled", 30)]
@@ -202,6 +203,7 @@ async def test_a_kept_file_works(sqlite_url):
     await use_kept(shutil.copy(KEPT / "store.db", sqlite_url))
 
 
+@pytest.mark.long
 async def test_a_kept_dump_works(postgres):
     postgres.execute(f"drop schema if exists {SCHEMA} cascade")
     postgres.execute((KEPT / "postgres.sql").read_text(encoding="utf-8"))

@@ -111,6 +111,7 @@ async def test_a_task_that_is_silent_for_minutes_ends(sim, hosts):
     assert len(world.begun) <= 2 * len(hosts)
 
 
+@pytest.mark.long
 @once
 async def test_reads_on_the_losing_side_leave_the_task_alone(sim):
     world = await Sides(sim, 3).part()
@@ -124,6 +125,7 @@ async def test_reads_on_the_losing_side_leave_the_task_alone(sim):
     assert len(world.begun) == begun
 
 
+@pytest.mark.long
 @once
 async def test_the_task_follows_the_side_that_writes(sim):
     world = await Sides(sim, 3).part()
@@ -136,6 +138,7 @@ async def test_the_task_follows_the_side_that_writes(sim):
     assert len(world.done) >= done + 5
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("has_calls", [False, True])
 @once
 async def test_the_loser_takes_over_from_a_winner_that_dies(sim, has_calls):
@@ -148,6 +151,7 @@ async def test_the_loser_takes_over_from_a_winner_that_dies(sim, has_calls):
     await eventually(lambda: world.running == [loser], 23)
 
 
+@pytest.mark.long
 @once
 async def test_the_loser_survives_a_deploy_on_the_other_side(sim, caplog):
     world = await Sides(sim, 3).part()
@@ -177,6 +181,7 @@ async def test_a_task_begins_after_a_deletion_on_the_losing_side(sim, gap):
     await eventually(lambda: loser in world.running, 2)
 
 
+@pytest.mark.long
 @once
 async def test_the_heartbeats_end_with_the_partition(sim):
     world = await Sides(sim, 1000).part()
@@ -291,6 +296,7 @@ async def test_one_stale_commit_without_a_rival_starts_no_heartbeats(sim):
     assert store.execute("select version from ck_state") == before
 
 
+@pytest.mark.long
 @once
 async def test_a_loser_that_cannot_read_the_store_leaves_the_task_alone(sim):
     world = await Sides(sim, 3).part()

@@ -33,6 +33,7 @@ def warnings(caplog):
     return [text for text in caplog.messages if "task_unknown" in text]
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("cls", [Bare, Other, Old])
 def test_a_host_searches_once(cls, caplog, monkeypatch):
     reads, page = [], unknown_tasks._page

@@ -46,6 +46,7 @@ async def deadline_set_later(order, run):
         group.cancel_scope.deadline = anyio.current_time() + LONG
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("script", [timeout, sleeping_branch, deadline_set_later])
 @on_both_loops
 @once

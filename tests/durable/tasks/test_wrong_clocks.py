@@ -28,6 +28,7 @@ async def ends_in_time(saga, began, *, late):
     assert saga.sim.now >= began + WAIT
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("wait", [sleep, timeout])
 @pytest.mark.parametrize("ahead", some_long([30 * DAY, -30 * DAY, 55, -55], 55, -55))
 @pytest.mark.parametrize(

@@ -32,6 +32,7 @@ async def ran_once(sim, every="22:14"):
     return work
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("options", "first"),
     [
@@ -188,6 +189,7 @@ async def test_a_node_that_goes_offline_in_the_queue_leaves_the_run(sim):
     assert (second.done, third.done) == (0, 1)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("every", some_long([60, "* * * * *"], "* * * * *"))
 @pytest.mark.parametrize("story", ["ran", "failed", "created", "rescheduled"])
 @scenario

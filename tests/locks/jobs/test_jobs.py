@@ -35,6 +35,7 @@ class Work:
         return node.once("job", task, ttl=3, **options)
 
 
+@pytest.mark.long
 @scenario
 async def test_one_node_runs_it_by_the_clock_of_the_store(sim):
     work = Work()
@@ -51,6 +52,7 @@ async def test_one_node_runs_it_by_the_clock_of_the_store(sim):
     assert work.runs[1:] == [("15 23:14", 1, 0)]
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("every", ["00:00", time(0), 86_400, timedelta(days=1)])
 @scenario
 async def test_missed_runs_are_told_but_none_before_the_first_start(sim, every):
@@ -64,6 +66,7 @@ async def test_missed_runs_are_told_but_none_before_the_first_start(sim, every):
     assert work.runs == [("17 00:00", 1, 2)]
 
 
+@pytest.mark.long
 @scenario
 async def test_a_run_that_others_did_before_the_first_answer_counts(sim):
     work = Work()
@@ -89,6 +92,7 @@ async def test_a_migration_runs_one_time_ever(sim):
     assert " ".join(stored) == "due is_open attempt token retry missed ended error"
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("attempts", [1, 2])
 @pytest.mark.parametrize("end", ["crash", "stop", "cancel"])
 @scenario
@@ -108,6 +112,7 @@ async def test_an_interrupted_run_begins_again_if_it_may(sim, end, attempts):
     assert outcome is None if attempts == 2 else "interrupted" in str(outcome)
 
 
+@pytest.mark.long
 @scenario
 async def test_a_task_that_raises_is_retried_and_given_up(sim, caplog):
     work = Work(failures=3)

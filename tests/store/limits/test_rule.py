@@ -128,6 +128,7 @@ class Schedule:
                 assert before[wait.limit_key] <= (len(NODES) if wait.host else 1)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("seed", range(24 if LONG else 6))
 def test_caps_turns_and_order_hold_and_no_slot_is_idle(seed, transaction, monkeypatch):
     monkeypatch.setattr(rule, "MAX_SERVED", (2, 200)[seed % 2])
@@ -196,6 +197,7 @@ def test_the_slot_of_a_dead_host_counts_against_the_rate(transaction):
     assert steps(queue.send(after=0.001)) == [1]
 
 
+@pytest.mark.long
 def test_recent_starts_take_few_entries(transaction):
     queue = Queue(transaction, Numbers(rate=1000, span=SECOND))
     for _ in range(300):

@@ -105,6 +105,7 @@ async def test_the_error_says_why_the_proxy_failed(monkeypatch):
     assert text.endswith(f"connect to 127.0.0.1:{port} failed: Connection refused")
 
 
+@pytest.mark.long
 async def test_the_error_says_what_was_late():
     async with server(answer=None) as (port, _):
         text = await refused(f"http://127.0.0.1:{port}/", within=0.3)

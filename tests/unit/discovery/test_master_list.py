@@ -416,6 +416,7 @@ async def test_a_current_list_is_not_uploaded_again(server):
     assert "PUT" not in server.requests
 
 
+@pytest.mark.long
 async def test_a_conflicting_upload_is_merged_and_repeated(server):
     server.put_there([])
 

@@ -42,6 +42,7 @@ def test_an_unknown_placeholder_is_refused_with_the_known_ones():
         on("a", "web-{hostname}")
 
 
+@pytest.mark.long
 def test_nodes_and_clients_fill_their_names(monkeypatch):
     monkeypatch.setattr("socket.gethostname", lambda: "Host." * 50)
 

@@ -93,6 +93,7 @@ async def test_culprit_has_the_line_at_which_the_thread_is():
         assert culprit(node._runtime.registry, thread.ident) == {}
 
 
+@pytest.mark.long
 async def test_a_blocked_loop_is_measured_and_logged_with_the_actor(caplog):
     config = Config(held_after=0.2)
     with caplog.at_level(logging.WARNING, "clusterkit.cluster"):
@@ -173,6 +174,7 @@ async def test_code_that_blocks_is_named_beside_a_busy_thread(caplog):
             await repeat_until_logged(caplog, block, line)
 
 
+@pytest.mark.long
 async def test_a_garbage_collection_is_named(caplog):
     class Slow:
         def __del__(self):

@@ -278,6 +278,7 @@ async def settled(a, b):
     await trio.sleep(3)  # the last counts are published within a second
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("row", FLOODS)
 @virtual
 async def test_every_message_is_handled_or_counted_and_published_once(row):
@@ -333,6 +334,7 @@ async def test_a_call_that_timed_out_in_the_mailbox_is_counted():
         a.network.heal()
 
 
+@pytest.mark.long
 @virtual
 async def test_refused_calls_of_a_peer_that_reads_slowly_are_counted():
     class Minting(GenServer):

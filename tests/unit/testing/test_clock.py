@@ -233,6 +233,7 @@ async def test_a_skip_delivers_each_reminder_at_its_time(sim, cls):
     assert sim.now < 3
 
 
+@pytest.mark.long
 @simulated
 async def test_a_reminder_counts_from_the_skipped_clock_and_is_never_early(sim):
     plan = await sim.entity(Durable)
@@ -247,6 +248,7 @@ async def test_a_reminder_counts_from_the_skipped_clock_and_is_never_early(sim):
     assert_on_time(await plan.call(Durable.read), 1)
 
 
+@pytest.mark.long
 @simulated
 async def test_a_skip_lets_a_cast_arrive_first(sim):
     plan = await sim.entity(Plain)
@@ -275,7 +277,7 @@ async def test_a_skip_waits_for_slow_hooks_on_several_hosts(sim):
         assert_on_time(await plan.call(Slow.read), 3)
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("base", [DurableEntity, aio.DurableEntity])
 @simulated
 async def test_a_skip_waits_for_the_task_of_each_reminder(sim, base):

@@ -219,6 +219,7 @@ async def test_commits_an_outage_and_lost_hosts_are_shown(sim):
     assert "leave out the kind parcel, the kind quiet" in text
 
 
+@pytest.mark.long
 @once
 async def test_a_host_that_reports_no_figures_is_named(sim, monkeypatch):
     front, _, old = await cluster(sim)

@@ -93,6 +93,7 @@ async def test_an_operator_sees_all_of_an_entity(sim):
     await sim.crash("host")
 
 
+@pytest.mark.long
 @once
 async def test_odd_rows_and_keys_are_shown_and_start_nothing(sim):
     page, _ = await shop(sim)
@@ -180,6 +181,7 @@ async def test_each_part_says_why_it_is_missing(sim, monkeypatch):
     assert "order-00" in cards["keys"]
 
 
+@pytest.mark.long
 @once
 async def test_a_kind_without_a_store_has_a_page(sim):
     host = await sim.start("host", **APPLICATION)

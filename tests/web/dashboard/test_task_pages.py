@@ -99,6 +99,7 @@ async def test_only_operators_see_and_change_tasks_and_guards_refuse_them(sim, c
     assert not events(caplog, "task_cancelled")
 
 
+@pytest.mark.long
 @once
 async def test_hidden_values_stay_hidden_and_bad_input_changes_nothing(sim, caplog):
     page, group, child = await failing(sim, config=Config(show_values=False))

@@ -38,6 +38,7 @@ def test_keys_sort_scroll_filter_and_pause():
     assert first_after(board, "p") == ""
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("width", [1, 7, 40, 200])
 def test_any_text_fits_any_screen_and_cannot_control_it(width):
     node = Row({"NODE": HOSTILE, "NOTE": HOSTILE}, {}, is_alarming=False)

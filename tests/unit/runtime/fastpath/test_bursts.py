@@ -58,6 +58,7 @@ async def bursting(*, is_cut=False, **config):
         yield a, ref
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("send", "added"),
     [
@@ -155,6 +156,7 @@ async def test_a_choke_stops_the_next_cast():
             await ref.cast(Log.put, 0)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("limit", "most"), [({"outbox_messages": 50}, 50), ({"outbox_bytes": 4400}, 400)]
 )
