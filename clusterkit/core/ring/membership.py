@@ -45,9 +45,9 @@ class Membership:
     """One node's membership in a ring, as a state machine.
 
     The members are a map of last-writer-wins registers with logical stamps, a
-    state-based CRDT (Shapiro et al., 2011). Concurrent inserts of different names are
-    both kept, a peer with an outdated state does not bring back a removed name, and all
-    nodes agree on every outcome. `meet` unites two rings; `insert` moves a single node.
+    state-based CRDT (Shapiro et al., 2011). `meet` unites two rings; `insert` moves a
+    single node. docs/explanation/ring.md has the promises, and docs/reference/cluster.md
+    their limits.
 
     Methods that can change something return the effects to carry out, in order; an
     empty list means that nothing changed. No clock is read here. Only forgetting
@@ -244,11 +244,8 @@ class Membership:
                 integer from 1 to 65,536, or the ring is full.
 
         Guarantees:
-            Concurrent inserts of different names are all kept. If the same name is
-            removed concurrently, the operation with the higher Lamport time wins, or
-            the insert at equal times, and all nodes agree. If this node does not know
-            yet that the name has left, it takes it for a member, and the insert changes
-            nothing.
+            An insert that overlaps with another change may lose to it, or undo it. All
+            nodes agree on the outcome.
         """
         return self.minsert([node], weight)
 
@@ -280,7 +277,7 @@ class Membership:
                 that is not its own.
 
         Guarantees:
-            If the node is removed concurrently, it stays removed.
+            An update of a member does not undo a removal that overlaps with it.
         """
         step = self._step("update")
         operations.update(step, node, weight)
@@ -294,8 +291,9 @@ class Membership:
             RingError: The name is that of this node.
 
         Guarantees:
-            While the removed name is remembered, only a later insert or meeting brings
-            it back, not a peer with an outdated state.
+            The removal is safe once a member that stays has it. For `ttl`, no peer with
+            an outdated state brings the name back. An insert or an operator's meeting
+            does, and may do so even if it began before the removal.
         """
         if name == self.name:
             raise RingError(f"{name} cannot remove itself from the ring: use leave")
@@ -337,11 +335,13 @@ class Membership:
         """Ask a node to unite its ring with this one.
 
         If it is a member, nothing changes. The rings are united as soon as
-        `is_member(peer)` is true. Until then this may be called again.
+        `is_member(peer)` is true. Until then this may be called again. A meeting that
+        overlaps with another change may lose to it, or undo it.
 
         Args:
             peer: The name of a node to which there is a link.
-            if_wanted: Whether the node is to ignore this if it has left its ring.
+            if_wanted: Whether seeds or discovery ask, and no operator. The node ignores
+                that if it has left its ring, and it undoes no removal within one ring.
         """
         step = self._step("join")
         operations.meet(step, peer, if_wanted=if_wanted)
