@@ -1,14 +1,19 @@
-"""Checks what the ring's protocol guarantees, at the end of a random schedule.
+"""Checks the ring's protocol at the end of a random schedule.
 
 `Judge` records every operation and inspects every node after every step. It uses only
 `ids`, `registers()`, `lists()`, `left` and `owes()` of a node, so it works for the
-model and for the real `Membership`. A fault names the broken guarantee and the nodes
-concerned.
+model and for the real `Membership`.
+
+It reads stamps, so it notices a lost handover. But it asks for more than the ring
+promises, so it runs only on fixed seeds. Give it no further excuse: if a seed fails under
+a documented limit, drop the seed. `AgreementJudge` checks only promises, on any seed.
 """
 
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+
+from .promise_judge import AGREEMENT, NOBODY_LOST, OVERLAP
 
 
 @dataclass
@@ -146,9 +151,9 @@ class Judge:
                 if other.name not in one.lists():
                     continue
                 if one.name not in other.lists():
-                    self.faults.append(f"{other.name} does not list {one.name}")
+                    self.faults.append(f"{AGREEMENT}: {other.name} lacks {one.name}")
                 elif (one.ids, one.registers()) != (other.ids, other.registers()):
-                    self.faults.append(f"{one.name} and {other.name} differ")
+                    self.faults.append(f"{AGREEMENT}: {one.name}, {other.name} differ")
 
     def judge_handover(self, node, ids, registers):
         for name in listed(registers) - self.down:
@@ -209,10 +214,22 @@ class Judge:
         """All nodes that met are in one ring, and none of them has left a ring."""
         for step, one, other in self.meets:
             if other not in self.nodes[one].lists():
-                self.faults.append(f"{one} met {other} at {step}, in vain")
+                self.faults.append(f"{OVERLAP}: {one} met {other} at {step}, in vain")
         for node in self.nodes.values():
             if node.departures:
-                self.faults.append(f"{node.name} left a ring without a cause")
+                self.faults.append(f"{NOBODY_LOST}: {node.name} left a ring")
+
+
+class AgreementJudge(Judge):
+    """Checks that the nodes agree, and that meetings alone end in one ring."""
+
+    def account(self, *, wiped=False):
+        """Follow no write."""
+
+    def judge(self, *, fair, only_met):
+        self.judge_pairs()
+        if fair and only_met:
+            self.judge_meetings()
 
 
 def knows(node, its_rings, op):

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from .membership_judge import AgreementJudge
 from .membership_world import NAMES, RealNode, Weather, World
+from .promise_judge import ONE_AT_A_TIME, SPLIT
 
 
 class SplitWorld(World):
@@ -20,7 +22,8 @@ class SplitWorld(World):
     def __init__(self, seed, make=RealNode):
         weather = Weather.foul(seed)
         names = NAMES[: max(3, len(weather.names))]
-        super().__init__(seed, make, replace(weather, names=names, wipe=False))
+        weather = replace(weather, names=names, wipe=False)
+        super().__init__(seed, make, weather, AgreementJudge)
 
     def run(self):
         names = self.rng.sample(self.weather.names, len(self.nodes))
@@ -39,11 +42,11 @@ class SplitWorld(World):
         if 0 < len(victims) < at or self.rng.random() < 0.7:  # else reunite at once
             self.stir()
             self.calm_down()
-            self.expect(kept, "after the heal")
+            self.expect(kept, f"{SPLIT}: after the heal")
         self.wire.clear()
         self.reunite(kept, cut)
         if any(self.nodes[name].departures for name in kept):
-            self.faults.append(f"one of {kept} was out of the ring")
+            self.faults.append(f"{SPLIT}: one of {kept} was out of the ring")
         self.judge.judge_pairs()
         return self
 
@@ -84,7 +87,10 @@ class SplitWorld(World):
         self.drain()
         self.stir()
         self.calm_down()
-        self.expect({*kept, *back}, f"after the {kind}")
+        self.expect(
+            {*kept, *back},
+            f"{SPLIT if kind == 'meet' else ONE_AT_A_TIME}: after the {kind}",
+        )
 
     def expect(self, ring, when):
         for name in sorted(ring):

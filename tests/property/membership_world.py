@@ -23,6 +23,7 @@ from clusterkit.core.ring.effects import (
 from clusterkit.core.ring.membership import Membership
 
 from .membership_judge import Judge, Op
+from .promise_judge import AGREEMENT
 
 NAMES = "abcde"
 
@@ -186,15 +187,16 @@ class World:
         make: Makes a node from a name, an incarnation, a random number generator and a
             function that sends a message.
         weather: What may go wrong.
+        judge: The class of the judge.
     """
 
-    def __init__(self, seed, make, weather):
+    def __init__(self, seed, make, weather, judge=Judge):
         self.rng, self.make, self.weather = Random(seed), make, weather
         self.step, self.trace, self.wire = 0, [], []
         self.cut, self.down = set(), set()
         self.incarnations = dict.fromkeys(weather.names, 0)
         self.nodes = {name: self.begin(name) for name in weather.names}
-        self.judge = Judge(self.nodes, self.down)
+        self.judge = judge(self.nodes, self.down)
         self.faults, self.up = self.judge.faults, self.judge.up
 
     def begin(self, name):
@@ -347,7 +349,7 @@ class World:
             if after == before:
                 return
             before = after
-        self.faults.append("the states keep changing")
+        self.faults.append(f"{AGREEMENT}: the states keep changing")
 
     def drain(self):
         for _ in range(2000):
@@ -355,7 +357,7 @@ class World:
                 return
             self.hand(*self.wire.pop(0))
             self.judge.account()
-        self.faults.append("the exchange does not end")
+        self.faults.append(f"{AGREEMENT}: the exchange does not end")
 
 
 def written(node, kind, name, was, ids):

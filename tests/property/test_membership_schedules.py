@@ -2,6 +2,7 @@
 
 The same schedules run with a small model and with the real `Membership`.
 `CLUSTERKIT_TEST_SCHEDULES` sets how many there are. A failure prints its seed and trace.
+A test that takes `sim_seed` checks only the ring's promises.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ import pytest
 from clusterkit.core.ring.membership import Membership
 from tests.marks import schedule_seeds, some_long
 
+from .membership_judge import AgreementJudge
 from .membership_model import ModelNode, Rules
 from .membership_split import SplitWorld
 from .membership_world import RealNode, Weather, World
@@ -52,13 +54,20 @@ def check(seed, world):
 @pytest.mark.full_cases
 @pytest.mark.long
 @pytest.mark.parametrize("kind", some_long(KINDS, "model"))
-def test_views_agree_and_no_write_is_lost_under_faults(sim_seed, kind):
+def test_no_write_is_lost_under_faults(kind):
     make, times = KINDS[kind]
-    for seed in schedule_seeds(sim_seed, SCHEDULES * times):
+    for seed in range(SCHEDULES * times):
         assert_faultless(seed, make)
 
 
-@pytest.mark.long_cases
+@pytest.mark.full
+@pytest.mark.parametrize("ops", [None, *MILD])
+def test_views_agree_and_meetings_alone_end_in_one_ring(sim_seed, ops):
+    for seed in schedule_seeds(sim_seed, SCHEDULES // 4 if ops else SCHEDULES):
+        check(seed, World(seed, RealNode, weather(seed, ops), AgreementJudge))
+
+
+@pytest.mark.long
 @pytest.mark.parametrize("part", range(4))
 def test_mutual_removals_dissolve_no_ring_and_a_meeting_keeps_both(sim_seed, part):
     for seed in schedule_seeds(sim_seed, SCHEDULES)[part::4]:
@@ -183,17 +192,17 @@ def test_a_farewell_is_confirmed_only_when_it_is_saved():
 
 
 @pytest.mark.full_cases
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("ops", MILD)
 @pytest.mark.parametrize("kind", KINDS)
-def test_leaves_and_meetings_succeed_without_faults(sim_seed, kind, ops):
+def test_leaves_and_meetings_succeed_without_faults(kind, ops):
     make, times = KINDS[kind]
-    for seed in schedule_seeds(sim_seed, SCHEDULES * times // 4):
+    for seed in range(SCHEDULES * times // 4):
         assert_faultless(seed, make, ops)
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_schedule_depends_only_on_its_seed(kind):
+def test_a_schedule_can_be_repeated(kind):
     once, again = (
         World(7, KINDS[kind][0], Weather.foul(7)).run().trace for _ in range(2)
     )

@@ -1,6 +1,6 @@
 """Random schedules of operators' commands and faults for real nodes in rings.
 
-The judge of the membership model (`tests/property`) checks the nodes here too. It looks
+The judges of the membership model (`tests/property`) check the nodes here too. They look
 at every node after every step of its state machine, and at the disks of nodes that are
 down. This world must cause only faults that a network, a machine or an operator can
 cause, and must report every command that succeeded to the judge.
@@ -20,7 +20,8 @@ from clusterkit.core.ring.step import Step
 from clusterkit.errors import ClusterError
 from clusterkit.testing.sim import PORT
 
-from ..property.membership_judge import Judge, Op  # noqa: TID252
+from ..property.membership_judge import Op  # noqa: TID252
+from ..property.promise_judge import AGREEMENT  # noqa: TID252
 from .rings import at
 
 OPERATIONS = (
@@ -99,16 +100,25 @@ def pairs(state):
 
 
 class World:
-    """Nodes with disks on hosts of their own, and what happens to them."""
+    """Nodes with disks on hosts of their own, and what happens to them.
 
-    def __init__(self, sim):
+    Args:
+        judge: The class of the judge.
+
+    Attributes:
+        unsure: The nodes of the meetings since the ring was last quiet. A meeting may undo
+            their leaves and removals.
+    """
+
+    def __init__(self, sim, judge):
         self.sim, self.rng = sim, sim.rng
         self.schedule = Schedule.draw(sim.rng)
-        self.judge = Judge(
+        self.judge = judge(
             {n: ObservedNode(sim, n) for n in self.schedule.names}, set()
         )
         self.down, self.nodes = self.judge.down, self.judge.nodes
         self.unsure: set[str] = set()
+        self.meetings = 0  # commands that have not returned
         self.tasks: dict[str, list[trio.CancelScope]] = {}
         self.step = 0
 
@@ -123,7 +133,6 @@ class World:
                 nursery.start_soon(self._run_faults)
             await self._recover()
         self.judge.judge(fair=False, only_met=False)
-        self._judge_links()
         assert not self.judge.faults, "\n".join(map(str, self.judge.faults[:9]))
 
     @contextmanager
@@ -167,8 +176,6 @@ class World:
         was = here.registers()
         if kind == "update" and name not in here.lists():
             return
-        if kind == "meet":
-            self.unsure |= {by, name}
         with self._in_process(by):
             if not await self._command(node, kind, name):
                 return
@@ -197,12 +204,20 @@ class World:
                 case "remove":
                     return await gossip.remove(name, force=self.rng.random() < 0.2)
                 case "meet":
-                    return await gossip.meet(address)
+                    return await self._meet(node, address, name)
                 case "leave":
                     return await self._leave(gossip)
         except ClusterError as error:
             self.sim.trace(f"{node.name}.{kind}({name}): {error!r}")
             return False
+
+    async def _meet(self, node, address, name):
+        self.unsure |= {node.name, name}
+        self.meetings += 1
+        try:
+            return await node.gossip.meet(address)
+        finally:
+            self.meetings -= 1
 
     async def _leave(self, gossip):
         changed = len(gossip.ring.weights()) > 1
@@ -217,6 +232,8 @@ class World:
     def _before(self, by, name):
         """Return what the judge needs to know of the time before a command."""
         self._look()
+        if self._is_quiet():
+            self.unsure.clear()
         here, nodes = self.nodes[by], self.nodes.values()
         listing = [node for node in nodes if name in node.lists()]
         listed = [node.registers()[by][0] for node in nodes if by in node.lists()]
@@ -228,6 +245,20 @@ class World:
             "listed_at": max(map(tuple, listed)),
             "elsewhere": any(not node.ids & here.ids for node in listing),
         }
+
+    def _is_quiet(self):
+        """Return whether the running nodes agree, and no meeting can still take effect."""
+        running = self.sim.nodes
+        for name, node in running.items():
+            if node.gossip._membership.asked:
+                return False
+            if any(link._has_messages for link in node.kernel.peers.values()):
+                return False
+            here = self.nodes[name]
+            for other in map(self.nodes.get, here.lists() & running.keys()):
+                if (other.ids, other.registers()) != (here.ids, here.registers()):
+                    return False
+        return not self.meetings
 
     def _record(self, kind, name, by, before, was):
         """Report a command that succeeded, with the stamp that it wrote."""
@@ -317,7 +348,7 @@ class World:
             after = [(node.ids, node.registers()) for node in self.judge.up()]
             if after != before:
                 since, before = self.sim.now, after
-            assert self.sim.now < 1000, "the rings keep changing"
+            assert self.sim.now < 1000, f"{AGREEMENT}: the rings keep changing"
 
     async def _update_moved_node(self):
         """Update the address of a node that was inserted and has moved since.
@@ -332,8 +363,11 @@ class World:
                 corrected |= await node.gossip.update(moved.address)
         return corrected
 
-    def _judge_links(self):
-        for node in self.sim.nodes.values():
-            for name in node.ring.weights():
-                if name in self.sim.nodes and not node.kernel.is_connected(name):
-                    self.judge.faults.append(f"{node.name} has no link to {name}")
+    def missing_links(self):
+        """Return the pairs of running members that are not connected."""
+        return [
+            (node.name, name)
+            for node in self.sim.nodes.values()
+            for name in node.ring.weights()
+            if name in self.sim.nodes and not node.kernel.is_connected(name)
+        ]

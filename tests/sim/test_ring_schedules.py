@@ -5,13 +5,26 @@ from __future__ import annotations
 import pytest
 
 from clusterkit.testing.sim import simulate
+from tests.property.membership_judge import AgreementJudge, Judge
 
 from .ring_world import World
 
 
-@pytest.mark.long
-def test_random_commands_and_faults_break_no_rule_of_the_ring(sim_seed):
+@pytest.mark.full
+def test_the_nodes_agree_after_random_commands_and_faults(sim_seed):
     async def main(sim):
-        await World(sim).run()
+        await World(sim, AgreementJudge).run()
 
     simulate(main, seed=sim_seed)
+
+
+@pytest.mark.full_cases
+@pytest.mark.long
+@pytest.mark.parametrize("number", range(3))
+def test_random_commands_and_faults_lose_no_write_and_no_link(number):
+    async def main(sim):
+        world = World(sim, Judge)
+        await world.run()
+        assert not world.missing_links()
+
+    simulate(main, seed=number)
