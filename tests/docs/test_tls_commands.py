@@ -8,6 +8,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from tests.programs import needed
+
 from .pages import PAGES, blocks
 
 if TYPE_CHECKING:
@@ -16,6 +18,7 @@ if TYPE_CHECKING:
 
 @pytest.fixture(scope="module")
 def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    needed("openssl")
     made = tmp_path_factory.mktemp("certificates")
     (page,) = (page for page in PAGES if page.name == "tls.md")
     lines = [line for block in blocks(page) for line in block.text.splitlines()]

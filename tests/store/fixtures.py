@@ -1,11 +1,11 @@
 """Stores for tests in any folder. `store_url` runs a test on SQLite and on PostgreSQL."""
 
-import os
 import subprocess
 from pathlib import Path
 
 import pytest
 
+from tests.programs import missing
 from tests.store.pgbouncer import PgBouncer, find_program
 from tests.store.postgres import Postgres, find_programs
 
@@ -14,16 +14,11 @@ RELEASE_WITHOUT_LOGS = "b563842b"
 RELEASE_WITHOUT_SAGAS = "b4510f83"
 
 
-def _missing(program, package):
-    end = pytest.fail if os.environ.get("CI") else pytest.skip
-    end(f"{program} is not installed: apt-get install {package}")
-
-
 @pytest.fixture(scope="session")
 def postgres_server():
     programs = find_programs()
     if programs is None:
-        _missing("PostgreSQL", "postgresql")
+        missing("PostgreSQL", "postgresql")
     with Postgres(programs) as server:
         yield server
 
@@ -43,7 +38,7 @@ def postgres_url(postgres):
 @pytest.fixture(scope="session")
 def pgbouncer_program():
     """For a pooler of one's own: `with PgBouncer(pgbouncer_program, server) as pooler`."""
-    return find_program() or _missing("PgBouncer", "pgbouncer")
+    return find_program() or missing("PgBouncer", "pgbouncer")
 
 
 @pytest.fixture

@@ -16,6 +16,7 @@ import trio
 
 from clusterkit.discovery.http import RequestFailed, open_client, send
 from tests.certificates import files
+from tests.programs import needed
 
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nhi"
 PROXIES = ("http_proxy", "https_proxy", "all_proxy", "no_proxy")
@@ -141,7 +142,7 @@ def has_own_mounts():
 async def test_a_ca_that_the_machine_trusts_is_trusted(tmp_path):
     tls = files("foo")
     (tmp_path / "ca.pem").write_bytes(Path(tls.ca).read_bytes())
-    await trio.run_process(["openssl", "rehash", tmp_path])
+    await trio.run_process([needed("openssl"), "rehash", tmp_path])
     script = f'mount --bind {tmp_path} {CAS.resolve()} && exec "$@"'
     fetch = [*OWN_MOUNTS, "sh", "-c", script, "sh", sys.executable, "-c", FETCH]
     environ = {k: v for k, v in os.environ.items() if not k.startswith("SSL_CERT_")}

@@ -15,6 +15,7 @@ from clusterkit import Tls, TlsContexts, create_cluster
 from clusterkit.errors import ConfigError
 from clusterkit.net.tls.credentials import load
 from tests.certificates import contexts, files
+from tests.programs import needed
 
 HERE = "127.0.0.1"
 
@@ -26,7 +27,9 @@ def refused(tls, host=HERE):
 
 
 def openssl(*words):
-    subprocess.run(["openssl", *map(str, words)], check=True, capture_output=True)
+    subprocess.run(
+        [needed("openssl"), *map(str, words)], check=True, capture_output=True
+    )
 
 
 def test_valid_files_are_loaded_with_the_certificate_s_hash():
