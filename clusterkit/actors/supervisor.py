@@ -135,7 +135,7 @@ class Supervisor(GenServer):
         the later ones with it, wait for that first.
 
         Args:
-            name: Name of the child on this node; None generates one.
+            name: Name of the child on this node; None generates one that never comes back.
             server: The child's class, or a function that returns an instance, as for
                 `node.start`. An instance cannot restart, so the supervisor does instead.
             args: Arguments for the class; a restart passes them again.

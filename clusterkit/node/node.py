@@ -278,7 +278,8 @@ class ClusterNode(Messaging, Coordination):
         """Start an actor, and return when its `init` has finished.
 
         Args:
-            name: Name of the actor on this node; None generates one.
+            name: Name of the actor on this node. None generates one that never comes
+                back, also not in a later run of the node.
             server: The actor's class, or a function that returns an instance. It is
                 called again when the actor restarts after a crash. An instance is
                 accepted too, but that actor cannot restart.

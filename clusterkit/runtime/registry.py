@@ -27,6 +27,10 @@ _MADE_UP: Final = "actor-"
 class Registry:
     """The names of the local actors. Each name belongs to at most one actor.
 
+    Args:
+        run_id: A random number of this run of the node. Each generated name contains it,
+            so a reference from an earlier run reaches no actor of this one.
+
     Attributes:
         table: The actors and entities, by name or alias; only to be read.
         tasks: The `@task`s of those that use some. So the others need no slot for them.
@@ -39,6 +43,7 @@ class Registry:
         "_count",
         "_former",
         "_named",
+        "_prefix",
         "at_end",
         "get",
         "longest_grace",
@@ -47,7 +52,7 @@ class Registry:
         "tasks",
     )
 
-    def __init__(self) -> None:
+    def __init__(self, run_id: int) -> None:
         self.tasks: dict[Loop, Tasks] = {}
         self.at_end: dict[Process, dict[object, Callable[[], object]]] = {}
         self.task_ends: Counter[tuple[str, str, str]] = Counter()
@@ -55,6 +60,7 @@ class Registry:
         self.table: dict[str, Process] = {}
         # The actors that are no entities: the same dict until there is an entity.
         self._named = self.table
+        self._prefix = f"{_MADE_UP}{run_id:012x}-"
         self._count = count(1)
         self._former: set[str] = set()
         self.get = self.table.get
@@ -86,7 +92,7 @@ class Registry:
         """
         if name is None:
             while name is None or name in self.table:
-                name = f"{_MADE_UP}{next(self._count)}"
+                name = f"{self._prefix}{next(self._count)}"
         elif not reserved:
             check_name(name, "actor name")
         holder = self.table.get(name)

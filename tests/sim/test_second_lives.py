@@ -4,9 +4,9 @@ from contextlib import suppress
 
 import pytest
 
-from clusterkit import create_cluster
+from clusterkit import GenServer, Supervisor, create_cluster
 from clusterkit.errors import LockLost
-from clusterkit.testing import simulated
+from clusterkit.testing import simulate, simulated
 
 
 @pytest.mark.long
@@ -20,6 +20,35 @@ async def test_each_life_of_a_name_stores_its_writes(sim, end):
             await node.store.table("prices").set(f"tea {again}", price)
             assert await node.store.table("prices").get(f"tea {again}") == price
         await getattr(sim, end)("a")
+
+
+class Parent(Supervisor):
+    def __init__(self, names):
+        self.names = names
+
+    async def init(self):
+        self.names += [self.name, (await self.start_child(None, GenServer)).name]
+
+
+async def generated_names(sim, options):
+    names, node = [], await sim.start("a", **options)
+    for end in (sim.stop, sim.crash, sim.stop):
+        await node.start(None, Parent, names)
+        await end("a")
+        node = await sim.restart("a")
+    return names
+
+
+@pytest.mark.parametrize("options", [{}, {"disk": False}])
+def test_a_generated_name_never_comes_back_but_a_seed_repeats_it(options):
+    async def main(sim):
+        runs.append(await generated_names(sim, options))
+
+    runs = []
+    simulate(main, seed=1)
+    simulate(main, seed=1)
+    assert len(set(runs[0])) == 6
+    assert runs[0] == runs[1]
 
 
 @simulated
