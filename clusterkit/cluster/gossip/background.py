@@ -42,14 +42,14 @@ class Background:
     ) -> None:
         """Run the tasks until `stop` is called."""
         with self._scope:
-            try:
-                async with trio.open_nursery() as nursery:
-                    if not self._scope.cancel_called:
-                        self._nursery = nursery
+            async with trio.open_nursery() as nursery:
+                if not self._scope.cancel_called:
+                    self._nursery = nursery
+                try:
                     task_status.started()
                     await trio.sleep_forever()
-            finally:
-                self._nursery = None
+                finally:
+                    self._nursery = None  # it closes before its block has ended
 
 
 async def _run_unless_cancelled(
