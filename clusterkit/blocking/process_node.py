@@ -92,10 +92,11 @@ class _Closable:
     def close(self) -> None:
         """End the node or client of this process. Later calls raise `NodeDown`.
 
-        At the end of a process this happens by itself, except where `os._exit` ends it:
-        call it from Celery's `worker_process_shutdown`, or a `Finalize` of
-        `multiprocessing.util` with an `exitpriority`. SIGTERM also skips it, unless a
-        server or `serve_forever` handles the signal.
+        At the end of a process this happens by itself, also in a child of
+        `multiprocessing`. Any other `os._exit` skips it, so call it from Celery's
+        `worker_process_shutdown`. SIGTERM also skips it, unless a server or
+        `serve_forever` handles the signal. The end of a `with Pool()` block sends SIGTERM,
+        so call the pool's `close` and `join` inside the block.
 
         From 3.12 on, Python starts no threads while it exits. So call it yourself if the
         `terminate` of an actor needs a thread, as for writing a file.

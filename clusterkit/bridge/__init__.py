@@ -5,7 +5,7 @@ node, awaits its end, and logs `node_died` and `node_not_ended`. It has the grac
 caller adds to its timeout, and the errors for a use after a fork or from a stopped loop.
 `bridge.py` submits requests (`requests.py`), and words the timeout when a handler holds
 the thread. `copies.py` copies the values that cross threads. `credit.py` bounds the casts
-that return without waiting.
+that return without waiting. `process_exit.py` ends a node with its process.
 
 `facades.py` lists the methods and properties that both packages offer, and
 `forwarding.py` declares such a method. `store.py`, `locks.py`, `streams.py` and

@@ -6,7 +6,6 @@ loop for seconds would otherwise make the other members declare the node dead.
 
 from __future__ import annotations
 
-import atexit
 import logging
 import os
 import threading
@@ -16,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
+from clusterkit.bridge import process_exit
 from clusterkit.bridge.copies import Copier
 from clusterkit.bridge.requests import ENDED, BridgeRequest, RunSync
 from clusterkit.config import Config
@@ -129,9 +129,9 @@ class NodeThread:
         """
         self._started, self._ended = started, ended
         self._launch()
-        atexit.register(self.close)
+        process_exit.register(self.close)
         if self.is_over:  # its start has failed at once
-            atexit.unregister(self.close)
+            process_exit.unregister(self.close)
 
     def _launch(self) -> None:
         """Arrange for `_main` to run, and `_finish` after it."""
@@ -246,7 +246,7 @@ class NodeThread:
     def _finish(self) -> None:
         """Tell the program that the node has ended, and why."""
         self._stop_taking()
-        atexit.unregister(self.close)
+        process_exit.unregister(self.close)
         if self._started.is_over and self.cause is not None:
             log(logger, logging.ERROR, "node_died", self.cause, error=self.cause)
         self._started.end(error=self.cause or self.down())

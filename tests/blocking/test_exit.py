@@ -4,6 +4,7 @@ import os
 import signal
 import subprocess
 import sys
+from collections import Counter
 from contextlib import asynccontextmanager
 from pathlib import Path
 
@@ -11,6 +12,7 @@ import pytest
 import trio
 
 from clusterkit.events import MemberDown, MemberSuspect, ServiceUp
+from tests.aio.running import Store
 from tests.integration.nodes import COOKIE, running
 from tests.signals import insist_on_trio
 from tests.waiting import until
@@ -105,3 +107,18 @@ async def test_terminate_may_need_a_thread_and_the_node_still_leaves_at_exit():
                 assert await process.wait() == 0
                 await expect_output(process, b"saved at close")
                 await expect_farewell(hub, losses)
+
+
+@pytest.mark.full_cases
+@pytest.mark.long
+@pytest.mark.parametrize("method", ["fork", "forkserver", "spawn"])
+async def test_a_child_of_multiprocessing_that_returns_has_sent_its_casts(method):
+    async with running("hub", actors={"store": Store}) as hub:
+        ran = await trio.run_process(
+            [sys.executable, Path(PROGRAM).with_name("children.py"), method],
+            env={**os.environ, "TEST_COOKIE": COOKIE, "TEST_HUB": hub.address},
+            capture_stdout=True,
+        )
+        arrived = Counter(key.split()[0] for key in await hub.call("store", "read"))
+    assert arrived
+    assert arrived == dict.fromkeys(ran.stdout.decode().split(), 50)
