@@ -12,8 +12,9 @@ way, and `FAILED` says why.
   They also tell its innermost cancel scope. No entity hibernates without that, or if
   reference counts do not show what holds the task.
 
-`interrupt` is no shortcut, and only `entity end` uses it. Without trio's private method it
-does nothing, and that command says that the entity does not end.
+`interrupt` is no shortcut. It serves `entity end`, and cuts a `terminate` that hangs outside
+of cancelled scopes. Without trio's private method it does nothing, and that command says
+that the entity does not end.
 """
 
 from __future__ import annotations
@@ -230,7 +231,7 @@ def can_hide_task() -> bool:
 
 
 class Interrupted(BaseException):
-    """An operator has ended the entity. Like a cancellation, it is no `Exception`."""
+    """The node has cut a method of an actor. Like a cancellation, it is no `Exception`."""
 
 
 def interrupt(task: Task, error: Interrupted) -> None:

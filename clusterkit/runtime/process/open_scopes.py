@@ -5,6 +5,9 @@ scopes of its own around `init`, the message loop and `terminate`. So after each
 takes the actor's scopes off the task, and puts them back inside the next one. Their tasks
 run on meanwhile. Their cancellation thus reaches only the actor's code, as a crash.
 
+After a crash, `terminate` runs outside of these scopes, since they may be cancelled. It can
+still close them: trio lets a task close a scope that is marked as abandoned.
+
 trio has no public way to do that. If the private one fails its probe at import, the
 scopes stay where they are, and `FAILED` says so.
 
@@ -15,7 +18,7 @@ scopes stay where they are, and `FAILED` says so.
 
 from __future__ import annotations
 
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
@@ -26,7 +29,7 @@ from trio.lowlevel import Task, current_task
 
 from clusterkit.runtime.crash_barrier import is_crash, leaves
 from clusterkit.runtime.process.crash_hints import WHERE_TO_OPEN
-from clusterkit.trio_internals import FAILED, expect, failure_of
+from clusterkit.trio_internals import FAILED, Interrupted, expect, failure_of, interrupt
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sized
@@ -57,6 +60,27 @@ class OpenScopes:
         if self._statuses:
             self._statuses[-1].parent = self._task._cancel_status
             self._task._activate_cancel_status(self._statuses[0])
+
+    @property
+    def is_cancelled(self) -> bool:
+        """Whether one of the scopes is cancelled."""
+        return any(status._scope.cancel_called for status in self._statuses)
+
+    @contextmanager
+    def closable(self) -> Iterator[None]:
+        """Let a block close the scopes from outside; then put back those still open."""
+        task = self._task
+        task._child_nurseries.extend(self._nurseries)
+        for status in self._statuses:
+            status.abandoned_by_misnesting = True
+        try:
+            yield
+        finally:
+            for status in reversed(self._statuses):
+                if status._scope._cancel_status is status:
+                    status.abandoned_by_misnesting = False
+                    status.parent = task._cancel_status
+                    task._activate_cancel_status(status)
 
     def cause_of(self, crash: BaseException) -> BaseException:
         """Return a crash, or what has cancelled the scopes if it is their cancellation."""
@@ -145,17 +169,45 @@ def enter_scopes(loop: Loop, task: Task) -> object:
 
 @contextmanager
 def in_scopes(loop: Loop) -> Iterator[None]:
-    """Run `init` or `terminate` inside the scopes of the actor."""
-    task = current_task()
-    outer = enter_scopes(loop, task)
+    """Run `init` or `terminate` inside the scopes of the actor; after a crash, outside."""
+    task, scopes = current_task(), loop.scopes
+    around: AbstractContextManager[None] = nullcontext()
+    if scopes is not None and (loop.crash is not None or scopes.is_cancelled):
+        outer, around = innermost(task), _outside(scopes, loop)
+    else:
+        outer = enter_scopes(loop, task)
     try:
-        yield
+        with around:
+            yield
     except BaseException as error:
         loop.scopes = take_off(task, outer)
         if loop.scopes is None or not is_crash(error):
             raise
         raise loop.scopes.cause_of(error)  # noqa: B904 - it keeps its own cause
     loop.scopes = take_off(task, outer)
+
+
+@contextmanager
+def _outside(scopes: OpenScopes, loop: Loop) -> Iterator[None]:
+    """Run `terminate` outside of the scopes; if one is cancelled, only for a while.
+
+    The end of a client may wait for its task that has failed, and rely on the cancellation.
+    """
+    task, seconds = current_task(), loop.runtime.config.drain_timeout
+    text = f"terminate was cut after {seconds:g} s, since a scope of the actor is cancelled"
+
+    def check() -> None:
+        nonlocal timer
+        timer = loop.runtime.timers.call_after(max(seconds, 1.0), check)
+        if scopes.is_cancelled:
+            interrupt(task, Interrupted(text))
+
+    timer = loop.runtime.timers.call_after(seconds, check)
+    try:
+        with scopes.closable():
+            yield
+    finally:
+        timer.cancel()
 
 
 async def close_scopes(loop: Loop, *, report: bool) -> None:
@@ -217,6 +269,10 @@ async def _probe() -> None:
         nursery = await trio.open_nursery().__aenter__()
         nursery.start_soon(trio.sleep_forever)
         expect("a deadline shows", holds=[*timed_scopes(task, ())] == [timed])
+        inner = trio.CancelScope(deadline=-inf).__enter__()
+        with OpenScopes(task, outer).closable():
+            await trio.lowlevel.checkpoint()
+            inner.__exit__(None, None, None)
         scopes = OpenScopes(task, outer)
     expect("no task has failed", holds=not nursery._pending_excs)
     await scopes.close()

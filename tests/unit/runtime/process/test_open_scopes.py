@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio  # noqa: TID251 - for its CancelledError
 import gc
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass
 
 import pytest
@@ -79,6 +79,10 @@ class Plain(GenServer):
             await trio.sleep_forever()
 
     @call
+    def crash(self):
+        raise KeyError
+
+    @call
     def ping(self):
         return "pong"
 
@@ -141,6 +145,56 @@ async def test_a_failed_task_of_the_client_is_a_crash(sim, cls, waits):
     await until(lambda: "ConnectionError" in story)
     assert await ref.call(Plain.ping) == "pong"
     assert story == ["opened", "closed", "ConnectionError", "opened"]
+
+
+@pytest.mark.parametrize("first", ["client", "handler"])
+@pytest.mark.parametrize("closes", [True, False])
+@pytest.mark.parametrize("cls", [Plain, Keyed])
+@once
+async def test_terminate_can_await_after_a_crash(sim, monkeypatch, cls, first, closes):
+    async def init(self):
+        await opens(self)
+        await self.stack.enter_async_context(self.node.lock("x"))
+        await self.stack.enter_async_context(connect())
+
+    async def terminate(self, reason):
+        self.broken.set()
+        await trio.sleep(1)
+        story.append("flushed")
+        if closes:
+            with suppress(ExceptionGroup):
+                await self.stack.aclose()
+        await trio.sleep(1)
+        story.append("ended")
+
+    opens = Plain.init
+    monkeypatch.setattr(Plain, "init", init)
+    monkeypatch.setattr(Plain, "terminate", terminate)
+    node = await sim.start("a", entities={"x": Keyed}, store="app.db")
+    ref = node.entity(cls, "k") if cls is Keyed else await node.start("x", cls)
+    with suppress(RemoteFault):
+        await (
+            ref.call(Plain.crash)
+            if first == "handler"
+            else ref.call(Plain.break_off, False)
+        )
+    await trio.sleep(3)
+    assert story[:6] == ["opened", "opened", "closed", "closed", "flushed", "ended"]
+
+
+@virtual
+async def test_a_terminate_that_waits_for_a_failed_client_is_cut(caplog):
+    class Waiting(Plain):
+        async def terminate(self, reason):
+            if reason != "shutdown":
+                await trio.sleep_forever()
+
+    async with alone() as node:
+        ref = await node.start("x", Waiting)
+        await ref.call(Plain.break_off, False)
+        await trio.sleep(30)
+        assert "terminate was cut" in caplog.text
+        assert await ref.call(Plain.ping) == "pong"
 
 
 class Careless(Plain):
