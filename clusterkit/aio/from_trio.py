@@ -17,9 +17,11 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn, ParamSpec, TypeVar
 
 import trio
 
+from clusterkit.aio.executor_work import executors_watched
 from clusterkit.bridge.simulation import simulated_loop
 from clusterkit.bridge.thread import current
 from clusterkit.errors import ClusterError
+from clusterkit.locks.jobs.time_limit import job_futures
 from clusterkit.runtime.process.handler_code import waiting_task
 
 if TYPE_CHECKING:
@@ -202,7 +204,10 @@ class _AsyncioCall:
         self._shares_thread = get_ident() == self._thread
 
     async def _run(self) -> Any:
-        return await self._function()
+        if job_futures.get() is None:
+            return await self._function()
+        with executors_watched(self._loop):
+            return await self._function()
 
     def _cancel(self) -> None:
         if self._task is not None:

@@ -22,6 +22,7 @@ from clusterkit.bridge.copies import Copier
 from clusterkit.bridge.requests import RunAsync
 from clusterkit.bridge.thread import NodeThread
 from clusterkit.client.client import ClusterClient
+from clusterkit.locks.jobs.time_limit import job_futures
 from clusterkit.node.messaging import check_event
 from clusterkit.trio_internals import DONE
 
@@ -43,11 +44,13 @@ class LoopBinding:
         handler_tasks: Maps each asyncio task that runs a handler to the trio task that
             waits for it. The node attributes the asyncio task's requests to that trio
             task.
+        holders: The `BlockHolder` of each actor that has one, by its process.
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop, thread: NodeThread) -> None:
         self.loop = loop
         self.handler_tasks: dict[asyncio.Task[Any], trio.lowlevel.Task] = {}
+        self.holders: dict[object, Any] = {}
         self.bridge = SameThreadBridge(thread, self.handler_tasks)
 
     def __repr__(self) -> str:
@@ -56,6 +59,10 @@ class LoopBinding:
     def enter_actor(self) -> None:
         """Mark the current context as an actor's, whose local messages are not copied."""
         in_actor.set(self.bridge.thread.runtime)
+        if (
+            job_futures.get() is not None
+        ):  # a job that has started it does not wait for it
+            job_futures.set(None)
 
     async def run_on_trio(
         self, function: Callable[..., Awaitable[R]], /, *args: Any

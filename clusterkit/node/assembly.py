@@ -42,6 +42,7 @@ from clusterkit.node.commands.ring_shares import shares
 from clusterkit.node.commands.rows import actor_rows, link_rows, task_rows
 from clusterkit.node.commands.server import CommandServer
 from clusterkit.node.exception_groups import collapsed_groups
+from clusterkit.node.lock_and_job_methods import jobs_of
 from clusterkit.node.node import ClusterNode
 from clusterkit.node.node_actor import node_actor
 from clusterkit.node.offline_file import StatusFile
@@ -196,9 +197,19 @@ class Assembly:
                 await self.node.shutdown(timeout=self._plan.config.drain_timeout)
                 self._locks.end()
                 if self._database is not None:
-                    await self._database.drain(self._plan.config.drain_timeout / 4)
+                    await self._drain_store(self._database)
         finally:  # also if Ctrl-C interrupts the shutdown
             parts.cancel()
+
+    async def _drain_store(self, database: Database) -> None:
+        """Wait for the last writes. A job keeps its lock for as long as its thread works."""
+        jobs, seconds = jobs_of(self.node), self._plan.config.drain_timeout / 4
+        await database.drain(seconds)
+        if jobs.are_working:
+            if (actors := self._runtime.nursery) is not None:
+                actors.cancel_scope.cancel()  # those that hang have had their time
+            await jobs.outlast()
+            await database.drain(seconds)
 
     async def _listen(self, kernel: Kernel) -> Address:
         try:

@@ -145,6 +145,10 @@ class Coordination:
         to `ttl`, with the same `JobRun.due`. A failed or interrupted run is not begun again
         if the next one is due already; it counts as missed.
 
+        **Threads.** A run keeps the job until its threads have ended, even after a
+        cancellation. That covers trio's `to_thread` without `abandon_on_cancel`,
+        `asyncio.to_thread` and `run_in_executor`. The end of the node waits for them.
+
         **Deploys.** While nodes with different schedules run side by side, the job is due
         at the times of both.
 
@@ -206,4 +210,4 @@ def locks_of(node: Coordination) -> Locks:
 
 def jobs_of(node: Coordination) -> Jobs:
     """Return the jobs of a node."""
-    return node._jobs  # noqa: SLF001 - for the actor `_node`
+    return node._jobs  # noqa: SLF001 - for the actor `_node`, and the node's end

@@ -12,7 +12,7 @@ import trio
 from clusterkit.actors.time_limits import check_time_limit
 from clusterkit.errors import ConfigError, NodeDown
 from clusterkit.introspection import signature_of
-from clusterkit.locks.jobs.runner import JobOptions, JobRunner
+from clusterkit.locks.jobs.runner import WORK_POLL, JobOptions, JobRunner
 from clusterkit.locks.schedule import parse_schedule
 from clusterkit.locks.terms import job_lock_options
 from clusterkit.runtime.process.instance_end import on_instance_end
@@ -144,6 +144,17 @@ class Jobs:
                 await runner.over.wait()
         for runner in runners:
             runner.cancel(_ENDING)
+
+    @property
+    def are_working(self) -> bool:
+        """Whether a run goes on, and the store can still renew its lock."""
+        runs = any(runner.is_working for runner in self._runners)
+        return runs and not self._store.database().is_closed
+
+    async def outlast(self) -> None:
+        """Wait for the runs that a cancellation does not end, as those with a thread."""
+        while self.are_working:  # noqa: ASYNC110
+            await trio.sleep(WORK_POLL)
 
     async def _run(self, runner: JobRunner, withdraw: Callable[[], object]) -> None:
         try:

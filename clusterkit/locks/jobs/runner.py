@@ -14,7 +14,7 @@ from functools import partial
 from inspect import isasyncgen, isawaitable, isgenerator
 from math import inf
 from traceback import format_exception_only
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
@@ -23,7 +23,7 @@ from clusterkit.frozen import frozen
 from clusterkit.locks.grant import JobRun, lease_of
 from clusterkit.locks.jobs.progress import JobProgress
 from clusterkit.locks.jobs.rows import HANDOVERS, ONCE, REPEATED, Handovers, JobRow
-from clusterkit.locks.jobs.time_limit import RunWatchdog
+from clusterkit.locks.jobs.time_limit import RunWatchdog, job_futures
 from clusterkit.locks.jobs.timetable import Timetable
 from clusterkit.locks.lock import Lock
 from clusterkit.locks.schedule import as_datetime
@@ -34,6 +34,7 @@ from clusterkit.text.passwords import safe_head
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
+    from concurrent.futures import Future
 
     from clusterkit.locks.claim_registry import Locks
     from clusterkit.locks.lease import Lease
@@ -49,6 +50,9 @@ LONGEST_SLEEP: Final = 60.0
 
 AFTER_ERROR: Final = 1.0
 """Seconds before the store is asked again after an error, or by an offline node."""
+
+WORK_POLL: Final = 0.05
+"""Seconds between two looks at work that goes on after its run was cancelled, or has ended."""
 
 _NOW: Final = "select {wall}"
 
@@ -72,6 +76,7 @@ class JobRunner:
         stopped: Why this node begins no more runs; "" while it does.
         over: Set when `run` has ended.
         task: The trio task of `run`.
+        is_working: Whether the job's function runs, or a thread that it has started.
     """
 
     def __init__(
@@ -86,6 +91,7 @@ class JobRunner:
         self.stopped = ""
         self.over = trio.Event()
         self.task: trio.lowlevel.Task | None = None
+        self.is_working = False
         self._store = store
         self._database = store.database()
         self._clock = ClockGuard(self._database)
@@ -295,8 +301,8 @@ class JobRunner:
         self._watchdog = RunWatchdog(self.lock, options.time_limit, options.stuck_after)
         try:
             with self._watchdog.over(self._database):
-                result = self._work(JobRun(lease, due, missed, attempt, self._watchdog))
-                result = await result if isawaitable(result) else result
+                run = JobRun(lease, due, missed, attempt, self._watchdog)
+                result = await self._work_with_threads(run)
                 if isgenerator(result) or isasyncgen(result):  # behind a decorator
                     raise TypeError("the task is a generator, so it has not run")  # noqa: TRY301
         except BaseException as error:  # the task's error must not end the node
@@ -311,6 +317,21 @@ class JobRunner:
             text = safe_head("".join(format_exception_only(error)).strip(), 999)
             return text.encode(errors="replace").decode()
         return ""
+
+    async def _work_with_threads(self, run: JobRun) -> object:
+        """Run the task, and then wait for what it has left in an executor."""
+        futures: set[Future[Any]] = set()
+        token, self.is_working = job_futures.set(futures), True
+        try:
+            result = self._work(run)
+            return await result if isawaitable(result) else result
+        finally:
+            job_futures.reset(token)
+            with trio.CancelScope(shield=True):
+                for future in futures.copy():  # the loop's thread changes the set
+                    while not (future.done() or self._database.is_closed):  # noqa: ASYNC110
+                        await trio.sleep(WORK_POLL)
+            self.is_working = False
 
     def _give_up(self, progress: JobProgress, error: str) -> JobProgress:
         log(logger, logging.ERROR, "job_given_up", job=self.lock.name, error=error)
