@@ -33,6 +33,10 @@ class AsyncioWait:
 
     coroutine: Any
 
+    def fail(self, error: BaseException) -> None:
+        """Cancel the coroutine, and let the trio task raise an error in its place."""
+        raise NotImplementedError
+
     def all_awaited(self) -> dict[Task, list[Any]]:
         """Return, for each waiting trio task, the coroutines of its asyncio tasks.
 

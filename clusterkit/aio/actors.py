@@ -29,8 +29,11 @@ class GenServer(server.GenServer):
     Each run of an async handler or hook is an asyncio task of its own, in the loop that
     the node shares its thread with. Plain methods may use that loop, too. Methods from
     mixins and base classes run in the same way. Context variables pass from one method
-    to the next, but a block that belongs to its task, such as a lock, a timeout or a task
-    group, has to end in the method that began it.
+    to the next.
+
+    A task group or a timeout has to end in the method that began it, except that `init` may
+    leave one open until `terminate`. Any method may leave a lock open. If such a block
+    fails, the actor crashes.
 
     A task from `asyncio.create_task` goes on when its handler returns, and when the
     actor ends. Cancel it in `terminate`, or do its work in a concurrent handler.

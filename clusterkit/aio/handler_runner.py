@@ -6,7 +6,7 @@ other actor. Only the methods that the user wrote run on asyncio:
 - `adapt` wraps each handler in an `AioHandler` when the class is defined.
 - An async handler, or a hook such as `init`, runs as an asyncio task (`MethodTask`)
   while the actor's trio task waits. It gets a copy of the actor's context variables,
-  and its changes are copied back.
+  and its changes are copied back. The task of `init` may live on; see `open_blocks`.
 - A plain method runs at once, as if it were a callback of the loop (`as_callback`).
 - `ask` goes the other way. It runs `save`, `remind` or `start_child` on trio while the
   asyncio task waits.
@@ -41,6 +41,7 @@ from clusterkit.aio.awaited_tasks import waiter_of
 from clusterkit.aio.handler_stream import HandlerStream
 from clusterkit.aio.inner_loop import start_loop
 from clusterkit.aio.loop_binding import binding_of
+from clusterkit.aio.open_blocks import BlockHolder, MethodWait, may_have_blocks
 from clusterkit.aio.tasks import watch_executors, watch_timers
 from clusterkit.errors import ConfigError
 from clusterkit.runtime.crash_barrier import leaves
@@ -109,7 +110,12 @@ class HandlerRunner(Runner):
         """Run a method as an asyncio task, for which the current trio task waits."""
         if getattr(method, "__func__", None) is GenServer.init:  # which does nothing
             return super().run(server, method)
-        return _run(server, super().run, server, method, *args)
+        kind: type[MethodTask] = MethodTask
+        if method == server.init:
+            kind = InitTask
+        elif method == server.terminate:
+            kind = TerminateTask
+        return kind(server, super().run, (server, method, *args)).outcome()
 
     def call(self, server: GenServer, method: Callable[..., R], /, *args: Any) -> R:
         """Call a plain method as if it were a callback of the asyncio loop."""
@@ -186,8 +192,7 @@ def _retrieve(kind: type[BaseException], task: asyncio.Task[Any]) -> None:
 def _run(
     server: GenServer, function: Callable[..., Awaitable[Any]], /, *args: Any
 ) -> Awaitable[Any]:
-    process = server._clusterkit_process  # noqa: SLF001
-    return MethodTask(process.runtime, process.name, function, args).outcome()
+    return MethodTask(server, function, args).outcome()
 
 
 def _made_async(plain: Handler) -> Handler:
@@ -274,7 +279,7 @@ class MethodTask(AsyncioWait):
     """Runs one method of an actor as an asyncio task, while the current trio task waits.
 
     The node must have a loop binding. Both loops then share one thread, so each side
-    wakes the other directly. `name` becomes the name of the asyncio task.
+    wakes the other directly. The asyncio task gets the name of the actor.
     """
 
     __slots__ = (
@@ -290,20 +295,22 @@ class MethodTask(AsyncioWait):
         "_value",
         "_waiting",
         "coroutine",
+        "server",
     )
 
     _task: asyncio.Task[None]
 
     def __init__(
         self,
-        runtime: Runtime,
-        name: str,
+        server: GenServer,
         function: Callable[..., Awaitable[Any]],
         args: tuple[Any, ...],
     ) -> None:
-        self._runtime = runtime
-        self._name = name
-        self._binding: LoopBinding = runtime.binding
+        process = server._clusterkit_process  # noqa: SLF001
+        self.server = server
+        self._runtime: Runtime = process.runtime
+        self._name: str = process.name
+        self._binding: LoopBinding = self._runtime.binding
         self._waiting = trio.lowlevel.current_task()
         self._has_begun = self._is_cancelled = self._is_over = False
         self._context: Context | None = None
@@ -321,6 +328,13 @@ class MethodTask(AsyncioWait):
             if (waiting := waiter_of(task, self._binding.handler_tasks)) is not None:
                 awaited.setdefault(waiting, []).append(task.get_coro())
         return awaited
+
+    def fail(self, error: BaseException) -> None:
+        """Cancel the method, and let `outcome` raise an error; see `AsyncioWait`."""
+        if not (self._is_over or self._is_cancelled):
+            self._error, self._is_cancelled = error, True
+            if self._has_begun:
+                self._task.cancel()
 
     # On trio:
 
@@ -379,9 +393,9 @@ class MethodTask(AsyncioWait):
         ended, or an operator interrupts the handler (`force`), this cancels it up to
         `MAX_CANCELS` more times, and then abandons it.
         """
-        self._is_cancelled = True
-        if self._has_begun and not self._is_over:
+        if self._has_begun and not (self._is_over or self._is_cancelled):
             self._task.cancel()
+        self._is_cancelled = True
         cancels = 0
         while not self._is_over:
             if cancels == MAX_CANCELS:
@@ -405,13 +419,15 @@ class MethodTask(AsyncioWait):
         if self._is_cancelled:  # as on trio, it runs up to its first wait
             task.cancel()
         binding.handler_tasks[task] = self._waiting
-        waiting_task.set(waiting := [self._waiting])
+        waiting_task.set(waiting := MethodWait((self._waiting,)))
+        waiting.server = self.server
         try:
             self._value = await function(*args)
         except BaseException as error:  # `outcome` raises it in the actor's trio task
             if _running_task() is not task:
                 raise  # Python is closing the coroutine of an abandoned task
-            self._error = error
+            if self._error is None or not isinstance(error, asyncio.CancelledError):
+                self._error = error
         finally:
             del binding.handler_tasks[task]
             waiting.clear()
@@ -426,3 +442,48 @@ class MethodTask(AsyncioWait):
     def _end(self) -> None:
         self._is_over = True
         unpark(self._waiting, self)
+
+
+class InitTask(MethodTask):
+    """Runs `init`. Its task lives on if `init` has left a block open."""
+
+    __slots__ = ()
+
+    async def _run(
+        self, function: Callable[..., Awaitable[Any]], args: tuple[Any, ...]
+    ) -> None:
+        holder = None
+
+        async def init() -> None:
+            nonlocal holder
+            await function(*args)
+            if not hasattr(self, "_task"):  # an eager start has other references
+                await asyncio.sleep(0)
+            if may_have_blocks():
+                holder = BlockHolder(self.server, self._task, self._binding.holders)
+
+        await super()._run(init, ())
+        if holder is not None:
+            await holder.hold()
+
+
+class TerminateTask(MethodTask):
+    """Runs `terminate`; in the task of `init`, if only that can close a block."""
+
+    __slots__ = ()
+
+    def fail(self, error: BaseException) -> None:
+        """Do nothing: the actor ends already."""
+
+    def _start(self) -> asyncio.Task[None]:
+        holder = self._binding.holders.get(self.server._clusterkit_process)  # noqa: SLF001
+        if holder is None or not holder.has_scopes or holder.task.done():
+            return super()._start()
+        holder.end(self._run_with(copy_context()))
+        task: asyncio.Task[None] = holder.task
+        return task
+
+    async def _run_with(self, context: Context) -> None:
+        for variable, value in context.items():
+            variable.set(value)
+        await self.coroutine

@@ -7,7 +7,12 @@ what the block gets. A claim has *settled* when its release has reached the stor
 from __future__ import annotations
 
 import asyncio
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from contextlib import (
+    AbstractAsyncContextManager,
+    asynccontextmanager,
+    contextmanager,
+    suppress,
+)
 from contextvars import Context
 from functools import partial, wraps
 from inspect import isawaitable
@@ -15,6 +20,7 @@ from typing import TYPE_CHECKING, Any
 
 from clusterkit.aio.bridge import Bridge
 from clusterkit.aio.from_trio import on_loop
+from clusterkit.aio.open_blocks import LockOwner
 from clusterkit.bridge.locks import ClaimHandle, JobFacade, LocksFacade, cancel_job
 from clusterkit.bridge.requests import RunAsync, RunSync
 from clusterkit.errors import NodeDown
@@ -26,7 +32,7 @@ from clusterkit.node.lock_and_job_methods import locks_of
 from clusterkit.runtime.process.tasks.lock import TaskLock
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Awaitable, Callable
+    from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
     from datetime import time, timedelta, tzinfo
 
     from clusterkit.aio.callback_queue import CallbackQueue
@@ -41,7 +47,8 @@ class AioLock:
     """A lock or semaphore for asyncio tasks; see `Lock`.
 
     The asyncio task holds it. That task is cancelled before the lease expires, even if the
-    node's thread is blocked, and the block raises `LockLost`.
+    node's thread is blocked, and the block raises `LockLost`. If a method of an actor has left
+    the block open, the actor crashes with that error. The end of its instance releases it.
     """
 
     def __init__(self, bridge: Bridge, options: LockOptions) -> None:
@@ -71,18 +78,22 @@ class AioLock:
     async def _block(self, callbacks: CallbackQueue) -> AsyncIterator[Grant]:
         bridge, must_wait = self._bridge, False
         handle = ClaimHandle(bridge.node, self._options, asyncio.current_task())
+        # Through `self`, it also keeps a block that the program has dropped.
+        owner = LockOwner(lambda: self._bridge.submit(RunSync(handle.release)))
         try:
             with TaskLock(self._options):
                 claim: Claim = await bridge.execute(RunAsync(handle.acquire))
                 must_wait = True
-                async with _guard(claim.lease, callbacks):
-                    yield Grant(claim.lease)
+                with _guard(claim.lease, callbacks, owner) as limit:
+                    async with limit:
+                        yield Grant(claim.lease)
             claim.lease.check()  # a block without an await is not cancelled
         except BaseException as error:
             # Not after a cancellation or an expired lease.
             must_wait = must_wait and claim.is_worth_settling(error)
             raise
         finally:
+            owner.withdraw()
             bridge.submit(RunSync(handle.release))
             if must_wait:
                 with suppress(NodeDown):  # the block has ended within its lease
@@ -116,14 +127,15 @@ class AioCoordination(LocksFacade[AioLock]):
 
         @wraps(task, updated=())  # so `on_instance_end` finds its actor
         async def guarded(run: JobRun) -> object:
-            async with _guard(lease_of(run), bridge.callbacks()):
-                result: object = task(run)
-                if isawaitable(result):
-                    call_soon = asyncio.get_running_loop().call_soon_threadsafe
-                    # Lets the job's watchdog report where a stuck task waits.
-                    locate(run, coroutine_probe(result, call_soon))
-                    return await result
-                return result
+            with _guard(lease_of(run), bridge.callbacks()) as limit:
+                async with limit:
+                    result: object = task(run)
+                    if isawaitable(result):
+                        call_soon = asyncio.get_running_loop().call_soon_threadsafe
+                        # Lets the job's watchdog report where a stuck task waits.
+                        locate(run, coroutine_probe(result, call_soon))
+                        return await result
+                    return result
 
         start = partial(
             bridge.node.once,
@@ -139,11 +151,14 @@ class AioCoordination(LocksFacade[AioLock]):
         return AioJob(bridge, lambda _: job)
 
 
-@asynccontextmanager
-async def _guard(lease: Lease, callbacks: CallbackQueue) -> AsyncIterator[None]:
-    """Cancel the block and raise `LockLost` when the lease expires.
+@contextmanager
+def _guard(
+    lease: Lease, callbacks: CallbackQueue, owner: LockOwner | None = None
+) -> Iterator[asyncio.Timeout]:
+    """Yield a timeout that expires with the lease; then raise `LockLost`. Enter it at once.
 
     The timer runs in the asyncio loop, so it works while the node's thread is blocked.
+    This is no async generator, because a loop that ends closes those in any order.
     """
     lease.check()
     loop, limit, is_open = callbacks.loop, asyncio.timeout(None), True
@@ -157,14 +172,13 @@ async def _guard(lease: Lease, callbacks: CallbackQueue) -> AsyncIterator[None]:
             if remaining := lease.remaining:
                 # In a durable task's context, it would count as that task's timer.
                 timer = loop.call_later(remaining, check_lease, context=Context())
-            else:
+            elif owner is None or not owner.crash(lease.error()):
                 limit.reschedule(loop.time())
 
     timer = loop.call_soon(check_lease)
     try:
-        async with limit:
-            with lease.watched(partial(callbacks.put, check_lease)):
-                yield
+        with lease.watched(partial(callbacks.put, check_lease)):
+            yield limit
     except TimeoutError as error:
         if limit.expired():
             raise lease.error() from error.__cause__ or error

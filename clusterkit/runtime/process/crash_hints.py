@@ -64,9 +64,7 @@ def _hint_by_text(error: BaseException) -> str | None:
         if "Cancel scope stack corrupted" in text_of(error):  # trio
             return f"a nursery or cancel scope ends in the wrong place: {WHERE_TO_OPEN}"
         if "exit cancel scope in a different task" in text_of(error):  # anyio
-            return (
-                "each method is a task of its own: hold it with `async with` in a @task"
-            )
+            return f"each handler is a task of its own: {WHERE_TO_OPEN}"
     if isinstance(error, (TypeError, AttributeError)) and "'coroutine'" in text_of(
         error
     ):

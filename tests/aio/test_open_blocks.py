@@ -1,0 +1,368 @@
+"""A block that an actor on asyncio leaves open is watched until `terminate`."""
+
+import asyncio
+import gc
+from contextlib import AsyncExitStack, asynccontextmanager
+from contextvars import ContextVar
+from dataclasses import dataclass
+from functools import partial
+
+import anyio
+import pytest
+import trio
+
+from clusterkit import Entity, aio, blocking, call, cast
+from clusterkit.entities import hibernation
+from clusterkit.errors import CallError
+from clusterkit.testing import simulated
+from tests.aio import running
+from tests.waiting import eventually
+
+once = simulated(seeds=[0])
+story = []
+latest = ContextVar("latest", default="")
+
+
+@pytest.fixture(autouse=True)
+def _new_story():
+    story.clear()
+
+
+async def read(broken):
+    await broken.wait()
+    raise ConnectionError
+
+
+@asynccontextmanager
+async def task_group(server):
+    async with asyncio.TaskGroup() as group:
+        reader = group.create_task(read(broken := asyncio.Event()))
+        yield broken.set
+        reader.cancel()
+
+
+@asynccontextmanager
+async def anyio_group(server):
+    async with anyio.create_task_group() as group:
+        group.start_soon(read, broken := asyncio.Event())
+        yield broken.set
+        group.cancel_scope.cancel()
+
+
+@asynccontextmanager
+async def nested_groups(server):
+    async with anyio_group(server) as break_off, anyio_group(server):
+        yield break_off
+
+
+@asynccontextmanager
+async def timeout(server):
+    async with asyncio.timeout(None) as limit:
+        yield partial(limit.reschedule, 0)
+
+
+@asynccontextmanager
+async def anyio_timeout(server):
+    with anyio.move_on_after(3600) as scope:
+        yield scope.cancel
+
+
+REASONS = {
+    task_group: "ConnectionError",
+    anyio_group: "ConnectionError",
+    nested_groups: "ConnectionError",
+    timeout: "RuntimeError",
+    anyio_timeout: "RuntimeError",
+}
+
+
+class Plain(aio.GenServer):
+    async def init(self):
+        await asyncio.sleep(0)
+        self.stack = AsyncExitStack()
+        await self.open()
+        await asyncio.sleep(0)
+        story.append("opened")
+
+    async def open(self):
+        self.break_off = await self.stack.enter_async_context(self.block())
+
+    async def terminate(self, reason):
+        await asyncio.sleep(0.002)
+        with anyio.move_on_after(0.002):
+            await anyio.sleep_forever()
+        story.append(reason + latest.get())
+        try:
+            await self.stack.aclose()
+        except* ConnectionError:
+            pass
+        await anyio.sleep(0.002)
+        story.append("closed")
+
+    @cast
+    async def hang(self):
+        await asyncio.Event().wait()
+
+    @call
+    async def fail(self, then):
+        if "closed" in story:  # a call to a durable entity is repeated
+            return
+        asyncio.get_running_loop().call_later(0.001, self.break_off)
+        if then == "wait":
+            await asyncio.Event().wait()
+        if then == "raise":
+            raise KeyError
+
+    async def handle_info(self, message):
+        await in_a_stack(self)
+
+    @call
+    async def note(self, text=""):
+        latest.set(text)
+        await asyncio.sleep(0)
+        return len(asyncio.all_tasks())
+
+
+class Concurrent(Plain):
+    @call(concurrent=True)
+    async def wait(self):
+        await asyncio.Event().wait()
+
+
+class Keyed(Concurrent, aio.Entity, kind="x"):
+    pass
+
+
+@dataclass
+class Total:
+    n: int = 0
+
+
+class Durable(Plain, aio.DurableEntity[Total], kind="x"):
+    pass
+
+
+each_block = pytest.mark.parametrize("block", REASONS)
+each_class = pytest.mark.parametrize("cls", [Plain, Concurrent, Keyed, Durable])
+
+
+@pytest.fixture
+def use(monkeypatch):
+    return partial(monkeypatch.setattr, Plain, "block", raising=False)
+
+
+async def started(sim, cls):
+    if not issubclass(cls, Entity):
+        node = await sim.start("a", store="app.db")
+        return node, await node.start("x", cls)
+    node = await sim.start("a", entities={"x": cls}, store="app.db")
+    await node.entity(cls, "k").call(Plain.note)
+    return node, node.entity(cls, "k")
+
+
+@pytest.mark.long_cases
+@each_block
+@each_class
+@once
+async def test_a_block_stays_open_from_init_to_terminate(sim, use, cls, block, caplog):
+    use(block)
+    node, ref = await started(sim, cls)
+    await trio.sleep(3 * hibernation.INTERVAL)
+    await ref.call(Plain.note, "!")
+    await node.shutdown()
+    assert story == ["opened", "shutdown!", "closed"]
+    assert "actor_crashed" not in caplog.text
+
+
+class Awaited:
+    """Lets asyncio await the methods of a blocking node, and of its references."""
+
+    def __init__(self, target):
+        self.target = target
+
+    def __getattr__(self, name):
+        async def method(*args):
+            result = await asyncio.to_thread(getattr(self.target, name), *args)
+            return Awaited(result) if name in ("start", "__enter__") else result
+
+        return method
+
+
+@asynccontextmanager
+async def real_node(run_in):
+    if run_in == "loop":
+        async with aio.create_cluster("a", **running.HERE, run_in=run_in) as node:
+            yield node
+        return
+    block = Awaited(blocking.create_cluster("a", **running.HERE))
+    try:
+        yield await block.__enter__()
+    finally:
+        await block.__exit__(None, None, None)
+
+
+async def check_failure(ref, block, then, until):
+    if then == "return":
+        await ref.call(Plain.fail, then)
+    else:
+        with pytest.raises(CallError):
+            await ref.call(Plain.fail, then)
+    await until(lambda: "closed" in story)
+    await ref.call(Plain.note)
+    reason = "KeyError" if then == "raise" else REASONS[block]
+    assert story == ["opened", reason, "closed", "opened"]
+
+
+@pytest.mark.parametrize("then", ["return", "wait", "raise"])
+@each_block
+@once
+async def test_its_failure_is_a_crash_after_which_terminate_can_await(
+    sim, use, block, then
+):
+    use(block)
+    _, ref = await started(sim, Plain)
+    await check_failure(ref, block, then, eventually)
+
+
+@pytest.mark.long_cases
+@each_block
+@pytest.mark.parametrize("cls", [Keyed, Durable, Concurrent])
+@once
+async def test_so_it_is_for_each_kind_of_actor(sim, use, cls, block):
+    use(block)
+    _, ref = await started(sim, cls)
+    await check_failure(ref, block, "return", eventually)
+
+
+@pytest.mark.long_cases
+@each_block
+@pytest.mark.parametrize("then", ["wait", "return"])
+@pytest.mark.parametrize("run_in", ["loop", "thread"])
+@running.on_asyncio
+async def test_so_it_is_on_a_real_loop(use, block, then, run_in):
+    use(block)
+    async with real_node(run_in) as node:
+        await check_failure(await node.start("x", Plain), block, then, running.until)
+    assert story[4:] == ["shutdown", "closed"]
+
+
+@pytest.mark.parametrize("run_in", ["loop", "thread"])
+@running.on_asyncio
+async def test_only_an_open_block_keeps_the_task_of_init(use, run_in):
+    class Tidy(Plain):
+        async def open(self):
+            async with timeout(self), anyio_group(self):
+                await asyncio.sleep(0)
+
+    class Quick(aio.GenServer):
+        def init(self):
+            pass
+
+    use(timeout)
+    async with real_node(run_in) as node:
+        ref = await node.start("x", Plain)
+        tasks = await ref.call(Plain.note)
+        await node.start("tidy", Tidy)
+        await node.start("quick", Quick)
+        assert await ref.call(Plain.note) == tasks
+        await node.start("y", Plain)
+        assert await ref.call(Plain.note) == tasks + 1
+        await node.stop("y")
+        assert await ref.call(Plain.note) == tasks
+
+
+async def in_a_stack(self):
+    await self.stack.enter_async_context(self.node.lock("leader", ttl=5))
+
+
+async def as_a_semaphore(self):
+    await self.stack.enter_async_context(self.node.semaphore("leader", size=1, ttl=5))
+
+
+async def without_a_reference(self):
+    await self.node.lock("leader", ttl=5).__aenter__()
+
+
+async def in_an_awaited_task(self):
+    await asyncio.wait_for(in_a_stack(self), 60)
+
+
+async def in_a_later_task(self):
+    self.election = asyncio.create_task(asyncio.sleep(0.1))
+    self.election.add_done_callback(lambda _: asyncio.create_task(in_a_stack(self)))
+
+
+async def in_a_handler(self):
+    self.send_after(0.1, "lead")
+
+
+async def in_a_group(self):
+    await self.stack.enter_async_context(anyio_group(self))
+    await in_a_stack(self)
+
+
+each_way = pytest.mark.parametrize(
+    "way",
+    [
+        in_a_stack,
+        as_a_semaphore,
+        without_a_reference,
+        in_an_awaited_task,
+        in_a_later_task,
+        in_a_handler,
+        in_a_group,
+    ],
+)
+
+
+async def take_over(sim, way):
+    node = await sim.start("b", store="app.db")
+    is_lock = way is not as_a_semaphore
+    async with node.lock("leader") if is_lock else node.semaphore("leader", size=1):
+        return story[:2]
+
+
+@each_way
+@once
+async def test_a_lost_lock_crashes_its_actor_before_another_gets_it(
+    sim, monkeypatch, way
+):
+    monkeypatch.setattr(Plain, "open", way)
+    await started(sim, Plain)
+    await trio.sleep(1)
+    if way is without_a_reference:
+        gc.collect()
+    sim.store("app.db").down("a")
+    assert await take_over(sim, way) == ["opened", "LockLost"]
+
+
+@pytest.mark.long_cases
+@pytest.mark.parametrize(
+    ("cls", "state"),
+    [(Concurrent, "busy"), (Concurrent, "paused"), (Keyed, "idle"), (Keyed, "busy")],
+)
+@once
+async def test_it_does_so_in_each_state(sim, monkeypatch, cls, state):
+    monkeypatch.setattr(Plain, "open", in_a_stack)
+    node, ref = await started(sim, cls)
+    await trio.sleep(3 * hibernation.INTERVAL)
+    if state == "busy":
+        await ref.cast(Plain.hang)
+    elif state == "paused":
+        node.pause("x")
+    sim.store("app.db").down("a")
+    assert await take_over(sim, in_a_stack) == ["opened", "LockLost"]
+
+
+@pytest.mark.long_cases
+@each_way
+@once
+async def test_the_end_of_an_instance_releases_its_lock(sim, monkeypatch, way):
+    monkeypatch.setattr(Plain, "open", way)
+    monkeypatch.setattr(Plain, "terminate", lambda self, _: kept.append(self))
+    kept = []
+    node, _ = await started(sim, Plain)
+    await trio.sleep(1)
+    await node.stop("x")
+    with trio.fail_after(1):
+        await take_over(sim, way)
