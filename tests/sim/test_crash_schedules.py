@@ -25,6 +25,7 @@ from clusterkit import (
 )
 from clusterkit.errors import ClusterError
 from clusterkit.testing import simulate
+from tests.promises import Promise
 
 NAMES = "abc"
 CRASHES = 4
@@ -234,4 +235,8 @@ def test_a_crash_at_any_moment_raises_nothing(sim_seed):
                     await sim.crash(name, silent=rng.random() < 0.5)
             await sim.restart(name)
 
-    simulate(main, seed=sim_seed)
+    with Promise(
+        "how-to/test-your-actors.md#An entity, in three lines",
+        "A crash may come at any moment, and raises nothing",
+    ):
+        simulate(main, seed=sim_seed)

@@ -195,6 +195,7 @@ def _outside(scopes: OpenScopes, loop: Loop) -> Iterator[None]:
     """
     task, seconds = current_task(), loop.runtime.config.drain_timeout
     text = f"terminate was cut after {seconds:g} s, since a scope of the actor is cancelled"
+    timer: Any
 
     def check() -> None:
         nonlocal timer
