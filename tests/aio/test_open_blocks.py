@@ -16,6 +16,7 @@ from clusterkit.entities import hibernation
 from clusterkit.errors import CallError
 from clusterkit.testing import simulated
 from tests.aio import running
+from tests.marks import some_long
 from tests.waiting import eventually
 
 once = simulated(seeds=[0])
@@ -213,7 +214,9 @@ async def check_failure(ref, block, then, until):
     assert story == ["opened", reason, "closed", "opened"]
 
 
-@pytest.mark.parametrize("then", ["return", "wait", "raise"])
+@pytest.mark.parametrize(
+    "then", some_long(["return", "wait", "raise"], "return", "raise")
+)
 @each_block
 @once
 async def test_its_failure_is_a_crash_after_which_terminate_can_await(
@@ -322,6 +325,7 @@ async def take_over(sim, way):
         return story[:2]
 
 
+@pytest.mark.long_cases
 @each_way
 @once
 async def test_a_lost_lock_crashes_its_actor_before_another_gets_it(

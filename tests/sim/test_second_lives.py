@@ -39,6 +39,7 @@ async def generated_names(sim, options):
     return names
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("options", [{}, {"disk": False}])
 def test_a_generated_name_never_comes_back_but_a_seed_repeats_it(options):
     async def main(sim):

@@ -27,7 +27,8 @@ async def is_free(node):
     return False
 
 
-@pytest.mark.parametrize("end", ["cancel", "time_limit", "stop"])
+@pytest.mark.long_cases
+@pytest.mark.parametrize("end", ["stop", "cancel", "time_limit"])
 @simulated(seeds=[0])
 async def test_the_lock_is_renewed_while_a_cancelled_run_goes_on(sim, end):
     async def work(run):
