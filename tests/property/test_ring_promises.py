@@ -12,7 +12,15 @@ from clusterkit.core.ring.join import on_join
 from clusterkit.core.ring.local_state import LocalState
 from clusterkit.core.ring.state import Kind
 
-from .promise_judge import Command, PromiseJudge
+from .promise_judge import (
+    AGREEMENT,
+    NOBODY_LOST,
+    OLD_DATA,
+    ONE_AT_A_TIME,
+    OVERLAP,
+    Command,
+    PromiseJudge,
+)
 from .promise_world import History, all_histories
 
 HISTORIES = 2_000
@@ -66,12 +74,12 @@ def test_the_histories_reveal_an_error(error, monkeypatch):
 @pytest.mark.parametrize(
     ("promise", "commands", "lists"),
     [
-        (1, [], "abc abc bc d"),
-        (2, ["meet a d"], "abc abc abc d"),
-        (3, ["remove a b", "leave c c"], "ab ab c d"),
-        (3, ["find d a", "restart b b"], "abc abc abc d"),
-        (4, ["insert a d", "leave c c"], "ad b c ad"),
-        (5, ["restart d d", "restart a a"], "abcd abcd abcd abcd"),
+        (AGREEMENT, [], "abc abc bc d"),
+        (ONE_AT_A_TIME, ["meet a d"], "abc abc abc d"),
+        (OVERLAP, ["remove a b", "leave c c"], "ab ab c d"),
+        (OVERLAP, ["find d a", "restart b b"], "abc abc abc d"),
+        (NOBODY_LOST, ["insert a d", "leave c c"], "ad b c ad"),
+        (OLD_DATA, ["restart d d", "restart a a"], "abcd abcd abcd abcd"),
     ],
 )
 def test_the_judge_names_the_broken_promise(promise, commands, lists):
@@ -80,4 +88,4 @@ def test_the_judge_names_the_broken_promise(promise, commands, lists):
         dict(zip("abcd", map(set, lists.split()), strict=True)),
         overlap=len(commands) > 1,
     )
-    assert fault.startswith(f"promise {promise},")
+    assert fault.startswith(str(promise))

@@ -21,6 +21,8 @@ from clusterkit.events import (
     StateDeleted,
     StateUpdated,
 )
+from tests.promises import OVERTIME, STRICT, Promise
+from tests.property.promise_judge import AGREEMENT
 
 from .rings import PORT, at, form, until
 
@@ -35,6 +37,11 @@ KINDS = {
 member that was removed has left. It may be in any state when it is a member again."""
 
 STEPS = 30
+
+ALIVE = Promise(
+    "explanation/members.md#Members: liveness and published state",
+    "Every node also knows which of them are alive, and can read a few values that each of them publishes",
+)
 
 
 class Subscriber:
@@ -103,9 +110,10 @@ class MemberWorld:
                 await self._step()
                 await trio.sleep(self.rng.choice((0.05, 0.5, 4.0)))
             self._remove_faults()
-            await until(self._settled, 60)
+            with AGREEMENT, ALIVE:
+                await until(self._settled, 60 + OVERTIME)
             await trio.sleep(0.001)  # until the subscribers have read the last events
-            for name in self.sim.nodes:
+            for name in self.sim.nodes if STRICT else ():
                 self.subscribers[name].judge()
             self.nursery.cancel_scope.cancel()
 
@@ -194,8 +202,9 @@ class MemberWorld:
                 return  # it is not possible now, or takes effect later
 
     async def _read(self, name):
-        subscriber = self.subscribers[name] = Subscriber(self.sim.nodes[name])
-        await self.nursery.start(subscriber.read)
+        if STRICT:  # the manual does not say which event may follow which
+            subscriber = self.subscribers[name] = Subscriber(self.sim.nodes[name])
+            await self.nursery.start(subscriber.read)
 
     def _remove_faults(self):
         self.sim.heal()

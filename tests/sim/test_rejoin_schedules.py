@@ -8,32 +8,16 @@ from tests.marks import schedule_seeds, some_long
 
 from .rejoin_run import play, report
 from .rejoin_schedule import SOURCES, Schedule, Step
-from .rejoin_world import PROMISES
 
 EACH = 2
 """Schedules for each seed and source."""
 
 
-def fixed(source):
-    """Name a case so that `-k seed`, by which `bin/test-worlds` selects, leaves it out."""
-    return source.replace("seeds", "earlier")
-
-
-@pytest.mark.full
+@pytest.mark.full_cases
+@pytest.mark.long
 @pytest.mark.parametrize("source", SOURCES)
 def test_nodes_find_each_other_again_after_random_faults(sim_seed, source):
     for seed in schedule_seeds(sim_seed, EACH):
-        schedule = Schedule.draw(seed, source)
-        faults, story = play(schedule)
-        broken = [fault for fault in faults if fault.kind in PROMISES]
-        assert not broken, report(schedule, broken, story)
-
-
-@pytest.mark.full_cases
-@pytest.mark.long
-@pytest.mark.parametrize("source", SOURCES, ids=fixed)
-def test_links_and_the_log_come_to_rest_after_random_faults(source):
-    for seed in range(EACH):
         schedule = Schedule.draw(seed, source)
         faults, story = play(schedule)
         assert not faults, report(schedule, faults, story)
@@ -48,7 +32,7 @@ def test_a_removal_may_be_void_if_its_remover_is_removed_too(seed):
 
 
 @pytest.mark.parametrize(
-    "source", some_long(["seeds", "named", "nameless"], "named", "nameless"), ids=fixed
+    "source", some_long(["seeds", "named", "nameless"], "named", "nameless")
 )
 @pytest.mark.parametrize(
     "first", some_long(["remove", "remove_down", "leave"], "remove_down", "leave")
@@ -60,3 +44,26 @@ def test_a_node_that_has_come_back_stays_out_after_the_next_removal(source, firs
     faults, story = play(schedule)
     assert not faults, report(schedule, faults, story)
     assert story[-1].endswith("a:ab b:ab c:c")
+
+
+@pytest.mark.long
+def test_two_nodes_that_have_moved_need_not_find_each_other_without_a_source():
+    steps = [("crash", "a"), ("hang", "b"), ("move", "a")]
+    steps = tuple(Step(3.0, kind, name, "", 0.0) for kind, name in steps)
+    schedule = Schedule(0, "files", "ab", "ab", steps)
+    faults, story = play(schedule)
+    assert not faults, report(schedule, faults, story)
+
+
+@pytest.mark.long
+def test_a_former_process_on_the_other_side_of_a_partition_may_go_on():
+    steps = (
+        Step(0.0, "partition", "c", "a", 0.0),
+        Step(3.0, "hang", "c", "a", 5.0),
+        Step(3.0, "crash", "b", "a", 0.0),
+        Step(0.0, "kill", "c", "a", 0.0),
+        Step(0.0, "heal", "c", "a", 0.0),
+    )
+    schedule = Schedule(0, "seeds", "abc", "", steps)
+    faults, story = play(schedule)
+    assert not faults, report(schedule, faults, story)
