@@ -14,7 +14,9 @@ from pathlib import Path
 
 import pytest
 
-GROWS = re.compile(r"hypothesis|\b(few_seeds|ROUNDS)\b|marks import .*\b(FULL|LONG)\b")
+GROWS = re.compile(
+    r"hypothesis|few_seeds|(marks|nodes) import (\([^)]*|.*)\b(FULL|LONG|ROUNDS)\b"
+)
 """Finds what makes a test larger. `structure/test_variables.py` keeps it complete."""
 
 
