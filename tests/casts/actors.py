@@ -1,0 +1,230 @@
+"""Turns the workers of a program into classes, on trio or on asyncio."""
+
+from __future__ import annotations
+
+import asyncio
+from math import inf
+
+import trio
+
+import clusterkit
+from clusterkit import aio, call, cast, later, stream
+from clusterkit.errors import CallTimeout
+from tests.casts.ledger import Life, Sender
+from tests.casts.programs import DESK, ECHO
+
+CALL_TIMEOUT = 120.0
+"""Longer than all the work in front of any call."""
+
+SPIN = 0.25
+"""Seconds for one round of an endless loop."""
+
+TOLERANT = (1000, 1.0)
+"""The intensity of an actor whose program crashes it at will."""
+
+
+class PoisonError(Exception):
+    """A crash that the program asks for."""
+
+
+class Recorded:
+    """An actor that writes into a ledger."""
+
+    ledger = label = None
+
+    def begin_life(self):
+        run = self.ledger.run_of(self.node.name)
+        self.life = Life(self.label, run, self.ledger.now())
+        self.ledger.lives.append(self.life)
+
+    def sender(self, code, cause=None):
+        return Sender(self.label, self.life.run, code, self.life, cause)
+
+    async def send(self, sender, to, event, *args, size=0, laps=0):
+        address = self.ledger.program.address(to)
+        with self.ledger.casting(sender, to, event, size, laps) as made:
+            await self.node.cast(address, event, made.number, bytes(size), *args)
+        return made
+
+
+class Echo(Recorded, clusterkit.GenServer):
+    async def init(self):
+        self.begin_life()
+
+    @cast
+    async def bounce(self, number, _data, desk):
+        with self.ledger.handling(number, self.life) as this:
+            await trio.sleep(0.02)
+            await self.send(self.sender("cast", this), desk, "answer")
+
+
+class Desk(Recorded, clusterkit.GenServer):
+    async def init(self):
+        self.begin_life()
+        self.promises = []
+
+    @call
+    async def ask(self):
+        self.promises.append(self.caller)
+        echo = self.ledger.program.echo_for(self.node.name)
+        await self.send(self.sender("call"), echo, "bounce", self.label)
+        return later()
+
+    @cast
+    def answer(self, number, _data):
+        with self.ledger.handling(number, self.life) as this:
+            if self.promises and this.sender.cause.sender.life is self.life:
+                self.promises.pop(0).reply(None)
+
+    @call
+    def hang(self):
+        return later()
+
+
+class Worker(Recorded):
+    """The methods of all workers; `worker_class` marks the handlers."""
+
+    spec = sleep = None
+
+    async def init(self):
+        self.begin_life()
+        spec, life = self.spec, self.life
+        self.ledger.tell(spec.name, "runs init on", life.run.node)
+        lives = [one for one in self.ledger.lives if one.actor == spec.name]
+        if spec.bad_init and sum(one.run is life.run for one in lives) == 2:
+            life.crashed = life.began
+            raise PoisonError
+        if spec.loop == "init":
+            await self.send(self.sender("init"), spec.name, "spin")
+        elif spec.loop:
+            self.send_after(0.1, "spin")
+        if spec.timer:
+            self.send_after(0, "tick")
+
+    async def handle_info(self, message):
+        if message == "spin":
+            await self.send(self.sender("timer"), self.spec.name, "spin")
+        elif message != "tick":
+            message.reply(None)
+        elif not self.ledger.is_over:
+            for to in self.spec.to if self.ledger.is_loaded else ():
+                await self.send(self.sender("timer"), to, "put")
+            self.send_after(self.spec.timer, "tick")
+
+    async def put(self, number, data):
+        spec, ledger = self.spec, self.ledger
+        with ledger.handling(number, self.life) as this:
+            assert data == bytes(this.size)
+            nth, sender = ledger.begun[spec.name], self.sender("cast", this)
+            ledger.begun[spec.name] += 1
+            if spec.seconds:
+                await self.sleep(spec.seconds)
+            if nth in spec.poison:
+                raise PoisonError
+            if spec.outage and spec.outage[0] <= ledger.now() < spec.outage[1]:
+                await self.time_out()
+            if spec.calls:
+                address = ledger.program.address(spec.calls)
+                with ledger.calling(sender, spec.calls) as this.call:
+                    await self.node.call(address, "ask", timeout=CALL_TIMEOUT)
+            if spec.back and this.laps:
+                await self.send(sender, spec.back, "put", laps=this.laps - 1)
+            for to in spec.to:
+                await self.send(sender, to, "put", size=this.size, laps=this.laps)
+            if nth in spec.exits:
+                ledger.tell(spec.name, "exits")
+                self.exit()
+
+    async def time_out(self):
+        try:
+            await self.node.call(DESK, "hang", timeout=0.05)
+        except CallTimeout:
+            self.ledger.tell(self.label, "meets the outage")
+            raise
+
+    async def spin(self, number, _data):
+        with self.ledger.handling(number, self.life) as this:
+            await self.sleep(SPIN)
+            if not self.ledger.is_over:
+                await self.send(self.sender("cast", this), self.spec.name, "spin")
+
+    async def ask(self):
+        if self.spec.later:
+            self.send_after(0.1, self.caller)
+            return later()
+        return None
+
+    async def watch(self):
+        while not self.ledger.is_over:
+            yield None
+            await self.sleep(1)
+
+    async def say_farewell(self, _reason):
+        ledger, node = self.ledger, self.life.run.node
+        if self.life.run.ending == inf:
+            return
+        ledger.tell(self.label, "runs terminate")
+        self.life.farewell, sender = "begun", self.sender("terminate")
+        if self.spec.farewell == ECHO:
+            echo = ledger.program.echo_for(node)
+            asked = await self.send(sender, echo, "bounce", f"{DESK}@{node}")
+            while asked.error is None and not self.is_answered(asked):
+                await self.sleep(0.1)
+        else:
+            await self.send(sender, self.spec.farewell, "put")
+        self.life.farewell = "done"
+
+    def is_answered(self, asked):
+        casts = self.ledger.casts.values()
+        return any(one.sender.cause is asked and one.outcome == "done" for one in casts)
+
+
+def worker_class(spec, ledger):
+    front = aio if spec.on_asyncio else clusterkit
+    body = {
+        "ledger": ledger,
+        "spec": spec,
+        "label": spec.name,
+        "mailbox": spec.mailbox,
+        "sleep": staticmethod(asyncio.sleep if spec.on_asyncio else trio.sleep),
+        "put": cast(concurrent=spec.concurrent)(Worker.put),
+        "spin": cast(Worker.spin),
+        "ask": call(Worker.ask),
+    }
+    if any(s.does == "stream" and s.to == spec.name for s in ledger.program.sources):
+        body["watch"] = stream(Worker.watch)
+    if spec.farewell:
+        body["terminate"] = Worker.say_farewell
+    if (spec.has_faults or spec.bad_init) and not spec.fragile:
+        body["intensity"] = TOLERANT
+    base = front.GenServer if spec.node else front.Entity
+    keywords = {"keep_casts": True} if spec.keep else {}
+    return type(spec.name, (Worker, base), body, **keywords)
+
+
+def options_of(node, ledger):
+    """Return the actors and entities of a node, as options of `create_cluster`."""
+    program, actors, children = ledger.program, {}, {}
+    if any(
+        spec.farewell == ECHO or spec.calls.startswith(DESK) or spec.outage
+        for spec in program.actors
+    ):
+        for name, base in ((ECHO, Echo), (DESK, Desk)):
+            body = {"ledger": ledger, "label": f"{name}@{node}"}
+            actors[name] = type(name, (base,), body)
+    for spec in program.actors:
+        if spec.node == node:
+            group = children if spec.supervised else actors
+            group[spec.name] = worker_class(spec, ledger)
+
+    class Parent(clusterkit.Supervisor):
+        strategy = program.strategy
+
+        async def init(self):
+            for name, child in children.items():
+                await self.start_child(name, child)
+
+    if children:
+        actors["parent"] = Parent
+    kinds = {s.name: worker_class(s, ledger) for s in program.actors if not s.node}
+    return {"actors": actors} | ({"entities": kinds} if kinds else {})

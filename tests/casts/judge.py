@@ -1,0 +1,173 @@
+"""Judges a ledger. Each check has the name of the promise that it guards."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from math import inf
+from typing import NamedTuple
+
+from clusterkit import Config
+from tests.casts.excuses import CRASH, MAX_POISON, Excuses, line_of
+
+
+class Breach(NamedTuple):
+    promise: str
+    text: str
+
+    def __str__(self):
+        return f"{self.promise}: {self.text}"
+
+
+def judge(ledger):
+    """Return the first breach of each promise."""
+    excuses = Excuses(ledger)
+    found = ((check.__name__, next(check(ledger, excuses), None)) for check in CHECKS)
+    return [Breach(name, text) for name, text in found if text]
+
+
+def begun_at_most_once(ledger, _excuses):
+    """Delivery: an accepted cast is begun at most once, and a refused one never."""
+    for cast in ledger.casts.values():
+        if cast.times > (cast.error is None):
+            yield f"{cast} began {cast.times} times, and its sender got {cast.error!r}"
+
+
+def begun_in_order(ledger, excuses):
+    """Delivery: casts begin in their sender's order. Entities: while the owner stays."""
+    lines = defaultdict(list)
+    for cast in ledger.casts.values():
+        if cast.times:
+            lines[line_of(cast)].append(cast)
+    for line in lines.values():
+        spec = ledger.program.actor(line[0].to)
+        # Concurrent handlers that start together take their first steps in any order.
+        is_loose = spec is not None and spec.concurrent
+        if is_loose and not ledger.is_simulated:
+            continue
+        for n, first in enumerate(line):
+            for second in line[n + 1 :]:
+                if (
+                    second.begun_step > first.begun_step
+                    or second.step < first.accepted_step
+                ):
+                    continue
+                if is_loose and second.begun == first.begun:
+                    continue
+                if not excuses.has_moved(first.to, first.tried, first.begun):
+                    yield f"#{second.number} overtook {first}"
+
+
+def no_deadlock(ledger, _excuses):
+    """Backpressure: a cycle of waits does not block, so all work ends after the events."""
+    if ledger.stuck:
+        yield f"{ledger.stuck[0]} waits for ever"
+
+
+def nobody_given_up(ledger, _excuses):
+    """Delivery: neither kept casts nor another's short outage end an actor for good."""
+    for event, fields in ledger.logged:
+        if event == "actor_gave_up":
+            yield f"{fields.get('actor')} was given up after {fields.get('error')}"
+
+
+def no_refusal(ledger, excuses):
+    """Backpressure: under the policy `wait`, a living receiver refuses no cast."""
+    for cast in ledger.casts.values():
+        if cast.error and not excuses.for_refusal(cast):
+            waited = cast.refused - cast.tried
+            yield f"{cast} got {type(cast.error).__name__} after {waited:.2f} s"
+
+
+def calls_are_answered(ledger, excuses):
+    """Delivery: a cast's handler waits out a full or restarting callee.
+
+    And a crash by a kept cast fails no queued call.
+    """
+    for call in ledger.calls:
+        if call.error and not excuses.for_failed_call(call):
+            yield f"the call from {call.sender.name} to {call.to} got {call.error!r}"
+
+
+def handled_to_its_end(ledger, excuses):
+    """Delivery: an accepted cast is handled to its end, but for the law's exceptions."""
+    lost = [c for c in ledger.casts.values() if c.is_lost and not excuses.for_loss(c)]
+    if lost:
+        fate = lost[0].outcome or ("stuck" if lost[0].times else "never begun")
+        yield f"{len(lost)} lost without an excuse; {lost[0]} was {fate}"
+
+
+def losses_are_counted(ledger, excuses):
+    """Delivery: each loss is counted, or logged as a crash."""
+    crashed = {f.get("actor") for event, f in ledger.logged if event == "actor_crashed"}
+    lost = 0
+    for cast in ledger.casts.values():
+        excuse = cast.is_lost and excuses.for_loss(cast)
+        if excuse == CRASH and cast.to not in crashed:
+            yield f"no log line has the crash of {cast}"
+        lost += bool(excuse) and excuse != CRASH
+    counted = sum(run.counted for run in ledger.runs)
+    if counted < lost:
+        yield f"{lost} casts were lost, and {counted} counted"
+
+
+def loops_end_with_their_instance(ledger, _excuses):
+    """Delivery: casts to oneself that `init` or a timer began end with the instance."""
+    for cast in ledger.casts.values():
+        if cast.event == "spin" and cast.times and cast.life is not cast.sender.life:
+            yield f"{cast} reached the next instance, which has its own loop"
+
+
+def poison_is_limited(ledger, excuses):
+    """Delivery: after 20 crashes in a row, the other kept casts are dropped."""
+    for spec in ledger.program.actors:
+        # The first crash is not by a kept cast.
+        if (crashes := excuses.crashes_in_a_row(spec.name)) > MAX_POISON + 1:
+            yield f"{spec.name} crashed {crashes} times in a row"
+
+
+def terminate_finishes(ledger, excuses):
+    """Shutdown: each actor runs `terminate`, which can still get an answer by cast."""
+    last = {(life.actor, life.run): life for life in ledger.lives}
+    for (name, run), life in last.items():
+        spec = ledger.program.actor(name)
+        is_due = spec and spec.farewell and run.ended < inf and life.crashed == inf
+        if is_due and life.farewell != "done" and not excuses.overran(run):
+            if life.farewell or not any(a.has_faults for a in ledger.program.actors):
+                yield f"terminate of {name} was {'cut' if life.farewell else 'left out'}"
+
+
+def mailboxes_are_bounded(ledger, _excuses):
+    """Backpressure: a full mailbox takes no more than an allowance from each sender.
+
+    A serial handler on the same node has none, unless it closes a cycle.
+    """
+    program, config = ledger.program, Config(**dict(ledger.program.config))
+    allowance = config.outbox_messages + 2 * config.window_records
+    has_cycle = any(spec.back for spec in program.actors)
+    senders = defaultdict(set)
+    for cast in ledger.casts.values():
+        senders[cast.to].add(cast.sender.name)
+    for spec in program.actors:
+        most = 2 * spec.mailbox + 4  # calls, and the messages of timers
+        for name in senders[spec.name]:
+            other = program.actor(name)
+            waits = other and other.node == spec.node and not other.concurrent
+            most += 1 if waits and not has_cycle else allowance
+        if not spec.later and ledger.longest[spec.name] > most:
+            yield f"{spec.name} had {ledger.longest[spec.name]} messages, not {most}"
+
+
+CHECKS = (
+    begun_at_most_once,
+    begun_in_order,
+    no_deadlock,
+    nobody_given_up,
+    no_refusal,
+    calls_are_answered,
+    handled_to_its_end,
+    losses_are_counted,
+    loops_end_with_their_instance,
+    poison_is_limited,
+    terminate_finishes,
+    mailboxes_are_bounded,
+)

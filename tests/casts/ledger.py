@@ -1,0 +1,213 @@
+"""What a program has seen of its own casts. The actors write it, the judge reads it."""
+
+from __future__ import annotations
+
+import logging
+from collections import Counter
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from itertools import count
+from math import inf
+
+from clusterkit.errors import ClusterError
+
+LOSSES = ("actor_ended", "no_actor", "mailbox_full")
+"""The reasons under which a node counts a lost cast."""
+
+
+@dataclass(eq=False)
+class Run:
+    """One process of a node or a client."""
+
+    node: str
+    began: float
+    stays: bool = True
+    known: float = inf  # when all members had learnt of it
+    ending: float = inf
+    ended: float = inf
+    counted: int = 0  # the casts that it has reported as lost
+
+    def read_counts(self, statistics):
+        self.counted = sum(statistics.dropped.get(reason, 0) for reason in LOSSES)
+        self.counted += sum(statistics.undelivered.values())
+
+
+@dataclass(eq=False)
+class Life:
+    """One instance of an actor."""
+
+    actor: str
+    run: Run
+    began: float
+    crashed: float = inf
+    farewell: str = ""  # how far its `terminate` came: `begun` or `done`
+
+
+@dataclass(eq=False)
+class Sender:
+    """The code that makes a cast or a call."""
+
+    name: str
+    run: Run
+    code: str  # `cast`, `call`, `timer`, `init`, `terminate` or `outside`
+    life: Life | None = None
+    cause: Cast | None = None
+
+
+@dataclass(eq=False)
+class Call:
+    sender: Sender
+    to: str
+    began: float
+    ended: float = inf
+    error: ClusterError | None = None
+
+
+@dataclass(eq=False)
+class Cast:
+    number: int
+    sender: Sender
+    to: str
+    event: str
+    tried: float
+    step: int  # orders what happens at one time
+    size: int = 0
+    laps: int = 0
+    accepted: float = inf
+    accepted_step: float = inf
+    refused: float = inf
+    error: ClusterError | None = None
+    begun: float = inf
+    begun_step: float = inf
+    times: int = 0
+    life: Life | None = None
+    ended: float = inf
+    outcome: str = ""  # `done`, `raised` or `cut`
+    call: Call | None = None
+
+    def __str__(self):
+        return f"{self.event} #{self.number} from {self.sender.name} to {self.to}"
+
+    @property
+    def is_lost(self):
+        return (self.accepted < inf or self.times > 0) and self.outcome != "done"
+
+
+@dataclass(eq=False)
+class Ledger:
+    program: object
+    now: object
+    is_simulated: bool = True
+    is_loaded: bool = False  # timers cast only meanwhile
+    is_over: bool = False  # loops and timers end
+    is_closed: bool = False  # what follows is only the end of the test
+    stirred: float = 0.0  # when a cast was last accepted, begun or ended
+    casts: dict = field(default_factory=dict)
+    calls: list = field(default_factory=list)
+    runs: list = field(default_factory=list)
+    lives: list = field(default_factory=list)
+    story: list = field(default_factory=list)
+    logged: list = field(default_factory=list)
+    stuck: list = field(default_factory=list)
+    longest: Counter = field(default_factory=Counter)  # of each mailbox
+    begun: Counter = field(default_factory=Counter)  # by each worker
+    steps: count = field(default_factory=count)
+    numbers: count = field(default_factory=count)
+
+    def tell(self, *words):
+        if not self.is_closed:
+            self.story.append((self.now(), words))
+
+    def run_of(self, node):
+        return next(run for run in reversed(self.runs) if run.node == node)
+
+    def begin_run(self, node, *, stays=True):
+        self.runs.append(run := Run(node, self.now(), stays))
+        self.tell(node, "starts")
+        return run
+
+    def is_settled(self):
+        """Return whether each cast was refused or has ended, apart from loops."""
+        return all(
+            cast.outcome or cast.error or cast.event == "spin"
+            for cast in list(self.casts.values())
+        )
+
+    @contextmanager
+    def casting(self, sender, to, event, size=0, laps=0):
+        """Record a cast that the block makes. A refusal is left to the judge."""
+        number, step = next(self.numbers), next(self.steps)
+        cast = Cast(number, sender, to, event, self.now(), step, size, laps)
+        self.casts[number] = cast
+        try:
+            yield cast
+        except ClusterError as error:
+            cast.refused, cast.error = self.now(), error
+            self.tell(cast, "is refused:", repr(error))
+        except BaseException:
+            cast.outcome = cast.outcome or "withdrawn"
+            raise
+        else:
+            self.stirred = cast.accepted = self.now()
+            cast.accepted_step = next(self.steps)
+            self.tell(cast, "is accepted")
+
+    @contextmanager
+    def handling(self, number, life):
+        """Record a cast that the block handles."""
+        cast = self.casts[number]
+        cast.times += 1
+        cast.life, cast.begun_step, cast.outcome = life, next(self.steps), ""
+        self.stirred = cast.begun = self.now()
+        self.tell(cast, "begins on", life.run.node)
+        outcome = "cut"
+        try:
+            yield cast
+            outcome = "done"
+        except Exception:
+            outcome, life.crashed = "raised", min(life.crashed, self.now())
+            raise
+        finally:
+            if not self.is_closed:
+                self.stirred = cast.ended = self.now()
+                cast.outcome = outcome
+                self.tell(cast, "ends:", outcome)
+
+    @contextmanager
+    def calling(self, sender, to):
+        """Record a call that the block makes. An error is left to the judge."""
+        self.calls.append(call := Call(sender, to, self.now()))
+        self.tell(sender.name, "calls", to)
+        try:
+            yield call
+        except ClusterError as error:
+            call.error = error
+            self.tell("the call from", sender.name, "to", to, "fails:", repr(error))
+        finally:
+            call.ended = self.now()
+
+    @contextmanager
+    def reading_log(self):
+        """Collect the warnings of all nodes, instead of printing them."""
+        logger, handler = logging.getLogger("clusterkit"), logging.Handler()
+        handler.emit = self._note
+        level, propagate = logger.level, logger.propagate
+        logger.setLevel(logging.WARNING)
+        logger.addHandler(handler)
+        logger.propagate = False
+        try:
+            yield
+        finally:
+            logger.removeHandler(handler)
+            logger.setLevel(level)
+            logger.propagate = propagate
+
+    def _note(self, record):
+        self.logged.append(
+            (getattr(record, "event", ""), getattr(record, "fields", {}))
+        )
+        self.tell("log:", record.getMessage()[:200])
+
+    def text(self):
+        lines = (f"{at:8.3f} {' '.join(map(str, words))}" for at, words in self.story)
+        return "\n".join(lines)

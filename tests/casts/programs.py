@@ -1,0 +1,119 @@
+"""Programs as plain data. A printed program is Python, so it can be played again."""
+
+from __future__ import annotations
+
+from dataclasses import MISSING, dataclass, fields
+
+CLIENT, SCRIPT = "client", "script"
+"""Processes that are no members. A script ends after its last cast."""
+
+DESK, ECHO = "desk", "echo"
+"""Actors on each node. The desk promises answers, and another node's echo casts them."""
+
+
+class Data:
+    """Prints only the fields that differ from their defaults."""
+
+    def __repr__(self):
+        given = (
+            f"{field.name}={getattr(self, field.name)!r}"
+            for field in fields(self)
+            if field.default is MISSING or getattr(self, field.name) != field.default
+        )
+        return f"{type(self).__name__}({', '.join(given)})"
+
+
+@dataclass(frozen=True, repr=False)
+class Actor(Data):
+    """A worker. For each cast it sleeps, calls, and casts to the next workers."""
+
+    name: str
+    node: str  # "" for an entity, which all nodes host
+    on_asyncio: bool = False
+    mailbox: int = 8192
+    seconds: float = 0.0
+    concurrent: bool = False
+    to: tuple[str, ...] = ()
+    back: str = ""  # where a cast goes instead while it has laps left
+    calls: str = ""  # a worker, or the desk of a node, as `desk@b`
+    later: bool = False  # a timer gives its answers
+    loop: str = ""  # `init` or `timer` begins endless casts to itself
+    timer: float = 0.0  # the period of a timer that casts to the next workers
+    farewell: str = ""  # `terminate` casts to this worker; or it awaits the `echo`
+    supervised: bool = False
+    keep: bool = False
+    poison: tuple[int, ...] = ()  # which of its casts raise, counted as they begin
+    exits: tuple[int, ...] = ()  # and which call `exit`
+    bad_init: bool = False  # `init` fails at its first restart on each node
+    fragile: bool = False  # it keeps the default intensity despite its faults
+    outage: tuple[float, ...] = ()  # from when until when its calls time out
+
+    @property
+    def has_faults(self):
+        return bool(self.poison or self.exits)
+
+
+@dataclass(frozen=True, repr=False)
+class Source(Data):
+    """Code outside of handlers: a task, or on real nodes a thread."""
+
+    via: str  # a node, `CLIENT` or `SCRIPT`
+    to: str
+    count: int
+    gap: float = 0.0
+    at: float = 0.0
+    size: int = 0
+    laps: int = 0
+    does: str = "cast"  # or `call`; or `stream`, which reads one until it ends
+
+
+@dataclass(frozen=True, repr=False)
+class Event(Data):
+    """What happens to a node, `after` seconds after the event before it has ended."""
+
+    kind: str  # `restart`, `leave` or `cut`
+    node: str
+    after: float = 0.0
+    seconds: float = 0.0  # how long the node is away or cut off
+
+
+@dataclass(frozen=True, repr=False)
+class Program(Data):
+    """Nodes, their actors in the order of their starts, the load and the events."""
+
+    seed: int
+    nodes: tuple[str, ...]
+    actors: tuple[Actor, ...] = ()
+    sources: tuple[Source, ...] = ()
+    events: tuple[Event, ...] = ()
+    state_files: bool = True
+    strategy: str = "one_for_one"
+    config: tuple[tuple[str, int], ...] = ()
+
+    def actor(self, name):
+        """Return the worker of that name; None for a desk or an echo."""
+        return next((actor for actor in self.actors if actor.name == name), None)
+
+    def address(self, name):
+        actor = self.actor(name)
+        if actor is None:
+            return name
+        return f"{name}@{actor.node}" if actor.node else f"{name}/key"
+
+    def echo_for(self, node):
+        return f"{ECHO}@{self.nodes[node == self.nodes[0]]}"
+
+    def start_order(self, node):
+        """Return the names on a node. The supervised workers start last."""
+        here = [actor for actor in self.actors if actor.node == node]
+        here.sort(key=lambda actor: actor.supervised)
+        return [f"{ECHO}@{node}", f"{DESK}@{node}", *(actor.name for actor in here)]
+
+    def text(self):
+        """Return the program with a line for each part."""
+        text = repr(self)
+        for word in ("actors=", "sources=", "events="):
+            text = text.replace(f" {word}", f"\n  {word}")
+        for word in ("Actor(", "Source(", "Event("):
+            text = text.replace(word, f"\n    {word}")
+        return text.replace(" \n", "\n")

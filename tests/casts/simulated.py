@@ -1,0 +1,198 @@
+"""Plays a program in the simulator."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from math import inf
+
+import trio
+
+from clusterkit import Config, create_client
+from clusterkit.errors import ClusterError
+from clusterkit.events import Refused, Undelivered
+from clusterkit.testing import simulate
+from tests.casts.actors import CALL_TIMEOUT, options_of
+from tests.casts.ledger import Ledger, Sender
+from tests.casts.programs import CLIENT, SCRIPT
+
+REPORTED_WITHIN = 12.0
+"""Seconds of silence after which a missing cast is lost: more than `drain_timeout`."""
+
+STUCK_AFTER = 40.0
+"""Seconds of silence after which a waiting handler or sender is stuck."""
+
+LIMIT = 900.0
+"""Seconds after which a program that still works is stuck, too."""
+
+
+def play(program):
+    """Play a program; return its ledger."""
+    ledger = Ledger(program, now=lambda: 0.0)
+    with ledger.reading_log():
+        simulate(
+            lambda sim: Stage(sim, ledger).play(), seed=program.seed, limit=2 * LIMIT
+        )
+    return ledger
+
+
+class Stage:
+    def __init__(self, sim, ledger):
+        self.sim, self.ledger, self.program = sim, ledger, ledger.program
+        self.config = Config(**dict(self.program.config))
+        self.nodes = {}  # those that the program can use
+        self.started = trio.Event()
+        self.gone = set()
+        self.sending = 0
+        ledger.now = lambda: sim.now
+
+    async def play(self):
+        ledger = self.ledger
+        for name in self.program.nodes:
+            await self.start(name)
+        await self.converge()
+        ledger.is_loaded = True
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self.measure_mailboxes)
+            for number, source in enumerate(self.program.sources):
+                self.sending += source.does != "stream"
+                nursery.start_soon(self.feed, f"source{number}", source)
+            for event in self.program.events:
+                await trio.sleep(event.after)
+                await self.happen(event)
+            await trio.sleep(1 if self.program.events else 3)
+            ledger.is_over = True
+            await self.settle()
+            for name, node in self.nodes.items():
+                ledger.run_of(name).read_counts(node.statistics())
+            ledger.is_closed = True
+            nursery.cancel_scope.cancel()
+
+    async def start(self, name):
+        stays = self.program.state_files
+        self.ledger.begin_run(name, stays=stays)
+        self.nodes[name] = await self.sim.start(
+            name,
+            seeds=[node.address for node in self.nodes.values()],
+            disk=stays,
+            config=self.config,
+            **options_of(name, self.ledger),
+        )
+        self.started.set()
+        self.started = trio.Event()
+
+    async def converge(self):
+        await self.sim.converged()
+        for run in self.ledger.runs:
+            run.known = min(run.known, self.sim.now)
+
+    async def happen(self, event):
+        sim, name = self.sim, event.node
+        if event.kind == "cut":
+            self.ledger.tell(name, "is cut off for", event.seconds, "s")
+            others = [other for other in self.nodes if other != name]
+            for other in others:
+                sim.network.wall(name, other, up=True)
+                sim.cut(name, other)
+            await trio.sleep(event.seconds)
+            for other in others:
+                sim.network.wall(name, other, up=False)
+            await trio.sleep(0.5)  # for the next attempt to connect
+            return
+        run = self.ledger.run_of(name)
+        run.ending = sim.now
+        self.ledger.tell(name, "begins its shutdown")
+        await sim.stop(name)
+        run.ended = sim.now
+        run.read_counts(self.nodes.pop(name).statistics())
+        self.ledger.tell(name, "has ended, and counted", run.counted, "lost casts")
+        if event.kind == "leave":
+            self.gone.add(name)
+            self.started.set()
+            self.started = trio.Event()
+        else:
+            await trio.sleep(event.seconds)
+            await self.start(name)
+            await self.converge()
+
+    async def settle(self):
+        """Wait until all work is done, or nothing moves any more."""
+        ledger = self.ledger
+        ledger.stirred = self.sim.now
+        while self.sending or self.at_work() or not ledger.is_settled():
+            waiting = [*self.at_work(), *["a source"] * self.sending]
+            patience = STUCK_AFTER if waiting else REPORTED_WITHIN
+            if self.sim.now > min(ledger.stirred + patience, LIMIT):
+                ledger.stuck = waiting
+                return
+            await trio.sleep(0.5)
+
+    def at_work(self):
+        casts = self.ledger.casts.values()
+        return [cast for cast in casts if cast.times and cast.ended == inf]
+
+    async def measure_mailboxes(self):
+        longest = self.ledger.longest
+        while True:
+            await trio.sleep(1)
+            for node in self.nodes.values():
+                for actor in node.statistics().actors:
+                    longest[actor.name] = max(longest[actor.name], actor.mailbox)
+
+    async def feed(self, name, source):
+        await trio.sleep(source.at)
+        if source.via in (CLIENT, SCRIPT):
+            await self.feed_as_client(name, source)
+            return
+        for _ in range(source.count):
+            while source.via not in self.nodes and source.via not in self.gone:
+                await self.started.wait()
+            if source.via in self.nodes:
+                run = self.ledger.run_of(source.via)
+                sender = Sender(name, run, "outside")
+                await self.act(self.nodes[source.via], sender, source)
+        self.sending -= source.does != "stream"
+
+    async def feed_as_client(self, name, source):
+        options = {
+            "nodes": [node.address for node in self.nodes.values()],
+            "cookie": "simulated",
+            "config": self.config,
+            "platform": self.sim.platform(name),
+        }
+        run = self.ledger.begin_run(name)
+        async with trio.open_nursery() as nursery:
+            async with create_client(name, **options) as client:
+                await nursery.start(self.listen, client, run)
+                for _ in range(source.count):
+                    await self.act(client, Sender(name, run, "outside"), source)
+                if source.via == CLIENT:
+                    self.sending -= 1
+                    await trio.sleep_forever()
+                run.ending = self.sim.now
+            run.ended = self.sim.now
+            self.ledger.tell(name, "has ended")
+        self.sending -= 1
+
+    async def listen(self, client, run, task_status):
+        async with client.events(Undelivered, Refused) as events:
+            task_status.started()
+            async for event in events:
+                self.ledger.tell(run.node, "hears", event)
+                run.counted += event.n * isinstance(event, Undelivered)
+
+    async def act(self, node, sender, source):
+        ledger, address = self.ledger, self.program.address(source.to)
+        if source.does == "stream":
+            with suppress(ClusterError):  # a stream ends with its node
+                async with node.stream(address, "watch") as incoming:
+                    async for _ in incoming:
+                        pass
+        elif source.does == "call":
+            with ledger.calling(sender, source.to):
+                await node.call(address, "ask", timeout=CALL_TIMEOUT)
+        else:
+            size, laps = source.size, source.laps
+            with ledger.casting(sender, source.to, "put", size, laps) as cast:
+                await node.cast(address, "put", cast.number, bytes(size))
+            if source.gap or cast.error:
+                await trio.sleep(source.gap or 0.1)

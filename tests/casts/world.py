@@ -1,0 +1,70 @@
+"""Checks the law of casts on random programs.
+
+    python -m tests.casts.world FIRST COUNT [--keep]
+
+This prints a line for each seed that fails. With a single seed it prints the program and
+its story, after it has shrunk a program that fails.
+"""
+
+from __future__ import annotations
+
+import argparse
+import sys
+import time
+
+from tests.casts.draw import draw
+from tests.casts.judge import Breach, judge
+from tests.casts.shrink import shrink
+from tests.casts.simulated import play
+
+
+def breaches_of(program):
+    try:
+        return judge(play(program))
+    except Exception as error:  # noqa: BLE001 - it is shrunk like any other failure
+        return [Breach("nodes_keep_running", repr(error))]
+
+
+def shrunk(program, promise):
+    """Return a small program that breaks the same promise."""
+    return shrink(program, lambda p: any(b.promise == promise for b in breaches_of(p)))
+
+
+def report(program):
+    """Return a program, its story and its breaches; shrink it first if it fails."""
+    if breaches := breaches_of(program):
+        program = shrunk(program, breaches[0].promise)
+    try:
+        ledger = play(program)
+    except Exception as error:
+        error.add_note(program.text())
+        raise
+    verdict = "\n".join(map(str, judge(ledger))) or "the law holds"
+    return f"{ledger.text()}\n\n{program.text()}\n\n{verdict}"
+
+
+def main():
+    parser = argparse.ArgumentParser(description="Check the law of casts.")
+    parser.add_argument("first", type=int, help="the first seed")
+    parser.add_argument("count", type=int, help="the number of seeds")
+    parser.add_argument(
+        "--keep", action="store_true", help="add keep_casts and crashes"
+    )
+    given, failed = parser.parse_args(), 0
+    for seed in range(given.first, given.first + given.count):
+        program = draw(seed, keep=given.keep)
+        if breaches := breaches_of(program):
+            failed += 1
+            others = "".join(f" +{breach.promise}" for breach in breaches[1:])
+            print(f"seed {seed}: {breaches[0]}{others}", flush=True)
+        if given.count == 1:
+            print(report(program))
+    each = time.process_time() / max(given.count, 1)
+    print(
+        f"{given.count - failed} of {given.count} seeds hold; {each:.2f} s of CPU each"
+    )
+    return bool(failed)
+
+
+if __name__ == "__main__":
+    sys.exit(main())
