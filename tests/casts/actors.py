@@ -99,7 +99,7 @@ class Worker(Recorded):
         elif spec.loop:
             self.send_after(0.1, "spin")
         if spec.timer:
-            self.send_after(0, "tick")
+            self.send_after(0.0001, "tick")  # after the other actors, before the ring
 
     async def handle_info(self, message):
         if message == "spin":

@@ -179,6 +179,8 @@ class Sketch:
             self.add_stream(name)
 
     def add_stream(self, name):
+        # An open stream takes a place in the mailbox.
+        self.change(name, mailbox=max(self.actors[name].mailbox, 4))
         self.sources.append(Source(self.rng.choice(self.nodes), name, 1, does="stream"))
 
     def add_load(self):

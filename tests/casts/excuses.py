@@ -76,6 +76,8 @@ class Excuses:
                 continue
             if made_in is run and self._casts_upstream(cast):
                 return "new work cast to an actor that was started after its own"
+            if made_in is run and self._came_after_the_turn(cast):
+                return "new work from outside of handlers met an actor that stops"
             if made_in is run and self.overran(run):
                 return "drain_timeout ended while it waited within its node"
             if made_in is not run and made_in.ended <= self._back_at(run) < inf:
@@ -231,6 +233,19 @@ class Excuses:
     def _casts_upstream(self, cast):
         sender = cast.sender
         return self._is_new(sender, cast.tried) and self._is_upstream(sender, cast.to)
+
+    def _came_after_the_turn(self, cast):
+        """Return whether a task cast when its node no longer waited for earlier casts."""
+        run = cast.sender.run
+        if cast.sender.code != "outside" or cast.accepted < run.ending:
+            return False
+        return cast.accepted >= run.ending + DRAIN / 2 or not any(
+            other.life.run is run
+            and other.begun < run.ending < cast.accepted < other.ended
+            for other in self.casts
+            if other.life and other.event == "put" and self.node_of(other.to)
+            if not self.program.actor(other.to).concurrent
+        )
 
     def _is_upstream(self, sender, to):
         order = self.program.start_order(sender.run.node)

@@ -66,7 +66,7 @@ def no_deadlock(ledger, _excuses):
 def nobody_given_up(ledger, _excuses):
     """Delivery: neither kept casts nor another's short outage end an actor for good."""
     for event, fields in ledger.logged:
-        if event == "actor_gave_up":
+        if event == "actor_gave_up" and fields.get("reason") != "it was being stopped":
             yield f"{fields.get('actor')} was given up after {fields.get('error')}"
 
 
@@ -113,7 +113,8 @@ def losses_are_counted(ledger, excuses):
 def loops_end_with_their_instance(ledger, _excuses):
     """Delivery: casts to oneself that `init` or a timer began end with the instance."""
     for cast in ledger.casts.values():
-        if cast.event == "spin" and cast.times and cast.life is not cast.sender.life:
+        is_kept = cast.event == "spin" and ledger.program.actor(cast.to).keep
+        if is_kept and cast.times and cast.life is not cast.sender.life:
             yield f"{cast} reached the next instance, which has its own loop"
 
 

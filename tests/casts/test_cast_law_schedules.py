@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from tests.casts.draw import draw
+from tests.casts.draw import draw, draw_for_threads
+from tests.casts.judge import judge
+from tests.casts.threaded import play_with_threads
 from tests.casts.world import breaches_of, report
 from tests.marks import some_long
 
@@ -17,3 +19,11 @@ PROGRAMS = 10
 def test_ordinary_programs_keep_the_law_of_casts(keep, number, sim_seed):
     program = draw(PROGRAMS * sim_seed + number, keep=keep)
     assert not breaches_of(program), report(program)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("number", range(2))
+def test_blocking_senders_keep_the_law_of_casts(number, sim_seed, tmp_path):
+    program = draw_for_threads(2 * sim_seed + number)
+    ledger = play_with_threads(program, tmp_path)
+    assert not judge(ledger), f"{ledger.text()}\n{program.text()}"
