@@ -25,6 +25,9 @@ FITS = 0.35 * DRAIN
 MAX_POISON = 20
 """Crashes in a row after which an actor's other kept casts are dropped."""
 
+ENDED = (NodeDown, NodeUnknown, NoSuchActor)
+"""What a node raises once it, or one of its actors, has ended."""
+
 CRASH = "its handler raised, or its instance crashed"
 """The one excuse that needs a log line instead of a count."""
 
@@ -55,6 +58,9 @@ class Excuses:
             return CRASH
         if cast.ended >= run.ending + DRAIN / 2 and self.overran(run):
             return "drain_timeout ended while its handler ran"
+        is_moving = spec and spec.concurrent and not spec.node
+        if is_moving and cast.begun <= run.ending + 0.1 <= cast.ended - DRAIN / 5:
+            return "an entity's share of drain_timeout ended while its handler ran"
         is_plain = spec and spec.concurrent and not spec.keep
         if is_plain and cast.ended >= self._restart_after(cast) - SPIN:
             return "its actor restarted, without keep_casts"
@@ -95,9 +101,7 @@ class Excuses:
     def for_refusal(self, cast):
         sender, error = cast.sender, cast.error
         is_local = self.node_of(cast.to) == sender.run.node
-        if sender.run.ending <= cast.refused and isinstance(
-            error, NodeDown | NoSuchActor
-        ):
+        if sender.run.ending <= cast.refused and isinstance(error, ENDED):
             if sender.code == "outside" or cast.event == "spin":
                 return "the sender's node ends"
             if is_local and (
@@ -263,7 +267,7 @@ class Excuses:
         """Return whether a shutdown had more work than fits, and could return none."""
         if run.ended - run.ending < DRAIN / 2:
             return False
-        work, at_work = defaultdict(list), defaultdict(float)
+        work, spans, at_work = defaultdict(list), defaultdict(list), defaultdict(float)
         for cast in self.casts:
             is_here = cast.life.run is run if cast.life else cast.sender.run is run
             spec = self.program.actor(cast.to)
@@ -276,12 +280,15 @@ class Excuses:
                 seconds += min(cast.call.ended, run.ended) - cast.call.began
             if cast.event != "spin" and self._must_finish(cast, run):
                 work[spec].append(seconds)
+                if cast.times:
+                    spans[spec].append((cast.begun, cast.begun + seconds))
             else:
                 at_work[spec] = max(at_work[spec], seconds)
         total = sum(at_work.values())
         for spec, each in work.items():
             rounds = ceil(len(each) / spec.mailbox)
-            total += max(each) * rounds if spec.concurrent else sum(each)
+            side_by_side = max(max(each) * rounds, _covered(spans[spec], run.ending))
+            total += side_by_side if spec.concurrent else sum(each)
             total += len(each) * SPIN * bool(spec.loop)
         return total > FITS
 
@@ -296,6 +303,14 @@ class Excuses:
         if root.accepted > run.ending + 0.1:
             return not self.node_of(root.to)  # the door is closed, but not for entities
         return root is not cast or not run.stays or not self.node_of(cast.to)
+
+
+def _covered(spans, since):
+    """Return for how many seconds after a time at least one of the spans lasts."""
+    total = 0.0
+    for start, end in sorted(spans):
+        total, since = total + max(0.0, end - max(start, since)), max(since, end)
+    return total
 
 
 def line_of(cast):

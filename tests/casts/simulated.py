@@ -43,6 +43,9 @@ class Stage:
         self.started = trio.Event()
         self.gone = set()
         self.sending = 0
+        self.processes = {}  # the node of each run
+        self.clients = []  # for each, the event of its end
+        self.is_done = trio.Event()
         ledger.now = lambda: sim.now
 
     async def play(self):
@@ -62,15 +65,16 @@ class Stage:
             await trio.sleep(1 if self.program.events else 3)
             ledger.is_over = True
             await self.settle()
-            for name, node in self.nodes.items():
-                ledger.run_of(name).read_counts(node.statistics())
+            await self.close_clients()
+            for run, node in self.processes.items():
+                run.read_counts(node.statistics())
             ledger.is_closed = True
             nursery.cancel_scope.cancel()
 
     async def start(self, name):
         stays = self.program.state_files
-        self.ledger.begin_run(name, stays=stays)
-        self.nodes[name] = await self.sim.start(
+        run = self.ledger.begin_run(name, stays=stays)
+        self.processes[run] = self.nodes[name] = await self.sim.start(
             name,
             seeds=[node.address for node in self.nodes.values()],
             disk=stays,
@@ -160,6 +164,7 @@ class Stage:
             "platform": self.sim.platform(name),
         }
         run = self.ledger.begin_run(name)
+        self.clients.append(closed := trio.Event())
         async with trio.open_nursery() as nursery:
             async with create_client(name, **options) as client:
                 await nursery.start(self.listen, client, run)
@@ -167,11 +172,18 @@ class Stage:
                     await self.act(client, Sender(name, run, "outside"), source)
                 if source.via == CLIENT:
                     self.sending -= 1
-                    await trio.sleep_forever()
+                    await self.is_done.wait()
                 run.ending = self.sim.now
             run.ended = self.sim.now
             self.ledger.tell(name, "has ended")
-        self.sending -= 1
+        self.sending -= source.via == SCRIPT
+        closed.set()
+
+    async def close_clients(self):
+        """End the clients, which then report the casts that they still hold."""
+        self.is_done.set()
+        for closed in self.clients if not self.ledger.stuck else ():
+            await closed.wait()
 
     async def listen(self, client, run, task_status):
         async with client.events(Undelivered, Refused) as events:
