@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
+import asyncio  # noqa: TID251
 from math import inf
 
 import trio
@@ -18,6 +18,9 @@ CALL_TIMEOUT = 120.0
 
 SPIN = 0.25
 """Seconds for one round of an endless loop."""
+
+ECHO_TIME = 0.2
+"""Seconds until an echo answers: a shutdown can begin meanwhile."""
 
 TOLERANT = (1000, 1.0)
 """The intensity of an actor whose program crashes it at will."""
@@ -51,10 +54,10 @@ class Echo(Recorded, clusterkit.GenServer):
     async def init(self):
         self.begin_life()
 
-    @cast
+    @cast(concurrent=True)
     async def bounce(self, number, _data, desk):
         with self.ledger.handling(number, self.life) as this:
-            await trio.sleep(0.02)
+            await trio.sleep(ECHO_TIME)
             await self.send(self.sender("cast", this), desk, "answer")
 
 

@@ -27,8 +27,11 @@ LARGE_MESSAGE = 70_000  # travels in pieces
 def draw(seed, *, keep=False):
     """Return the program of a seed; with `keep`, one whose actors also crash."""
     sketch = Sketch(seed, Random(f"casts/{seed}/{keep}"))
-    sketch.add_workers()
-    sketch.add_events()
+    if sketch.chance(0.8):
+        sketch.add_workers()
+        sketch.add_events()
+    else:
+        sketch.rng.choice(SCENES)(sketch)
     sketch.add_habits()
     sketch.add_load()
     if keep:
@@ -135,6 +138,39 @@ class Sketch:
                 rng.randint(0, len(self.events) - bool(self.leaver)), cut
             )
 
+    def restart(self, node):
+        after, away = round(self.rng.uniform(0.5, 2), 2), self.rng.choice((0.0, 0.5))
+        self.events.append(Event("restart", node, after, away))
+
+    def begin_with_a_rejoin(self):
+        """A relay comes back, and casts to a member that is not its seed."""
+        self.nodes, self.state_files = ("a", "b", "c"), False
+        self.worker("w0", node="b", seconds=0.0, to=("w1",), timer=0.5)
+        self.worker("w1", node="c", seconds=0.01)
+        self.restart("b")
+
+    def begin_with_a_promise(self):
+        """A node ends while its actor owes an answer that a cast will bring."""
+        self.worker("w0", node="a", seconds=0.01, calls=f"{DESK}@b")
+        self.sources.append(Source("a", "w0", 15, gap=0.15))
+        self.restart("b")
+
+    def begin_with_a_blocked_stage(self):
+        """A node ends while its handler waits for room on another node."""
+        self.worker("w0", node="a", seconds=0.02, concurrent=False, to=("w1",))
+        self.worker("w1", node="b", seconds=2.0, concurrent=False, mailbox=4)
+        self.change("w0", mailbox=16)
+        self.sources.append(Source("a", "w0", 12))
+        self.restart("a")
+
+    def begin_with_a_full_cycle(self):
+        """Two actors with full mailboxes cast to each other."""
+        for name, edge in (("w0", {"to": ("w1",)}), ("w1", {"back": "w0"})):
+            mailbox = self.rng.choice((1, 2))
+            self.worker(name, seconds=0.05, concurrent=False, mailbox=mailbox, **edge)
+        self.laps = 1
+        self.add_events()
+
     def add_habits(self):
         """Add calls, timers, loops, streams and `terminate`."""
         rng = self.rng
@@ -221,7 +257,10 @@ class Sketch:
         elif fault == "exit":
             self.change(name, exits=numbers, bad_init=self.chance(0.3))
             if self.chance(0.5):
-                self.change(name, concurrent=True, mailbox=1)
+                # Its backlog would outlast the time that its handlers get to end.
+                self.change(name, concurrent=True, mailbox=1, seconds=2.0)
+                if all(self.actors[other].seconds <= 2 for other in names):
+                    self.sources.append(Source(CLIENT, name, 16))
         else:
             self.change(name, poison=numbers, bad_init=self.chance(0.3))
             if self.chance(0.3):
@@ -253,3 +292,12 @@ class Sketch:
         )
         self.sources.append(Source(node, "flooded", 32))
         self.sources.append(Source(node, "flooded", 1, at=0.008, does="call"))
+
+
+SCENES = (
+    Sketch.begin_with_a_rejoin,
+    Sketch.begin_with_a_promise,
+    Sketch.begin_with_a_blocked_stage,
+    Sketch.begin_with_a_full_cycle,
+)
+"""Beginnings that chance alone seldom finds. The rest of the program is drawn as usual."""

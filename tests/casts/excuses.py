@@ -25,6 +25,9 @@ FITS = 0.35 * DRAIN
 MAX_POISON = 20
 """Crashes in a row after which an actor's other kept casts are dropped."""
 
+OUTAGE_PAUSE = 2.0
+"""The longest pause of an actor after a crash by another's outage."""
+
 ENDED = (NodeDown, NodeUnknown, NoSuchActor)
 """What a node raises once it, or one of its actors, has ended."""
 
@@ -89,9 +92,9 @@ class Excuses:
             if made_in is not run and made_in.ended <= self._back_at(run) < inf:
                 return "its node restarted, and its sender had ended"
         for run in self._runs_of(cast.to):
-            if made_in is not run and run.ended < cast.tried < self._back_at(run) < inf:
-                if made_in.ended <= self._back_at(run):
-                    return "its node restarted, and its sender had ended"
+            is_away = run.ended < cast.tried < self._back_at(run) < inf
+            if made_in is not run and is_away and made_in.ended <= self._back_at(run):
+                return "its node restarted, and its sender had ended"
             if made_in is not run and self._has_left(run) and self.node_of(cast.to):
                 return "its node ended for good"
         return None
@@ -136,9 +139,8 @@ class Excuses:
             return "drain_timeout ends for the caller"
         if sender.code == "outside":
             return self._for_outside_call(call)
-        if sender.run.ending <= call.ended and self.node_of(call.to) == sender.run.node:
-            if self._is_new(sender, call.began) and self._is_upstream(sender, call.to):
-                return "new work called an actor that was started after its own"
+        if self._is_new(sender, call.began) and self._is_upstream(sender, call.to):
+            return "new work called an actor that was started after its own"
         for run in self._runs_of(call.to):
             is_cut = call.began < run.ended and run.ending + DRAIN / 2 <= call.ended
             if is_cut and self.overran(run):
@@ -276,6 +278,8 @@ class Excuses:
             if spec.node not in (run.node, "") or cast.tried > run.ended:
                 continue
             seconds = SPIN if cast.event == "spin" else spec.seconds
+            if spec.outage and run.ending < spec.outage[1]:
+                seconds += OUTAGE_PAUSE
             if cast.call:
                 seconds += min(cast.call.ended, run.ended) - cast.call.began
             if cast.event != "spin" and self._must_finish(cast, run):

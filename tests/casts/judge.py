@@ -128,13 +128,15 @@ def poison_is_limited(ledger, excuses):
 
 def terminate_finishes(ledger, excuses):
     """Shutdown: each actor runs `terminate`, which can still get an answer by cast."""
+    has_faults = any(spec.has_faults for spec in ledger.program.actors)
     last = {(life.actor, life.run): life for life in ledger.lives}
     for (name, run), life in last.items():
         spec = ledger.program.actor(name)
         is_due = spec and spec.farewell and run.ended < inf and life.crashed == inf
+        # An actor that is between two instances has no `terminate` to run.
+        is_due = is_due and (life.farewell or not has_faults)
         if is_due and life.farewell != "done" and not excuses.overran(run):
-            if life.farewell or not any(a.has_faults for a in ledger.program.actors):
-                yield f"terminate of {name} was {'cut' if life.farewell else 'left out'}"
+            yield f"terminate of {name} was {'cut' if life.farewell else 'left out'}"
 
 
 def mailboxes_are_bounded(ledger, _excuses):

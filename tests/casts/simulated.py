@@ -76,7 +76,7 @@ class Stage:
         run = self.ledger.begin_run(name, stays=stays)
         self.processes[run] = self.nodes[name] = await self.sim.start(
             name,
-            seeds=[node.address for node in self.nodes.values()],
+            seeds=[self.nodes[other].address for other in sorted(self.nodes)[:1]],
             disk=stays,
             config=self.config,
             **options_of(name, self.ledger),

@@ -21,7 +21,7 @@ from tests.casts.simulated import play
 def breaches_of(program):
     try:
         return judge(play(program))
-    except Exception as error:  # noqa: BLE001 - it is shrunk like any other failure
+    except Exception as error:  # it is shrunk like any other failure
         return [Breach("nodes_keep_running", repr(error))]
 
 
@@ -43,6 +43,10 @@ def report(program):
     return f"{ledger.text()}\n\n{program.text()}\n\n{verdict}"
 
 
+def say(text):
+    print(text, flush=True)  # noqa: T201
+
+
 def main():
     parser = argparse.ArgumentParser(description="Check the law of casts.")
     parser.add_argument("first", type=int, help="the first seed")
@@ -56,13 +60,11 @@ def main():
         if breaches := breaches_of(program):
             failed += 1
             others = "".join(f" +{breach.promise}" for breach in breaches[1:])
-            print(f"seed {seed}: {breaches[0]}{others}", flush=True)
+            say(f"seed {seed}: {breaches[0]}{others}")
         if given.count == 1:
-            print(report(program))
+            say(report(program))
     each = time.process_time() / max(given.count, 1)
-    print(
-        f"{given.count - failed} of {given.count} seeds hold; {each:.2f} s of CPU each"
-    )
+    say(f"{given.count - failed} of {given.count} seeds hold; {each:.2f} s of CPU each")
     return bool(failed)
 
 
