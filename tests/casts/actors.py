@@ -64,20 +64,22 @@ class Echo(Recorded, clusterkit.GenServer):
 class Desk(Recorded, clusterkit.GenServer):
     async def init(self):
         self.begin_life()
-        self.promises = []
+        self.promises = {}
 
     @call
     async def ask(self):
-        self.promises.append(self.caller)
         echo = self.ledger.program.echo_for(self.node.name)
-        await self.send(self.sender("call"), echo, "bounce", self.label)
+        asked = await self.send(self.sender("call"), echo, "bounce", self.label)
+        if asked.error:
+            return None
+        self.promises[asked] = self.caller
         return later()
 
     @cast
     def answer(self, number, _data):
         with self.ledger.handling(number, self.life) as this:
-            if self.promises and this.sender.cause.sender.life is self.life:
-                self.promises.pop(0).reply(None)
+            if caller := self.promises.pop(this.sender.cause, None):
+                caller.reply(None)
 
     @call
     def hang(self):

@@ -107,6 +107,8 @@ class Excuses:
         if sender.run.ending <= cast.refused and isinstance(error, ENDED):
             if sender.code == "outside" or cast.event == "spin":
                 return "the sender's node ends"
+            if self._is_late(sender, cast.refused) and not self.node_of(cast.to):
+                return "drain_timeout ends for the sender"
             if is_local and (
                 self._casts_upstream(cast) or self._is_late(sender, cast.refused)
             ):

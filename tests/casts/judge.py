@@ -41,7 +41,7 @@ def begun_in_order(ledger, excuses):
     for line in lines.values():
         spec = ledger.program.actor(line[0].to)
         # Concurrent handlers that start together take their first steps in any order.
-        is_loose = spec is not None and spec.concurrent
+        is_loose = spec.concurrent if spec else line[0].event == "bounce"
         if is_loose and not ledger.is_simulated:
             continue
         for n, first in enumerate(line):
