@@ -496,9 +496,11 @@ class ActorRef(Generic[S_co]):
         await it: otherwise it can be lost.
 
         Whatever the policy, it also waits while more than 64 KiB or 2,048 messages to a
-        connected node are unsent. It never waits for a member that is dead or has left.
-        A full mailbox may need longer than `busy_wait` to get room. If its actor is still
-        making progress then, the cast stays in the outbox and does not raise.
+        connected node are unsent. It does not wait for a member that is dead or has left,
+        except in the handler of a cast, for 30 s after that member's orderly end.
+
+        A full mailbox may need longer than `busy_wait` to get room. While its actor makes
+        progress, a handler goes on waiting, and the cast of any other sender is accepted.
 
         Args:
             handler: The handler, as an attribute of its class.
@@ -510,9 +512,9 @@ class ActorRef(Generic[S_co]):
                 name. A cast to an actor that has stopped is dropped and counted.
             TypeError: `handler` is not a handler, is not marked `@cast`, or belongs to a
                 `DurableEntity`, which needs `post`. Raised before the cast is awaited.
-            MailboxFull: The mailbox stayed full for `busy_wait` seconds, or its policy
-                is `raise`.
-            OutboxFull: The same for the outbox.
+            MailboxFull: The actor has stood still for `busy_wait` seconds with a full
+                mailbox, or its policy is `raise`.
+            OutboxFull: The outbox stayed full for that long, or its policy is `raise`.
             NodeDown: The link to the node was given up (`LinkGivenUp`).
             NodeUnknown, EncodeError, MessageTooLarge: Nothing was sent.
 

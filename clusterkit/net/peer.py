@@ -9,6 +9,7 @@ connection. The actor layer uses both alike: it queues a record with `post`, the
 from __future__ import annotations
 
 from enum import Enum, auto
+from math import inf
 from typing import TYPE_CHECKING, Any, ClassVar, Final, Protocol
 
 import trio
@@ -72,6 +73,21 @@ class SendLimit(Enum):
     """The limit of the lane for large messages, while the peer is connected."""
     OUTBOX = auto()
     """The limits of the whole outbox: `outbox_bytes` and `outbox_messages`."""
+
+
+class Progress:
+    """What is known of an actor whose mailbox is full.
+
+    Attributes:
+        at: When it was last seen to take messages, or to wait for room itself.
+        awaited: The actors that it waits for, as `actor@node`.
+    """
+
+    __slots__ = ("at", "awaited")
+
+    def __init__(self) -> None:
+        self.at = -inf
+        self.awaited: list[str] = []
 
 
 class Observer(Protocol):
@@ -177,8 +193,7 @@ class Peer:
             Casts to them are held, too, but their senders do not wait.
         on_exit: `stay` or `leave`, once the peer has said that all its actors have ended.
         holds_casts: Whether this node has returned casts to the peer.
-        progress: When the peer last repeated the Choke of such an actor, which says that
-            it is working off a surplus of casts.
+        progress: What the repeated Chokes of the actors in `choked` have said.
         max_message: Largest message that the peer accepts, in bytes.
         open_calls: Unanswered calls from the peer, by id. Compare their records by
             identity, because a restarted peer may use an id again.
@@ -231,7 +246,7 @@ class Peer:
         self.ending: PeerEnding | None = None
         self.on_exit: str | None = None
         self.holds_casts = False
-        self.progress: dict[str, float] = {}
+        self.progress: dict[str, Progress] = {}
         self.max_message = self.outbox.most_under_way = config.max_message
         self.open_calls: dict[int, Record] = {}
         self.dependents = self.standing = self.served_streams = 0
@@ -293,10 +308,20 @@ class Peer:
             return self.has_ended(actor) or self.choke_on(actor) is not None
         return kind == DOWN and actor in self.outbox.held
 
-    def unchoke(self, actor: str) -> None:
+    def note_progress(self, actor: str, now: float, fields: list[Any]) -> None:
+        """Note a repeated Choke, given its fields after the policy."""
+        progress = self.progress.setdefault(actor, Progress())
+        awaited = fields[0] if fields and type(fields[0]) is list else []
+        progress.at = now
+        progress.awaited = [name for name in awaited if type(name) is str]
+        if progress.awaited:
+            self.wake_senders()  # one of them may close a cycle
+
+    def unchoke(self, actor: str, now: float) -> None:
         """Note an Unchoke, and send the casts that have waited for it."""
         self.choked.pop(actor, None)
-        self.progress.pop(actor, None)
+        if (progress := self.progress.pop(actor, None)) is not None:
+            progress.at = now  # for a sender that the next Choke stops again
         for name in list(self.outbox.held) if actor.endswith("/") else [actor]:
             if name in self.outbox.held and not self._must_hold(CAST, name):
                 self.outbox.release(name)

@@ -20,7 +20,7 @@ from clusterkit.structured_logging import LogThrottle, log
 from clusterkit.wire import messages as m
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
+    from collections.abc import Awaitable, Callable, Iterable
 
     from clusterkit.events import Event
     from clusterkit.runtime.process.process import Process
@@ -75,6 +75,7 @@ class DropCounts:
         self._spawn = spawn
         self._notify = notify
         self._interval = interval
+        self._is_finished = False
         self._unpublished: dict[_Kind, int] = {}
         self._throttle = LogThrottle(trio.current_time, silence=SILENCE)
 
@@ -105,8 +106,23 @@ class DropCounts:
         n, ended[:] = len(ended) - len(others), others
         while process.mailbox.drop_oldest_cast() is not None:
             n += 1
-        process.dropped += n
-        self.drop("actor_ended", actor=process.name, n=n)
+        process.count_lost(n)
+
+    def drop_cut(self, process: Process, n: int = 1) -> None:
+        """Count casts whose handlers were cancelled, unless `finish` has done so."""
+        if not self._is_finished and not process.name.startswith("_"):
+            process.count_lost(n)
+
+    def finish(self, actors: Iterable[Process]) -> None:
+        """Count and publish all casts that end with the node, while it has listeners."""
+        for process in dict.fromkeys(actors):
+            process.put_back_backlog()
+            self.drop_waiting(process)
+            n = len(process.casts_at_work())
+            if n and not process.owns(process.runtime.thread.task()):  # that goes on
+                self.drop_cut(process, n)
+        self._is_finished = True
+        self.publish()
 
     def refuse(self, reason: BusyReason, *, peer: str, actor: str) -> None:
         """Count a message that was refused with an error to its sender.

@@ -130,8 +130,7 @@ class Registry:
         if self.table.get(process.name) is process:
             del self.table[process.name]
             self._named.pop(process.name, None)
-            made_up = process.name.startswith(_MADE_UP)
-            if not made_up and len(self._former) < MAX_FORMER:
+            if not is_generated(process.name) and len(self._former) < MAX_FORMER:
                 self._former.add(process.name)
 
     def had(self, name: str) -> bool:
@@ -144,5 +143,10 @@ class Registry:
         A cast to such an actor is no mistake of its sender: it may have been on its way
         when the actor stopped.
         """
-        known = self.had(name) or name.startswith(_MADE_UP)
+        known = self.had(name) or is_generated(name)
         return known or len(self._former) >= MAX_FORMER
+
+
+def is_generated(name: str) -> bool:
+    """Return whether a name looks like one that a node has generated."""
+    return name.startswith(_MADE_UP)

@@ -15,6 +15,10 @@ ALL: Final = "*"
 LEAVE: Final = "leave"
 """The policy of that Choke if the node leaves the ring, so no next run is expected."""
 
+RESTART_TIME: Final = 30.0
+"""Seconds for which a node is expected back after its orderly end, and for which its next
+run keeps casts for actors that have not started yet."""
+
 
 def is_named_actor(actor: str) -> bool:
     """Return whether a name is neither an entity's nor one of the node's own."""

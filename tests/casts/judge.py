@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from clusterkit import Config
 from tests.casts.excuses import CRASH, MAX_POISON, Excuses, line_of
+from tests.promises import STRICT, Promise
 
 
 class Breach(NamedTuple):
@@ -17,11 +18,16 @@ class Breach(NamedTuple):
     def __str__(self):
         return f"{self.promise}: {self.text}"
 
+    def quoted(self):
+        """Return the breach with the words of the manual."""
+        return f"{self}\n{PROMISES.get(self.promise) or 'This asks for more than the manual.'}"
+
 
 def judge(ledger):
     """Return the first breach of each promise."""
     excuses = Excuses(ledger)
-    found = ((check.__name__, next(check(ledger, excuses), None)) for check in CHECKS)
+    checks = [check for check, promise in CHECKS.items() if promise or STRICT]
+    found = ((check.__name__, next(check(ledger, excuses), None)) for check in checks)
     return [Breach(name, text) for name, text in found if text]
 
 
@@ -160,17 +166,45 @@ def mailboxes_are_bounded(ledger, _excuses):
             yield f"{spec.name} had {ledger.longest[spec.name]} messages, not {most}"
 
 
-CHECKS = (
-    begun_at_most_once,
-    begun_in_order,
-    no_deadlock,
-    nobody_given_up,
-    no_refusal,
-    calls_are_answered,
-    handled_to_its_end,
-    losses_are_counted,
-    loops_end_with_their_instance,
-    poison_is_limited,
-    terminate_finishes,
-    mailboxes_are_bounded,
+LAW = Promise(
+    "explanation/delivery.md#The law of casts",
+    "An accepted cast is begun at most once, in its sender's order, and handled to its end",
 )
+
+CHECKS = {
+    begun_at_most_once: LAW,
+    begun_in_order: LAW,
+    no_deadlock: LAW,
+    nobody_given_up: Promise(
+        "how-to/keep-it-running.md#Keep queued casts",
+        "A few bad casts among them do not use up intensity, and an outage of another actor makes it pause",
+    ),
+    no_refusal: Promise(
+        "how-to/backpressure.md#Full mailboxes",
+        "A slow actor slows its senders down, and refuses no cast while it makes progress",
+    ),
+    calls_are_answered: Promise(
+        "explanation/delivery.md#Calls from the handler of a cast",
+        "its call waits, within its timeout, while the callee's mailbox is full or the callee's node restarts",
+    ),
+    handled_to_its_end: LAW,
+    losses_are_counted: Promise(
+        "explanation/delivery.md#The law of casts",
+        "Only a killed process loses casts without a trace",
+    ),
+    loops_end_with_their_instance: Promise(
+        "reference/api.md#GenServer",
+        "Casts to itself that init or a timer has begun end with the instance",
+    ),
+    poison_is_limited: Promise(
+        "reference/api.md#GenServer",
+        "After 20 of these in a row, the other kept casts are dropped",
+    ),
+    terminate_finishes: Promise(
+        "explanation/shutdown.md#The steps",
+        "Each handles its mailbox and runs terminate",
+    ),
+    mailboxes_are_bounded: None,  # its bound is below that of the manual
+}
+
+PROMISES = {check.__name__: promise for check, promise in CHECKS.items()}

@@ -53,6 +53,8 @@ class Stage:
         for name in self.program.nodes:
             await self.start(name)
         await self.converge()
+        if any(not actor.node for actor in self.program.actors):
+            await trio.sleep(1)  # an entity may move until the hosts know each other
         ledger.is_loaded = True
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self.measure_mailboxes)

@@ -39,7 +39,7 @@ def report(program):
     except Exception as error:
         error.add_note(program.text())
         raise
-    verdict = "\n".join(map(str, judge(ledger))) or "the law holds"
+    verdict = "\n".join(map(Breach.quoted, judge(ledger))) or "the law holds"
     return f"{ledger.text()}\n\n{program.text()}\n\n{verdict}"
 
 

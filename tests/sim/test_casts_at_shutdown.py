@@ -39,12 +39,12 @@ async def test_casts_in_a_mailbox_are_dropped(sim, target):
     async with listening(a, Dropped) as heard:
         await a.shutdown()
         await trio.sleep(0.01)
-    left = 100 - len(begun)
+    left = 100 - len(begun) + 1  # with the one whose handler is cut
     assert left > 0
     assert a.statistics().dropped == {"actor_ended": left}
     assert sum(event.n for event in heard) == left
     await sim.stop("a")
-    assert a.statistics().dropped == {"actor_ended": 100 - len(begun)}
+    assert a.statistics().dropped == {"actor_ended": left}
 
 
 @once
@@ -56,7 +56,7 @@ async def test_casts_are_counted_if_the_shutdown_is_cut_short(sim):
     await trio.sleep(1.2)
     cut_off(a)
     await sim.stop("a")
-    assert a.statistics().dropped == {"actor_ended": 100 - len(begun)}
+    assert a.statistics().dropped == {"actor_ended": 100 - len(begun) + 1}
 
 
 @once

@@ -21,7 +21,7 @@ from clusterkit import (
 from clusterkit.errors import NodeDown
 from clusterkit.events import RingChanged
 from clusterkit.runtime.receive.inbound import Inbound
-from clusterkit.runtime.receive.restart_casts import START_TIME
+from clusterkit.runtime.receive.restart_casts import RESTART_TIME
 from clusterkit.testing import simulated
 from clusterkit.testing.sim import simulate
 from tests.waiting import eventually
@@ -239,7 +239,7 @@ async def test_a_kept_cast_survives_a_second_restart_and_expires(sim):
     await trio.sleep(1)
     await sim.stop("b")
     b = await sim.restart("b")
-    await trio.sleep(START_TIME - 1)
+    await trio.sleep(RESTART_TIME - 1)
     assert b.statistics().dropped == {}
     await trio.sleep(2)
     assert b.statistics().dropped == {"no_actor": 1}
@@ -418,7 +418,7 @@ async def test_a_sender_waits_while_many_of_its_casts_are_kept(sim, starts):
 
     seen = []
     a, b = await pair(sim, {}, on_exit="stay")
-    await trio.sleep(START_TIME - 3)
+    await trio.sleep(RESTART_TIME - 3)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(flood)
         await trio.sleep(2)

@@ -94,6 +94,12 @@ class SupervisedProcess(Process):
         """Whether the actor was asked to end, for good or for a restart."""
         return self.stop_request is not None or self._ends_at < inf
 
+    @property
+    def takes_calls(self) -> bool:
+        """Whether it would answer a call; a supervisor does while its children end."""
+        has_children = self.children is not None and not self.children.have_ended()
+        return has_children or super().takes_calls
+
     def has_in_tree(self, task: trio.lowlevel.Task | None) -> bool:
         """Return whether a task belongs to the actor or to one below it."""
         below = self.children.members if self.children is not None else ()

@@ -95,10 +95,10 @@ async def test_casts_that_wait_for_running_handlers_are_counted_at_the_end(end):
         await trio.sleep(1)
         await (b.stop("x") if end == "stop" else b.shutdown())
         if end == "stop":
-            assert b.statistics().dropped == {"actor_ended": 24}
-        else:  # they have gone back, and wait for a next run
+            assert b.statistics().dropped == {"actor_ended": 40}
+        else:  # those that have not begun have gone back, and wait for a next run
             await a.shutdown()
-            assert b.statistics().dropped == {}
+            assert b.statistics().dropped == {"actor_ended": 16}
             assert sum(a.statistics().undelivered.values()) == 24
 
 

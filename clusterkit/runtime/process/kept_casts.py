@@ -1,0 +1,82 @@
+"""What the end of a run does to a mailbox, for an actor with `keep_casts=True`.
+
+Its queued casts wait for the next instance. They may be what has crashed the last one, so
+a crash by such a *kept* cast is not counted against the intensity, and fails no call.
+`core/restart_intensity.py` bounds these crashes.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final
+
+from clusterkit.core.restart_intensity import KeptCastsWindow
+from clusterkit.errors import (
+    ActorDown,
+    CallTimeout,
+    MailboxFull,
+    NodeDown,
+    NodeUnknown,
+    OutboxFull,
+    RemoteFault,
+)
+from clusterkit.runtime.crash_barrier import leaves
+from clusterkit.runtime.process.mailbox import Kept, Own
+from clusterkit.wire import messages as m
+
+if TYPE_CHECKING:
+    from clusterkit.runtime.process.loop import Loop
+    from clusterkit.runtime.process.mailbox import Item
+
+OUTAGES: Final = (
+    ActorDown,
+    CallTimeout,
+    MailboxFull,
+    NodeDown,
+    NodeUnknown,
+    OutboxFull,
+)
+"""The errors which say that another actor is busy or away."""
+
+
+def window_of(loop: Loop) -> KeptCastsWindow | None:
+    """Return the restarts of an actor, if it keeps its casts."""
+    window = loop.past_restarts() if loop.keeps_casts else None
+    return window if isinstance(window, KeptCastsWindow) else None
+
+
+def keep(loop: Loop, items: list[Item]) -> list[Item]:
+    """Queue the messages of an ended run for the next one; return those that are lost."""
+    window = window_of(loop)
+    if window is None or window.is_ordered:
+        return items
+    kept, lost = [], []
+    for item in items:
+        record, origin = item[:2]
+        if origin is None or type(record) is Own:
+            lost.append(item)
+        elif window.is_spared:  # this has come after the crash that was counted
+            kept.append(item)
+        elif record[m.KIND] == m.CAST:
+            kept.append((Kept(record), origin, item[2], item[3]))
+        else:
+            lost.append(item)
+    if kept:
+        loop.mailbox.put_back(kept)
+    return lost
+
+
+def note_cause(loop: Loop, record: list[Any] | None) -> None:
+    """Note the message with which a run ends."""
+    if (window := window_of(loop)) is not None:
+        window.is_spared = type(record) is Kept
+
+
+def is_outage(crash: BaseException | None) -> bool:
+    """Return whether an actor has crashed only because others are busy or away."""
+    names = {error.__name__ for error in OUTAGES}
+    return crash is not None and all(
+        error.type in names
+        if isinstance(error, RemoteFault)
+        else isinstance(error, OUTAGES)
+        for error in leaves(crash)
+    )

@@ -1,0 +1,187 @@
+"""Lets a message wait for a receiver that is full or restarts, instead of raising at once.
+
+The handler of a cast has no caller that could try again, and an error would crash its
+actor. So its calls wait within their timeouts, and its casts wait for a restart. Other
+senders fail at once. Only a message that has certainly not run is sent again.
+
+On a node that has just started, each sender waits for the ring before `NodeUnknown`.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from math import inf
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from clusterkit.errors import (
+    CallTimeout,
+    MailboxFull,
+    NodeDown,
+    NodeUnknown,
+    NoSuchActor,
+)
+from clusterkit.runtime.process.handler_code import work_of
+from clusterkit.runtime.registry import is_generated
+from clusterkit.runtime.send.entity_router import (
+    FIRST_PAUSE,
+    LONGEST_PAUSE,
+    has_not_run,
+)
+from clusterkit.wire import messages as m
+from clusterkit.wire.peer_ending import RESTART_TIME
+
+if TYPE_CHECKING:
+    from trio.lowlevel import Task
+
+    from clusterkit.net.link import Link
+    from clusterkit.runtime.process.handler_code import Work
+    from clusterkit.runtime.runtime import Runtime
+    from clusterkit.runtime.send.envelope import Envelope, Wait
+
+REFUSALS: Final = (MailboxFull, NodeDown, NodeUnknown, NoSuchActor)
+"""The errors after which a message may wait."""
+
+
+class CalleeWaits:
+    """Decides which refused messages wait, and for what.
+
+    Attributes:
+        arrival: Waits until a node that has just started knows its ring.
+    """
+
+    def __init__(self, runtime: Runtime) -> None:
+        self._runtime = runtime
+        self._expected: dict[str, float] = {}
+        self.arrival: Wait | None = None
+
+    def expect_restart(self, node: str) -> None:
+        """Note that a node ends in good order, so that it may be back soon."""
+        now = self._runtime.now()
+        if node not in self._expected:
+            self._expected = {n: at for n, at in self._expected.items() if at > now}
+        self._expected[node] = now + RESTART_TIME
+
+    def waits_for_restart(self, node: str) -> bool:
+        """Return whether a node restarts, and the calling code is a cast's handler."""
+        return self._is_expected(node) and _is_of_cast(work_of(self._runtime))
+
+    def _is_expected(self, node: str) -> bool:
+        return self._runtime.now() < self._expected.get(node, -inf)
+
+    def prepare_repeat(self, envelope: Envelope, error: BaseException) -> bool:
+        """Give a refused message its `next_wait`; return whether it has one."""
+        runtime = self._runtime
+        if not isinstance(error, REFUSALS) or not envelope.may_wait:
+            return False
+        if envelope.durable or envelope.actor.startswith("_") or runtime.kernel.ended:
+            return False
+        if envelope.is_admitted:  # its sender may have gone on; see `bridge/credit.py`
+            return False
+        is_unknown = isinstance(error, NodeUnknown) and not envelope.is_keyed
+        if is_unknown and not envelope.knows_ring and self.arrival is not None:
+            wait = partial(self._for_ring, envelope.caller, self.arrival)
+            envelope.next_wait = partial(_within, envelope, wait, error)
+            envelope.knows_ring = True
+        elif self._will_pass(envelope, error) and (work := self._waiter(envelope)):
+            wait = partial(self._wait, envelope, work)
+            envelope.next_wait = partial(_within, envelope, wait, error)
+            envelope.refusal = error
+        else:
+            return False
+        envelope.link = envelope.pending = None
+        return True
+
+    async def _for_ring(self, caller: Task | None, arrival: Wait) -> None:
+        """Wait for the ring; first for the node's start, unless that may need the sender."""
+        runtime, work = self._runtime, work_of(self._runtime, caller)
+        if work is None or work.record is not None:  # or it is an `init`
+            with trio.move_on_after(
+                RESTART_TIME if work else runtime.config.down_after
+            ):
+                while runtime.router.is_starting and not (  # noqa: ASYNC110 - no event tells both
+                    work and runtime.inbound_calls.has_calls_to(work.process.name)
+                ):
+                    await trio.sleep(FIRST_PAUSE)
+        await arrival()
+
+    def _waiter(self, envelope: Envelope) -> Work | None:
+        """Return the handler of a cast that sends a message, if one does."""
+        if envelope.kind != m.CAST and envelope.caller is None:
+            return None
+        work = work_of(self._runtime, envelope.caller)
+        return work if _is_of_cast(work) else None
+
+    def _will_pass(self, envelope: Envelope, error: BaseException) -> bool:
+        """Return whether the cause of a refusal may end while the message has time."""
+        is_call = envelope.kind == m.CALL and self._runtime.now() < envelope.deadline
+        if isinstance(error, MailboxFull):
+            return is_call and self._policy(envelope) == "wait"
+        is_back_soon = self._is_expected(envelope.node) and not is_generated(
+            envelope.actor
+        )
+        if envelope.is_keyed or not is_back_soon:
+            return False
+        # The link of a node that has left its ring is gone, so a cast has no outbox.
+        is_cast = envelope.kind == m.CAST and isinstance(error, NodeUnknown)
+        return is_cast or (is_call and has_not_run(error))
+
+    def _policy(self, envelope: Envelope) -> str:
+        """Return the policy of a full actor, as far as this node knows it."""
+        runtime = self._runtime
+        if envelope.node == runtime.name:
+            if (process := runtime.registry.get(envelope.actor)) is not None:
+                return runtime.backpressure.policy(process.server)
+        elif (link := runtime.kernel.peers.get(envelope.node)) is not None:
+            return link.choke_on(envelope.actor) or runtime.config.mailbox_policy
+        return runtime.config.mailbox_policy
+
+    async def _wait(self, envelope: Envelope, work: Work) -> None:
+        """Wait until another try is worthwhile."""
+        runtime, actor, node = self._runtime, envelope.actor, envelope.node
+        process = runtime.registry.get(actor) if node == runtime.name else None
+        link = runtime.kernel.peers.get(node)
+        with runtime.waits.noted(work, f"{actor}@{node}"):
+            if process is not None and process.mailbox.full:
+                runtime.waits.watch(process)
+                await process.mailbox.wait_for_room()
+                envelope.is_admitted = True  # even if casts have taken the room
+            elif link is not None and _is_choked(link, actor):
+                while _is_choked(link, actor):
+                    await link.wait_for_change()
+            else:
+                envelope.pause = min(2 * envelope.pause or FIRST_PAUSE, LONGEST_PAUSE)
+                await trio.sleep(envelope.pause)
+
+
+async def _within(envelope: Envelope, wait: Wait, error: BaseException) -> None:
+    """Wait before the next try; raise the error of the last if a call's time ends first."""
+    if envelope.kind == m.CAST:
+        await wait()
+        envelope.began = trio.current_time()  # it may still have to wait for room
+        return
+    with trio.move_on_at(envelope.deadline):
+        await wait()
+        return
+    raise error
+
+
+def after_wait(refusal: BaseException, timeout: CallTimeout) -> BaseException:
+    """Return the error of a call that has waited for its callee, and then timed out.
+
+    It is the refusal, unless that would deny that the call may have run.
+    """
+    if timeout.outcome == "not sent":
+        return refusal
+    if isinstance(refusal, MailboxFull):
+        return timeout
+    return NodeDown(f"the node has restarted, and gave {timeout.args[0]}", "unknown")
+
+
+def _is_choked(link: Link, actor: str) -> bool:
+    return link.connection is not None and link.choke_on(actor) is not None
+
+
+def _is_of_cast(work: Work | None) -> bool:
+    return bool(work and work.record and work.record[m.KIND] == m.CAST)

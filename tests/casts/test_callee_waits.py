@@ -1,0 +1,174 @@
+"""The handler of a cast waits out a full or restarting callee; other callers do not."""
+
+from __future__ import annotations
+
+import pytest
+import trio
+
+from clusterkit import Entity, GenServer, call, cast
+from clusterkit.errors import (
+    CallTimeout,
+    ClusterError,
+    MailboxFull,
+    NodeDown,
+    NodeUnknown,
+    NoSuchActor,
+)
+
+from .scenes import once, restart, sink, two_nodes, until
+
+
+def caller(sim, outcomes):
+    """Return an actor that notes the outcome of each of its calls, and its seconds."""
+
+    class Caller(GenServer):
+        @cast
+        async def by_cast(self, to, timeout):
+            began = sim.now
+            try:
+                outcome = await self.node.call(to, "ask", timeout=timeout)
+            except ClusterError as error:
+                outcome = error
+            outcomes.append((outcome, sim.now - began))
+
+        @call
+        async def by_call(self, to):
+            await self.by_cast(to, 5)
+
+    return Caller
+
+
+async def with_full_sink(sim, place, outcomes, seconds, policy=None):
+    on_a, on_b = {"caller": caller(sim, outcomes)}, {}
+    (on_a if place == "a" else on_b)["sink"] = sink([], seconds, size=2, policy=policy)
+    a, _ = await two_nodes(sim, on_a, on_b)
+    for n in range(3 if place == "a" else 4):
+        await a.cast(f"sink@{place}", "put", n)
+        await trio.sleep(0.01)
+    return a
+
+
+@pytest.mark.parametrize("place", ["a", "b"])
+@once
+async def test_a_full_callee_answers_when_it_has_room(sim, place):
+    a = await with_full_sink(sim, place, outcomes := [], 0.5)
+    await a.call("caller", "by_call", f"sink@{place}")
+    await a.cast("caller", "by_cast", f"sink@{place}", 5)
+    await until(lambda: len(outcomes) == 2)
+    (refusal, at_once), (answer, _) = outcomes
+    assert (type(refusal), at_once) == (MailboxFull, 0)
+    assert answer in (3, 4)
+
+
+@pytest.mark.parametrize("place", ["a", "b"])
+@pytest.mark.parametrize(("policy", "waits"), [("wait", 2), ("raise", 0)])
+@once
+async def test_a_callee_that_stays_full_refuses(sim, place, policy, waits):
+    a = await with_full_sink(sim, place, outcomes := [], 100, policy)
+    await a.cast("caller", "by_cast", f"sink@{place}", 2)
+    await until(lambda: outcomes)
+    assert [(type(e), s) for e, s in outcomes] == [(MailboxFull, pytest.approx(waits))]
+
+
+@once
+async def test_a_call_that_was_sent_after_the_wait_may_have_run(sim):
+    a = await with_full_sink(sim, "a", outcomes := [], 1)
+    await a.cast("caller", "by_cast", "sink", 2.5)
+    await until(lambda: outcomes)
+    assert [(type(e), s) for e, s in outcomes] == [(CallTimeout, pytest.approx(2.5))]
+
+
+@once
+async def test_a_full_entity_is_waited_for(sim):
+    class Slow(Entity):
+        mailbox = 2
+
+        @cast
+        async def put(self):
+            await trio.sleep(0.5)
+
+        @call
+        async def ask(self):
+            return "here"
+
+    actors = {"caller": caller(sim, outcomes := [])}
+    a = await sim.start("a", actors=actors, entities={"slow": Slow})
+    for _ in range(3):
+        await a.cast("slow/1", "put")
+        await trio.sleep(0.01)
+    await a.cast("caller", "by_cast", "slow/1", 5)
+    await until(lambda: outcomes)
+    assert outcomes[0][0] == "here"
+
+
+@pytest.mark.parametrize("disk", [True, False])
+@once
+async def test_a_restarting_callee_answers_when_it_is_back(sim, disk):
+    actors = {"caller": caller(sim, outcomes := [])}, {"sink": sink([])}
+    a, _ = await two_nodes(sim, *actors, disk=disk)
+    await sim.stop("b")
+    await a.call("caller", "by_call", "sink@b")
+    await a.cast("caller", "by_cast", "sink@b", 5)
+    await trio.sleep(3)
+    await sim.restart("b")
+    await until(lambda: len(outcomes) == 2)
+    assert isinstance(outcomes[0][0], NodeDown | NodeUnknown)
+    assert outcomes[1][0] == 0
+
+
+@once
+async def test_the_wait_ends_with_the_timeout_and_30_s_after_the_end(sim):
+    actors = {"caller": caller(sim, outcomes := [])}, {"sink": sink([])}
+    a, _ = await two_nodes(sim, *actors, disk=True)
+    await sim.stop("b")
+    await a.cast("caller", "by_cast", "sink@b", 4)
+    await trio.sleep(31)
+    await a.cast("caller", "by_cast", "sink@b", 4)
+    await until(lambda: len(outcomes) == 2)
+    assert [(type(e), e.outcome, s) for e, s in outcomes] == [
+        (NodeDown, "not sent", pytest.approx(4)),
+        (NodeDown, "not sent", 0),
+    ]
+
+
+@once
+async def test_a_call_without_an_answer_after_a_restart_is_in_doubt(sim):
+    class Mute(GenServer):
+        @call
+        async def ask(self):
+            await trio.sleep(100)
+
+    actors = {"caller": caller(sim, outcomes := [])}, {"mute": Mute}
+    a, _ = await two_nodes(sim, *actors, disk=True)
+    await sim.stop("b")
+    await a.cast("caller", "by_cast", "mute@b", 5)
+    await trio.sleep(1)
+    await sim.restart("b")
+    await until(lambda: outcomes)
+    assert [(type(e), e.outcome) for e, _ in outcomes] == [(NodeDown, "unknown")]
+
+
+@once
+async def test_a_callee_that_starts_after_its_node_is_waited_for(sim):
+    a, b = await two_nodes(sim, {"caller": caller(sim, outcomes := [])}, disk=True)
+    generated = await b.start(None, sink([]))
+    b = await restart(sim, "b")
+    await until(lambda: a.kernel.is_connected("b"))
+    await a.cast("caller", "by_cast", f"{generated.name}@b", 5)
+    await a.cast("caller", "by_cast", "sink@b", 5)
+    await trio.sleep(2)
+    await b.start("sink", sink([]))
+    await until(lambda: len(outcomes) == 2)
+    (gone, seconds), (answer, _) = outcomes
+    assert (type(gone), answer) == (NoSuchActor, 0)
+    assert seconds < 0.1
+
+
+@once
+async def test_a_node_that_has_just_started_waits_for_its_ring(sim):
+    a, _ = await two_nodes(sim, {}, {"sink": sink(done := [])})
+    c = await sim.start("c", seeds=[a.address])
+    await c.cast("sink@b", "put", 1)
+    await until(lambda: done)
+    with pytest.raises(NodeUnknown):
+        await c.call("sink@nowhere", "ask")

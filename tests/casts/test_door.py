@@ -1,0 +1,291 @@
+"""An ending node keeps new work out, and finishes or returns the casts inside."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+import pytest
+import trio
+
+from clusterkit import Entity, GenServer, call, cast, create_client, later, stream
+from clusterkit.errors import ClusterError, NodeDown
+from clusterkit.events import Dropped, Undelivered
+from tests.sim.rings import listening
+
+from .scenes import once, relay, restart, sink, two_nodes, until
+
+
+async def restart_under_load(sim, a, to, *, count=200, gap=0.05):
+    async def load():
+        for n in range(count):
+            await a.cast(to, "put", n)
+            await trio.sleep(gap)
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(load)
+        await trio.sleep(1)
+        await restart(sim, "b")
+
+
+@pytest.mark.parametrize("disk", [True, False])
+@once
+async def test_concurrent_casts_at_work_finish(sim, disk):
+    worker = sink(done := [], 0.2, concurrent=True)
+    a, _ = await two_nodes(sim, {"relay": relay("sink@b")}, {"sink": worker}, disk=disk)
+    await restart_under_load(sim, a, "relay")
+    await until(lambda: len(done) == 200)
+    assert sorted(done) == list(range(200))
+
+
+@once
+async def test_a_pipeline_finishes_in_any_order_of_its_starts(sim):
+    actors = {"relay": relay("sink"), "sink": sink(done := [], 0.06)}
+    a, _ = await two_nodes(sim, {}, actors, disk=True)
+    await restart_under_load(sim, a, "relay@b")
+    await until(lambda: len(done) == 200)
+    assert done == list(range(200))
+
+
+@pytest.mark.parametrize(("count", "handled"), [(30, 30), (100, 11)])
+@once
+async def test_only_a_backlog_that_is_too_long_goes_back(sim, count, handled):
+    a, _ = await two_nodes(sim, {}, {"sink": sink(done := [], 0.1)}, disk=True)
+    for n in range(count):
+        await a.cast("sink@b", "put", n)
+    await trio.sleep(0.01)
+    await sim.stop("b")
+    assert len(done) == handled
+    await sim.restart("b")
+    await until(lambda: len(done) == count)
+    assert done == list(range(count))
+
+
+@pytest.mark.parametrize("source", ["loop", "timer", "task"])
+@once
+async def test_endless_sources_wait_while_their_receiver_finishes(sim, source):
+    sent, done = [], []
+
+    async def produce(node):
+        await node.cast("sink", "put", len(sent))
+        sent.append(len(sent))
+
+    class Source(GenServer):
+        async def init(self):
+            if source == "loop":
+                await self.ref.cast(Source.spin)
+            elif source == "timer":
+                self.send_after(0.01, None)
+
+        @cast
+        async def spin(self):
+            await produce(self.node)
+            await trio.sleep(0.01)
+            await self.ref.cast(Source.spin)
+
+        async def handle_info(self, _):
+            await produce(self.node)
+            self.send_after(0.01, None)
+
+    async def feed():
+        while source == "task" and not a.kernel.ended and sim.now < 0.5:
+            await produce(a)
+            await trio.sleep(0.01)
+
+    a = await sim.start("a", actors={"sink": sink(done, 0.05), "source": Source})
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(feed)
+        await trio.sleep(0.3)
+        await a.shutdown()
+    assert sim.now < 2.5
+    assert done == sent
+
+
+@once
+async def test_a_promise_still_gets_its_answer_by_cast(sim):
+    class Desk(GenServer):
+        @call
+        async def ask(self):
+            self.asker = self.caller
+            return later()
+
+        @cast
+        async def answer(self):
+            self.asker.reply("late")
+
+    async def answer():
+        await trio.sleep(4)
+        await a.cast("desk@b", "answer")
+
+    a, b = await two_nodes(sim, {}, {"other": GenServer, "desk": Desk}, disk=True)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(answer)
+        nursery.start_soon(shut_down_soon, b)
+        assert await a.call("desk@b", "ask", timeout=10) == "late"
+
+
+async def shut_down_soon(node):
+    await trio.sleep(0.1)
+    await node.shutdown()
+
+
+@once
+async def test_a_sender_with_a_long_promise_does_not_outlast_its_receiver(sim):
+    class Orders(relay("sink")):
+        @call
+        async def poll(self):
+            return later()
+
+    async def poll():
+        with suppress(ClusterError):
+            await a.call("orders@b", "poll", timeout=20)
+
+    actors = {"sink": sink(done := []), "orders": Orders}
+    a, _ = await two_nodes(sim, {}, actors, disk=True)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(poll)
+        await restart_under_load(sim, a, "orders@b")
+    await until(lambda: len(done) == 200)
+    assert done == list(range(200))
+
+
+@once
+async def test_terminate_gets_an_answer_by_cast(sim):
+    class Polite(GenServer):
+        async def terminate(self, _):
+            await self.node.cast("echo@a", "put", "bye")
+            await until(lambda: heard)
+            heard.append("done")
+
+    actors = {"ear": sink(heard := []), "polite": Polite}
+    await two_nodes(sim, {"echo": relay("ear@b")}, actors, disk=True)
+    await sim.stop("b")
+    assert heard == ["bye", "done"]
+
+
+@once
+async def test_a_stream_does_not_keep_terminate_from_earlier_actors(sim):
+    class Feed(GenServer):
+        @stream
+        async def follow(self):
+            while True:
+                yield None
+                await trio.sleep(1)
+
+        async def terminate(self, _):
+            await self.node.cast("sink", "put", "bye")
+
+    async def follow():
+        with suppress(ClusterError):
+            async with a.stream("feed@b", "follow") as items:
+                async for _ in items:
+                    pass
+
+    a, b = await two_nodes(sim, {}, {"sink": sink(done := []), "feed": Feed})
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(follow)
+        await shut_down_soon(b)
+    assert done == ["bye"]
+
+
+@once
+async def test_an_ending_node_waits_for_no_mailbox_of_another(sim):
+    slow = sink(done := [], 1, size=2)
+    a, b = await two_nodes(sim, {"sink": slow}, {"relay": relay("sink@a")})
+    for n in range(30):
+        await b.cast("relay", "put", n)
+        await trio.sleep(0.01)
+    await sim.stop("b")
+    await until(lambda: len(done) == 30)
+    assert (done, a.statistics().dropped) == (list(range(30)), {})
+
+
+@once
+async def test_a_call_behind_a_held_cast_or_to_a_stopped_actor_gets_node_down(sim):
+    actors = {"slow": sink([], 0.5), "sink": sink([])}
+    a, b = await two_nodes(sim, {}, actors, disk=True)
+    await b.cast("slow", "put", 0)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(b.shutdown)
+        await trio.sleep(0.1)
+        assert await a.call("sink@b", "ask") == 0
+        await a.cast("sink@b", "put", 1)
+        for _ in range(10):
+            with pytest.raises(NodeDown) as caught:
+                await a.call("sink@b", "ask")
+            assert caught.value.outcome == "not sent"
+            await trio.sleep(0.1)
+
+
+@once
+async def test_held_casts_go_back_from_an_actor_that_pauses(sim):
+    done = []
+
+    class Fragile(sink(done), keep_casts=True):
+        intensity = (0, 1.0, 8.0)
+
+        @cast
+        async def crash(self):
+            raise ValueError
+
+    a, b = await two_nodes(sim, {}, {"sink": Fragile, "slow": sink([], 0.1)}, disk=True)
+    await b.cast("sink", "crash")
+    await b.cast("slow", "put", 0)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(restart, sim, "b")
+        await trio.sleep(0.05)
+        await a.cast("sink@b", "put", 1)
+    await until(lambda: done)
+
+
+@pytest.mark.parametrize("concurrent", [False, True])
+@once
+async def test_a_cut_handler_is_counted_while_the_node_has_listeners(sim, concurrent):
+    a = await sim.start("a", actors={"sink": sink([], 100, concurrent=concurrent)})
+    await a.cast("sink", "put", 0)
+    async with listening(a, Dropped) as heard:
+        await a.shutdown()
+        await trio.sleep(0.01)
+    await sim.stop("a")
+    assert [event.n for event in heard] == [1]
+    assert a.statistics().dropped == {"actor_ended": 1}
+
+
+@once
+async def test_a_moving_entity_begins_no_concurrent_cast(sim):
+    done = []
+
+    class Worker(Entity):
+        mailbox = 1
+
+        @cast(concurrent=True)
+        async def put(self, n):
+            await trio.sleep(1)
+            done.append(n)
+
+    a, b = await two_nodes(sim, entities={"worker": Worker})
+    await trio.sleep(1)
+    key = next(str(n) for n in range(99) if a.owner(f"worker/{n}").id == "b")
+    for n in range(12):
+        await a.cast(f"worker/{key}", "put", n)
+    await trio.sleep(0.5)
+    await b.shutdown()
+    await until(lambda: len(done) == 12)
+
+
+@once
+async def test_listeners_of_a_client_get_its_last_undelivered(sim):
+    async def listen(task_status):
+        async with client.events(Undelivered) as events:
+            task_status.started()
+            heard.extend([event.n async for event in events])
+
+    a, heard = await sim.start("a", disk=True, actors={"sink": sink([], 1)}), []
+    options = {"cookie": "simulated", "platform": sim.platform("script")}
+    async with trio.open_nursery() as nursery:
+        async with create_client("script", nodes=[a.address], **options) as client:
+            await nursery.start(listen)
+            for n in range(20):
+                await client.cast("sink@a", "put", n)
+            await trio.sleep(0.5)
+            await sim.stop("a")
+    assert heard == [18]

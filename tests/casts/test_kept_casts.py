@@ -1,0 +1,178 @@
+"""`keep_casts=True`: queued casts outlive the instance."""
+
+from __future__ import annotations
+
+import pytest
+import trio
+
+from clusterkit import GenServer, Supervisor, call, cast
+from clusterkit.errors import ActorDown, ConfigError, NodeDown
+
+from .scenes import once, restarts, until
+
+
+def worker(done, **keywords):
+    class Worker(GenServer, **keywords):
+        @cast
+        async def put(self, n):
+            await trio.sleep(0.01)
+            if n == "exit":
+                self.exit()
+            elif n == "bad":
+                raise ValueError(n)
+            elif n == "away":
+                raise NodeDown("b is down")
+            else:
+                done.append(n)
+
+        @call
+        async def ask(self):
+            return len(done)
+
+    return Worker
+
+
+async def put_all(node, casts, to="worker"):
+    for n in casts:
+        await node.cast(to, "put", n)
+
+
+def names(node):
+    return {actor.name for actor in node.statistics().actors}
+
+
+@pytest.mark.parametrize("end", ["bad", "exit"])
+@pytest.mark.parametrize("keeps", [True, False])
+@once
+async def test_the_keyword_decides_whether_queued_casts_survive(sim, end, keeps):
+    done = []
+
+    class Inherits(worker(done, keep_casts=keeps)):
+        pass
+
+    a = await sim.start("a", actors={"worker": Inherits})
+    await put_all(a, [1, end, 2, 3])
+    await trio.sleep(1)
+    assert done == ([1, 2, 3] if keeps else [1])
+    assert a.statistics().dropped == ({} if keeps else {"actor_ended": 2})
+
+
+def test_the_keyword_takes_only_a_bool():
+    with pytest.raises(ConfigError, match="True or False"):
+        worker([], keep_casts="yes")
+
+
+@once
+async def test_they_survive_a_sibling_and_a_failed_init(sim):
+    inits = []
+
+    done = []
+
+    class Flaky(worker(done, keep_casts=True)):
+        async def init(self):
+            inits.append(1)
+            if len(inits) == 2:
+                raise OSError
+
+    class Parent(Supervisor):
+        strategy = "one_for_all"
+
+        async def init(self):
+            await self.start_child("other", worker([]))
+            await self.start_child("worker", Flaky)
+
+    a = await sim.start("a", actors={"parent": Parent})
+    await put_all(a, range(10))
+    await put_all(a, ["bad"], to="other")
+    await trio.sleep(1)
+    assert (done, len(inits)) == (list(range(10)), 3)
+
+
+@once
+async def test_crashes_by_kept_casts_end_no_actor_and_fail_no_call(sim):
+    a = await sim.start("a", actors={"worker": worker(done := [], keep_casts=True)})
+    await put_all(a, ["bad"] * 10 + [1])
+    with pytest.raises(ActorDown):  # it was queued at the crash that counts
+        await a.call("worker", "ask")
+    assert await a.call("worker", "ask") == 1
+    assert (done, restarts(a)) == ([1], 10)
+
+
+@once
+async def test_after_20_crashes_in_a_row_the_other_kept_casts_are_dropped(sim):
+    a = await sim.start("a", actors={"worker": worker(done := [], keep_casts=True)})
+    await put_all(a, ["bad"] * 100)
+    await trio.sleep(0.1)
+    await put_all(a, [1])
+    await trio.sleep(1)
+    assert (done, restarts(a)) == ([1], 21)
+    assert a.statistics().dropped == {"actor_ended": 79}
+
+
+@pytest.mark.parametrize("concurrent", [False, True])
+@pytest.mark.parametrize("begins", ["init", "timer"])
+@once
+async def test_a_loop_of_casts_to_itself_ends_with_its_instance(
+    sim, begins, concurrent
+):
+    strays = []
+
+    class Looper(worker([], keep_casts=True)):
+        async def init(self):
+            self.token = object()
+            if begins == "timer":
+                self.send_after(0, None)
+            else:
+                await self.handle_info(None)
+
+        async def handle_info(self, _):
+            await self.ref.cast(Looper.spin, id(self.token))
+
+        @cast(concurrent=concurrent)
+        async def spin(self, token):
+            strays.append(token != id(self.token))
+            tokens.append(self.token)
+            await trio.sleep(0.004)
+            await self.ref.cast(Looper.spin, token)
+
+    tokens = []
+    a = await sim.start("a", actors={"worker": Looper})
+    for _ in range(2):
+        await trio.sleep(0.1)
+        await put_all(a, ["bad"])
+    await trio.sleep(0.1)
+    assert restarts(a) == 2
+    assert set(strays) == {False}
+
+
+@once
+async def test_an_outage_pauses_the_actor_and_ends_it_after_30_s(sim):
+    a = await sim.start("a", actors={"worker": worker(done := [], keep_casts=True)})
+    await put_all(a, ["away"] * 8 + [1])
+    await trio.sleep(1)
+    assert restarts(a) < 7
+    await until(lambda: done)
+    began = sim.now
+    while "worker" in names(a):
+        await put_all(a, ["away"])
+        await trio.sleep(1)
+    assert 20 < sim.now - began < 70
+
+
+@once
+async def test_a_restarting_actor_begins_no_concurrent_cast(sim):
+    done = []
+
+    class Busy(worker(done, keep_casts=True)):
+        @cast(concurrent=True)
+        async def work(self, n):
+            await trio.sleep(3)
+            done.append(n)
+
+    a = await sim.start("a", actors={"worker": Busy})
+    for n in range(15):
+        await a.cast("worker", "work", n)
+        await put_all(a, ["exit"] * (n == 0))
+        await trio.sleep(1)
+    await until(lambda: len(done) == 15, within=10)
+    assert restarts(a) == 1
