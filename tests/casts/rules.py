@@ -1,0 +1,117 @@
+"""The rules behind the law of casts, each with a patch that switches it off.
+
+Each has a seed whose program breaks the law without it. To find such seeds among the first 300:
+
+    python -m tests.casts.rules 300 [NAME...]
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable  # noqa: TC003 - a field
+from contextlib import nullcontext
+from dataclasses import dataclass
+
+import pytest
+
+from clusterkit.cluster.startup_wait import Arrival
+from clusterkit.core import restart_intensity
+from clusterkit.net.peer import Progress
+from clusterkit.runtime.drop_counts import DropCounts
+from clusterkit.runtime.process import kept_casts
+from clusterkit.runtime.process.loop import Loop
+from clusterkit.runtime.process.waits import Waits
+from clusterkit.runtime.receive.door import Door
+from clusterkit.runtime.send.callee_waits import CalleeWaits
+from clusterkit.runtime.send.link_room import LinkRoom
+from tests.casts.draw import draw
+from tests.casts.world import breaches_of
+from tests.durable.rules import around, returns, returns_later
+
+
+@dataclass(frozen=True)
+class Rule:
+    """How to switch a rule off, and a program that needs it."""
+
+    switch_off: Callable[[pytest.MonkeyPatch], object]
+    seed: int
+    keep: bool = False
+
+    def breaches(self, seed):
+        """Return the breaches of a seed without the rule."""
+        with pytest.MonkeyPatch.context() as patch:
+            self.switch_off(patch)
+            return breaches_of(draw(seed, keep=self.keep))
+
+
+def becomes(owner, name, value):
+    return lambda patch: patch.setattr(owner, name, value)
+
+
+@around(Waits, "for_room")
+def see_no_progress(waits, for_room, cast, target, progress, change):
+    return for_room(waits, cast, target, Progress(), change)
+
+
+@around(LinkRoom, "_is_held_at_once")
+def wait_in_a_shutdown(room, is_held, envelope, link):
+    return not room._runtime.door.is_closed and is_held(room, envelope, link)
+
+
+@around(Door, "end_turn")
+def let_streams_go_on(door, _end_turn, process):
+    door._late.append(process)
+    return False
+
+
+RULES = {
+    "queued_casts_survive": Rule(
+        becomes(kept_casts, "keep", lambda _, items: items), seed=0, keep=True
+    ),
+    "kept_crashes_do_not_count": Rule(
+        returns(kept_casts, "note_cause"), seed=4, keep=True
+    ),
+    "kept_crashes_are_limited": Rule(
+        becomes(restart_intensity, "MAX_POISON", 10**6), seed=39, keep=True
+    ),
+    "loops_end_with_the_instance": Rule(
+        becomes(Loop, "marked", lambda _, record: record), seed=2, keep=True
+    ),
+    "outages_pause": Rule(returns(kept_casts, "is_outage", False), seed=6, keep=True),
+    "senders_wait_for_progress": Rule(see_no_progress, seed=28),
+    "cycles_exceed_the_limit": Rule(returns(Waits, "closes_cycle", False), seed=47),
+    "handlers_wait_for_callees": Rule(
+        returns(CalleeWaits, "_will_pass", False), seed=5
+    ),
+    "starting_nodes_wait_for_the_ring": Rule(returns_later(Arrival, "wait"), seed=18),
+    "the_door_closes_first": Rule(returns(Door, "close"), seed=7),
+    "the_door_opens_for_promises": Rule(
+        returns(Door, "_awaits_message", False), seed=5
+    ),
+    "the_door_opens_for_terminate": Rule(
+        returns(Door, "opened", nullcontext()), seed=14
+    ),
+    "backlogs_go_back": Rule(returns(Door, "_return_backlog"), seed=43),
+    "ending_nodes_wait_for_no_mailbox": Rule(wait_in_a_shutdown, seed=7),
+    "streams_end_with_the_turn": Rule(let_streams_go_on, seed=20),
+    "restarts_begin_no_concurrent_cast": Rule(
+        becomes(Loop, "awaits_restart", False), seed=172, keep=True
+    ),
+    "cut_handlers_are_counted": Rule(returns(DropCounts, "drop_cut"), seed=20),
+}
+
+
+def main():
+    for name in sys.argv[2:] or RULES:
+        rule, found = RULES[name], "no seed fails"
+        for seed in range(int(sys.argv[1])):
+            breaches = rule.breaches(seed)
+            if breaches and not breaches_of(draw(seed, keep=rule.keep)):
+                found = f"seed {seed}: {breaches[0]}"
+                break
+        sys.stdout.write(f"{name}: {found}\n")
+        sys.stdout.flush()
+
+
+if __name__ == "__main__":
+    main()
