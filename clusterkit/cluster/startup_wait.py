@@ -77,6 +77,17 @@ class Arrival:
         with AwakeTimeout(self._deadline - trio.current_time()):
             await self._over.wait()
 
+    async def wait_for_member(self, name: str) -> None:
+        """Wait while a node that this one does not know may be in the ring of a seed.
+
+        A failed dial does not end the wait, since the next may succeed. It has the limit
+        of `wait`.
+        """
+        gossip, deadline = self._gossip, self.began + self._kernel.config.down_after
+        with AwakeTimeout(max(0.0, deadline - trio.current_time())):
+            while (gossip.seeking or self.discovers) and gossip.ring.get(name) is None:  # noqa: ASYNC110
+                await trio.sleep(POLL_INTERVAL)
+
     async def _run(self, over: trio.Event) -> None:
         with AwakeTimeout(self._deadline - trio.current_time()):
             while self._is_searching():  # noqa: ASYNC110 - no event tells all of it

@@ -83,7 +83,9 @@ RULES = {
     "handlers_wait_for_callees": Rule(
         returns(CalleeWaits, "_will_pass", False), seed=5
     ),
-    "starting_nodes_wait_for_the_ring": Rule(returns_later(Arrival, "wait"), seed=18),
+    "starting_nodes_wait_for_the_ring": Rule(
+        returns_later(Arrival, "wait_for_member"), seed=18
+    ),
     "the_door_closes_first": Rule(returns(Door, "close"), seed=7),
     "the_door_opens_for_promises": Rule(
         returns(Door, "_awaits_message", False), seed=5

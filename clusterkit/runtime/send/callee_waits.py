@@ -33,6 +33,8 @@ from clusterkit.wire import messages as m
 from clusterkit.wire.peer_ending import RESTART_TIME
 
 if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
     from trio.lowlevel import Task
 
     from clusterkit.net.link import Link
@@ -48,13 +50,13 @@ class CalleeWaits:
     """Decides which refused messages wait, and for what.
 
     Attributes:
-        arrival: Waits until a node that has just started knows its ring.
+        arrival: Waits until a node that has just started knows a member, or its ring.
     """
 
     def __init__(self, runtime: Runtime) -> None:
         self._runtime = runtime
         self._expected: dict[str, float] = {}
-        self.arrival: Wait | None = None
+        self.arrival: Callable[[str], Awaitable[None]] | None = None
 
     def expect_restart(self, node: str) -> None:
         """Note that a node ends in good order, so that it may be back soon."""
@@ -81,7 +83,9 @@ class CalleeWaits:
             return False
         is_unknown = isinstance(error, NodeUnknown) and not envelope.is_keyed
         if is_unknown and not envelope.knows_ring and self.arrival is not None:
-            wait = partial(self._for_ring, envelope.caller, self.arrival)
+            wait = partial(
+                self._for_ring, envelope.caller, partial(self.arrival, envelope.node)
+            )
             envelope.next_wait = partial(_within, envelope, wait, error)
             envelope.knows_ring = True
         elif self._will_pass(envelope, error) and (work := self._waiter(envelope)):
