@@ -34,9 +34,9 @@ Modules:
     `handler_runner.py` runs handlers on asyncio, cancels them again if they go on, and
     refuses such an actor on a node without a loop. `handler_stream.py` is their end of a
     stream. `from_trio.py` is `aio.run`. `awaited_tasks.py` follows tasks to detect
-    deadlocks. `open_blocks.py` watches the blocks that an actor leaves open. `tasks.py` notes
-    a durable task's timers, and `executor_work.py` keeps a step's slot or a job's lock while
-    an executor works.
+    deadlocks. `open_blocks.py` watches or refuses the blocks that `init` leaves open, and
+    `lock_owner.py` watches an actor's locks. `tasks.py` notes a durable task's timers, and
+    `executor_work.py` keeps a step's slot or a job's lock while an executor works.
 """
 
 from clusterkit.aio.actors import (

@@ -30,6 +30,7 @@ from contextvars import copy_context
 from copy import copy
 from functools import partial, wraps
 from typing import TYPE_CHECKING, Any, Final, TypeVar
+from weakref import ref
 
 import trio
 
@@ -41,11 +42,11 @@ from clusterkit.aio.awaited_tasks import waiter_of
 from clusterkit.aio.handler_stream import HandlerStream
 from clusterkit.aio.inner_loop import start_loop
 from clusterkit.aio.loop_binding import binding_of
-from clusterkit.aio.open_blocks import BlockHolder, MethodWait, may_have_blocks
+from clusterkit.aio.open_blocks import BlockHolder, may_have_blocks
 from clusterkit.aio.tasks import watch_executors, watch_timers
 from clusterkit.errors import ConfigError
 from clusterkit.runtime.crash_barrier import leaves
-from clusterkit.runtime.process.handler_code import waiting_task
+from clusterkit.runtime.process.handler_code import MethodContext, waiting_task
 from clusterkit.runtime.process.tasks.run import is_no_turn
 from clusterkit.trio_internals import (
     Interrupted,
@@ -419,8 +420,8 @@ class MethodTask(AsyncioWait):
         if self._is_cancelled:  # as on trio, it runs up to its first wait
             task.cancel()
         binding.handler_tasks[task] = self._waiting
-        waiting_task.set(waiting := MethodWait((self._waiting,)))
-        waiting.server = self.server
+        waiting_task.set(waiting := MethodContext((self._waiting,)))
+        waiting.server = ref(self.server)
         try:
             self._value = await function(*args)
         except BaseException as error:  # `outcome` raises it in the actor's trio task

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any
 
 from clusterkit.aio.bridge import Bridge
 from clusterkit.aio.from_trio import on_loop
-from clusterkit.aio.open_blocks import LockOwner
+from clusterkit.aio.lock_owner import LockOwner
 from clusterkit.bridge.locks import ClaimHandle, JobFacade, LocksFacade, cancel_job
 from clusterkit.bridge.requests import RunAsync, RunSync
 from clusterkit.errors import NodeDown

@@ -18,12 +18,11 @@ import sys
 from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.actors.time_limits import AsyncioWait
-from clusterkit.runtime.process.handler_code import waiting_task
 from clusterkit.runtime.process.instance_end import on_instance_end
 from clusterkit.runtime.process.loop import FAILED
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Coroutine
+    from collections.abc import Coroutine
     from types import FrameType
 
     from clusterkit.actors.server import GenServer
@@ -76,7 +75,7 @@ class BlockHolder:
         self.task = task
         self.has_scopes = _has_scopes()
         self._server = server
-        self._wait, self._is_ended = _Wait(), False
+        self._wait, self._is_ended = _CauseFuture(), False
         self._terminate: Coroutine[Any, Any, None] | None = None
         self._process: Any = server._clusterkit_process  # noqa: SLF001
         holders[self._process] = self
@@ -92,7 +91,7 @@ class BlockHolder:
             if not self._is_ended or self._process.crash is not None:
                 _shield()
             while not self._is_ended:
-                self._wait = _Wait()
+                self._wait = _CauseFuture()
                 await self._watch()
             if self._terminate is not None:
                 await self._terminate
@@ -111,57 +110,7 @@ class BlockHolder:
             crash_instance(self._server, self._wait.cause or RuntimeError(CANCELLED))
 
 
-class MethodWait(list[Any]):
-    """The value of `waiting_task` in a method. It still names the actor when it is empty."""
-
-    __slots__ = ("server",)
-
-    server: GenServer
-
-
-class LockOwner:
-    """The actor whose code enters the block of a lock in the current task, if there is one.
-
-    That code may leave the block open. Then no task is left to cancel, or to `release` it.
-
-    Attributes:
-        withdraw: To be called when the block ends.
-    """
-
-    def __init__(self, release: Callable[[], None]) -> None:
-        self._task: Any = asyncio.current_task()
-        self._wait: Any = waiting_task.get()
-        self._server: Any = None
-        self._release = release
-        self.withdraw: Callable[[], object] = lambda: None
-        if not isinstance(self._wait, MethodWait):
-            return
-        process: Any = self._wait.server._clusterkit_process  # noqa: SLF001
-        if process.runtime.thread.is_here:
-            self._server = self._wait.server
-            self._is_method = self._task in process.runtime.binding.handler_tasks
-            self.withdraw = on_instance_end(self._server.init, self._on_end)
-
-    def __repr__(self) -> str:
-        return f"<LockOwner {self._task!r}>"
-
-    def crash(self, error: BaseException) -> bool:
-        """Crash the actor if its code has left the block open; return whether it has."""
-        if is_left_open := self._is_left_open():
-            crash_instance(self._server, error)
-        return is_left_open
-
-    def _is_left_open(self) -> bool:
-        return self._server is not None and (
-            self._task.done() or (self._is_method and not self._wait)
-        )
-
-    def _on_end(self) -> None:
-        if self._is_left_open():
-            self._release()
-
-
-class _Wait(asyncio.Future[None]):
+class _CauseFuture(asyncio.Future[None]):
     """A future that notes the error for which a task group cancels it.
 
     A group shows that error only when it closes, and `terminate` may never close it.

@@ -2,8 +2,9 @@
 
 import asyncio
 import gc
+import weakref
 from contextlib import AsyncExitStack, asynccontextmanager
-from contextvars import ContextVar
+from contextvars import ContextVar, copy_context
 from dataclasses import dataclass
 from functools import partial
 
@@ -272,6 +273,21 @@ async def test_only_an_open_block_keeps_the_task_of_init(use, run_in):
         assert await ref.call(Plain.note) == tasks + 1
         await node.stop("y")
         assert await ref.call(Plain.note) == tasks
+
+
+@once
+async def test_a_copy_of_its_context_does_not_keep_a_stopped_instance(sim):
+    class Dialer(aio.GenServer):
+        @call
+        async def dial(self):
+            story.extend([weakref.ref(self), copy_context()])  # as a socket does
+
+    node, ref = await started(sim, Dialer)
+    await ref.call(Dialer.dial)
+    await node.stop("x")
+    await trio.sleep(1)
+    gc.collect()
+    assert story[0]() is None
 
 
 async def in_a_stack(self):
