@@ -33,7 +33,8 @@ class GenServer(server.GenServer):
 
     A task group or a timeout has to end in the method that began it, except that `init` may
     leave one open until `terminate`. Any method may leave a lock open. If such a block
-    fails, the actor crashes.
+    fails, the actor crashes. An `init` that leaves a task group or cancel scope of anyio
+    open raises a `ConfigError`; hold that with `async with` in a `@task`.
 
     A task from `asyncio.create_task` goes on when its handler returns, and when the
     actor ends. Cancel it in `terminate`, or do its work in a concurrent handler.

@@ -42,10 +42,11 @@ from clusterkit.aio.awaited_tasks import waiter_of
 from clusterkit.aio.handler_stream import HandlerStream
 from clusterkit.aio.inner_loop import start_loop
 from clusterkit.aio.loop_binding import binding_of
-from clusterkit.aio.open_blocks import BlockHolder, may_have_blocks
+from clusterkit.aio.open_blocks import end_anyio_scopes, hold_blocks, may_have_blocks
 from clusterkit.aio.tasks import watch_executors, watch_timers
 from clusterkit.errors import ConfigError
 from clusterkit.runtime.crash_barrier import leaves
+from clusterkit.runtime.process.crash_hints import HOLD_IN_A_TASK
 from clusterkit.runtime.process.handler_code import MethodContext, waiting_task
 from clusterkit.runtime.process.tasks.run import is_no_turn
 from clusterkit.trio_internals import (
@@ -446,45 +447,41 @@ class MethodTask(AsyncioWait):
 
 
 class InitTask(MethodTask):
-    """Runs `init`. Its task lives on if `init` has left a block open."""
+    """Runs `init`. Its task lives on if `init` may have left a block open."""
 
     __slots__ = ()
 
     async def _run(
         self, function: Callable[..., Awaitable[Any]], args: tuple[Any, ...]
     ) -> None:
-        holder = None
+        must_hold = False
 
         async def init() -> None:
-            nonlocal holder
-            await function(*args)
+            nonlocal must_hold
+            try:
+                await function(*args)
+            except (Exception, asyncio.CancelledError):
+                end_anyio_scopes()
+                raise
+            if end_anyio_scopes():
+                raise ConfigError(
+                    f"{type(self.server).__name__}.init has left a task group or cancel "
+                    "scope of anyio open, which terminate could not close; "
+                    f"{HOLD_IN_A_TASK}"
+                )
             if not hasattr(self, "_task"):  # an eager start has other references
                 await asyncio.sleep(0)
-            if may_have_blocks():
-                holder = BlockHolder(self.server, self._task, self._binding.holders)
+            must_hold = may_have_blocks()
 
         await super()._run(init, ())
-        if holder is not None:
-            await holder.hold()
+        if must_hold:
+            await hold_blocks(self.server)
 
 
 class TerminateTask(MethodTask):
-    """Runs `terminate`; in the task of `init`, if only that can close a block."""
+    """Runs `terminate`, which the failure of an open block does not cancel."""
 
     __slots__ = ()
 
     def fail(self, error: BaseException) -> None:
         """Do nothing: the actor ends already."""
-
-    def _start(self) -> asyncio.Task[None]:
-        holder = self._binding.holders.get(self.server._clusterkit_process)  # noqa: SLF001
-        if holder is None or not holder.has_scopes or holder.task.done():
-            return super()._start()
-        holder.end(self._run_with(copy_context()))
-        task: asyncio.Task[None] = holder.task
-        return task
-
-    async def _run_with(self, context: Context) -> None:
-        for variable, value in context.items():
-            variable.set(value)
-        await self.coroutine

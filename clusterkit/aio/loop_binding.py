@@ -44,13 +44,11 @@ class LoopBinding:
         handler_tasks: Maps each asyncio task that runs a handler to the trio task that
             waits for it. The node attributes the asyncio task's requests to that trio
             task.
-        holders: The `BlockHolder` of each actor that has one, by its process.
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop, thread: NodeThread) -> None:
         self.loop = loop
         self.handler_tasks: dict[asyncio.Task[Any], trio.lowlevel.Task] = {}
-        self.holders: dict[object, Any] = {}
         self.bridge = SameThreadBridge(thread, self.handler_tasks)
 
     def __repr__(self) -> str:

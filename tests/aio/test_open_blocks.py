@@ -3,7 +3,7 @@
 import asyncio
 import gc
 import weakref
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from contextvars import ContextVar, copy_context
 from dataclasses import dataclass
 from functools import partial
@@ -12,9 +12,9 @@ import anyio
 import pytest
 import trio
 
-from clusterkit import Entity, aio, blocking, call, cast
+from clusterkit import Entity, aio, blocking, call, cast, task
 from clusterkit.entities import hibernation
-from clusterkit.errors import CallError
+from clusterkit.errors import CallError, ConfigError
 from clusterkit.testing import simulated
 from tests.aio import running
 from tests.marks import some_long
@@ -53,7 +53,7 @@ async def anyio_group(server):
 
 @asynccontextmanager
 async def nested_groups(server):
-    async with anyio_group(server) as break_off, anyio_group(server):
+    async with task_group(server) as break_off, timeout(server), task_group(server):
         yield break_off
 
 
@@ -71,10 +71,8 @@ async def anyio_timeout(server):
 
 REASONS = {
     task_group: "ConnectionError",
-    anyio_group: "ConnectionError",
     nested_groups: "ConnectionError",
     timeout: "RuntimeError",
-    anyio_timeout: "RuntimeError",
 }
 
 
@@ -275,6 +273,192 @@ async def test_only_an_open_block_keeps_the_task_of_init(use, run_in):
         assert await ref.call(Plain.note) == tasks
 
 
+async def a_stored_error(self):
+    try:
+        async with asyncio.timeout(0):
+            await asyncio.Event().wait()
+    except TimeoutError as error:
+        self.error = error
+
+
+async def a_finished_timeout(self):
+    async with asyncio.timeout(60) as self.limit:
+        await asyncio.sleep(0)
+
+
+async def a_kept_task(self):
+    self.kept = asyncio.current_task()
+
+
+async def cancel_and_wait(holder):
+    holder.cancel()
+    await holder
+
+
+async def time_out_a_wait(holder):
+    with suppress(TimeoutError):
+        async with asyncio.timeout(0):
+            await holder
+
+
+@pytest.mark.parametrize("cancel", [cancel_and_wait, time_out_a_wait])
+@pytest.mark.parametrize(
+    "way", [a_stored_error, a_finished_timeout, a_kept_task, Plain.open]
+)
+@running.on_asyncio
+async def test_a_cancellation_from_elsewhere_is_no_crash(monkeypatch, use, way, cancel):
+    use(task_group)
+    monkeypatch.setattr(Plain, "open", way)
+    async with real_node("loop") as node:
+        ref = await node.start("x", Plain)
+        [holder] = [one for one in asyncio.all_tasks() if one.get_name() == "x"]
+        await cancel(holder)
+        await ref.call(Plain.note)
+    assert story == ["opened", "shutdown", "closed"]
+
+
+def test_nor_is_the_end_of_the_loop(use, caplog):
+    async def serve(is_up):
+        async with real_node("loop") as node:
+            await node.start("x", Plain)
+            is_up.set()
+            await asyncio.Event().wait()
+
+    async def main():
+        serving = asyncio.create_task(serve(is_up := asyncio.Event()))
+        await is_up.wait()
+        return serving
+
+    use(task_group)
+    asyncio.run(main())
+    assert story.count("opened") == 1
+    assert "actor_crashed" not in caplog.text
+
+
+@pytest.mark.parametrize("raises", [False, True])
+@pytest.mark.parametrize("run_in", ["loop", "thread"])
+@running.on_asyncio
+async def test_an_init_that_leaves_scopes_of_anyio_open_is_refused(run_in, raises):
+    class Careless(aio.GenServer):
+        async def init(self):
+            for _ in range(2):
+                group = await anyio.create_task_group().__aenter__()
+                group.start_soon(self.read)
+                scopes.append(group.cancel_scope)
+            scopes.append(anyio.move_on_after(3600, shield=True).__enter__())
+            if raises:
+                raise KeyError
+
+        async def read(self):
+            try:
+                await anyio.sleep_forever()
+            finally:
+                story.append("cancelled")
+
+    scopes = []
+    error, text = (
+        (KeyError, None) if raises else (ConfigError, "async with.* in a @task")
+    )
+    async with real_node(run_in) as node:
+        with pytest.raises(error, match=text):
+            await node.start("x", Careless)
+        await running.until(lambda: story == ["cancelled"] * 2)
+        # With such a handle, anyio would keep the loop busy.
+        await running.until(lambda: not any(one._cancel_handle for one in scopes))
+
+
+@pytest.mark.parametrize("block", [anyio_group, anyio_timeout])
+@once
+async def test_so_is_one_that_keeps_them_in_a_stack(sim, use, block):
+    use(block)
+    with pytest.raises(ConfigError, match=r"Plain\.init has left .* of anyio open"):
+        await started(sim, Plain)
+
+
+class Holding(aio.GenServer):
+    """Holds a client as the manual shows it."""
+
+    async def init(self):
+        self.opened = asyncio.Event()
+        await self.hold.start()
+        async with asyncio.timeout(10):
+            await self.opened.wait()
+        story.append("opened")
+
+    @task
+    async def hold(self, run):
+        try:
+            async with self.block() as self.client:
+                self.opened.set()
+                await asyncio.Event().wait()
+        finally:
+            story.append("closed")
+
+    @hold.ended
+    def crash(self, run):
+        raise run.error or ConnectionError("the client has ended")
+
+    def terminate(self, reason):
+        story.append(reason)
+
+    @call
+    def note(self):
+        pass
+
+    @call
+    def fail(self):
+        self.client()
+
+    @cast(time_limit=10)
+    async def fail_and_wait(self):
+        self.client()
+        await asyncio.Event().wait()
+
+    block = anyio_group
+
+
+class HoldingEntity(Holding, aio.Entity, kind="x"):
+    pass
+
+
+class HoldingDurable(Holding, aio.DurableEntity[Total], kind="x"):
+    async def init(self):
+        self.opened = asyncio.Event()
+        await self.hold.start()  # it begins after `init`
+        story.append("opened")
+
+    @call(time_limit=10)
+    async def note(self):
+        await self.opened.wait()
+
+
+@pytest.mark.parametrize("cls", [Holding, HoldingEntity, HoldingDurable])
+@once
+async def test_a_task_may_hold_them_and_its_hook_crash_the_actor(sim, cls):
+    node, ref = await started(sim, cls)
+    await ref.call(Holding.fail)
+    await eventually(lambda: "ExceptionGroup" in story)
+    await ref.call(Holding.note)
+    await node.shutdown()
+    assert story[:3] == ["opened", "closed", "ExceptionGroup"]
+    assert story[3:] == ["opened", "closed", "shutdown"]
+
+
+@once
+async def test_a_time_limit_ends_a_handler_that_waits_for_the_failed_client(sim):
+    _, ref = await started(sim, Holding)
+    await ref.cast(Holding.fail_and_wait)
+    await trio.sleep(11)
+    assert story.count("opened") == 2
+
+
+@once
+async def test_a_client_that_a_task_cannot_open_fails_the_start(sim, monkeypatch):
+    monkeypatch.setattr(Holding, "block", lambda _: 1 / 0)
+    with pytest.raises(TimeoutError):
+        await started(sim, Holding)
+
+
 @once
 async def test_a_copy_of_its_context_does_not_keep_a_stopped_instance(sim):
     class Dialer(aio.GenServer):
@@ -316,7 +500,7 @@ async def in_a_handler(self):
 
 
 async def in_a_group(self):
-    await self.stack.enter_async_context(anyio_group(self))
+    await self.stack.enter_async_context(task_group(self))
     await in_a_stack(self)
 
 

@@ -31,9 +31,12 @@ _NEEDS_TRIO: Final = re.compile(
     r"|Task got bad yield: .*(trio|WaitTaskRescheduled)"
 )
 
+HOLD_IN_A_TASK: Final = "hold it with `async with` in a @task"
+"""The remedy for a task group or cancel scope of anyio that outlives its method."""
+
 WHERE_TO_OPEN: Final = (
-    "open it in init, keep it in an AsyncExitStack and close that in terminate, or hold it "
-    "with `async with` in a @task"
+    "open it in init, keep it in an AsyncExitStack and close that in terminate, or "
+    f"{HOLD_IN_A_TASK}"
 )
 """The remedy for a nursery or cancel scope that ends in the wrong place."""
 
@@ -64,7 +67,7 @@ def _hint_by_text(error: BaseException) -> str | None:
         if "Cancel scope stack corrupted" in text_of(error):  # trio
             return f"a nursery or cancel scope ends in the wrong place: {WHERE_TO_OPEN}"
         if "exit cancel scope in a different task" in text_of(error):  # anyio
-            return f"each handler is a task of its own: {WHERE_TO_OPEN}"
+            return f"each handler is a task of its own: {HOLD_IN_A_TASK}"
     if isinstance(error, (TypeError, AttributeError)) and "'coroutine'" in text_of(
         error
     ):
