@@ -13,7 +13,7 @@ class NodeDown(LinkError):
     """The node cannot be reached, or shut down before it answered.
 
     Attributes:
-        outcome: `"not sent"` if the message never left this process, `"unknown"` if the
+        outcome: `"not sent"` if the handler has certainly not run, `"unknown"` if the
             handler may have run.
     """
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from itertools import count
 from typing import TYPE_CHECKING, Final
@@ -149,4 +150,4 @@ class Registry:
 
 def is_generated(name: str) -> bool:
     """Return whether a name looks like one that a node has generated."""
-    return name.startswith(_MADE_UP)
+    return re.fullmatch(rf"{_MADE_UP}([0-9a-f]{{12}}-)?\d+", name) is not None

@@ -20,10 +20,11 @@ from clusterkit.net.peer import Progress
 from clusterkit.runtime.drop_counts import DropCounts
 from clusterkit.runtime.process import kept_casts
 from clusterkit.runtime.process.loop import Loop
-from clusterkit.runtime.process.waits import Waits
+from clusterkit.runtime.process.room_waits import RoomWaits
 from clusterkit.runtime.receive.door import Door
-from clusterkit.runtime.send.callee_waits import CalleeWaits
+from clusterkit.runtime.receive.quiescence import Quiescence
 from clusterkit.runtime.send.link_room import LinkRoom
+from clusterkit.runtime.send.resends import Resends
 from tests.casts.draw import draw
 from tests.casts.world import breaches_of
 from tests.durable.rules import around, returns, returns_later
@@ -48,7 +49,7 @@ def becomes(owner, name, value):
     return lambda patch: patch.setattr(owner, name, value)
 
 
-@around(Waits, "for_room")
+@around(RoomWaits, "for_room")
 def see_no_progress(waits, for_room, cast, target, progress, change):
     return for_room(waits, cast, target, Progress(), change)
 
@@ -75,25 +76,21 @@ RULES = {
         becomes(restart_intensity, "MAX_POISON", 10**6), seed=39, keep=True
     ),
     "loops_end_with_the_instance": Rule(
-        becomes(Loop, "marked", lambda _, record: record), seed=2, keep=True
+        becomes(Loop, "mark_own", lambda _, record: record), seed=2, keep=True
     ),
     "outages_pause": Rule(returns(kept_casts, "is_outage", False), seed=6, keep=True),
     "senders_wait_for_progress": Rule(see_no_progress, seed=28),
-    "cycles_exceed_the_limit": Rule(returns(Waits, "closes_cycle", False), seed=47),
-    "handlers_wait_for_callees": Rule(
-        returns(CalleeWaits, "_will_pass", False), seed=5
-    ),
+    "cycles_exceed_the_limit": Rule(returns(RoomWaits, "closes_cycle", False), seed=47),
+    "handlers_wait_for_callees": Rule(returns(Resends, "_is_transient", False), seed=5),
     "starting_nodes_wait_for_the_ring": Rule(
         returns_later(Arrival, "wait_for_member"), seed=18
     ),
-    "the_door_closes_first": Rule(returns(Door, "close"), seed=7),
-    "the_door_opens_for_promises": Rule(
-        returns(Door, "_awaits_message", False), seed=5
-    ),
+    "the_door_closes_first": Rule(returns(Quiescence, "begin"), seed=7),
+    "the_door_opens_for_promises": Rule(returns(Door, "_has_open_work", False), seed=5),
     "the_door_opens_for_terminate": Rule(
         returns(Door, "opened", nullcontext()), seed=14
     ),
-    "backlogs_go_back": Rule(returns(Door, "_return_backlog"), seed=43),
+    "backlogs_go_back": Rule(returns(Quiescence, "_return_backlog"), seed=43),
     "ending_nodes_wait_for_no_mailbox": Rule(wait_in_a_shutdown, seed=7),
     "streams_end_with_the_turn": Rule(let_streams_go_on, seed=20),
     "restarts_begin_no_concurrent_cast": Rule(

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
+import asyncio
+from contextlib import AsyncExitStack, suppress
 
 import pytest
 import trio
 
-from clusterkit import Entity, GenServer, call, cast, create_client, later, stream
+from clusterkit import Entity, GenServer, aio, call, cast, create_client, later, stream
 from clusterkit.errors import ClusterError, NodeDown
 from clusterkit.events import Dropped, Undelivered
 from tests.sim.rings import listening
@@ -98,6 +99,71 @@ async def test_endless_sources_wait_while_their_receiver_finishes(sim, source):
         await a.shutdown()
     assert sim.now < 2.5
     assert done == sent
+
+
+@pytest.mark.trio_only("its worker is a task in a nursery")
+@pytest.mark.parametrize("owner", ["init", "program"])
+@once
+async def test_a_handler_may_wait_for_a_task_that_casts(sim, owner):
+    queue, items = trio.open_memory_channel(2)
+    finished = trio.Event()
+
+    async def work(node):
+        async for n in items:
+            await trio.sleep(0.005)
+            await node.cast("sink", "put", n)
+        finished.set()
+
+    class Stage(GenServer):
+        async def init(self):
+            self.stack = AsyncExitStack()
+            tasks = await self.stack.enter_async_context(trio.open_nursery())
+            (tasks if owner == "init" else nursery).start_soon(work, self.node)
+
+        @cast
+        async def put(self, n):
+            await queue.send(n)
+
+        async def terminate(self, _):
+            queue.close()
+            await finished.wait()
+            await self.stack.aclose()
+
+    async with trio.open_nursery() as nursery:
+        a = await sim.start("a", actors={"sink": sink(done := []), "stage": Stage})
+        for n in range(20):
+            await a.cast("stage", "put", n)
+        await a.shutdown()
+    assert done == list(range(20))
+    assert sim.now < (0.5 if owner == "init" else 5)
+
+
+@once
+async def test_a_handler_on_asyncio_may_wait_for_a_task_that_casts(sim):
+    class Stage(aio.GenServer):
+        async def init(self):
+            self.queue = asyncio.Queue(2)
+            self.worker = asyncio.create_task(self.work())
+
+        async def work(self):
+            while (n := await self.queue.get()) is not None:
+                await asyncio.sleep(0.005)
+                await self.node.cast("sink", "put", n)
+
+        @cast
+        async def put(self, n):
+            await self.queue.put(n)
+
+        async def terminate(self, _):
+            await self.queue.put(None)
+            await self.worker
+
+    a = await sim.start("a", actors={"sink": sink(done := []), "stage": Stage})
+    for n in range(20):
+        await a.cast("stage", "put", n)
+    await a.shutdown()
+    assert done == list(range(20))
+    assert sim.now < 0.5
 
 
 @once

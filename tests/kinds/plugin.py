@@ -31,10 +31,10 @@ IN_EVERY_RUN = [
     "unit/runtime/test_ending.py",
 ]
 IN_THE_LONG_RUN = [
-    "casts/test_callee_waits.py",
+    "casts/test_resends.py",
     "casts/test_door.py",
     "casts/test_kept_casts.py",
-    "casts/test_waits.py",
+    "casts/test_room_waits.py",
     "durable/posts/test_posts.py",
     "durable/test_logs.py",
     "durable/test_reminders.py",

@@ -7,7 +7,7 @@ a crash by such a *kept* cast is not counted against the intensity, and fails no
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, cast as typed
 
 from clusterkit.core.restart_intensity import KeptCastsWindow
 from clusterkit.errors import (
@@ -69,6 +69,30 @@ def note_cause(loop: Loop, record: list[Any] | None) -> None:
     """Note the message with which a run ends."""
     if (window := window_of(loop)) is not None:
         window.is_spared = type(record) is Kept
+
+
+def is_counted_apart(loop: Loop, crash: BaseException | None) -> bool:
+    """Return whether the end of a run does not count towards the intensity."""
+    window = window_of(loop)
+    return window is not None and (window.is_spared or is_outage(crash))
+
+
+def pause_after(loop: Loop, crash: BaseException | None) -> float | None:
+    """Count such an end; return the seconds until the restart, None if there is none.
+
+    A kept cast never ends an actor for good: the other kept casts are dropped instead.
+    """
+    window, runtime = typed("KeptCastsWindow", loop.window), loop.runtime
+    is_spared, window.is_spared = window.is_spared, False
+    if is_outage(crash):
+        pause = window.crashed_by_outage(runtime.now(), runtime.kernel.rng)
+    else:
+        pause = window.crashed_by_kept(loop.handled)
+    if pause is not None or not is_spared:
+        return pause
+    loop.count_lost(len(loop.mailbox.take(lambda item: type(item[0]) is Kept)))
+    loop.release_senders()
+    return 0.0
 
 
 def is_outage(crash: BaseException | None) -> bool:

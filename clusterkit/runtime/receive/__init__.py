@@ -6,7 +6,8 @@ for a lost peer, remembers Chokes, and publishes and logs `undelivered` and `ref
 
 `open_calls.py` tracks a call until its answer. It refuses calls beyond `inbound_calls`,
 and words `ActorDown` for an actor that has stopped. `answer_batch.py` says how long
-answers wait to share a frame. `door.py` keeps new work out of an ending node.
+answers wait to share a frame. `door.py` keeps new work out of an ending node,
+while `quiescence.py` waits for its casts.
 `restart_casts.py` returns casts to their senders in a shutdown, and keeps them for their
 actors after a restart. Both hold casts in `held_casts.py`.
 """

@@ -51,10 +51,10 @@ class HeldCasts:
     async def _repeat_chokes(self, actor: str, choked: dict[Peer, Excess]) -> None:
         """Keep the senders waiting. The start or the end of the node limits that."""
         while True:
-            await trio.sleep(self._runtime.waits.interval)
+            await trio.sleep(self._runtime.room_waits.interval)
             if self._choked.get(actor) is not choked:
                 return
-            self._runtime.waits.repeat_choke(actor, choked, [])
+            self._runtime.room_waits.repeat_choke(actor, choked, [])
 
     def deliver_to(self, process: Process) -> None:
         """Queue the casts for an actor. Its mailbox ends their senders' Chokes."""

@@ -23,7 +23,7 @@ sends a Cancel if it has left.
 
 `envelope.py` is a message on its way. `outbound.py` words `NoSuchActor` and
 `CallingSelf`, and says when a loop of casts lets other tasks run. `link_room.py` ends the
-wait for a full outbox with an error. `callee_waits.py` lets the handler of a cast wait out a
+wait for a full outbox with an error. `resends.py` lets the handler of a cast wait out a
 full or restarting receiver. `pending_calls.py` times calls out, and says how
 long before that `call_cycles.py` looks for a deadlock and words it.
 `net/peer.py` says when an outbox is full, and applies `outbox_policy`.

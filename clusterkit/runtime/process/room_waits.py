@@ -22,12 +22,12 @@ from collections import Counter
 from contextlib import contextmanager
 from itertools import accumulate
 from math import inf
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import trio
 
 from clusterkit.net.peer import Progress
-from clusterkit.runtime.process.handler_code import Work, work_of
+from clusterkit.runtime.process.handler_code import RunningHandler, running_handler
 from clusterkit.wire import messages as m
 
 if TYPE_CHECKING:
@@ -35,6 +35,7 @@ if TYPE_CHECKING:
 
     from clusterkit.net.peer import Peer
     from clusterkit.runtime.process.backpressure import Excess, WaitingCast
+    from clusterkit.runtime.process.mailbox import Item
     from clusterkit.runtime.process.process import Process
     from clusterkit.runtime.runtime import Runtime
 
@@ -56,10 +57,10 @@ class _Watch(Progress):
     def __init__(self, process: Process, now: float) -> None:
         super().__init__()
         self.began, self.told_at = now, -inf
-        self.state = _state_of(process)
+        self.state = _Snapshot.of(process)
 
 
-class Waits:
+class RoomWaits:
     """The waits for room on one node.
 
     Attributes:
@@ -75,7 +76,9 @@ class Waits:
         # What the handlers of each actor wait for, and whether they hold the actor up.
         self._waits: dict[Process, Counter[tuple[str, bool]]] = {}
         self._scopes: dict[Process, set[trio.CancelScope]] = {}  # of the waits for room
-        self._calls: dict[Process, list[tuple[str, bool, int]]] = {}  # at the last look
+        self._calls: dict[
+            Process, list[tuple[int, tuple[str, bool]]]
+        ] = {}  # at the last look
 
     async def for_room(
         self,
@@ -88,29 +91,29 @@ class Waits:
 
         Sets `cast.may_exceed` if it may then be queued all the same.
         """
-        work = work_of(self._runtime)
+        handler = running_handler(self._runtime)
         wait = trio.move_on_at(cast.deadline)
-        scopes = self._scopes.setdefault(work.process, set()) if work else set()
+        scopes = self._scopes.setdefault(handler.process, set()) if handler else set()
         scopes.add(wait)
-        with self.noted(work, target), wait:
+        with self.noted(handler, target), wait:
             try:
                 await change()
             finally:
                 scopes.discard(wait)
-        if work is None:
+        if handler is None:
             cast.may_exceed |= progress.at > cast.began
-        elif not self.closes_cycle(work, target):
+        elif not self.closes_cycle(handler, target):
             cast.began = max(cast.began, progress.at)
         return not wait.cancelled_caught or self._runtime.now() < cast.deadline
 
     @contextmanager
-    def noted(self, work: Work | None, target: str) -> Iterator[None]:
+    def noted(self, handler: RunningHandler | None, target: str) -> Iterator[None]:
         """Note for a block that a handler waits for an actor."""
-        if work is None:
+        if handler is None:
             yield
             return
-        waits = self._waits.setdefault(work.process, Counter())
-        waits[key := (target, work.holds_up)] += 1
+        waits = self._waits.setdefault(handler.process, Counter())
+        waits[key := (target, handler.holds_up)] += 1
         try:
             yield
         finally:
@@ -118,8 +121,8 @@ class Waits:
             if not waits[key]:
                 del waits[key]
             if not waits:
-                del self._waits[work.process]
-                self._scopes.pop(work.process, None)
+                del self._waits[handler.process]
+                self._scopes.pop(handler.process, None)
 
     def interrupt(self, process: Process) -> None:
         """Let the handlers of an actor try their casts again, since its run ends."""
@@ -128,17 +131,17 @@ class Waits:
 
     def cannot_wait(self, target: str) -> bool:
         """Return whether the calling handler must not wait for room in a mailbox."""
-        if (work := work_of(self._runtime)) is None:
+        if (handler := running_handler(self._runtime)) is None:
             return False
-        is_ending = work.process.draining or work.process.exit_reason is not None
-        return is_ending or self.closes_cycle(work, target)
+        is_ending = handler.process.draining or handler.process.exit_reason is not None
+        return is_ending or self.closes_cycle(handler, target)
 
-    def closes_cycle(self, work: Work, target: str) -> bool:
-        """Return whether an actor waits for a handler."""
-        runtime, process = self._runtime, work.process
+    def closes_cycle(self, handler: RunningHandler, target: str) -> bool:
+        """Return whether the target waits for a handler, directly or through others."""
+        runtime, process = self._runtime, handler.process
         return (
             self.name_of(process) in self._awaited_by(target)
-            and (work.holds_up or not process.mailbox.can_drain)
+            and (handler.holds_up or not process.mailbox.can_drain)
             # What other nodes have told may be out of date.
             and (
                 process.mailbox.waited_for
@@ -171,7 +174,7 @@ class Waits:
         if (process := runtime.registry.get(actor)) is None:
             return []
         calls, pending = self._calls.get(process, ()), runtime.calls.pending
-        waits = [call[:2] for call in calls if call[2] in pending]
+        waits = [wait for number, wait in calls if number in pending]
         waits += self._waits.get(process, ())
         needs_all = not process.mailbox.can_drain
         return [target for target, holds_up in waits if holds_up or needs_all]
@@ -206,25 +209,24 @@ class Waits:
         """Find the calls that handlers wait for. Other callers are not slowed down by this."""
         self._calls = {}
         for call in self._runtime.calls.pending.values():
-            if call.caller and (work := work_of(self._runtime, call.caller)):
-                wait = f"{call.actor}@{call.peer.name}", work.holds_up, call.id
-                self._calls.setdefault(work.process, []).append(wait)
+            if call.caller and (handler := running_handler(self._runtime, call.caller)):
+                wait = f"{call.actor}@{call.peer.name}", handler.holds_up
+                self._calls.setdefault(handler.process, []).append((call.id, wait))
 
     def _look(self, process: Process, watch: _Watch, now: float) -> None:
         """Note the progress of an actor, and tell its senders."""
         runtime, mailbox = self._runtime, process.mailbox
         awaited = self._awaited_by(self.name_of(process))
         listed = self._listed(awaited)
-        before, watch.state = watch.state, _state_of(process)
+        before, watch.state = watch.state, _Snapshot.of(process)
         # A cycle that others cannot see must end in a timeout, and not last for ever.
-        if _has_advanced(before, watch.state) or (
+        if watch.state.is_beyond(before) or (
             process in self._waits and listed is not None
         ):
             watch.at = now
         if not mailbox.full and now - watch.began >= runtime.config.busy_wait:
-            process.release_senders(
-                at_once=True
-            )  # half of it may take long, or for ever
+            # Do not wait until it is half empty; that may never happen.
+            process.release_senders(at_once=True)
         elif self.name_of(process) in awaited:
             mailbox.wake_senders()  # one of them may close the cycle
         is_news = watch.at > watch.told_at
@@ -255,17 +257,19 @@ class Waits:
                 self._runtime.post_control(peer, choke)
 
 
-def _state_of(process: Process) -> tuple[object, int, int]:
-    """Return its message at work, its number of messages, and of ended concurrent handlers."""
-    item, handlers = process.current, getattr(process, "concurrent_handlers", None)
-    is_sent = item is not None and item[1] is not None  # a timer makes no room
-    return (
-        item if is_sent else None,
-        process.mailbox.beyond,
-        getattr(handlers, "ended", 0),
-    )
+class _Snapshot(NamedTuple):
+    """What shows the progress of an actor."""
 
+    item: Item | None  # at work, unless it is a timer's, which makes no room
+    load: int
+    ended: int  # concurrent handlers
 
-def _has_advanced(old: tuple[object, int, int], new: tuple[object, int, int]) -> bool:
-    has_taken = new[0] is not None and new[0] is not old[0]
-    return has_taken or new[1] < old[1] or new[2] != old[2]
+    @classmethod
+    def of(cls, process: Process) -> _Snapshot:
+        item, handlers = process.current, process.running_concurrently
+        ended = 0 if handlers is None else handlers.ended
+        return cls(item if item and item[1] else None, process.mailbox.load, ended)
+
+    def is_beyond(self, old: _Snapshot) -> bool:
+        has_taken = self.item is not None and self.item is not old.item
+        return has_taken or self.load < old.load or self.ended != old.ended

@@ -22,7 +22,7 @@ from clusterkit.errors import (
     NodeUnknown,
     NoSuchActor,
 )
-from clusterkit.runtime.process.handler_code import work_of
+from clusterkit.runtime.process.handler_code import running_handler
 from clusterkit.runtime.registry import is_generated
 from clusterkit.runtime.send.entity_router import (
     FIRST_PAUSE,
@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from trio.lowlevel import Task
 
     from clusterkit.net.link import Link
-    from clusterkit.runtime.process.handler_code import Work
+    from clusterkit.runtime.process.handler_code import RunningHandler
     from clusterkit.runtime.runtime import Runtime
     from clusterkit.runtime.send.envelope import Envelope, Wait
 
@@ -46,7 +46,7 @@ REFUSALS: Final = (MailboxFull, NodeDown, NodeUnknown, NoSuchActor)
 """The errors after which a message may wait."""
 
 
-class CalleeWaits:
+class Resends:
     """Decides which refused messages wait, and for what.
 
     Attributes:
@@ -67,7 +67,7 @@ class CalleeWaits:
 
     def waits_for_restart(self, node: str) -> bool:
         """Return whether a node restarts, and the calling code is a cast's handler."""
-        return self._is_expected(node) and _is_of_cast(work_of(self._runtime))
+        return self._is_expected(node) and _is_of_cast(running_handler(self._runtime))
 
     def _is_expected(self, node: str) -> bool:
         return self._runtime.now() < self._expected.get(node, -inf)
@@ -88,8 +88,10 @@ class CalleeWaits:
             )
             envelope.next_wait = partial(_within, envelope, wait, error)
             envelope.knows_ring = True
-        elif self._will_pass(envelope, error) and (work := self._waiter(envelope)):
-            wait = partial(self._wait, envelope, work)
+        elif self._is_transient(envelope, error) and (
+            handler := self._waiter(envelope)
+        ):
+            wait = partial(self._wait, envelope, handler)
             envelope.next_wait = partial(_within, envelope, wait, error)
             envelope.refusal = error
         else:
@@ -99,25 +101,25 @@ class CalleeWaits:
 
     async def _for_ring(self, caller: Task | None, arrival: Wait) -> None:
         """Wait for the ring; first for the node's start, unless that may need the sender."""
-        runtime, work = self._runtime, work_of(self._runtime, caller)
-        if work is None or work.record is not None:  # or it is an `init`
+        runtime, handler = self._runtime, running_handler(self._runtime, caller)
+        if handler is None or handler.record is not None:  # or it is an `init`
             with trio.move_on_after(
-                RESTART_TIME if work else runtime.config.down_after
+                RESTART_TIME if handler else runtime.config.down_after
             ):
                 while runtime.router.is_starting and not (  # noqa: ASYNC110 - no event tells both
-                    work and runtime.inbound_calls.has_calls_to(work.process.name)
+                    handler and runtime.inbound_calls.has_calls_to(handler.process.name)
                 ):
                     await trio.sleep(FIRST_PAUSE)
         await arrival()
 
-    def _waiter(self, envelope: Envelope) -> Work | None:
+    def _waiter(self, envelope: Envelope) -> RunningHandler | None:
         """Return the handler of a cast that sends a message, if one does."""
         if envelope.kind != m.CAST and envelope.caller is None:
             return None
-        work = work_of(self._runtime, envelope.caller)
-        return work if _is_of_cast(work) else None
+        handler = running_handler(self._runtime, envelope.caller)
+        return handler if _is_of_cast(handler) else None
 
-    def _will_pass(self, envelope: Envelope, error: BaseException) -> bool:
+    def _is_transient(self, envelope: Envelope, error: BaseException) -> bool:
         """Return whether the cause of a refusal may end while the message has time."""
         is_call = envelope.kind == m.CALL and self._runtime.now() < envelope.deadline
         if isinstance(error, MailboxFull):
@@ -141,14 +143,14 @@ class CalleeWaits:
             return link.choke_on(envelope.actor) or runtime.config.mailbox_policy
         return runtime.config.mailbox_policy
 
-    async def _wait(self, envelope: Envelope, work: Work) -> None:
+    async def _wait(self, envelope: Envelope, handler: RunningHandler) -> None:
         """Wait until another try is worthwhile."""
         runtime, actor, node = self._runtime, envelope.actor, envelope.node
         process = runtime.registry.get(actor) if node == runtime.name else None
         link = runtime.kernel.peers.get(node)
-        with runtime.waits.noted(work, f"{actor}@{node}"):
+        with runtime.room_waits.noted(handler, f"{actor}@{node}"):
             if process is not None and process.mailbox.full:
-                runtime.waits.watch(process)
+                runtime.room_waits.watch(process)
                 await process.mailbox.wait_for_room()
                 envelope.is_admitted = True  # even if casts have taken the room
             elif link is not None and _is_choked(link, actor):
@@ -171,7 +173,7 @@ async def _within(envelope: Envelope, wait: Wait, error: BaseException) -> None:
     raise error
 
 
-def after_wait(refusal: BaseException, timeout: CallTimeout) -> BaseException:
+def error_after_wait(refusal: BaseException, timeout: CallTimeout) -> BaseException:
     """Return the error of a call that has waited for its callee, and then timed out.
 
     It is the refusal, unless that would deny that the call may have run.
@@ -187,5 +189,5 @@ def _is_choked(link: Link, actor: str) -> bool:
     return link.connection is not None and link.choke_on(actor) is not None
 
 
-def _is_of_cast(work: Work | None) -> bool:
-    return bool(work and work.record and work.record[m.KIND] == m.CAST)
+def _is_of_cast(handler: RunningHandler | None) -> bool:
+    return bool(handler and handler.record and handler.record[m.KIND] == m.CAST)

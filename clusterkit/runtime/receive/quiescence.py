@@ -1,0 +1,131 @@
+"""Quiescence: the wait of an ending node until its actors have no casts.
+
+The door keeps new work out meanwhile. With the default `drain_timeout`:
+
+    0 s     The door closes. All actors run, so their handlers can cast to each other.
+    1 s     A node that stays a member and cannot finish in time returns its peers' casts.
+    3.5 s   If no actor has advanced, the door opens for the node's own code.
+    5 s     The wait ends. The actors stop in turn; the wait is repeated before each turn.
+    7.5 s   Actors that still run are cut.
+"""
+
+from __future__ import annotations
+
+from itertools import chain
+from math import inf
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from clusterkit.runtime.process.mailbox import Own, is_of_peer
+from clusterkit.wire import messages as m
+from clusterkit.wire.peer_ending import is_named_actor
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from clusterkit.runtime.process.mailbox import Item
+    from clusterkit.runtime.process.process import Process
+    from clusterkit.runtime.runtime import Runtime
+
+PATIENCE: Final = 0.1
+"""Share of a shutdown's time after which the node judges its pace, and after which a
+`terminate` also gets the casts that the door has held."""
+
+STANDSTILL: Final = 0.35
+"""Share of a shutdown's time without an advance, after which a handler is taken to wait for
+what the door holds. Less would let new work in behind each slow handler."""
+
+QUIET_BY: Final = 0.5
+"""Share of a shutdown's time after which the actors stop, even with casts."""
+
+POLL: Final = 0.005
+LONGEST_POLL: Final = 0.05
+"""Seconds between two looks at the actors that have casts; the pause doubles."""
+
+
+class Quiescence:
+    """Lets the casts of an ending node finish."""
+
+    def __init__(self, runtime: Runtime) -> None:
+        self._runtime = runtime
+        self._closer: trio.lowlevel.Task | None = None
+        self._stays, self._timeout, self._deadline = False, 0.0, -inf
+
+    def begin(self, began: float, timeout: float, *, stays: bool) -> None:
+        """Close the door for a shutdown that has `timeout` seconds from `began` on."""
+        runtime = self._runtime
+        self._closer, self._stays, self._timeout = runtime.thread.task(), stays, timeout
+        self._deadline = began + timeout * QUIET_BY
+        runtime.door.close(timeout * PATIENCE)
+        for process in filter(_has_casts, runtime.registry):
+            runtime.door.busy[process] = None
+            process.resume()  # as its stop would
+
+    async def wait(self) -> None:
+        """Wait until no cast is queued or at work, or the time for that is over."""
+        door = self._runtime.door
+        if door.is_holding or not door.is_closed:
+            return
+        with door.holding():
+            await self._until_idle()
+            if self._runtime.now() < self._deadline and door.admit_waiting_senders():
+                await trio.sleep(POLL)
+                await self._until_idle()
+
+    async def _until_idle(self) -> None:
+        door, timeout = self._runtime.door, self._timeout
+        now = began = advanced_at = self._runtime.now()
+        load, pause = (first := self._load()), POLL
+        while load:
+            left = self._deadline - now
+            is_slow = load * (now - began) > (first - load) * left
+            is_judged = now >= began + timeout * PATIENCE
+            if self._stays and (left <= 0 or (is_slow and is_judged)):
+                for process in door.busy:
+                    self._return_backlog(process, is_last=left <= 0)
+            if left <= 0:
+                return
+            door.open_where_awaited(
+                is_stalled=now >= advanced_at + timeout * STANDSTILL
+            )
+            before = load, [process.current for process in door.busy]
+            await trio.sleep(min(pause, left))
+            now, load = self._runtime.now(), self._load()
+            if _has_advanced(*before, load, door.busy):
+                advanced_at = now
+            pause = min(2 * pause, LONGEST_POLL)
+
+    def _load(self) -> int:
+        """Return how many messages are queued or at work in the actors that have casts."""
+        door = self._runtime.door
+        others = (p for p in door.busy if not p.has_in_tree(self._closer))
+        door.busy = dict.fromkeys(filter(_has_casts, others))
+        return sum(p.mailbox.load + bool(p.current) or 1 for p in door.busy)
+
+    def _return_backlog(self, process: Process, *, is_last: bool) -> None:
+        """Return the casts that wait for an actor, unless it may need one of them."""
+        door, handlers = self._runtime.door, process.running_concurrently
+        if handlers is not None and any(map(is_of_peer, handlers.waiting())):
+            handlers.put_back()
+        elif door.awaits_message(process) and not is_last:
+            return
+        door.admit_peers(process)
+        self._runtime.restart_casts.return_backlog(process)
+
+
+def _has_advanced(
+    old_load: int, old_items: list[Item | None], load: int, busy: Iterable[Process]
+) -> bool:
+    pairs = zip(old_items, busy, strict=False)
+    return load != old_load or any(item is not p.current for item, p in pairs)
+
+
+def _has_casts(process: Process) -> bool:
+    """Return whether a cast waits or is at work. An `Own` one may belong to an endless loop."""
+    if not is_named_actor(process.name):
+        return False
+    records = chain(
+        (item[0] for item in process.mailbox.queue), process.casts_at_work()
+    )
+    return any(r[m.KIND] == m.CAST and type(r) is not Own for r in records)
