@@ -527,7 +527,8 @@ class ActorRef(Generic[S_co]):
         Cancellation:
             Each call checks for cancellation, but lets other tasks run only if it has
             to wait, or at every 256th cast of a busy sender. A cast that raises
-            `trio.Cancelled` was not sent.
+            `trio.Cancelled` was not sent. The same holds on asyncio, unless the node runs in
+            another thread: it may then have queued the cast just before.
         """
         burst = self._burst
         if burst is not None:  # a fast path for repeated casts, set by `quick_casts`

@@ -483,6 +483,7 @@ class ClusterNode(Messaging, Coordination):
         """
         timeout = check_timeout(timeout)
         self._runtime.thread.require()
+        self._runtime.quiescence.callers.add(self._runtime.thread.task())
         await self._ending.run(partial(self._shut_down, timeout))
 
     def set_online(self, online: bool) -> None:  # noqa: FBT001 - as it reads best

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio  # noqa: TID251
+import asyncio
 from math import inf
 
 import trio

@@ -8,7 +8,17 @@ from contextlib import AsyncExitStack, suppress
 import pytest
 import trio
 
-from clusterkit import Entity, GenServer, aio, call, cast, create_client, later, stream
+from clusterkit import (
+    Config,
+    Entity,
+    GenServer,
+    aio,
+    call,
+    cast,
+    create_client,
+    later,
+    stream,
+)
 from clusterkit.errors import ClusterError, NodeDown
 from clusterkit.events import Dropped, Undelivered
 from tests.sim.rings import listening
@@ -164,6 +174,113 @@ async def test_a_handler_on_asyncio_may_wait_for_a_task_that_casts(sim):
     await a.shutdown()
     assert done == list(range(20))
     assert sim.now < 0.5
+
+
+@once
+async def test_an_actor_that_a_handler_polls_gets_its_timers(sim):
+    done = []
+
+    class Bucket(GenServer):
+        async def init(self):
+            await self.handle_info(None)
+
+        async def handle_info(self, _):
+            self.tokens = 1
+            self.send_after(0.1, None)
+
+        @call
+        async def take(self):
+            tokens, self.tokens = self.tokens, 0
+            return tokens
+
+    class Worker(GenServer):
+        @cast
+        async def put(self, n):
+            while not await self.node.call("bucket", "take"):
+                await trio.sleep(0.02)
+            done.append(n)
+
+    a = await sim.start("a", actors={"worker": Worker, "bucket": Bucket})
+    for n in range(20):
+        await a.cast("worker", "put", n)
+    await a.shutdown()
+    assert done == list(range(20))
+    assert sim.now < 2.5
+
+
+@once
+async def test_a_callee_may_cast_and_call_back(sim):
+    done = []
+
+    class Pricer(GenServer):
+        @call
+        async def price(self, n):
+            await self.node.cast("sink@b", "put", n)
+            return await self.node.call("sink@b", "ask")
+
+    class Worker(GenServer):
+        @cast
+        async def put(self, n):
+            done.append(await self.node.call("pricer@a", "price", n))
+
+    on_b = {"sink": sink([]), "worker": Worker}
+    _, b = await two_nodes(sim, {"pricer": Pricer}, on_b, disk=True)
+    for n in range(20):
+        await b.cast("worker", "put", n)
+    await b.shutdown()
+    assert done == list(range(1, 21))
+
+
+@pytest.mark.parametrize("disk", [True, False])
+@once
+async def test_held_casts_do_not_choke_their_sender(sim, disk):
+    actors = {"sink": sink(done := []), "slow": sink([], 0.5)}
+    config = Config(window_records=4)
+    a, b = await two_nodes(sim, {}, actors, disk=disk, config=config)
+    await b.cast("slow", "put", 0)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(restart, sim, "b")
+        for n in range(40):
+            await trio.sleep(0.01)
+            a.cast_nowait("sink@b", "put", n)
+    await until(lambda: len(done) == 40)
+    assert done == list(range(40))
+
+
+@once
+async def test_casts_that_have_waited_for_a_slow_actor_enter_before_the_stop(sim):
+    actors = {"sink": sink(done := []), "slow": sink([], 0.1)}
+    a = await sim.start("a", actors=actors)
+    for n in range(100):
+        await a.cast("slow", "put", n)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(a.shutdown)
+        for n in range(5):
+            await trio.sleep(0.1)
+            nursery.start_soon(a.cast, "sink", "put", n)
+    assert sorted(done) == list(range(5))
+
+
+@once
+async def test_an_ending_node_does_not_wait_long_for_another_to_restart(sim):
+    class Room(GenServer):
+        @cast
+        async def put(self, n):
+            with suppress(ClusterError):
+                await self.node.cast("sink@b", "put", n)
+            done.append(n)
+
+        async def terminate(self, _):
+            done.append("ended")
+
+    done = []
+    a, _ = await two_nodes(sim, {"room": Room}, {"sink": sink([])})
+    await sim.stop("b")
+    await trio.sleep(1)
+    for n in range(3):
+        await a.cast("room", "put", n)
+    await sim.stop("a")
+    assert done == [0, 1, 2, "ended"]
 
 
 @once

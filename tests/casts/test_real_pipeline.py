@@ -5,7 +5,7 @@ The nodes have the default settings. This file is also the program that runs the
     python test_real_pipeline.py NAME LOOP FOLDER PORT [ADDRESS …]
 """
 
-import asyncio  # noqa: TID251
+import asyncio
 import signal
 import sys
 from contextlib import AsyncExitStack
@@ -165,9 +165,6 @@ async def test_overload_and_a_rolling_restart_cost_no_cast(tmp_path, capfd, loop
     assert records.forwarded.read() == handled
     cut = set(records.offered.read()) - set(accepted)
     assert len(cut) <= 1  # by the producer's restart
-    if loop == "uvloop":
-        # A known fault: on asyncio, a cast that the shutdown cancels may be sent anyway.
-        accepted = sorted({*accepted, *cut.intersection(handled)})
     assert handled == accepted
     assert "Traceback" not in capfd.readouterr().err
 

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import pytest
 import trio
 
-from clusterkit import Config, GenServer, call, cast
+from clusterkit import Config, GenServer, aio, call, cast
 from clusterkit.errors import MailboxFull
 
 from .scenes import once, relay, restart, restarts, sink, two_nodes, until
@@ -197,3 +199,44 @@ async def test_concurrent_handlers_begin_in_order(sim):
         await trio.sleep(0.1 * (n % 10 == 0))
     await until(lambda: len(begun) == 100)
     assert begun == list(range(100))
+
+
+@pytest.mark.parametrize("passes", range(4))
+@once
+async def test_on_asyncio_a_cast_that_raises_a_cancellation_is_not_sent(sim, passes):
+    done, accepted = [], []
+
+    class Both(aio.GenServer):
+        """Cancels a waiting sender around the moment at which there is room."""
+
+        @call
+        async def run(self):
+            async def send(n):
+                await self.node.cast("sink", "put", n)
+                accepted.append(n)
+
+            for n in range(2):
+                await send(n)
+                await asyncio.sleep(0.01)
+            sender = asyncio.create_task(send(2))
+            await has_room.wait()
+            for _ in range(passes):
+                await asyncio.sleep(0)
+            sender.cancel()
+            await asyncio.wait([sender])
+
+    class Sink(aio.GenServer):
+        mailbox = 1
+
+        @cast
+        async def put(self, n):
+            await asyncio.sleep(0.1)
+            done.append(n)
+            if n == 1:
+                has_room.set()
+
+    has_room = asyncio.Event()
+    a = await sim.start("a", actors={"sink": Sink, "both": Both})
+    await a.call("both", "run")
+    await trio.sleep(1)
+    assert done == accepted

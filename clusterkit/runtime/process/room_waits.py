@@ -20,7 +20,6 @@ from __future__ import annotations
 
 from collections import Counter
 from contextlib import contextmanager
-from itertools import accumulate
 from math import inf
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -76,9 +75,8 @@ class RoomWaits:
         # What the handlers of each actor wait for, and whether they hold the actor up.
         self._waits: dict[Process, Counter[tuple[str, bool]]] = {}
         self._scopes: dict[Process, set[trio.CancelScope]] = {}  # of the waits for room
-        self._calls: dict[
-            Process, list[tuple[int, tuple[str, bool]]]
-        ] = {}  # at the last look
+        # The same for their calls at the last look, each with its number.
+        self._calls: dict[Process, list[tuple[int, tuple[str, bool]]]] = {}
 
     async def for_room(
         self,
@@ -240,9 +238,7 @@ class RoomWaits:
         """Return the actors of other nodes, for a Choke; None if they are too many."""
         here = f"@{self._runtime.name}"
         names = sorted(name for name in awaited if not name.endswith(here))
-        return (
-            None if any(n > MAX_LISTED for n in accumulate(map(len, names))) else names
-        )
+        return names if sum(map(len, names)) <= MAX_LISTED else None
 
     def repeat_choke(
         self, actor: str, choked: dict[Peer, Excess], awaited: list[str]

@@ -56,6 +56,10 @@ class HeldCasts:
                 return
             self._runtime.room_waits.repeat_choke(actor, choked, [])
 
+    def has_choked(self, actor: str) -> bool:
+        """Return whether a sender of casts for an actor has to wait."""
+        return actor in self._choked
+
     def deliver_to(self, process: Process) -> None:
         """Queue the casts for an actor. Its mailbox ends their senders' Chokes."""
         for item in self.items.pop(process.name, ()):

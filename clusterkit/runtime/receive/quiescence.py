@@ -4,6 +4,7 @@ The door keeps new work out meanwhile. With the default `drain_timeout`:
 
     0 s     The door closes. All actors run, so their handlers can cast to each other.
     1 s     A node that stays a member and cannot finish in time returns its peers' casts.
+    2 s     Its handlers no longer wait for other nodes that restart.
     3.5 s   If no actor has advanced, the door opens for the node's own code.
     5 s     The wait ends. The actors stop in turn; the wait is repeated before each turn.
     7.5 s   Actors that still run are cut.
@@ -32,6 +33,10 @@ PATIENCE: Final = 0.1
 """Share of a shutdown's time after which the node judges its pace, and after which a
 `terminate` also gets the casts that the door has held."""
 
+URGENT_AFTER: Final = 0.2
+"""Share after which handlers wait for no restart. A backlog has gone back by then, so that a
+crash does not lose it."""
+
 STANDSTILL: Final = 0.35
 """Share of a shutdown's time without an advance, after which a handler is taken to wait for
 what the door holds. Less would let new work in behind each slow handler."""
@@ -45,33 +50,57 @@ LONGEST_POLL: Final = 0.05
 
 
 class Quiescence:
-    """Lets the casts of an ending node finish."""
+    """Lets the casts of an ending node finish.
+
+    Attributes:
+        callers: The tasks that wait for the shutdown. It cannot wait for their actors.
+    """
 
     def __init__(self, runtime: Runtime) -> None:
         self._runtime = runtime
-        self._closer: trio.lowlevel.Task | None = None
+        self.callers: set[trio.lowlevel.Task] = set()
+        self._is_over = False
+        self._closed_at = inf
         self._stays, self._timeout, self._deadline = False, 0.0, -inf
 
     def begin(self, began: float, timeout: float, *, stays: bool) -> None:
         """Close the door for a shutdown that has `timeout` seconds from `began` on."""
         runtime = self._runtime
-        self._closer, self._stays, self._timeout = runtime.thread.task(), stays, timeout
-        self._deadline = began + timeout * QUIET_BY
+        self._stays, self._timeout, self._closed_at = stays, timeout, runtime.now()
+        self._deadline, self._is_over = began + timeout * QUIET_BY, False
         runtime.door.close(timeout * PATIENCE)
         for process in filter(_has_casts, runtime.registry):
             runtime.door.busy[process] = None
             process.resume()  # as its stop would
 
-    async def wait(self) -> None:
-        """Wait until no cast is queued or at work, or the time for that is over."""
+    @property
+    def is_urgent(self) -> bool:
+        """Whether its handlers have no time left to wait for the restart of another node."""
+        return self._runtime.now() >= self._closed_at + self._timeout * URGENT_AFTER
+
+    async def wait(self, process: Process) -> None:
+        """Wait before an actor's turn until no cast is queued or at work, if there is time."""
         door = self._runtime.door
         if door.is_holding or not door.is_closed:
             return
+        if self._is_over:
+            with door.holding():
+                if self._stays and process in door.busy:
+                    self._return_backlog(process, is_last=True)
+            return
         with door.holding():
             await self._until_idle()
-            if self._runtime.now() < self._deadline and door.admit_waiting_senders():
+            if door.admit_waiting_senders():
                 await trio.sleep(POLL)
                 await self._until_idle()
+        if self._runtime.now() >= self._deadline:
+            self._is_over = True
+            door.admit_waiting_senders()
+
+    def relieve(self, process: Process) -> None:
+        """Return the casts that the door holds for an actor, so their senders need not wait."""
+        if self._stays or not _has_casts(process):
+            self._return_backlog(process, is_last=True)
 
     async def _until_idle(self) -> None:
         door, timeout = self._runtime.door, self._timeout
@@ -99,7 +128,7 @@ class Quiescence:
     def _load(self) -> int:
         """Return how many messages are queued or at work in the actors that have casts."""
         door = self._runtime.door
-        others = (p for p in door.busy if not p.has_in_tree(self._closer))
+        others = (p for p in door.busy if not any(map(p.has_in_tree, self.callers)))
         door.busy = dict.fromkeys(filter(_has_casts, others))
         return sum(p.mailbox.load + bool(p.current) or 1 for p in door.busy)
 

@@ -35,12 +35,12 @@ from clusterkit.wire.peer_ending import RESTART_TIME
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
-    from trio.lowlevel import Task
-
     from clusterkit.net.link import Link
     from clusterkit.runtime.process.handler_code import RunningHandler
     from clusterkit.runtime.runtime import Runtime
     from clusterkit.runtime.send.envelope import Envelope, Wait
+
+    ForMember = Callable[[str], Awaitable[None]]
 
 REFUSALS: Final = (MailboxFull, NodeDown, NodeUnknown, NoSuchActor)
 """The errors after which a message may wait."""
@@ -56,7 +56,7 @@ class Resends:
     def __init__(self, runtime: Runtime) -> None:
         self._runtime = runtime
         self._expected: dict[str, float] = {}
-        self.arrival: Callable[[str], Awaitable[None]] | None = None
+        self.arrival: ForMember | None = None
 
     def expect_restart(self, node: str) -> None:
         """Note that a node ends in good order, so that it may be back soon."""
@@ -70,7 +70,9 @@ class Resends:
         return self._is_expected(node) and _is_of_cast(running_handler(self._runtime))
 
     def _is_expected(self, node: str) -> bool:
-        return self._runtime.now() < self._expected.get(node, -inf)
+        runtime = self._runtime
+        is_soon = runtime.now() < self._expected.get(node, -inf)
+        return is_soon and not runtime.quiescence.is_urgent
 
     def prepare_repeat(self, envelope: Envelope, error: BaseException) -> bool:
         """Give a refused message its `next_wait`; return whether it has one."""
@@ -83,9 +85,7 @@ class Resends:
             return False
         is_unknown = isinstance(error, NodeUnknown) and not envelope.is_keyed
         if is_unknown and not envelope.knows_ring and self.arrival is not None:
-            wait = partial(
-                self._for_ring, envelope.caller, partial(self.arrival, envelope.node)
-            )
+            wait = partial(self._for_ring, envelope, self.arrival)
             envelope.next_wait = partial(_within, envelope, wait, error)
             envelope.knows_ring = True
         elif self._is_transient(envelope, error) and (
@@ -99,18 +99,21 @@ class Resends:
         envelope.link = envelope.pending = None
         return True
 
-    async def _for_ring(self, caller: Task | None, arrival: Wait) -> None:
+    async def _for_ring(self, envelope: Envelope, arrival: ForMember) -> None:
         """Wait for the ring; first for the node's start, unless that may need the sender."""
-        runtime, handler = self._runtime, running_handler(self._runtime, caller)
-        if handler is None or handler.record is not None:  # or it is an `init`
-            with trio.move_on_after(
-                RESTART_TIME if handler else runtime.config.down_after
-            ):
-                while runtime.router.is_starting and not (  # noqa: ASYNC110 - no event tells both
-                    handler and runtime.inbound_calls.has_calls_to(handler.process.name)
-                ):
-                    await trio.sleep(FIRST_PAUSE)
-        await arrival()
+        runtime = self._runtime
+        handler = running_handler(runtime, envelope.caller)
+
+        def may_be_needed() -> bool:
+            return handler is not None and (
+                handler.record is None  # an `init`
+                or runtime.inbound_calls.has_calls_to(handler.process.name)
+            )
+
+        with trio.move_on_after(RESTART_TIME if handler else runtime.config.down_after):
+            while runtime.router.is_starting and not may_be_needed():  # noqa: ASYNC110 - no event tells both
+                await trio.sleep(FIRST_PAUSE)
+        await arrival(envelope.node)
 
     def _waiter(self, envelope: Envelope) -> RunningHandler | None:
         """Return the handler of a cast that sends a message, if one does."""
@@ -124,10 +127,8 @@ class Resends:
         is_call = envelope.kind == m.CALL and self._runtime.now() < envelope.deadline
         if isinstance(error, MailboxFull):
             return is_call and self._policy(envelope) == "wait"
-        is_back_soon = self._is_expected(envelope.node) and not is_generated(
-            envelope.actor
-        )
-        if envelope.is_keyed or not is_back_soon:
+        is_named = not (envelope.is_keyed or is_generated(envelope.actor))
+        if not (is_named and self._is_expected(envelope.node)):
             return False
         # The link of a node that has left its ring is gone, so a cast has no outbox.
         is_cast = envelope.kind == m.CAST and isinstance(error, NodeUnknown)
