@@ -30,7 +30,7 @@ class Tool:
 
     def deliver(self, _, records):
         for record in records:
-            if record[m.KIND] != m.CHOKE:
+            if record[m.KIND] not in (m.CHOKE, m.REFUSED):
                 self.answers[record[m.ANSWERS]] = record
 
     def post(self, number, actor, event, *args):

@@ -46,9 +46,12 @@ class World:
     def classes(self):
         rng, handled, slowness = self.rng, self.handled, self.rng.choice((0.1, 0.5))
 
+        finished = self.finished = []
+
         async def put(self, line, number, data):
             handled[tuple(line)].append(number)
             await trio.sleep(rng.random() * slowness)
+            finished.append(number)
 
         self.is_concurrent = rng.random() < 0.25
         handler = cast(concurrent=self.is_concurrent)(put)
@@ -174,7 +177,7 @@ def test_each_cast_is_handled_dropped_or_undelivered(number, sim_seed):
             await sim.stop(name)
         with DELIVERED, AT_MOST_ONCE:
             world.check_order()
-        unseen = total(world.accepted) - total(world.handled) - world.dropped()
+        unseen = total(world.accepted) - len(world.finished) - world.dropped()
         with REPORTED:
             assert unseen <= world.undelivered()  # those may have arrived
         if STRICT:

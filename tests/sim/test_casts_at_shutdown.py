@@ -15,12 +15,12 @@ from .rings import listening
 once = simulated(seeds=[0])
 
 
-def worker(base, begun):
+def worker(base, done):
     class Worker(base):
         @cast
         async def work(self):
-            begun.append(1)
             await trio.sleep(0.5)
+            done.append(1)
 
     return Worker
 
@@ -28,18 +28,18 @@ def worker(base, begun):
 @pytest.mark.parametrize("target", ["worker/1", "named"])
 @once
 async def test_casts_in_a_mailbox_are_dropped(sim, target):
-    begun = []
+    done = []
     a = await sim.start(
         "a",
-        entities={"worker": worker(Entity, begun)},
-        actors={"named": worker(GenServer, begun)},
+        entities={"worker": worker(Entity, done)},
+        actors={"named": worker(GenServer, done)},
     )
     for _ in range(100):
         await a.cast(target, "work")
     async with listening(a, Dropped) as heard:
         await a.shutdown()
         await trio.sleep(0.01)
-    left = 100 - len(begun) + 1  # with the one whose handler is cut
+    left = 100 - len(done)
     assert left > 0
     assert a.statistics().dropped == {"actor_ended": left}
     assert sum(event.n for event in heard) == left
@@ -49,14 +49,14 @@ async def test_casts_in_a_mailbox_are_dropped(sim, target):
 
 @once
 async def test_casts_are_counted_if_the_shutdown_is_cut_short(sim):
-    begun = []
-    a = await sim.start("a", actors={"named": worker(GenServer, begun)})
+    done = []
+    a = await sim.start("a", actors={"named": worker(GenServer, done)})
     for _ in range(100):
         await a.cast("named", "work")
     await trio.sleep(1.2)
     cut_off(a)
     await sim.stop("a")
-    assert a.statistics().dropped == {"actor_ended": 100 - len(begun) + 1}
+    assert a.statistics().dropped == {"actor_ended": 100 - len(done)}
 
 
 @once

@@ -155,7 +155,8 @@ async def test_a_failed_task_of_the_client_is_a_crash(sim, cls, waits):
 async def test_terminate_can_await_after_a_crash(sim, monkeypatch, cls, first, closes):
     async def init(self):
         await opens(self)
-        await self.stack.enter_async_context(self.node.lock("x"))
+        if closes:  # or the collector would close its generator, in a later test
+            await self.stack.enter_async_context(self.node.lock("x"))
         await self.stack.enter_async_context(connect())
 
     async def terminate(self, reason):
