@@ -51,11 +51,12 @@ MAX_LISTED: Final = 8 * 1024
 class _Watch(Progress):
     """A mailbox of this node for which senders wait, as it was at the last look."""
 
-    __slots__ = ("began", "state", "told_at")
+    __slots__ = ("began", "excess", "state", "told_at")
 
     def __init__(self, process: Process, now: float) -> None:
         super().__init__()
         self.began, self.told_at = now, -inf
+        self.excess = 0  # casts of other code than handlers, since it last had room
         self.state = _Snapshot.of(process)
 
 
@@ -131,8 +132,7 @@ class RoomWaits:
         """Return whether the calling handler must not wait for room in a mailbox."""
         if (handler := running_handler(self._runtime)) is None:
             return False
-        is_ending = handler.process.draining or handler.process.exit_reason is not None
-        return is_ending or self.closes_cycle(handler, target)
+        return handler.process.is_ending or self.closes_cycle(handler, target)
 
     def closes_cycle(self, handler: RunningHandler, target: str) -> bool:
         """Return whether the target waits for a handler, directly or through others."""
@@ -177,7 +177,7 @@ class RoomWaits:
         needs_all = not process.mailbox.can_drain
         return [target for target, holds_up in waits if holds_up or needs_all]
 
-    def watch(self, process: Process) -> Progress:
+    def watch(self, process: Process) -> _Watch:
         """Look at a mailbox for as long as senders wait for it; return what is seen."""
         if not self._watches:
             self._runtime.spawn(self._run)
@@ -189,6 +189,13 @@ class RoomWaits:
         """Note that a mailbox lets its senders go on, although others may take the room."""
         if (watch := self._watches.get(process)) is not None:
             watch.began = watch.at = self._runtime.now()
+            watch.excess = 0
+
+    def count_excess(self, process: Process) -> bool:
+        """Count a cast that has waited in vain; return whether the mailbox takes it."""
+        watch = self.watch(process)
+        watch.excess += 1
+        return watch.excess <= self._runtime.config.window_records
 
     async def _run(self) -> None:
         runtime = self._runtime

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 from itertools import chain
 from math import inf
+from operator import is_not
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -23,9 +24,6 @@ from clusterkit.wire import messages as m
 from clusterkit.wire.peer_ending import is_named_actor
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from clusterkit.runtime.process.mailbox import Item
     from clusterkit.runtime.process.process import Process
     from clusterkit.runtime.runtime import Runtime
 
@@ -105,32 +103,30 @@ class Quiescence:
     async def _until_idle(self) -> None:
         door, timeout = self._runtime.door, self._timeout
         now = began = advanced_at = self._runtime.now()
-        load, pause = (first := self._load()), POLL
-        while load:
+        loads, pause = (first := self._loads()), POLL
+        while loads:
             left = self._deadline - now
-            is_slow = load * (now - began) > (first - load) * left
-            is_judged = now >= began + timeout * PATIENCE
-            if self._stays and (left <= 0 or (is_slow and is_judged)):
-                for process in door.busy:
+            if self._stays and (left <= 0 or now >= began + timeout * PATIENCE):
+                for process in _too_slow(first, loads, now - began, left):
                     self._return_backlog(process, is_last=left <= 0)
             if left <= 0:
                 return
             door.open_where_awaited(
                 is_stalled=now >= advanced_at + timeout * STANDSTILL
             )
-            before = load, [process.current for process in door.busy]
+            before, items = loads, [process.current for process in loads]
             await trio.sleep(min(pause, left))
-            now, load = self._runtime.now(), self._load()
-            if _has_advanced(*before, load, door.busy):
+            now, loads = self._runtime.now(), self._loads()
+            if loads != before or any(map(is_not, items, (p.current for p in before))):
                 advanced_at = now
             pause = min(2 * pause, LONGEST_POLL)
 
-    def _load(self) -> int:
-        """Return how many messages are queued or at work in the actors that have casts."""
+    def _loads(self) -> dict[Process, int]:
+        """Return how many messages are queued or at work in each actor that has casts."""
         door = self._runtime.door
         others = (p for p in door.busy if not any(map(p.has_in_tree, self.callers)))
         door.busy = dict.fromkeys(filter(_has_casts, others))
-        return sum(p.mailbox.load + bool(p.current) or 1 for p in door.busy)
+        return {p: p.mailbox.load + bool(p.current) or 1 for p in door.busy}
 
     def _return_backlog(self, process: Process, *, is_last: bool) -> None:
         """Return the casts that wait for an actor, unless it may need one of them."""
@@ -143,18 +139,28 @@ class Quiescence:
         self._runtime.restart_casts.return_backlog(process)
 
 
-def _has_advanced(
-    old_load: int, old_items: list[Item | None], load: int, busy: Iterable[Process]
-) -> bool:
-    pairs = zip(old_items, busy, strict=False)
-    return load != old_load or any(item is not p.current for item, p in pairs)
+def _too_slow(
+    first: dict[Process, int], loads: dict[Process, int], spent: float, left: float
+) -> list[Process]:
+    """Return the actors that will not finish at their pace; all, if the node will not.
+
+    One actor's backlog may become another's, and a quick actor may hide a slow one.
+    """
+
+    def is_slow(before: int, load: int) -> bool:
+        return left <= 0 or load * spent > (before - load) * left
+
+    if is_slow(sum(first.values()), sum(loads.values())):
+        return list(loads)
+    return [p for p, load in loads.items() if p in first and is_slow(first[p], load)]
 
 
 def _has_casts(process: Process) -> bool:
     """Return whether a cast waits or is at work. An `Own` one may belong to an endless loop."""
     if not is_named_actor(process.name):
         return False
-    records = chain(
-        (item[0] for item in process.mailbox.queue), process.casts_at_work()
-    )
+    handlers = process.running_concurrently
+    backlog = () if handlers is None else handlers.waiting()
+    queued = (item[0] for item in chain(process.mailbox.queue, backlog))
+    records = chain(queued, process.casts_at_work())
     return any(r[m.KIND] == m.CAST and type(r) is not Own for r in records)
