@@ -53,6 +53,10 @@ class Excuses:
             return self._for_cut(cast)
         if cast.event == "spin" and self._has_ended(cast.sender.life):
             return "a loop ends with its instance"
+        run = cast.sender.run
+        is_cut = cast.sender.code == "cast" and cast.tried >= run.ending + 0.75 * DRAIN
+        if is_cut and self.overran(run):
+            return "drain_timeout ended while the handler that made it ran"
         return self._for_mailbox(cast) or self._for_shutdown(cast)
 
     def _for_cut(self, cast):

@@ -209,6 +209,62 @@ async def test_an_actor_that_a_handler_polls_gets_its_timers(sim):
 
 
 @once
+async def test_a_callee_may_need_a_cast_to_another_actor_for_its_answer(sim):
+    done = []
+
+    class Desk(GenServer):
+        @call
+        async def ask(self):
+            self.asker = self.caller
+            await self.node.cast("echo@b", "put", 0)
+            return later()
+
+        @cast
+        async def put(self, n):
+            self.asker.reply(n)
+
+    class Worker(GenServer):
+        @cast
+        async def put(self, n):
+            await self.node.call("desk@a", "ask")
+            done.append(n)
+
+    on_b = {"echo": relay("desk@a"), "worker": Worker}
+    _, b = await two_nodes(sim, {"desk": Desk}, on_b, disk=True)
+    for n in range(10):
+        await b.cast("worker", "put", n)
+    await b.shutdown()
+    assert done == list(range(10))
+
+
+@pytest.mark.parametrize("size", [0, 70_000])
+@once
+async def test_a_node_that_leaves_first_delivers_its_held_casts(sim, size):
+    done = []
+
+    class Slow(GenServer):
+        mailbox = 1
+
+        @cast
+        async def put(self, n, _):
+            await trio.sleep(0.2)
+            done.append(n)
+
+    class Source(GenServer):
+        @cast
+        async def go(self):
+            for n in range(60):
+                await self.node.cast("slow@a", "put", n, bytes(size))
+                await trio.sleep(0.002)
+
+    _, b = await two_nodes(sim, {"slow": Slow}, {"source": Source})
+    await b.cast("source", "go")
+    await sim.stop("b")
+    await until(lambda: len(done) == 60)
+    assert done == list(range(60))
+
+
+@once
 async def test_a_callee_may_cast_and_call_back(sim):
     done = []
 

@@ -35,6 +35,9 @@ URGENT_AFTER: Final = 0.2
 """Share after which handlers wait for no restart. A backlog has gone back by then, so that a
 crash does not lose it."""
 
+CALLBACK_AFTER: Final = 0.025
+"""Share without an advance after which a peer that owes an answer may cast to an idle actor."""
+
 STANDSTILL: Final = 0.35
 """Share of a shutdown's time without an advance, after which a handler is taken to wait for
 what the door holds. Less would let new work in behind each slow handler."""
@@ -114,6 +117,8 @@ class Quiescence:
             door.open_where_awaited(
                 is_stalled=now >= advanced_at + timeout * STANDSTILL
             )
+            if now >= advanced_at + timeout * CALLBACK_AFTER:
+                door.admit_callbacks()
             before, items = loads, [process.current for process in loads]
             await trio.sleep(min(pause, left))
             now, loads = self._runtime.now(), self._loads()
