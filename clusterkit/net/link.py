@@ -65,6 +65,7 @@ class Link(Peer):
             dial.
         ended_with_bye: Whether the last session ended with a Bye, even one that came too
             late to count for `said_bye`.
+        is_drained: Whether this node has sent its last messages. It takes no more casts.
         is_port_closed: Whether the last dial has found no process at `address`.
         retry_policy: Computes the pauses between dials, and when to stop.
     """
@@ -83,7 +84,7 @@ class Link(Peer):
         self.reconnects = -1
         self.ring = ""
         self.said_bye = False
-        self.ended_with_bye = self.is_port_closed = False
+        self.ended_with_bye = self.is_port_closed = self.is_drained = False
         self.retry_policy = RetryPolicy(kernel.config)
         self._kernel = kernel
         self._traffic = Traffic()
@@ -107,7 +108,7 @@ class Link(Peer):
     def _set_fast_path(self) -> None:
         # With 0 `has_fast_path` is false. Senders test that anyway, and then see
         # `given_up`, or wake a link that rests.
-        is_open = self._given_up is None and not self._is_resting
+        is_open = self._given_up is None and not (self._is_resting or self.is_drained)
         self.outbox.end_burst()
         self.fast_path_bytes = self._usual_fast_path_bytes if is_open else 0
 
@@ -454,6 +455,8 @@ class Link(Peer):
     async def drain(self) -> None:
         """Wait until the peer has acknowledged all queued messages, then say Bye."""
         await self.wait_sent(is_final=True)
+        self.is_drained = True
+        self._set_fast_path()
         if self.connection is not None:
             await self.connection.finish()
 

@@ -65,6 +65,11 @@ class Excuses:
             return CRASH
         if cast.ended >= run.ending + DRAIN / 2 and self.overran(run):
             return "drain_timeout ended while its handler ran"
+        is_late = spec and cast.ended - cast.begun >= DRAIN / 2
+        if is_late and any(self._is_gone(to, cast.ended) for to in spec.to):
+            return (
+                "drain_timeout ended while it waited for a node that has ended for good"
+            )
         is_moving = spec and spec.concurrent and not spec.node
         if is_moving and cast.begun <= run.ending + 0.1 <= cast.ended - DRAIN / 5:
             return "an entity's share of drain_timeout ended while its handler ran"

@@ -265,6 +265,14 @@ async def test_a_node_that_leaves_first_delivers_its_held_casts(sim, size):
 
 
 @once
+async def test_no_cast_is_accepted_after_the_link_has_drained(sim):
+    _, b = await two_nodes(sim, {"sink": sink([])}, disk=True)
+    await b.shutdown()
+    with pytest.raises(NodeDown, match="this node has ended"):
+        await b.cast("sink@a", "put", 0)
+
+
+@once
 async def test_a_callee_may_cast_and_call_back(sim):
     done = []
 
