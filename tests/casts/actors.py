@@ -99,7 +99,7 @@ class Worker(Recorded):
         if spec.bad_init and sum(one.run is life.run for one in lives) == 2:
             life.crashed = life.began
             raise PoisonError
-        if spec.loop == "init":
+        if spec.loop == "init" and not self.ledger.is_over:
             await self.send(self.sender("init"), spec.name, "spin")
         elif spec.loop:
             self.send_after(0.1, "spin")
@@ -108,7 +108,8 @@ class Worker(Recorded):
 
     async def handle_info(self, message):
         if message == "spin":
-            await self.send(self.sender("timer"), self.spec.name, "spin")
+            if not self.ledger.is_over:
+                await self.send(self.sender("timer"), self.spec.name, "spin")
         elif message != "tick":
             message.reply(None)
         elif not self.ledger.is_over:

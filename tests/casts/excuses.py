@@ -197,7 +197,7 @@ class Excuses:
 
     def _has_ended(self, life):
         later = (one for one in self.ledger.lives if one.actor == life.actor)
-        return life.run.ending < inf or list(later)[-1] is not life
+        return min(life.run.ending, life.crashed) < inf or list(later)[-1] is not life
 
     def _restart_after(self, cast):
         """Return when a fault of the program next ended an instance of the receiver."""
