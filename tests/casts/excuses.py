@@ -131,7 +131,19 @@ class Excuses:
                 return "only the handler of a cast waits for a node that has left"
         is_full = isinstance(error, MailboxFull)
         if is_full and cast.refused - cast.tried >= BUSY_WAIT - 0.01:
-            return self._for_standstill(cast)
+            return self._for_standstill(cast) or self._for_excess(cast)
+        return None
+
+    def _for_excess(self, cast):
+        most = Config(**dict(self.program.config)).window_records
+        earlier = (c for c in self.casts if c.to == cast.to and not c.error)
+        waited = sum(
+            c.sender.code == "outside"
+            and c.tried + BUSY_WAIT - 0.01 <= c.accepted < cast.refused
+            for c in earlier
+        )
+        if cast.sender.code == "outside" and waited >= most:
+            return "the mailbox has taken `window_records` casts beyond its limit"
         return None
 
     def _for_standstill(self, cast):

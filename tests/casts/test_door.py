@@ -395,16 +395,27 @@ async def test_a_sender_with_a_long_promise_does_not_outlast_its_receiver(sim):
     assert done == list(range(200))
 
 
+@pytest.mark.parametrize("has_begun", [False, True])
 @once
-async def test_terminate_gets_an_answer_by_cast(sim):
+async def test_terminate_gets_an_answer_by_cast(sim, has_begun):
     class Polite(GenServer):
+        restart = "temporary"
+
+        @cast
+        async def leave(self):
+            self.exit()
+
         async def terminate(self, _):
+            await trio.sleep(0.5)
             await self.node.cast("echo@a", "put", "bye")
             await until(lambda: heard)
             heard.append("done")
 
     actors = {"ear": sink(heard := []), "polite": Polite}
-    await two_nodes(sim, {"echo": relay("ear@b")}, actors, disk=True)
+    _, b = await two_nodes(sim, {"echo": relay("ear@b")}, actors, disk=True)
+    if has_begun:
+        await b.cast("polite", "leave")
+        await trio.sleep(0.1)
     await sim.stop("b")
     assert heard == ["bye", "done"]
 
