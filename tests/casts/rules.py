@@ -85,13 +85,13 @@ RULES = {
     "starting_nodes_wait_for_the_ring": Rule(
         returns_later(Arrival, "wait_for_member"), seed=18
     ),
-    "the_door_closes_first": Rule(returns(Quiescence, "begin"), seed=7),
+    "the_door_closes_first": Rule(returns(Quiescence, "begin"), seed=13),
     "the_door_opens_for_promises": Rule(returns(Door, "_has_open_work", False), seed=5),
     "the_door_opens_for_terminate": Rule(
         returns(Door, "opened", nullcontext()), seed=14
     ),
     "backlogs_go_back": Rule(returns(Quiescence, "_return_backlog"), seed=43),
-    "ending_nodes_wait_for_no_mailbox": Rule(wait_in_a_shutdown, seed=7),
+    "ending_nodes_wait_for_no_mailbox": Rule(wait_in_a_shutdown, seed=14),
     "streams_end_with_the_turn": Rule(let_streams_go_on, seed=20),
     "restarts_begin_no_concurrent_cast": Rule(
         becomes(Loop, "awaits_restart", False), seed=172, keep=True
