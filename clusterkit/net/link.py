@@ -455,10 +455,14 @@ class Link(Peer):
     async def drain(self) -> None:
         """Wait until the peer has acknowledged all queued messages, then say Bye."""
         await self.wait_sent(is_final=True)
-        self.is_drained = True
-        self._set_fast_path()
+        self.refuse_casts()
         if self.connection is not None:
             await self.connection.finish()
+
+    def refuse_casts(self) -> None:
+        """Take no more casts, since this node is about to close the link and end."""
+        self.is_drained = True
+        self._set_fast_path()
 
     async def say_bye(self, reason: str) -> None:
         """End the session, if there is one, on a node that goes on running.
