@@ -11,7 +11,7 @@ from clusterkit import Config, create_client
 from clusterkit.errors import ClusterError
 from clusterkit.events import Refused, Undelivered
 from clusterkit.testing import simulate
-from tests.casts.actors import CALL_TIMEOUT, options_of
+from tests.casts.actors import CALL_TIMEOUT, SPIN, options_of
 from tests.casts.ledger import Ledger, Sender
 from tests.casts.programs import CLIENT, SCRIPT
 
@@ -67,6 +67,7 @@ class Stage:
             await trio.sleep(1 if self.program.events else 3)
             ledger.is_over = True
             await self.settle()
+            await trio.sleep(2 * SPIN)  # a loop's last round may be about to begin
             await self.close_clients()
             for run, node in self.processes.items():
                 run.read_counts(node.statistics())
