@@ -132,7 +132,9 @@ class RoomWaits:
         """Return whether the calling handler must not wait for room in a mailbox."""
         if (handler := running_handler(self._runtime)) is None:
             return False
-        return handler.process.is_ending or self.closes_cycle(handler, target)
+        process = handler.process
+        has_turn = self._runtime.door.is_closed and process.stop_request is not None
+        return has_turn or process.is_ending or self.closes_cycle(handler, target)
 
     def closes_cycle(self, handler: RunningHandler, target: str) -> bool:
         """Return whether the target waits for a handler, directly or through others."""
