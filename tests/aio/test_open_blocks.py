@@ -7,6 +7,7 @@ from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from contextvars import ContextVar, copy_context
 from dataclasses import dataclass
 from functools import partial
+from importlib.metadata import version
 
 import anyio
 import pytest
@@ -253,7 +254,10 @@ async def test_so_it_is_on_a_real_loop(use, block, then, run_in):
 async def test_only_an_open_block_keeps_the_task_of_init(use, run_in):
     class Tidy(Plain):
         async def open(self):
-            async with timeout(self), anyio_group(self):
+            # The lowest anyio still refers to the task of a closed group.
+            is_lowest = version("anyio").startswith("4.4.")
+            group = asyncio.TaskGroup() if is_lowest else anyio_group(self)
+            async with timeout(self), group:
                 await asyncio.sleep(0)
 
     class Quick(aio.GenServer):

@@ -148,7 +148,7 @@ def terminate_finishes(ledger, excuses):
 def mailboxes_are_bounded(ledger, _excuses):
     """Backpressure: a full mailbox takes no more than an allowance from each sender.
 
-    A serial handler on the same node has none, unless it closes a cycle.
+    A serial handler on the same node has none, unless it closes a cycle or its node ends.
     """
     program, config = ledger.program, Config(**dict(ledger.program.config))
     allowance = config.outbox_messages + 2 * config.window_records
@@ -161,7 +161,11 @@ def mailboxes_are_bounded(ledger, _excuses):
         for name in senders[spec.name]:
             other = program.actor(name)
             waits = other and other.node == spec.node and not other.concurrent
-            most += 1 if waits and not has_cycle else allowance
+            ends = any(
+                event.node == spec.node and event.kind != "cut"
+                for event in program.events
+            )
+            most += 1 if waits and not (has_cycle or ends) else allowance
         if not spec.later and ledger.longest[spec.name] > most:
             yield f"{spec.name} had {ledger.longest[spec.name]} messages, not {most}"
 
