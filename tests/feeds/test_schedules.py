@@ -27,3 +27,12 @@ def test_rooms_keep_their_promises_through_random_faults(sim_seed, number):
     judge(violations, ROOMS, story)
     if STRICT:
         assert counts["events"] or counts["attempts"], story
+
+
+@pytest.mark.long
+@pytest.mark.xfail(
+    reason="a durable task ends as cancelled, although no cancel was committed",
+    raises=AssertionError,
+)
+def test_a_task_that_crashes_in_a_turn_is_not_cancelled():
+    test_rooms_keep_their_promises_through_random_faults(sim_seed=302490, number=0)
