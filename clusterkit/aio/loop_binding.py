@@ -45,11 +45,12 @@ class LoopBinding:
             waits for it. The node attributes the asyncio task's requests to that trio
             task.
         watches_executors: Whether a step has wrapped the loop; see `executor_work`.
+        watches_timers: Whether a durable task has wrapped it; see `tasks`.
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop, thread: NodeThread) -> None:
         self.loop = loop
-        self.watches_executors = False
+        self.watches_executors = self.watches_timers = False
         self.handler_tasks: dict[asyncio.Task[Any], trio.lowlevel.Task] = {}
         self.bridge = SameThreadBridge(thread, self.handler_tasks)
 

@@ -6,84 +6,45 @@ A loop does not list its timers. So the first durable task wraps the loop's `cal
 
 from __future__ import annotations
 
-from contextvars import Context
 from math import inf
-from typing import TYPE_CHECKING, Any, Final
-
-import trio
+from typing import TYPE_CHECKING, Any
 
 from clusterkit.actors.tasks.methods import current_run
 from clusterkit.entities.durable.tasks.steps.runner import runner_of
 from clusterkit.entities.durable.tasks.steps.step_try import stems_from_try
+from clusterkit.runtime.patches import patch
 
 if TYPE_CHECKING:
     import asyncio
     from collections.abc import Callable
+    from contextvars import Context
 
     from clusterkit.entities.durable.tasks.concurrency.expired_timers import (
         ExpiredTimers,
     )
-    from clusterkit.runtime.runtime import Runtime
-
-_wrapped: Final[dict[asyncio.AbstractEventLoop, _Wrappers]] = {}
 
 
-def watch_timers(loop: asyncio.AbstractEventLoop, runtime: Runtime) -> bool:
-    """Keep a loop wrapped until a node ends; return False if the loop refuses that."""
-    if loop not in _wrapped:
-        try:
-            _wrapped[loop] = _Wrappers(loop)
-        except (AttributeError, TypeError):  # it takes no attributes
-            return False
-    if runtime not in (wrappers := _wrapped[loop]).nodes:
-        wrappers.nodes.add(runtime)
-        Context().run(runtime.spawn, wrappers.keep_for, runtime)
-    return True
+def watch_timers(loop: asyncio.AbstractEventLoop, user: object) -> bool:
+    """Wrap a loop until `end_patches(user)`; return False if the loop refuses that."""
+    return patch(user, loop, "call_at", _call_at) and patch(
+        user, loop, "call_later", _call_later
+    )
 
 
-class _Wrappers:
-    """The wrappers of one loop, and the nodes that need them."""
+def _call_at(
+    call_at: Any, when: float, callback: Any, *args: Any, context: Any = None
+) -> Any:
+    if current_run.get() is None:
+        return call_at(when, callback, *args, context=context)
+    return _set_timer(call_at, when, callback, args, context)
 
-    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
-        self.nodes: set[Runtime] = set()
-        self._loop = loop
-        self._call_at, self._call_later = loop.call_at, loop.call_later
-        self._earlier = {
-            name: vars(loop).get(name) for name in ("call_at", "call_later")
-        }
-        for name in self._earlier:
-            setattr(loop, name, getattr(self, name))
 
-    def call_at(
-        self, when: float, callback: Any, *args: Any, context: Any = None
-    ) -> Any:
-        if current_run.get() is None:
-            return self._call_at(when, callback, *args, context=context)
-        return _set_timer(self._call_at, when, callback, args, context)
-
-    def call_later(
-        self, delay: float, callback: Any, *args: Any, context: Any = None
-    ) -> Any:
-        if current_run.get() is None:
-            return self._call_later(delay, callback, *args, context=context)
-        return _set_timer(self._call_later, delay, callback, args, context)
-
-    async def keep_for(self, runtime: Runtime) -> None:
-        try:
-            await trio.sleep_forever()
-        finally:
-            self.nodes.remove(runtime)
-            if not self.nodes:
-                self._take_off()
-
-    def _take_off(self) -> None:
-        del _wrapped[self._loop]
-        for name, earlier in self._earlier.items():
-            # Another library may have put its own wrapper on top, or below.
-            if getattr(self._loop, name) == getattr(self, name):
-                delattr(self._loop, name)
-                if earlier is not None:
-                    setattr(self._loop, name, earlier)
+def _call_later(
+    call_later: Any, delay: float, callback: Any, *args: Any, context: Any = None
+) -> Any:
+    if current_run.get() is None:
+        return call_later(delay, callback, *args, context=context)
+    return _set_timer(call_later, delay, callback, args, context)
 
 
 def _set_timer(

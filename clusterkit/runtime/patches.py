@@ -7,7 +7,7 @@ its own on top.
 from __future__ import annotations
 
 import os
-from functools import wraps
+from functools import partial, wraps
 from threading import RLock
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
@@ -34,28 +34,43 @@ os.register_at_fork(
 )
 
 
-def patch(user: object, target: object, name: str, around: Callable[..., Any]) -> None:
+def patch(
+    user: object, target: object, name: str, around: Callable[..., Any] | None
+) -> bool:
     """Let a function call `around(original, …)`, until `end_patches` for each user.
 
-    This does nothing if the target lacks the function, or takes no attributes.
+    With None, the wrapper only hides the function from those who know its identity.
+
+    Returns:
+        False if the target lacks the function, or takes no attributes.
     """
     if not (hasattr(target, name) and hasattr(target, "__dict__")):
-        return
+        return False
     with _lock:
         found = _patches.get(earlier := vars(target).get(name))
         while found and found.around is not around:
             found = _patches.get(found.earlier)
         if found:
             found.users.add(user)
-            return
-        original = getattr(target, name)
-
-        @wraps(original)
-        def wrapper(*args: Any, **kwargs: Any) -> Any:
-            return around(original, *args, **kwargs)
-
+            return True
+        wrapper = _wrap(getattr(target, name), around)
+        try:
+            setattr(target, name, wrapper)
+        except (AttributeError, TypeError):
+            return False
         _patches[wrapper] = _Patch(target, name, earlier, around, {user})
-        setattr(target, name, wrapper)
+        return True
+
+
+def _wrap(original: Callable[..., Any], around: Callable[..., Any] | None) -> object:
+    if around is None:
+        return partial(original)  # which adds no frame to a call
+
+    @wraps(original)
+    def wrapper(*args: Any, **kwargs: Any) -> Any:
+        return around(original, *args, **kwargs)
+
+    return wrapper
 
 
 def end_patches(user: object) -> None:

@@ -84,7 +84,11 @@ def test_a_loop_without_attributes_is_not_wrapped():
         __slots__ = ()
         call_at = call_later = print
 
+    class Guarded:
+        call_at = call_later = property(lambda _: print)
+
     assert not watch_timers(Sealed(), SimpleNamespace())
+    assert not watch_timers(Guarded(), SimpleNamespace())
 
 
 @pytest.mark.long

@@ -53,10 +53,7 @@ async def test_an_entity_with_a_task_tells_why_it_ends(sim):
 
 @once
 async def test_a_loop_that_hides_its_timers_is_reported_once(sim, caplog, monkeypatch):
-    def refuse(_):
-        raise AttributeError
-
-    monkeypatch.setattr(aio_tasks, "_Wrappers", refuse)
+    monkeypatch.setattr(aio_tasks, "patch", lambda *_: False)
     saga = Saga(lambda _, run: run.sleep("nap", 90), "asyncio")
     await saga.start(sim)
     await trio.sleep(90)
@@ -66,13 +63,10 @@ async def test_a_loop_that_hides_its_timers_is_reported_once(sim, caplog, monkey
 
 @once
 async def test_a_loop_that_takes_no_wrappers_runs_a_limited_step(sim, monkeypatch):
-    def refuse(_):
-        raise TypeError
-
     async def script(_, run):
         return await run.step("a", saga.effect, "a", limit=Limit("one", concurrency=1))
 
-    monkeypatch.setattr(aio_tasks, "_Wrappers", refuse)
+    monkeypatch.setattr(aio_tasks, "patch", lambda *_: False)
     saga = Saga(script, "asyncio")
     await saga.start(sim)
     assert ((await saga.end()).result, saga.calls) == ("a", ["a"])
