@@ -44,12 +44,15 @@ class RealClock(trio.abc.Clock):
 
 @contextmanager
 def clock_running() -> Iterator[None]:
-    """Let trio's default clock go on during a block, if the program has freezegun."""
+    """Let trio's default clock go on during a block, whenever freezegun is imported."""
     kind, user = type(trio.lowlevel.current_clock()), object()
-    if "freezegun" in sys.modules and kind.__name__ == "SystemClock":
-        if not hasattr(kind.current_time, "__wrapped__"):
-            _leads.clear()
-        patch(user, kind, "current_time", _running_time)
+    if kind.__name__ == "SystemClock":
+        if "freezegun" not in sys.modules:  # it will not find what the clock reads
+            patch(user, sys.modules[kind.__module__], "perf_counter", None)
+        else:  # the clock may be frozen already, and must not jump at the thaw
+            if not hasattr(kind.current_time, "__wrapped__"):
+                _leads.clear()
+            patch(user, kind, "current_time", _running_time)
     try:
         yield
     finally:

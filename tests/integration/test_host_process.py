@@ -39,6 +39,10 @@ def test_calls_sagas_and_timeouts_work_under_freezegun(front, store, request):
     ]
 
 
+def test_timers_work_if_freezegun_is_imported_after_the_start():
+    assert run("late_freeze") == ["frozen", "beside", "alone", "thawed"]
+
+
 @pytest.mark.parametrize(
     ("package", "front"),
     [
