@@ -7,6 +7,7 @@ import itertools
 import pytest
 import trio
 
+from clusterkit import GenServer, call
 from clusterkit.config import Config
 from clusterkit.events import EventsLost, RingChanged, RingConflict, RingEntry
 from clusterkit.names import NodeInfo
@@ -379,6 +380,32 @@ def test_a_hook_can_change_the_ring(sim_seed):
             await until(lambda: members(a) == "axyz")
 
     simulate(main, seed=sim_seed)
+
+
+@pytest.mark.parametrize("force", [False, True])
+def test_a_hook_that_waits_for_the_command_of_an_actor_gets_the_remedy(force, caplog):
+    class Admin(GenServer):
+        @call
+        async def insert(self, name: str) -> None:
+            await self.node.gossip.insert(at(name), force=force)
+
+    async def main(sim):
+        a = await sim.start("a", actors={"admin": Admin})
+
+        @a.gossip.on_process
+        async def balance(old, new):
+            if "y" not in new:
+                await a.call("admin", "insert", "y")
+
+        await a.gossip.insert(at("x"))
+        await trio.sleep(Config().call_timeout - 1)
+        assert members(a) == ("axy" if force else "ax")
+        lines = [line for line in caplog.messages if "ring_command_waits" in line]
+        assert len(lines) == (not force)
+        assert all("balance" in line and "force=True" in line for line in lines)
+        await until(lambda: members(a) == "axy")  # at the latest when the call fails
+
+    simulate(main)
 
 
 def test_a_hook_that_raises_does_not_stop_the_ring(sim_seed):

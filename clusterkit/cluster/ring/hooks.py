@@ -11,7 +11,7 @@ from collections import deque
 from contextvars import ContextVar
 from functools import partial
 from itertools import count
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 import trio
 
@@ -28,6 +28,11 @@ if TYPE_CHECKING:
     Hook = Callable[[HashRing, HashRing], Awaitable[object] | object]
 
 logger = logging.getLogger("clusterkit.cluster")
+
+_FORCE: Final = (
+    "if the hook waits for this command, or for the actor that gives it, "
+    "pass force=True to the command"
+)
 
 _hook_run: ContextVar[object] = ContextVar("clusterkit_hook_run", default=None)
 """The hook run to which the current task belongs. Tasks inherit it from the task that
@@ -79,6 +84,18 @@ class ProcessHooks:
         """Wait until all changes are processed; a hook does not wait for itself."""
         while self.busy and not self._is_closed and not self.inside:
             await self._changed.park()
+
+    async def delay_command(self, patience: float) -> None:
+        """Wait as `idle` does, and name the hook that takes longer than `patience`.
+
+        Nothing shows whether that hook is slow, or waits for the command.
+        """
+        with trio.move_on_after(patience):
+            await self.idle()
+            return
+        for hook in filter(None, map(self._hooks.get, self._scopes)):
+            log(logger, logging.WARNING, "ring_command_waits", hook=hook, remedy=_FORCE)
+        await self.idle()
 
     def close(self) -> None:
         """Start no further hook, and let nobody wait for the running one."""
