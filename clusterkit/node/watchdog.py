@@ -5,8 +5,9 @@ sleeps for `BEAT` seconds at a time measures how late it wakes up. While it is l
 thread finds the actor that runs, and the line at which the event loop's thread is. So
 handling a message costs no extra time.
 
-The cause may also be a garbage collection, or threads that compute. While such threads
-delay the loop, the watchdog shortens the interpreter's switch interval.
+The cause may also be many short handlers in one pass of the loop, a garbage collection, or
+threads that compute. While such threads delay the loop, the watchdog shortens the
+interpreter's switch interval.
 """
 
 from __future__ import annotations
@@ -16,10 +17,12 @@ import logging
 import threading
 import time
 from collections import Counter, deque
+from itertools import pairwise
 from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
+from clusterkit.actors.time_limits import is_application
 from clusterkit.clock import monotonic
 from clusterkit.introspection import has_gil, stack_of
 from clusterkit.node.interpreter_load import (
@@ -31,6 +34,9 @@ from clusterkit.structured_logging import log
 from clusterkit.wire import messages as m
 
 if TYPE_CHECKING:
+    from collections.abc import Iterable
+    from types import FrameType
+
     from clusterkit.runtime.process.process import Process
     from clusterkit.runtime.registry import Registry
 
@@ -53,6 +59,10 @@ COLLECTION: Final = {
     "cause": "garbage collection",
     "remedy": "keep fewer objects, or call gc.freeze() after the start",
 }
+CROWD: Final = {
+    "cause": "many handlers, hooks or tasks in a row",
+    "remedy": "add nodes, or move their work to a thread or process",
+}
 
 
 class Watchdog:
@@ -72,6 +82,7 @@ class Watchdog:
         self._culprit: dict[str, Any] = {}
         self._rival: dict[str, str] = {}  # log fields of the busiest other thread
         self._places: Counter[object] = Counter()  # where the late loop was seen
+        self._runs: Counter[FrameType] = Counter()  # the handlers that were seen
         self._collections = CollectionTimes()
         self._interval = SwitchInterval()
         self._over = threading.Event()
@@ -100,6 +111,7 @@ class Watchdog:
     async def _measure(self) -> None:
         self._beat = monotonic()
         self._culprit, self._rival, self._places = {}, {}, Counter()
+        self._runs = Counter()
         own, total = time.thread_time(), time.process_time()
         await trio.sleep(BEAT)
         lag = max(monotonic() - self._beat - BEAT, 0.0)
@@ -122,6 +134,9 @@ class Watchdog:
         is_blocked = 2 * max(looks, default=0) > max(sum(looks), 2)
         if has_rivals and not is_blocked:
             return {**self._rival, **THREADS}
+        runs = list(self._runs.values())
+        if runs and 2 * max(runs) <= sum(runs):  # none of them is to blame
+            return {**self._culprit, **CROWD}
         return self._culprit
 
     def _inspect(self) -> None:
@@ -136,13 +151,23 @@ class Watchdog:
         # The handler may have ended while this thread waited for its turn.
         if "actor" in found or not self._culprit:
             self._culprit = found
-        began, place = monotonic(), tuple(stack_of(self._thread)[-1:])
+        began, stack = monotonic(), stack_of(self._thread)
+        self._runs.update(_entries(frame for frame, _ in stack)[-1:])
         if rival := busiest_thread(besides=self._thread):
             self._rival = {"thread": rival.name, **_line_of(rival.ident or 0)}
         if monotonic() - began < BEAT:  # otherwise this thread lacks the GIL, too
-            self._places[place] += 1
+            self._places[tuple(stack[-1:])] += 1
         if rival and has_gil():
             self._interval.shorten()  # the loop may not get to that for seconds
+
+
+def _entries(frames: Iterable[FrameType]) -> list[FrameType]:
+    """Return the frames of the application that the runtime has called."""
+    return [
+        frame
+        for caller, frame in pairwise(frames)
+        if is_application(frame) and not is_application(caller)
+    ]
 
 
 def _line_of(thread: int) -> dict[str, str]:

@@ -109,6 +109,39 @@ async def test_a_blocked_loop_is_measured_and_logged_with_the_actor(caplog):
     [line] = [r.getMessage() for r in caplog.records if "loop_held" in r.getMessage()]
     assert "actor=hog" in line
     assert "handling=spin" in line
+    assert "cause=" not in line
+
+
+@pytest.mark.long
+@pytest.mark.skipif(not has_gil(), reason="it needs whole stacks")
+@pytest.mark.parametrize("form", ["plain", "waiting", "timer"])
+async def test_many_short_handlers_are_named_as_such(form, caplog):
+    def work():
+        time.sleep(0.01)  # noqa: TID251
+
+    class Worker(Entity, kind="worker"):
+        @call
+        def plain(self) -> None:
+            work()
+
+        @call
+        async def waiting(self) -> None:
+            work()
+
+        @call
+        def timer(self) -> None:
+            self.send_after(0, "tick")
+
+        def handle_info(self, message):
+            work()
+
+    options = {"entities": [Worker], "config": Config(held_after=0.1, call_timeout=60)}
+    async with create_cluster("a", port=0, cookie="c", **options) as node:
+        with trio.fail_after(30):
+            while "in a row' remedy='add nodes" not in caplog.text:
+                async with trio.open_nursery() as nursery:
+                    for key in range(40):
+                        nursery.start_soon(node.call, f"worker/{key}", form)
 
 
 @contextmanager
