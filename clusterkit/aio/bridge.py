@@ -131,6 +131,11 @@ class Bridge(BaseBridge[Literal[True]]):
             await sending
 
 
+# Python's warning about a coroutine that was never awaited shows these names.
+Bridge._call.__qualname__ = "ActorRef.call"  # noqa: SLF001
+Bridge._cast.__qualname__ = "ActorRef.cast"  # noqa: SLF001
+
+
 class AsyncioReferences(ForeignThread):
     """Implements the methods of `ActorRef` for asyncio tasks, by using the bridge."""
 
