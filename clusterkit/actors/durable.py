@@ -118,9 +118,9 @@ class DurableEntity(Entity, Generic[S]):
 
     Guarantees:
         An answer means that the turn is committed. `Rejected` and `RemoteFault` mean that
-        it has changed nothing. After a timeout it has taken effect once or never. After
-        a fault a handler may run again, and so may its requests to the outside. A caller
-        gives up with `NodeDown` when four hosts have died during its call, since the
+        it has changed nothing. After a timeout it has taken effect once or never. A
+        handler runs at least once; see the manual's page "What durable entities promise".
+        A caller gives up with `NodeDown` when four hosts have died during its call, since the
         handler may be what kills them.
     """
 

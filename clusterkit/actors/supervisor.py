@@ -68,9 +68,6 @@ class Supervisor(GenServer):
     a `terminate`, a child's handler that still runs is cancelled shortly before the
     shutdown ends, so that both have time for `terminate`.
 
-    Do not call the supervisor in the `init` of a child. The supervisor waits for that
-    `init`, so the call times out.
-
     Class attributes:
         strategy: Which children restart when one has crashed. `one_for_one`: only that
             one. `one_for_all`: all. `rest_for_one`: that one, and those started after

@@ -195,8 +195,8 @@ class Coordination:
 
         Guarantees:
             A run whose success was saved is never repeated, unless the store's clock
-            goes back by more than a minute. A node can crash just before that save, so
-            make `task` idempotent, or pass `attempts=1`.
+            goes back by more than a minute. The manual's page "Only one at a time"
+            covers the other runs.
         """
         return in_node(self._runtime, self._jobs.start)(
             name, task, every, zone, ttl, attempts, time_limit

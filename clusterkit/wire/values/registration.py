@@ -121,7 +121,8 @@ def register(
     class may add a field with a default: it takes the default if an older node sends
     the value. The receiver drops fields that it does not know. A stored post or durable
     task that has such a field and also lacks one, as after a rename, waits. A new post
-    raises `BadArguments` then, but a call or cast gets the default.
+    raises `BadArguments` then, and for a call or cast the node logs `field_renamed`
+    and uses the default.
 
     **Dataclasses and models.** An instance arrives with the values that its fields had.
     Its constructor runs on the receiver, and so sets the attributes that are not fields.
