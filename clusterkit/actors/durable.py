@@ -119,7 +119,7 @@ class DurableEntity(Entity, Generic[S]):
     Guarantees:
         An answer means that the turn is committed. `Rejected` and `RemoteFault` mean that
         it has changed nothing. After a timeout it has taken effect once or never. A
-        handler runs at least once; see the manual's page "What durable entities promise".
+        fault can repeat a handler; see the manual's page "What durable entities promise".
         A caller gives up with `NodeDown` when four hosts have died during its call, since the
         handler may be what kills them.
     """
