@@ -73,8 +73,7 @@ class ExactlyOnce:
             file, a function stops all entities while it runs.
         keep: How long an id is remembered after its last use. A post that is older is
             refused. A step, reminder or hook that may have run before that time waits for
-            an operator, unless its id is still there. That check can miss a step beside a
-            parallel branch, so let `keep` exceed the whole life of such a task.
+            an operator, unless its id is still there.
 
     Raises:
         ConfigError: `db` is something else, or `keep` is not a positive duration.

@@ -18,6 +18,7 @@ connection; the latter also warns of SQLite's deferred mode. `sql_text.py` tells
 statement writes, and has the errors for a function that commits or rolls back.
 `alembic_plugin.py` hides the store's tables from migrations.
 
-`once_table.py` also creates `ck_once`, refuses a read-only transaction, and sweeps
-expired ids. How long they are kept is an option in `aio/exactly_once.py`.
+`once_table.py` also creates `ck_once`, refuses a read-only transaction, logs an early
+commit on SQLite, and sweeps expired ids. How long they are kept is an option in
+`aio/exactly_once.py`.
 """

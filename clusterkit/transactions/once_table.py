@@ -11,6 +11,7 @@ So it writes only by upserts, and expired rows are deleted in a transaction of t
 
 from __future__ import annotations
 
+import logging
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from itertools import count
@@ -20,6 +21,7 @@ from typing import TYPE_CHECKING, Any, Final
 from clusterkit.clock import now
 from clusterkit.errors import ConfigError
 from clusterkit.store.dialect import Dialect
+from clusterkit.structured_logging import log
 from clusterkit.transactions import postgres_guard
 from clusterkit.transactions.drivers import (
     NO_PRIVILEGE,
@@ -38,6 +40,8 @@ if TYPE_CHECKING:
     from clusterkit.transactions.sources import AppTransaction, Source
 
     Work = Callable[[AppTransaction], Awaitable[bytes]]
+
+logger = logging.getLogger("clusterkit.store")
 
 _run_ended: Final[ContextVar[Event | None]] = ContextVar("once_ended", default=None)
 """Tasks that the function starts inherit this, and may outlive its transaction."""
@@ -121,7 +125,9 @@ class OnceTable:
                 async with postgres_guard.restored(transaction, state):
                     await _store_result(transaction, key, result)
             elif result is None:
+                await transaction.fetch("savepoint ck_once")
                 await _store_result(transaction, key, result := await work(transaction))
+                await _report_early_commit(transaction, key)
         if result is None:  # the block has swallowed a `psycopg.Rollback`
             raise ConfigError(MUST_NOT_ROLL_BACK)
         # SQLite keeps a result that an operator has typed as text.
@@ -194,6 +200,25 @@ async def _store_result(transaction: AppTransaction, key: str, result: bytes) ->
     )
     if not await transaction.fetch(upsert, key, result):  # the claim is gone
         raise ConfigError(MUST_NOT_ROLL_BACK)
+
+
+async def _report_early_commit(transaction: AppTransaction, key: str) -> None:
+    """Log a commit on SQLite's driver, which has ended the savepoint and kept the claim.
+
+    The result is stored all the same. A refusal would make a repeat run the SQL again.
+    """
+    if getattr(transaction.db, "in_nested_transaction", bool)():
+        return  # SQLAlchemy has yet to release a savepoint that would end with ours
+    try:
+        await transaction.fetch("release ck_once")
+    except Exception as error:  # each library wraps it in a class of its own
+        if "no such savepoint" not in str(error):
+            raise
+        remedy = (
+            "an error or a crash after that commit runs the SQL twice; let the function "
+            "call neither commit() nor executescript() on the driver's connection"
+        )
+        log(logger, logging.ERROR, "once_committed_early", id=key, remedy=remedy)
 
 
 @contextmanager

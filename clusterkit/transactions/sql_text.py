@@ -13,7 +13,8 @@ MUST_NOT_COMMIT: Final = (
 )
 MUST_NOT_ROLL_BACK: Final = (
     "a function that ExactlyOnce runs must not roll back; raise an exception of your own "
-    "instead, or use a savepoint"
+    "instead, or use a savepoint. If it has rolled back on the driver, its later SQL may "
+    "have committed, so check that before a retry"
 )
 
 _NO_KEYWORDS: Final = re.compile(

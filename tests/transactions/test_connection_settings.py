@@ -199,3 +199,54 @@ def test_a_post_works_under_each_setting_or_names_the_remedy(request):
             post(db, level.value, schema="public", **database.options)
             db.tpc_commit()
     assert database.items() == [1, 2, 3, 4]
+
+
+def early_commits(caplog):
+    return [
+        r.fields["id"]
+        for r in caplog.records
+        if getattr(r, "event", "") == "once_committed_early"
+    ]
+
+
+@pytest.mark.parametrize("shop", ["engine-pysqlite"], indirect=True)
+def test_a_commit_on_the_driver_of_sqlite_is_logged_and_not_repeated(shop, caplog):
+    ends = {
+        "nothing": lambda db: None,
+        "open savepoint": lambda db: db.begin_nested(),
+        "commit": lambda db: db.connection.commit(),
+        "script": lambda db: db.connection.executescript("select 1"),
+        "more": lambda db: (
+            db.connection.commit(),
+            shop.run(db, "delete from stock where 0"),
+        ),
+    }
+
+    async def main():
+        async with shop.open() as once:
+            for key in 2 * [*ends]:
+                await once(key, shop.selling(ends[key]))
+
+    asyncio.run(main())
+    assert shop.stock == 10 - len(ends)
+    assert early_commits(caplog) == ["commit", "script", "more"]
+
+
+@with_each(["async-maker-aiosqlite"])
+async def test_a_function_may_leave_a_savepoint_open(shop):
+    async with shop.open() as once:
+
+        async def nest(db):
+            await db.begin_nested()
+            await shop.run(db, "update stock set n = n - 1")
+
+        await once("a", shop.selling(nest))
+    assert shop.stock == 8
+
+
+@with_each(["async-asyncpg", "pool-autocommit"])
+async def test_the_refusal_of_a_raw_rollback_tells_of_later_sql(shop):
+    async with shop.open() as once:
+        with pytest.raises(ConfigError, match="later SQL may have committed"):
+            await once("a", sending(shop, "rollback; update stock set n = 5"))
+    assert shop.stock == 5
