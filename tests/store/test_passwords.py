@@ -7,6 +7,7 @@ import subprocess
 import sys
 import threading
 from contextlib import nullcontext
+from types import SimpleNamespace
 
 import pytest
 import trio
@@ -294,6 +295,29 @@ def test_a_slow_call_serves_a_later_login_and_a_hung_one_is_replaced(
         go.set()
     assert [source.get(60), source.get(60)] == (["1", "2"] if hangs else ["0", "1"])
     go.set()
+
+
+def test_a_function_that_always_hangs_takes_few_threads(monkeypatch):
+    def log_in(at):
+        clock.monotonic = lambda: at
+        with pytest.raises(LoginFailed, match="give it a timeout"):
+            source.get(0)
+
+    threads, clock = [], SimpleNamespace()
+    monkeypatch.setattr(password, "time", clock)
+    use(monkeypatch, lambda: SECRET)
+    source = password.Password(f"{__name__}:token", threads.append)  # none of them runs
+    for number in range(1, 3000):  # a day
+        log_in(31 * number)
+        assert number > password.PROMPT_SUCCESSORS or len(threads) == number
+    assert len(threads) < 20
+    threads.pop()()
+    threads.clear()
+    for number in range(
+        3000, 3003
+    ):  # that result is too old, and the count begins anew
+        log_in(31 * number)
+    assert len(threads) == 3
 
 
 @pytest.mark.parametrize(

@@ -2,7 +2,8 @@
 
 Such a function asks a cloud's library for a token. It may be slow, raise or hang, and need
 not be safe in several threads. So one call runs at a time, in a thread of its own. Only a
-call that hangs gets a successor beside it.
+call that hangs gets a successor beside it. Nothing can end its thread, so the successors
+come ever more slowly: a year of them leaves fewer than 30 threads.
 """
 
 from __future__ import annotations
@@ -25,6 +26,9 @@ if TYPE_CHECKING:
 STALE: Final = 30.0
 """Seconds after which a call counts as hung, and its result as too old."""
 
+PROMPT_SUCCESSORS: Final = 8
+"""Hung calls in a row after which each further one gets twice as long as the last."""
+
 
 class Password:
     """The function at a place `module:name`; `start` runs something in a new thread."""
@@ -35,6 +39,7 @@ class Password:
         self._lock = threading.Lock()
         self._call: Future[str] | None = None
         self._began = 0.0
+        self._hung = 0  # in a row
         name, _, path = place.partition(":")
         try:
             # A module may start a node while it is imported; an import would wait for it.
@@ -48,14 +53,18 @@ class Password:
     def get(self, seconds: float) -> str:
         """Block for a password, or raise `LoginFailed`. A slow call serves the next try."""
         with self._lock:
-            if (call := self._call) is None or time.monotonic() - self._began > STALE:
+            is_running = (call := self._call) is not None and not call.done()
+            hung = self._hung + 1 if is_running else 0
+            patience = STALE * 2 ** max(0, hung - PROMPT_SUCCESSORS)
+            if call is None or time.monotonic() - self._began > patience:
                 call = Future()
                 self._start(partial(self._run, call))
+                self._hung = hung
                 self._call, self._began = call, time.monotonic()
         try:
             failure = call.exception(seconds)
         except TimeoutError:
-            remedy = "let it cache its token, or raise store_timeout"
+            remedy = "give it a timeout and a cache, or raise store_timeout"
             raise LoginFailed(
                 f"{self._label} takes over {seconds} s; {remedy}"
             ) from None
