@@ -33,10 +33,10 @@ from clusterkit.entities.saving.autosave import Autosave
 from clusterkit.entities.saving.revalidation import revalidate
 from clusterkit.entities.store_watch import StoreWatch
 from clusterkit.entities.waiting_list import WaitingList
-from clusterkit.errors import MailboxFull, StoreDown
+from clusterkit.errors import MailboxFull, Stale, StoreDown
 from clusterkit.events import EntityLost
 from clusterkit.names import is_key
-from clusterkit.runtime.faults import describe
+from clusterkit.runtime.faults import cause_type, describe
 from clusterkit.structured_logging import LogThrottle, log
 
 if TYPE_CHECKING:
@@ -56,6 +56,12 @@ logger = logging.getLogger("clusterkit.entities")
 MAX_POSTPONED: Final = 1000
 """A full host stops ending entities once this many wait for their last save, or
 `max_entities` if that is less. They stay in memory, so ending them makes no room."""
+
+_RIVAL: Final = {
+    "remedy": "if this repeats, a node with the same store is missing from this cluster, "
+    "and runs the same keys; give the nodes each other's addresses, or each cluster its "
+    "own store"
+}
 
 
 class EntityHost:
@@ -281,18 +287,26 @@ class EntityHost:
             log(logger, logging.WARNING, "entity_save_postponed", **fields)
 
     def report_lost(
-        self, kind: Kind, name: str, reason: str, error: BaseException | None = None
+        self,
+        kind: Kind,
+        name: str,
+        reason: str,
+        error: BaseException | None = None,
+        *,
+        is_stale: bool = False,
     ) -> None:
         """Count, publish and log that an entity's unsaved state is dropped."""
         kind.lost += 1
         self.runtime.notify(EntityLost(kind.name, name.partition("/")[2], reason))
-        fields = {"entity": name, "reason": reason}
+        fields = {"entity": name, "reason": reason, **(_RIVAL if is_stale else {})}
         self._log(logger, logging.ERROR, "entity_lost", [kind.name], fields, error)
 
     def report_failure(self, kind: Kind, name: str, error: Exception) -> None:
         """Count and log that an entity could not load or save."""
         kind.crashed += 1
         fields = {"entity": name, "error": describe(error)}
+        if cause_type(error) == Stale.__name__:
+            fields |= _RIVAL
         self._log(logger, logging.ERROR, "entity_store_failed", [kind.name], fields)
 
 

@@ -56,6 +56,7 @@ from clusterkit.node.watchdog import Watchdog
 from clusterkit.runtime.django_connections import close_connections, in_node
 from clusterkit.runtime.runtime import Runtime
 from clusterkit.store.database import Database
+from clusterkit.store.risks import log_risks
 from clusterkit.store.store import Store
 from clusterkit.structured_logging import log
 from clusterkit.wire.codec import Codec
@@ -190,6 +191,7 @@ class Assembly:
         self._database.before_up = self._runtime.throttled_log.flush
         self._ending.at_cut(self._database.cut)
         await self._database.open()
+        await log_risks(self._database)
 
     async def _shut_down(self, parts: trio.CancelScope) -> None:
         """Shut the node down, then cancel its parts, which are shielded."""

@@ -34,7 +34,8 @@ closes spare connections. `sqlite.py` has the oldest version of SQLite, its prag
 files and errors.
 
 **Schema.** `schema.py` also writes the script of `store sql`, and checks the format, the
-encoding and the rights at a start. `check.py` has the warnings of `store check`.
+encoding and the rights at a start. `check.py` runs `store check`, and `risks.py` has the
+warnings that it shares with a node.
 `index_build.py` builds an index under load and logs that, and `sequences.py` repairs ids
 that lag. `sql_views.py` has the view `ck_entity`, and functions such as `ck_position`.
 

@@ -13,30 +13,11 @@ from clusterkit.errors import StoreDown, StoreError, StoreReadOnly
 from clusterkit.store import schema
 from clusterkit.store.database import Database
 from clusterkit.store.engine import real_engine
+from clusterkit.store.risks import RISKS, alembic_warnings
 
 if TYPE_CHECKING:
     from clusterkit.store.engine import Engine, Transaction
     from clusterkit.store.location import StoreLocation
-
-_RISKS: Final = {
-    "current_setting('fsync') = 'off'": "fsync is off: a power cut can destroy the data",
-    "current_setting('synchronous_commit') = 'off'": (
-        "synchronous_commit is off: a crash of the server loses acknowledged saves"
-    ),
-    (
-        "exists (select from pg_stat_replication) and "
-        "(current_setting('synchronous_standby_names') = '' or "
-        "current_setting('synchronous_commit') = 'local')"
-    ): (
-        "the replicas are asynchronous: a failover loses acknowledged saves and locks; "
-        "set synchronous_standby_names"
-    ),
-    (
-        "not exists (select from pg_stat_replication) and "
-        "current_setting('synchronous_standby_names') <> '' and "
-        "current_setting('synchronous_commit') not in ('local', 'off')"
-    ): "no standby is connected, so writes wait; see synchronous_standby_names",
-}
 
 # `reserved_connections` came with PostgreSQL 16. A limit of -1 is none, `least` skips
 # null, and the limits of roles and databases do not bind a superuser.
@@ -94,7 +75,7 @@ async def check(location: StoreLocation, timeout: float) -> dict[str, Any]:
         "format": None,
         "id": None,
         "durable": None,
-        "warnings": [],
+        "warnings": alembic_warnings(),
         "connections": None,
     }
     if location.engine == "sqlite" and not Path(location.target).exists():  # noqa: ASYNC240
@@ -111,9 +92,9 @@ async def check(location: StoreLocation, timeout: float) -> dict[str, Any]:
     database = Database(engine, location, timeout, SystemRandom())
     try:
         if location.engine == "postgresql":
-            [answers] = await database.read(f"select {', '.join(_RISKS)}")
-            risks = zip(_RISKS.values(), answers, strict=True)
-            found["warnings"] = [text for text, holds in risks if holds]
+            [answers] = await database.read(f"select {', '.join(RISKS)}")
+            risks = zip(RISKS.values(), answers, strict=True)
+            found["warnings"] += [text for text, holds in risks if holds]
             found["connections"] = await _connections(database, engine)
         with suppress(_RollBack):
             found |= {"id": await database.transact(examine), "format": schema.FORMAT}

@@ -353,6 +353,11 @@ class Database:
             await self._engine.aclose()
 
     @property
+    def may_have_standby(self) -> bool:
+        """Whether its engine is a real PostgreSQL."""
+        return self._epoch is not None
+
+    @property
     def _epoch(self) -> object:
         """The present epoch; None for an engine that cannot have a standby."""
         return getattr(self._engine, "epoch", None)

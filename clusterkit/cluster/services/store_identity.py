@@ -1,11 +1,14 @@
 """Finds members that use another store, such as an `app.db` on each of two machines.
 
-Each node with a store announces the random id that the store got with its tables.
+Each node with a store announces the random id that the store got with its tables. A copy
+of an SQLite file keeps that id, so a second announcement tells which file it is.
 """
 
 from __future__ import annotations
 
 import logging
+from contextlib import suppress
+from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from clusterkit.structured_logging import log
@@ -18,16 +21,21 @@ logger = logging.getLogger("clusterkit.store")
 
 KEY: Final = "_store"
 
+FILE: Final = "_file"
+"""Follows `KEY` in the second announcement, which 0.4.0 ignores."""
+
 MAX_REPORTED: Final = 100
 """Number of other stores that a node reports."""
 
 
 def announce_store(announcements: Announcements, database: Database) -> None:
     """Announce this node's store, and log an error once for each other store."""
-    known = {database.id}
+    file = _file_id(database)
+    known = {database.id, file}
 
     def compare(node: str, rest: str, other: object) -> None:
-        is_id = not rest and isinstance(other, str)
+        may_be_copy = file and rest == FILE and str(other).startswith(database.id)
+        is_id = (not rest or may_be_copy) and isinstance(other, str)
         if is_id and other not in known and len(known) <= MAX_REPORTED:
             known.add(str(other))
             log(
@@ -36,11 +44,28 @@ def announce_store(announcements: Announcements, database: Database) -> None:
                 "store_differs",
                 peer=node,
                 store=str(database.location),
-                id=database.id,
+                id=file if rest else database.id,
                 peer_id=other,
                 remedy="these nodes share no state and no locks; give all the same "
-                "store, on several machines PostgreSQL",
+                "store and no copy of it, on several machines PostgreSQL",
             )
 
     announcements.announce(KEY, database.id)
+    if file:
+        announcements.announce(KEY + FILE, file)
     announcements.follow(KEY, compare)
+
+
+def _file_id(database: Database) -> str:
+    """Return the store's id with that of its SQLite file; "" if it has no file.
+
+    Paths differ among containers that share a file. Machines from one image have the same
+    inodes, but another boot id.
+    """
+    parts: list[object] = []
+    with suppress(OSError):  # only Linux has a boot id
+        if database.path:
+            found = Path(database.path).stat()
+            parts += database.id, found.st_dev, found.st_ino
+            parts.append(Path("/proc/sys/kernel/random/boot_id").read_text().strip())
+    return "/".join(map(str, parts))
