@@ -6,6 +6,8 @@ trio; `relay` brings them the requests of a server that runs elsewhere.
 
 from __future__ import annotations
 
+import logging
+import os
 from functools import partial
 from importlib import import_module
 from math import inf
@@ -15,6 +17,8 @@ from clusterkit.bridge.forwarding import Facade
 from clusterkit.client.client import ClusterClient
 from clusterkit.errors import ConfigError
 from clusterkit.httpcluster.cluster import HttpCluster
+from clusterkit.settings.environment import OPERATOR_VARIABLE
+from clusterkit.structured_logging import log
 from clusterkit.web.bearer_auth import BearerAuth
 from clusterkit.web.control import control
 from clusterkit.web.gossip import gossip_page
@@ -32,6 +36,8 @@ if TYPE_CHECKING:
     from clusterkit.aio import AioClient, AioNode
     from clusterkit.blocking import BlockingClient, BlockingNode
     from clusterkit.web.health import Hosted
+
+logger = logging.getLogger("clusterkit.web")
 
 RELAYED_STREAM: Final = 5.0
 """Seconds after which a page opens a new stream, under a server of the program. uvicorn
@@ -104,7 +110,9 @@ def app(
             use `/control`, or see offline members in `/list`, or see errors and act in
             `/ui`. Use the second header behind a proxy that needs `Authorization` itself.
             The node then ignores `Authorization`, and answers a wrong secret with 403
-            instead of 401.
+            instead of 401. `CLUSTERKIT_OPERATOR_SECRET` is no default, since this
+            application may be public; if only that is set, the log has
+            `operator_secret_unused`.
         ui: Whether to serve `/ui`. It shows the names and figures of nodes and actors
             to everybody who reaches the application.
 
@@ -117,6 +125,9 @@ def app(
     """
     require_web()
     gate = BearerAuth(operator_secret)
+    if operator_secret is None and os.environ.get(OPERATOR_VARIABLE):
+        remedy = f'pass web.app(operator_secret=os.environ["{OPERATOR_VARIABLE}"])'
+        log(logger, logging.WARNING, "operator_secret_unused", remedy=remedy)
     if node is not None and not isinstance(node, Facade):
         return _on_trio(node, gate, ui=ui)
     from clusterkit.web.relay import Relay  # noqa: PLC0415 - an extra

@@ -143,6 +143,16 @@ async def test_a_request_without_the_secret_is_refused(headers):
         assert client.refused == {"/control": 1}
 
 
+async def test_a_secret_in_the_environment_alone_is_named(monkeypatch, caplog):
+    web.app()
+    monkeypatch.setenv("CLUSTERKIT_OPERATOR_SECRET", SECRET)
+    web.app(operator_secret=SECRET)
+    assert "operator_secret_unused" not in caplog.text
+    assert not web.app().state.gate.is_there
+    assert "pass web.app(operator_secret=" in caplog.text
+    assert SECRET not in caplog.text
+
+
 async def test_without_a_configured_secret_every_request_is_refused():
     async with running("a") as a, served(a) as client:
         for secret in ("None", SECRET):
