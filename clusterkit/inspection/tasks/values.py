@@ -9,6 +9,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
+from clusterkit.actors.display.arguments import bare_secrets
 from clusterkit.actors.display.objects import package_of
 from clusterkit.actors.display.values import FORBIDDEN, shown
 from clusterkit.actors.secrecy import is_secret
@@ -17,6 +18,7 @@ from clusterkit.entities.durable.tasks.steps.outcomes import codec_in
 from clusterkit.errors import ClusterError, Rejected
 from clusterkit.store.tasks import step_rows as rows
 from clusterkit.store.tasks.line_rows import RECORD_ID
+from clusterkit.text.passwords import HIDDEN
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -115,6 +117,9 @@ def _arguments(request: InspectionRequest, task: dict[str, Any], data: bytes) ->
     args = args["parent" in task :]  # the first of a child is its trace
     spec = request.hosted_kind().cls._clusterkit_tasks[task["name"]]  # noqa: SLF001
     bound = spec.signature.bind(None, None, *args, **kwargs).arguments
+    bound |= dict.fromkeys(
+        bare_secrets(spec.function, (None, None, *args), kwargs), HIDDEN
+    )
     return dict([*bound.items()][2:])
 
 

@@ -9,6 +9,7 @@ from itertools import count, islice
 from math import inf
 from typing import TYPE_CHECKING, Any, Final
 
+from clusterkit.actors.display.arguments import bare_secrets
 from clusterkit.actors.middleware import Middleware
 from clusterkit.actors.secrecy import is_secret
 from clusterkit.cluster.reserved_names import OWN
@@ -189,8 +190,19 @@ class _Short(reprlib.Repr):
         return safe_head(super().repr_instance(x, level), self.maxstring)
 
 
+def _has_bare_secret(cls: Any, message: Message) -> bool:
+    task = getattr(cls, "_clusterkit_tasks", {}).get(message.event)
+    method = task or cls._clusterkit_handlers.get(message.event)
+    if method is None:
+        return False
+    args = *[None] * (2 if task else method._leading), *message.args  # noqa: SLF001
+    return bool(bare_secrets(method.function, args, message.kwargs))
+
+
 def _arguments(message: Message) -> str | None:
     if message.type is None or is_secret(message.type, message.event):
+        return None
+    if _has_bare_secret(message.type, message):
         return None
     short = _Short()
     short.maxlevel, short.maxstring, short.maxother = 2, 60, 4 * LOOK_AHEAD

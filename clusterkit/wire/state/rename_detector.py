@@ -29,7 +29,7 @@ from clusterkit.wire.values.declared_types import (
 from clusterkit.wire.values.fingerprint import SIZE
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Sequence
+    from collections.abc import Callable, Iterable, Iterator, Sequence
 
     from clusterkit.wire.state.schema import Retired
     from clusterkit.wire.values.class_codecs import Conversion, Reader
@@ -56,7 +56,7 @@ class RenameDetector(Findings):
 
     def build(self, cls: type, how: Conversion, content: Any, reader: Reader) -> Any:
         """Build an instance, and note a rename unless the class's own code handles it."""
-        fields = _fields(cls)
+        fields = declared_fields(cls)
         if not fields or type(content) is not dict:
             return how.build(content, reader)
         stored = _stored_fields(cls, content)  # a copy: `decode` may change the content
@@ -133,7 +133,11 @@ def annotations_of(function: Callable[..., Any]) -> list[Any]:
 
 def classes_in(annotations: list[Any]) -> dict[type, list[str]]:
     """Return the classes that annotations name at any depth, each with its fields."""
-    found: dict[type, list[str]] = {}
+    return {c: list(f) for c in types_in(annotations) if (f := declared_fields(c))}
+
+
+def types_in(annotations: list[Any]) -> Iterator[type]:
+    """Yield the types that annotations name at any depth."""
     waiting, seen = list(annotations), {}
     while waiting:
         hint, _ = qualifiers_of(waiting.pop())
@@ -141,10 +145,9 @@ def classes_in(annotations: list[Any]) -> dict[type, list[str]]:
             seen[id(hint)] = hint
             cls = get_origin(hint) or hint
             waiting += [aliased(cls), *get_args(hint)]
-            if isinstance(cls, type) and (fields := _fields(cls)):
-                found[cls] = list(fields)
-                waiting += [field.annotation for field in fields.values()]
-    return found
+            if isinstance(cls, type):
+                yield cls
+                waiting += [f.annotation for f in declared_fields(cls).values()]
 
 
 @lru_cache(maxsize=1024)
@@ -159,7 +162,8 @@ def _evaluated(function: Callable[..., Any], parameter: str) -> Any:
 
 
 @lru_cache(maxsize=1024)
-def _fields(cls: type) -> dict[str, Field]:
+def declared_fields(cls: type) -> dict[str, Field]:
+    """Return the fields of a class; none if it is of another sort."""
     if cls.__module__ == "pydantic.main" and cls.__name__ == "BaseModel":
         return {}  # an annotation may name it, but it has no list of fields
     return fields_of(cls) or {}
@@ -175,7 +179,7 @@ def _stored_fields(cls: type, content: dict[Any, Any]) -> dict[Any, Any]:
         }
     items = [item for item in content.items() if not str(item[0]).startswith(OPTIONAL)]
     count = len(content.get(FINGERPRINT, b"")) // SIZE - 1  # extra values follow them
-    extras = [item for item in items[count:] if item[0] in _fields(cls)]
+    extras = [item for item in items[count:] if item[0] in declared_fields(cls)]
     return dict(items[:count] + extras if count > 0 else items)
 
 
@@ -203,7 +207,7 @@ def _in_value(value: Any, annotation: Any, retired: Retired) -> str:
         found = [_in_value(value, each, retired) for each in inner if fits(value, each)]
         return _first(found) if all(found) else ""
     if type(value) is dict and is_typed_dict(cls):
-        fields = _fields(cls)
+        fields = declared_fields(cls)
         unknown = [name for name in value if name not in fields]
         lacking = [n for n in fields if n not in value and _is_required(cls, n)]
         return describe_rename(cls, unknown, lacking, retired) or _first(
@@ -221,7 +225,7 @@ def _in_value(value: Any, annotation: Any, retired: Retired) -> str:
 
 def _is_required(cls: Any, name: str) -> bool:
     # `__required_keys__` misses a qualifier in an annotation that was text.
-    _, qualifiers = qualifiers_of(_fields(cls)[name].annotation)
+    _, qualifiers = qualifiers_of(declared_fields(cls)[name].annotation)
     is_listed = name in cls.__required_keys__
     return "Required" in qualifiers or (is_listed and "NotRequired" not in qualifiers)
 

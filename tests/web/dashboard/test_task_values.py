@@ -1,13 +1,16 @@
 """The values and the buttons on the page of one task."""
 
+from dataclasses import dataclass
 from functools import partial
 
 import pytest
 import trio
+from pydantic import SecretStr
 
-from clusterkit import Config, DurableEntity, saga
+from clusterkit import Config, DurableEntity, Message, call, saga
 from clusterkit.inspection.sender import ask
 from clusterkit.inspection.tasks import listing, values
+from clusterkit.node.overview import tracer
 from clusterkit.store.tasks.line_rows import RECORD_ID
 from clusterkit.web.dashboard.renderer import compiled_templates
 from tests.cli.test_tasks import eventually
@@ -82,6 +85,59 @@ async def test_a_child_and_a_waiting_run_show_their_arguments(sim):
         found = await ask(node._runtime, "timeline", f"line/{key}", {"id": id_})
         numbers.append(found["arguments"]["value"]["number"])
     assert sorted(numbers) == [1, 2, 3]
+
+
+@dataclass
+class Login:
+    user: str
+    password: SecretStr
+
+
+class Door(DurableEntity[None], kind="door"):
+    @saga(public=True)
+    async def open(
+        self, run, user: str, word: SecretStr | None, logins: list[Login] = ()
+    ) -> None:
+        await run.sleep("rest", 3600)
+
+    @call
+    def knock(self, user: str, *words: SecretStr) -> None:
+        pass
+
+
+@pytest.mark.parametrize(
+    ("word", "logins"),
+    [
+        ("sesame", []),
+        (None, [{"user": "bob", "password": "sesame"}]),
+        (None, [Login("bob", "sesame")]),
+    ],
+)
+@once
+async def test_a_secret_that_was_posted_as_plain_data_is_hidden(sim, word, logins):
+    node = await sim.start("a", entities=[Door], store="app.db")
+    await node.entity(Door, "k").post(Door.open, "ann", word, logins=logins)
+    await trio.sleep(3)
+    [(id_,)] = sim.store("app.db").execute("select id from ck_task")
+    found = await ask(node._runtime, "timeline", "door/k", {"id": id_})
+    assert found["arguments"]["value"]["user"] == "ann"
+    assert "sesame" not in repr(found)
+
+
+def test_a_trace_hides_the_arguments_only_for_a_secret_as_plain_data():
+    def traced(event, *args, **kwargs):
+        message = Message(
+            "call", "door/k", event, args, kwargs, {}, "a", "b", type=Door
+        )
+        return tracer._arguments(message)
+
+    secret = SecretStr("sesame")
+    assert traced("open", "ann", "sesame") is None
+    assert traced("open", "ann", wrod="sesame") is None
+    assert traced("knock", "ann", secret, "sesame") is None
+    assert "ann" in traced("knock", "ann", secret)
+    assert "bob" in traced("open", "ann", None, [Login("bob", secret)])
+    assert "ann" in traced("other", "ann")
 
 
 @once
