@@ -172,7 +172,8 @@ class DurableEntity(Entity, Generic[S]):
         Keep no part of it in another attribute, because an undo replaces the object. The
         simulator replaces it after each such turn, so that a test finds this mistake.
         Assign a copy of a mutable constant, or of another part of the state. The simulator
-        fails a turn that leaves a shared mutable object, and names both places.
+        fails a turn that leaves a shared mutable object, and names both places. A real
+        node samples its turns for both mistakes, and logs `state_shares_object`.
 
         Its fields may be dataclasses, pydantic models, `TypedDict`s, attrs classes,
         containers, enums, decimals, UUIDs, times, paths and bytes. The rules are:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+from collections import Counter
 from collections.abc import Collection, Mapping
 from math import inf
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
@@ -80,6 +81,7 @@ class Kind:
         grace: The longest grace of its tasks.
         costs: What each type of a durable kind's work takes of a portion.
         reads: The number of read-only turns of each handler.
+        writes: The number of its other turns; those without a handler count under None.
         dumper: Encodes the values of the entities.
         idle: Seconds after which an idle entity ends.
         placeholder: An empty actor with the mailbox settings of the class. An activation
@@ -106,6 +108,7 @@ class Kind:
         self.dumper = Dumper()
         self.costs: dict[object, Cost] = {}
         self.reads: dict[str, int] = {}
+        self.writes: Counter[object] = Counter()
         idle = to_seconds(self.cls.idle)
         self.idle = idle or (inf if self.has_value and not has_store else IDLE)
         self.placeholder = GenServer()

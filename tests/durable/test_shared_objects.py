@@ -1,4 +1,4 @@
-"""A simulation names a mutable object that a state shares, and nothing else."""
+"""A node names a mutable object that a state shares, and nothing else."""
 
 from dataclasses import dataclass, field
 from functools import partial
@@ -6,6 +6,7 @@ from functools import partial
 import pytest
 
 from clusterkit import DurableEntity, call
+from clusterkit.entities.durable import dispatch
 from clusterkit.entities.durable.shared_objects import constants_of
 from clusterkit.errors import RemoteFault
 
@@ -139,6 +140,58 @@ async def test_init_is_checked_as_any_turn(sim):
     ann, _ = await boxes(sim, Eager)
     with pytest.raises(RemoteFault, match="STARTER"):
         await ann.call(Mailbox.add, "work", timeout=2)
+
+
+class Unseen(Mailbox):
+    def init(self):
+        pass
+
+
+async def real_box(sim):
+    node = await sim.start("a", entities=[partial(Unseen, ["shared"])], store=STORE)
+    node._runtime.copies = False
+    return node.entity(Mailbox, "ann")
+
+
+@pytest.mark.parametrize(
+    ("message", "place"),
+    [
+        ([Mailbox.share, "constant"], "STARTER"),
+        ([Mailbox.share, "nested"], "NESTED[<hidden>][<hidden>]"),
+        ([Mailbox.share, "injected"], "self.injected"),
+        ([Mailbox.twice], "state.folders"),
+    ],
+)
+@once
+async def test_a_real_node_warns_in_a_handlers_first_turn(sim, caplog, message, place):
+    ann = await real_box(sim)
+    for _ in range(5):
+        await ann.call(Mailbox.add, "work")
+    assert "state_shares_object" not in caplog.text
+    await ann.call(*message)
+    [line] = [text for text in caplog.messages if "state_shares_object" in text]
+    assert f"{place}, so a change" in line
+
+
+@once
+async def test_a_real_node_searches_few_turns(sim, monkeypatch):
+    ann, searches = await real_box(sim), []
+    await ann.call(Mailbox.twice)
+    monkeypatch.setattr(dispatch, "sharing", searches.append)
+    monkeypatch.setattr(dispatch, "SAMPLE", 10)
+    for _ in range(20):
+        await ann.call(Mailbox.add, "work")
+    assert len(searches) == len([1, 2, 4, 8, 10, 16, 20])
+
+
+def test_a_large_table_neither_prolongs_the_search_nor_hides_other_constants():
+    class Holder:
+        table = [[] for _ in range(5000)]
+        nested = [[[]]]
+
+    found = constants_of(Holder, 1000)
+    assert len(found) <= 1000
+    assert id(Holder.nested[0][0]) in found
 
 
 def test_a_constant_whose_attributes_raise_does_not_stop_the_search():

@@ -18,6 +18,7 @@ from clusterkit import (
     aio,
     call,
 )
+from clusterkit.entities.durable import versions
 from clusterkit.errors import (
     BadArguments,
     BadCursor,
@@ -276,6 +277,31 @@ async def test_the_caller_migrates_older_rows_and_refuses_newer_ones(sim):
     assert keys_of(await node.find(Order, OPEN)) == ["o0"]
     with pytest.raises(NewerState, match=r"order/o1 find: .* has version 1; deploy"):
         await node.find(Order, {"status": "paid"})
+
+
+class Noted(Order, version=2):
+    @staticmethod
+    def migrate(old, version):
+        return old | {"note": "migrated"}
+
+
+@pytest.mark.parametrize(("cls", "at_start"), [(Renamed, 1), (Renamed, 0), (Noted, 1)])
+@few_seeds
+async def test_a_host_warns_once_if_find_misses_migrated_rows(
+    sim, caplog, monkeypatch, cls, at_start
+):
+    monkeypatch.setattr(versions, "OLDER_SAMPLE", at_start)
+    await place(await host(sim), 2)
+    await sim.stop("a")
+    node, misses = await host(sim, "b", cls), cls is Renamed
+    assert not (await node.find(cls, {"user": "anna"})).items
+    assert caplog.text.count("index_outdated") == misses * at_start
+    for key in ("o0", "o1"):
+        await node.call(f"order/{key}", "pay")
+    assert caplog.text.count("index_outdated") == misses
+    assert (
+        "their user; run `cluster-cli entity rewrite order`" in caplog.text
+    ) == misses
 
 
 @dataclass

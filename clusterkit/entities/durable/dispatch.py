@@ -21,7 +21,7 @@ from clusterkit.actors.handlers import LATER
 from clusterkit.actors.runner import call_method
 from clusterkit.entities.durable.deletion import finish_deletion
 from clusterkit.entities.durable.encoded_answer import encode_error, encode_value
-from clusterkit.entities.durable.shared_objects import has_alias, refuse_shared
+from clusterkit.entities.durable.shared_objects import has_alias, refuse_shared, sharing
 from clusterkit.errors import CallError, EncodeError, MessageTooLarge
 from clusterkit.runtime.crash_barrier import is_crash
 from clusterkit.runtime.faults import is_an_answer, ungrouped
@@ -45,8 +45,8 @@ if TYPE_CHECKING:
     from clusterkit.errors import NotSaved
     from clusterkit.wire.messages import Record
 
-READ_SAMPLE: Final = 1024
-"""A real node checks the state after read-only turn number 1, 2, 4, ... of a handler, and
+SAMPLE: Final = 1024
+"""A real node checks the state after turn number 1, 2, 4, ... of a handler, and
 after each multiple of this number."""
 
 
@@ -188,15 +188,17 @@ def _check_unchanged(turn: Turn) -> None:
         return
     kind, event = activation.kind, turn.record[m.EVENT] if turn.record else "a feed"
     n = kind.reads[event] = kind.reads.get(event, 0) + 1
-    if (n % READ_SAMPLE == 0 or n.bit_count() == 1) and _has_changed(activation):
-        fields = {
-            "actor": activation.name,
-            "event": event,
-            "remedy": "such a change is lost, unless a later turn stores it; remove "
-            "read_only=True, or change a copy",
-        }
-        log_actor = activation.runtime.throttled_log.log_actor
-        log_actor(logging.WARNING, "read_only_changed_state", fields)
+    if (n % SAMPLE == 0 or n.bit_count() == 1) and _has_changed(activation):
+        remedy = (
+            "such a change is lost, unless a later turn stores it; remove "
+            "read_only=True, or change a copy"
+        )
+        _warn(activation, "read_only_changed_state", event=event, remedy=remedy)
+
+
+def _warn(activation: DurableActivation, name: str, **fields: object) -> None:
+    fields = {"actor": activation.name, **fields}
+    activation.runtime.throttled_log.log_actor(logging.WARNING, name, fields)
 
 
 def _has_changed(activation: DurableActivation) -> bool:
@@ -217,7 +219,7 @@ def _keep(turn: Turn, handler: Handler | None, value: Any) -> None:
         raise not_awaited(handler.event, value)
     if turn.is_call:
         keep_answer(turn, value)
-    keep_value(turn)
+    keep_value(turn, handler)
 
 
 def keep_answer(turn: Turn, value: Any) -> None:
@@ -234,7 +236,7 @@ def keep_answer(turn: Turn, value: Any) -> None:
         raise Refusal(error) from None
 
 
-def keep_value(turn: Turn) -> None:
+def keep_value(turn: Turn, handler: Handler | None = None) -> None:
     """Encode the state at the end of a turn; the next undo goes back to it.
 
     Raises:
@@ -244,9 +246,21 @@ def keep_value(turn: Turn) -> None:
     if turn.is_read_only:
         _renew_if_aliased(turn)
         return
-    state, row = activation.kept, activation.kept.encode()
-    if activation.runtime.copies:
+    row = (state := activation.kept).encode()
+    if copies := activation.runtime.copies:
         refuse_shared(activation)
+    else:
+        writes = activation.kind.writes
+        n = writes[handler] = writes[handler] + 1
+        if not (n % SAMPLE and n & (n - 1)) and (remedy := sharing(activation)):
+            _warn(activation, "state_shares_object", remedy=remedy)
+    if state.lost:
+        remedy = (
+            f"a new {state.lost} lacks the fields that another release has stored in the "
+            "old one; if it is a copy, change the old one in place, or raise version="
+        )
+        state.lost = ""
+        _warn(activation, "unknown_fields_dropped", remedy=remedy)
     if row == turn.deleted:
         activation.kept = activation.state_of(None)
         activation.kept.is_unsaved = False  # a random default must not revive the key
@@ -255,10 +269,8 @@ def keep_value(turn: Turn) -> None:
     if turn.deleted is not None or state.is_change(row):
         turn.changes_value, turn.value = True, row
     state.keep(row)
-    if turn.shares_state:
+    if turn.shares_state or (copies and has_alias(activation)):
         renew_state(turn)
-    else:
-        _renew_if_aliased(turn)
 
 
 def _renew_if_aliased(turn: Turn) -> None:

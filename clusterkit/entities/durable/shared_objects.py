@@ -1,16 +1,18 @@
-"""Finds mutable objects that a state shares with other places; only in a simulation.
+"""Finds mutable objects that a state shares with other places.
 
 The other place may be the same state, another entity's state, or a global. A node keeps
 the very objects that a handler has put into the state, but a load makes new ones. So a
 change of a shared object shows at its other places only until the next load. The search
-is too slow for a real node.
+is slow, so a real node samples its turns, and does not compare entities.
 """
 
 from __future__ import annotations
 
 import sys
 from collections import deque
+from contextlib import suppress
 from functools import lru_cache
+from itertools import islice
 from sysconfig import get_path
 from types import FunctionType, ModuleType
 from typing import TYPE_CHECKING, Any, Final
@@ -19,7 +21,7 @@ from weakref import WeakKeyDictionary
 from clusterkit.actors.handlers import DecoratedMethod
 from clusterkit.actors.runner import call_method
 from clusterkit.errors import EncodeError
-from clusterkit.wire.state.schema import shown
+from clusterkit.wire.state.schema import errors_without_values, shown
 from clusterkit.wire.values.class_fields import fields_of
 
 if TYPE_CHECKING:
@@ -32,6 +34,10 @@ if TYPE_CHECKING:
 
     Places = dict[int, tuple[Path, object]]
     """Where objects are, by `id`. Each is kept, so that no other gets its `id`."""
+
+MOST_CONSTANTS: Final = 10_000
+"""The references that a real node follows from a class, the nearest first. One object
+gets at most a quarter of what is left, so that a large table does not hide the rest."""
 
 _CONTAINERS: Final = (dict, list, set, deque, bytearray, tuple, frozenset)
 _PLAIN: Final = frozenset((str, int, float, bool, bytes, type(None)))
@@ -56,16 +62,33 @@ def refuse_shared(activation: DurableActivation) -> None:
             # An undo would keep a shared object that is equal to the one before.
             call_method(activation.server, activation.kept.renew)
             place = _text(other[0]) + ("" if owner == name else f" of {owner}")
-            raise EncodeError(
-                f"{_text(path)} is the same {type(part).__name__} as {place}, so a change "
-                "of one would change both; assign a copy, such as copy.deepcopy(…)"
-            )
+            raise EncodeError(_problem(path, part, place))
         own[id(part)] = path, part
     attributes = map(id, vars(activation.entity).values())  # `renew` keeps them
     states[name] = {each: before[each] for each in attributes if each in before} | own
     for each in before:
         del owners[each]
     owners.update(dict.fromkeys(states[name], name))
+
+
+def sharing(activation: DurableActivation) -> str:
+    """Describe an object that the state shares with itself, a constant or an attribute."""
+    own: Places = {id(v): (f"self.{n}", v) for n, v in vars(activation.entity).items()}
+    # A key may be a secret. No constant may fail a turn, even if a thread changes it now.
+    with errors_without_values(), suppress(Exception):
+        constants = constants_of(activation.kind.cls, MOST_CONSTANTS)
+        for path, part in _mutables(activation.kept.value, "state"):
+            if other := own.get(id(part)) or constants.get(id(part)):
+                return _problem(path, part, _text(other[0]))
+            own[id(part)] = path, part
+    return ""
+
+
+def _problem(path: Path, part: object, place: str) -> str:
+    return (
+        f"{_text(path)} is the same {type(part).__name__} as {place}, so a change of one "
+        "would change both; assign a copy, such as copy.deepcopy(…)"
+    )
 
 
 def has_alias(activation: DurableActivation) -> bool:
@@ -112,24 +135,26 @@ def _shape(cls: Any) -> tuple[tuple[str, ...] | None, bool]:
     return tuple(fields), bool(fields) and not is_frozen
 
 
-def constants_of(cls: Any) -> Places:
-    """Return the objects that an entity's class and its modules refer to.
+def constants_of(cls: Any, most: int = sys.maxsize) -> Places:
+    """Return the objects that an entity's class and its modules refer to, up to `most`.
 
-    The result is cached. The first call must precede the first turn, because later the
-    modules may hold parts of states that a test has collected.
+    The result is cached. In a simulation the first call must precede the first turn,
+    because later the modules may hold parts of states that a test has collected.
     """
-    return _constants_of(cls)
+    return _constants_of(cls, most)
 
 
 @lru_cache(maxsize=64)
-def _constants_of(cls: Any) -> Places:
+def _constants_of(cls: Any, most: int) -> Places:
     found: Places = {}
     waiting: deque[tuple[str, Any]] = deque([(cls.__name__, cls)])
     while waiting:
         path, value = waiting.popleft()
         if id(value) not in found and type(value) not in _PLAIN:
             found[id(value)] = path, value
-            waiting += _held_by(value, path, cls.__module__)
+            held = [*islice(_held_by(value, path, cls.__module__), most // 4)]
+            most -= len(held)
+            waiting += held
     return found
 
 
@@ -139,9 +164,9 @@ def _held_by(value: Any, path: str, entity_module: str) -> Iterable[tuple[str, A
         value = value.handler.function
     cls: Any = type(value)
     if issubclass(cls, dict):
-        return [(f"{path}[{shown(key)}]", item) for key, item in dict.items(value)]
+        return ((f"{path}[{shown(key)}]", item) for key, item in dict.items(value))
     if issubclass(cls, list | tuple | deque):
-        return [(f"{path}[{n}]", item) for n, item in enumerate(value)]
+        return ((f"{path}[{n}]", item) for n, item in enumerate(value))
     module: Any = value
     if cls is not ModuleType:
         owner = value if issubclass(cls, type | FunctionType) else cls
@@ -162,4 +187,4 @@ def _held_by(value: Any, path: str, entity_module: str) -> Iterable[tuple[str, A
     held = [(f"{path}.{n}", item) for n, item in names.items() if n != "__builtins__"]
     if issubclass(cls, type):
         return [*held, (name, module), *((b.__name__, b) for b in value.__bases__)]
-    return held if names else [(_text(p), part) for p, part in _mutables(value, path)]
+    return held if names else ((_text(p), part) for p, part in _mutables(value, path))

@@ -1,5 +1,7 @@
 """`Versions`: notices rows that a newer release has written, without a scan.
 
+It also notices older rows that an index has under a value which `migrate` changes.
+
 The *version* here is that of the entity's class, with which each stored state begins. It
 is not the revision of the row.
 
@@ -37,6 +39,9 @@ less than `host_directory.RESTART`, so a poll follows the end of each newer host
 SAMPLE: Final = 100
 """Rows of a kind that a poll reads beside those of the hints."""
 
+OLDER_SAMPLE: Final = 10
+"""The older ones of these that it migrates, if the kind has an index."""
+
 _PREFIXES: Final = "select key, substr(value, 1, 24) from ck_state where kind = :kind"
 _HINTS: Final = "select value from ck_state where kind = '_version:' || :kind"
 _WRITE_HINT: Final = """
@@ -63,6 +68,7 @@ class Versions:
         self._database = host.store.database()
         self._due = set(self.own)
         self._newer: dict[str, int] = {}
+        self._indexed = {kind for kind, codec in self._codecs.items() if codec.indexes}
         self._hinted_at: dict[tuple[str, int], float] = {}
 
     def __repr__(self) -> str:
@@ -75,7 +81,10 @@ class Versions:
 
     def check_loaded(self, kind: str, key: str, row: bytes | None) -> None:
         """Note a loaded row; raise a final `NewerState` if no host can read it."""
-        if (version := version_of(row)) <= self.own[kind]:
+        if (version := version_of(row)) == self.own[kind] or not version:
+            return
+        if version < self.own[kind]:
+            self._check_index(kind, key, row)
             return
         self.note_stored(kind, key, row)
         self._report(kind, key, version)
@@ -85,6 +94,22 @@ class Versions:
             )
             error.is_final = True
             raise error
+
+    def _check_index(self, kind: str, key: str, row: bytes | None) -> None:
+        """Warn, once for a kind, if `find` misses this older row."""
+        codec = self._codecs[kind]
+        if (
+            row
+            and kind in self._indexed
+            and (names := codec.migrated_index_fields(row))
+        ):
+            self._indexed.remove(kind)
+            remedy = (
+                f"find misses such rows, since migrate changes their {names[0]}; run "
+                f"`cluster-cli entity rewrite {kind}` after the deploy"
+            )
+            name = f"{kind}/{key}"
+            log(logger, logging.WARNING, "index_outdated", entity=name, remedy=remedy)
 
     def note_stored(self, kind: str, key: str, row: bytes | None) -> None:
         """Write a hint for a row that the store has, unless this host has done so lately."""
@@ -119,9 +144,12 @@ class Versions:
             StoreError: The store does not answer, or refuses.
         """
         for kind in sorted(self._due):
-            version, key = await self._database.read_in_background(
-                partial(_newest, kind)
-            )
+            rows = await self._database.read_in_background(partial(_sample, kind))
+            for key in [k for n, k in rows if 0 < n < self.own[kind]][:OLDER_SAMPLE]:
+                if kind in self._indexed:
+                    _, row = await self._host.store.load_encoded(kind, key)
+                    self._check_index(kind, key, row)
+            version, key = max(rows, default=(0, ""))
             self._due.remove(kind)
             if version > self.own[kind]:
                 self._report(kind, key, version)
@@ -143,10 +171,10 @@ class Versions:
             )
 
 
-def _newest(kind: str, transaction: Transaction) -> tuple[int, str]:
-    """Return the highest version among some rows of a kind, and the key of its row."""
+def _sample(kind: str, transaction: Transaction) -> list[tuple[int, str]]:
+    """Return the versions and the keys of some rows of a kind."""
     execute = partial(transaction.execute, kind=kind)
     rows = execute(f"{_PREFIXES} order by key limit :size", size=SAMPLE)
     for (key,) in execute(_HINTS):
         rows += execute(f"{_PREFIXES} and key = :key", key=key.decode())
-    return max(((version_of(prefix), key) for key, prefix in rows), default=(0, ""))
+    return [(version_of(prefix), key) for key, prefix in rows]

@@ -12,7 +12,8 @@ types of fields, the width of a text, and the sort order.
 numbers, text, bytes and enums, `times.py` dates and durations, `containers.py` lists,
 maps and `Any`, `unions.py` alternatives and `$class`, and `converted.py` what pydantic or
 `register` converts. `objects.py` has classes with fields, and the rules for added,
-removed and renamed ones. `flags.py` marks the unset fields of a model.
+removed and renamed ones. `flags.py` marks the unset fields of a model. `replacements.py`
+says which new object gets the unknown fields of an old one.
 
 `rename_detector.py` applies the rule for renames to stored arguments and answers.
 `secrets.py` finds the secret fields of a state.

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from contextlib import nullcontext, suppress
-from functools import cached_property
+from functools import cached_property, partial
 from types import NoneType
 from typing import TYPE_CHECKING, Any, Final
 
@@ -19,6 +19,7 @@ from clusterkit.wire.state.flags import flagged_plain_of, has_flags, migrated
 from clusterkit.wire.state.index import Index, indexes_of
 from clusterkit.wire.state.json_text import bytes_of
 from clusterkit.wire.state.objects import Object
+from clusterkit.wire.state.replacements import parts_of, pass_on
 from clusterkit.wire.state.schema import (
     Mismatch,
     ReadContext,
@@ -37,6 +38,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from clusterkit.wire.codec import Codec
+    from clusterkit.wire.state.replacements import Parts
     from clusterkit.wire.state.schema import Retired, Schema, Unknown
 
 MAX_ROW: Final = 16 * 1024 * 1024
@@ -194,6 +196,17 @@ class StateCodec:
         plain = self._migrated(plain, version, has_flags=has_flags(row))
         return plain, self.read(plain, has_flags=has_flags(row), retired=retired)[1]
 
+    def migrated_index_fields(self, row: bytes) -> list[str]:
+        """Return the indexed fields whose stored values `migrate` changes in a JSON row."""
+        names = [name for index in self.indexes for name in index.names]
+        with suppress(DecodeError):  # a load reports it
+            version, old = parse_json_row(row, self._subject)
+            stored = {n: old[n] for n in names if isinstance(old, dict) and n in old}
+            new = self._migrated(old, version, has_flags=has_flags(row))
+            get = new.get if isinstance(new, dict) else partial(getattr, new)
+            return [name for name in stored if get(name, None) != stored[name]]
+        return []
+
     def _load(
         self,
         row: bytes | None,
@@ -306,9 +319,13 @@ class State:
         value: What handlers see as `self.state`, and may assign.
         row: Its encoding after the last successful turn, or after the load.
         is_unsaved: Whether the next turn has to write `row`, even without a change.
+        lost: A class whose unknown fields `encode` may have lost with a copy, or "".
     """
 
-    __slots__ = ("_codec", "_root", "_unknown", "is_unsaved", "row", "value")
+    __slots__ = ("_codec", "_parts", "_unknown", "is_unsaved", "lost", "row", "value")
+
+    _parts: Parts | None
+    lost: str
 
     def __init__(self, codec: StateCodec, value: Any, unknown: Unknown) -> None:
         self._codec = codec
@@ -322,7 +339,10 @@ class State:
         Raises:
             EncodeError: A value does not fit its annotation, or the row is too large.
         """
-        row = self._codec.write(self.value, self._unknown_fields())
+        if self._parts is not None:
+            before, self._parts = self._parts, parts_of(self.value)
+            self.lost = pass_on(self._unknown, before, self._parts) or self.lost
+        row = self._codec.write(self.value, self._unknown)
         # A row that a migration has taken beyond the limit can still be read, and shrink.
         if len(row) > MAX_ROW and len(row) > len(self.row):
             error = EncodeError(
@@ -340,8 +360,6 @@ class State:
         """Accept the row of a successful turn. `undo` goes back to this row from now on."""
         self.row = row
         self.is_unsaved = False
-        if self.value is None:
-            self._take(None, {})
 
     def undo(self) -> None:
         """Go back to `row`. A value that has not changed stays the same object."""
@@ -366,13 +384,8 @@ class State:
     def _take(self, value: Any, unknown: Unknown) -> None:
         self.value = value
         self._unknown = unknown or _NO_FIELDS
-        self._root = unknown.get(id(value))
-
-    def _unknown_fields(self) -> Unknown:
-        """Return the unknown fields. The root's are kept if a handler replaces the root."""
-        if self._root is None or self._root.owner is self.value:
-            return self._unknown
-        return {id(self.value): self._root} | self._unknown
+        self._parts = parts_of(value) if unknown else None
+        self.lost = ""
 
 
 _NO_FIELDS: Final[Unknown] = {}

@@ -1,6 +1,7 @@
 """Rows that another release has written, and the way back after a failed turn."""
 
-from dataclasses import dataclass, field
+from copy import copy, deepcopy
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from decimal import Decimal
 from typing import Literal, NamedTuple, TypedDict
@@ -10,10 +11,12 @@ import attrs
 import pydantic
 import pytest
 
+from clusterkit import DurableEntity, call
 from clusterkit.errors import DecodeError, EncodeError, NewerState
 from clusterkit.wire.state import row as rows
 from clusterkit.wire.values.class_codecs import Findings
 from clusterkit.wire.values.stored_values import encode_stored
+from tests.durable.diaries import once
 from tests.durable.state.rows import WIRE, codec_of, loaded, plain, saved
 
 
@@ -123,6 +126,90 @@ def test_unknown_fields_move_with_their_object_and_survive_an_undo():
     assert plain(state.encode())["lines"] == lines[::-1]
     state.value.lines = [Line("c") for _ in range(50)]
     assert b"gift" not in state.encode()
+
+
+@dataclass
+class Shelf:
+    top: Line | None = None
+    named: dict[str, Line] = field(default_factory=dict)
+    wallets: list[Wallet] = field(default_factory=list)
+    model: Model | None = None
+    keys: Keys | None = None
+    pair: Named | None = None
+
+
+def shelf():
+    line, cents = {"sku": "a", "gift": True}, {"cents": 1, "plan": "paid"}
+    wallets = [{"cents": 0, "lines": [line], "plan": "paid"}]
+    stored = {"top": line, "named": {"k": line}, "wallets": wallets}
+    return stored | {"model": cents, "keys": cents, "pair": cents}
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        deepcopy,
+        copy,
+        lambda s: replace(s, top=replace(s.top)),
+        lambda s: replace(s, named={"k": Line("a")}),
+        lambda s: replace(s, model=s.model.model_copy(), keys={**s.keys}),
+        lambda s: replace(s, pair=s.pair._replace(cents=1)),
+    ],
+)
+def test_a_copy_at_the_same_place_keeps_unknown_fields_turn_after_turn(change):
+    state = loaded(Shelf, shelf())
+    for _ in range(3):
+        state.value = change(state.value)
+        state.keep(state.encode())
+        assert (plain(state.row), state.lost) == (shelf(), "")
+    assert len(state._unknown) == 7
+
+
+def test_a_changed_copy_keeps_unknown_fields_and_an_undo_restores_them():
+    state = loaded(Shelf, shelf())
+    state.value.top = replace(state.value.top, sku="b")
+    state.value.named["k"] = Line("c")
+    row = plain(state.encode())
+    assert row["top"] == {"sku": "b", "gift": True}
+    assert row["named"] == {"k": {"sku": "c", "gift": True}}
+    state.value.top = None
+    state.undo()
+    assert plain(state.encode()) == shelf()
+
+
+def test_a_removed_or_moved_object_passes_nothing_on():
+    state = loaded(Shelf, shelf())
+    state.value.wallets.clear()
+    state.value.model = None
+    state.keep(state.encode())
+    assert state.lost == ""
+    state.value.model = Model(cents=1)
+    state.value.named["old"], state.value.top = state.value.top, Line("b")
+    row = plain(state.encode())
+    assert (row["model"], row["top"]) == ({"cents": 1}, {"sku": "b"})
+    assert row["named"]["old"] == {"sku": "a", "gift": True}
+    assert state.lost == "Line"  # the new one may be a copy
+
+
+@once
+async def test_a_host_logs_the_fields_that_a_changed_copy_in_a_list_lacks(sim, caplog):
+    class Old(DurableEntity[Wallet], kind="wallet"):
+        @call
+        def rename(self):
+            self.state.lines[0] = replace(self.state.lines[0], sku="b")
+
+    class New(DurableEntity[dict], kind="wallet"):
+        @call
+        def fill(self):
+            self.state = {"cents": 0, "lines": [{"sku": "a", "gift": True}]}
+
+    await (await sim.start("new", entities=[New], store="db")).call("wallet/k", "fill")
+    await sim.stop("new")
+    old = await sim.start("old", entities=[Old], store="db")
+    for _ in range(2):
+        await old.call("wallet/k", "rename")
+    [line] = [text for text in caplog.messages if "unknown_fields_dropped" in text]
+    assert "a new Line lacks" in line
 
 
 def test_unknown_fields_end_with_the_state():
