@@ -86,7 +86,8 @@ class Limit:
     Cancellation:
         A try keeps its slot until its function has ended. That includes the work that it has
         begun with `run_in_executor`, or with `to_thread` of asyncio, anyio or trio, which
-        nothing can cancel. For this, the first step with a limit wraps those functions.
+        nothing can cancel. For this, the first step with a limit or a timeout wraps those
+        functions.
     """
 
     __iter__ = None  # or `__getitem__` would make it an endless sequence

@@ -1,9 +1,9 @@
 """Follows the work that a node's code gives to the threads and executors of asyncio.
 
 asyncio cancels the wait for a thread or process, but not its work. `gather` and `shield` can
-leave it behind, too. So a job, or the first step with a limit, wraps the loop's
-`run_in_executor`, which `asyncio.to_thread` calls, and the function behind anyio's threads.
-A try then keeps its slot, and a job its lock, until that work ends.
+leave it behind, too. So a job, or the first step with a limit or timeout, wraps
+the loop's `run_in_executor`, which `asyncio.to_thread` calls, and the function behind anyio's
+threads. A try then keeps its slot, and a job its lock, until that work ends. A retry waits, too.
 
 If Django has a pool, each actor on asyncio needs these wrappers; see `releasing`.
 """
@@ -16,7 +16,7 @@ from functools import partial
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
-from clusterkit.entities.durable.limits.thread_work import run_as, slot_futures
+from clusterkit.entities.durable.limits.thread_work import run_as, try_futures
 from clusterkit.locks.jobs.time_limit import job_futures
 from clusterkit.runtime.django_connections import releasing
 from clusterkit.runtime.patches import end_patches, patch
@@ -53,7 +53,7 @@ def _run_in_executor(
     """Call that method of a loop, and note the work for the current try or job."""
     if executor is None:  # another executor may keep a cursor open between two calls
         func = releasing(func)
-    if (futures := slot_futures(job_futures.get())) is None:
+    if (futures := try_futures(job_futures.get())) is None:
         return run_in_executor(executor, func, *args)
     future: Future[Any] = Future()
     if executor is None:  # the loop hides its own, which has threads
@@ -72,7 +72,7 @@ async def _run_in_worker(
     """Do the same for anyio, whose shield does not stop a cancellation of asyncio."""
     func = releasing(func)
     of_job = None if options.get("abandon_on_cancel") else job_futures.get()
-    if (futures := slot_futures(of_job)) is None:
+    if (futures := try_futures(of_job)) is None:
         return await run_sync(func, *args, **options)
     futures.add(future := Future[Any]())
     try:

@@ -122,9 +122,9 @@ def keep_rows_without_tasks(patch):
 
 
 @wraps(StepRunner, "_within")
-def count_the_wait(within, runner, seconds, work):
+def count_the_wait(within, runner, name, seconds, *work):
     waited = runner.runtime.now() - min(runner.waits.open.values())
-    return within(runner, max(seconds - waited, 0.001), work)
+    return within(runner, name, max(seconds - waited, 0.001), *work)
 
 
 def overlook(table):

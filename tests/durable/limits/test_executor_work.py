@@ -1,4 +1,4 @@
-"""On a real node, a cancelled try keeps its slot while its thread or process works."""
+"""On a real node, a cancelled try keeps its slot, and its retry waits, while its thread works."""
 
 import asyncio  # noqa: TID251
 import sys
@@ -13,7 +13,8 @@ import trio
 import uvloop
 from starlette.concurrency import run_in_threadpool
 
-from clusterkit import Config, Limit, StepFailed, aio, create_cluster
+from clusterkit import Config, Limit, RetryAfter, StepFailed, aio, create_cluster
+from clusterkit.entities.durable.tasks.waits.step_waits import StepWaits
 from tests.durable.tasks.sagas import Saga
 
 pytestmark = pytest.mark.long
@@ -213,3 +214,45 @@ def test_the_exit_of_a_worker_is_a_failed_try(run_loop, job, limit, tmp_path):
     with ProcessPoolExecutor(1, get_context("spawn")) as pool:
         run_loop(asyncio.wait_for(main(), 100))
     assert [(run.outcome, run.result) for run in saga.ends] == [("done", 0)]
+
+
+@pytest.mark.parametrize(
+    ("library", "in_thread"), [("asyncio", asyncio.to_thread), THREADS["trio"]]
+)
+def test_a_retry_waits_for_the_thread_of_the_last_try(
+    library, in_thread, tmp_path, monkeypatch
+):
+    async def act() -> bool:
+        if runs[0].try_number == 1:
+            async with anyio.create_task_group() as group:
+                group.start_soon(in_thread, work, flag)
+                await reach(flag.exists)
+                raise RetryAfter(0)
+        return flag.exists()
+
+    async def script(_, run):
+        runs.append(run)
+        return await run.step("s", act, timeout=60)
+
+    async def reach(condition):
+        while not condition():
+            await anyio.sleep(0.01)
+
+    async def main():
+        create = create_cluster if library == "trio" else aio.create_cluster
+        config = Config(store_timeout=60, call_timeout=60)
+        options = {"entities": [saga.cls], "store": tmp_path / "db", "config": config}
+        async with create("a", port=0, cookie="test", **options) as saga.node:
+            try:
+                await saga.call("begin")
+                await reach(flag.exists)
+                await reach(lambda: saga.ends or waits)
+            finally:
+                flag.unlink(missing_ok=True)
+            await reach(lambda: saga.ends)
+
+    saga, flag, runs = Saga(script, library, is_saga=True), tmp_path / "flag", []
+    waits, stay = [], StepWaits.stay
+    monkeypatch.setattr(StepWaits, "stay", lambda *a: waits.append(a) or stay(*a))
+    anyio.run(main, backend=library)
+    assert [run.result for run in saga.ends] == [False]

@@ -639,3 +639,27 @@ async def test_a_wait_that_times_out_leaves_its_line_while_its_task_goes_on(sim)
     assert jobs.line() == ["a", "k"]
     await trio.sleep(2.5)
     assert jobs.line() == ["k"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("limit", [None, Limit("two", concurrency=2)])
+@pytest.mark.parametrize(("lasts", "retry"), [(20, 20), (1000, 61)])
+@once
+async def test_a_retry_waits_a_minute_for_a_thread(sim, caplog, limit, lasts, retry):
+    async def script(_, run):
+        async def act() -> None:
+            times.append(sim.now)
+            if run.try_number == 1:
+                run.steps.threads["s"].add(work)
+                await trio.sleep_forever()
+
+        await run.step("s", act, timeout=1, limit=limit)
+
+    saga, work, times = Saga(script, is_saga=True), Future(), []
+    await saga.start(sim)
+    with trio.move_on_after(lasts):
+        await until(lambda: saga.ends, 2000)
+    work.set_result(None)
+    await saga.end()
+    assert round(times[1] - times[0]) == retry
+    assert bool(events(caplog, "step_left_running")) == (lasts > retry)

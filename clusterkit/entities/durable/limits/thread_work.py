@@ -1,7 +1,7 @@
-"""Notes the threads that a try with a slot starts, since they may outlive it.
+"""Notes the threads that a try with a slot or a timeout starts, since they may outlive it.
 
 trio waits for a thread, unless it is started with `abandon_on_cancel`. For those, the first
-step with a limit wraps the function that starts them. `aio/executor_work.py` serves asyncio.
+such step wraps the function that starts them. `aio/executor_work.py` serves asyncio.
 """
 
 from __future__ import annotations
@@ -18,11 +18,10 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 
-def slot_futures(default: set[Future[Any]] | None = None) -> set[Future[Any]] | None:
-    """Return the `futures` of the current try's slot, if there is one."""
+def try_futures(default: set[Future[Any]] | None = None) -> set[Future[Any]] | None:
+    """Return the work that the current try has begun, if that is noted."""
     found = current_try()
-    slot = None if found is None else found.runner.slots.get(found.name)
-    return default if slot is None else slot.futures
+    return default if found is None else found.runner.threads.get(found.name, default)
 
 
 def run_as(future: Future[Any], function: Callable[..., Any], *args: Any) -> Any:
@@ -39,7 +38,7 @@ def start_noted(
     start_thread: Callable[..., None], function: Callable[[], Any], *rest: Any
 ) -> None:
     """Start a thread of trio, and note it for the current try."""
-    if (futures := slot_futures()) is None or not _runs_below_try():
+    if (futures := try_futures()) is None or not _runs_below_try():
         start_thread(function, *rest)
         return
     start_thread(partial(run_as, future := Future[Any](), function), *rest)
