@@ -192,7 +192,7 @@ async def test_a_deploy_gives_and_takes_the_option_while_runs_wait(sim):
 @once
 async def test_those_who_await_runs_share_their_reads(sim, monkeypatch):
     batches, read = [], result_waits._have_traces
-    count_batch = lambda tasks, at: batches.append(len(tasks)) or read(tasks, at)  # noqa: E731
+    count_batch = lambda tasks, *at: batches.append(len(tasks)) or read(tasks, *at)  # noqa: E731
     monkeypatch.setattr(result_waits, "_have_traces", count_batch)
     tills = await Tills(sim, first_waits).deploy()
     keys, results = await tills.till("other").call(tills.cls.send, "k", 30), []
@@ -260,3 +260,12 @@ def test_an_argument_is_not_taken_for_the_key_of_a_run():
     )
     assert run_key_of(pack([*content[:-1]])) == ""
     assert run_key_of(pack([*content._replace(run=key)])) == key
+
+
+@once
+async def test_a_store_whose_clock_is_ahead_hides_no_result(sim):
+    tills = await Tills(sim, slow).deploy()
+    key = await tills.till().post(tills.cls.pay, 3)
+    assert await tills.result(key) == 3
+    tills.store.set_clock(40 * DAY)
+    assert (await tills.result(key), await tills.result()) == (3, 3)
