@@ -244,8 +244,22 @@ def test_only_errors_and_refusals_end_a_post(seed):
             cause = rng.choice([failures.Cause.BUG, failures.Cause.FAILED])
             keeps_line = cause is failures.Cause.FAILED
             tries, pause = failures.after_post(
-                cause, tries, 9, rng, keeps_line=keeps_line
+                cause, tries, 9, rng, errors=tries, keeps_line=keeps_line
             )
             assert pause <= failures.LONGEST_PAUSE
             assert tries < failures.MAX_TRIES
         assert tries != failures.DROPPED
+
+
+@pytest.mark.long
+@once
+async def test_deaths_use_up_none_of_the_errors_of_a_post(sim):
+    shop, errors = Shop(sim, "dies"), []
+    await shop.open()
+    while not shop.count(5):
+        await shop.live(3, awake=3)
+    shop.fate = lambda: errors.append(sim.wall()) or bad_data()
+    await shop.live(3, awake=3)
+    await sim.skip(HOUR)
+    assert [post["state"] for post in await shop.failed()] == ["set_aside"]
+    assert len(errors) == failures.MAX_TRIES
