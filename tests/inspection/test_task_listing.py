@@ -399,3 +399,14 @@ def test_neighbours_in_a_batch_share_a_query(store, connection, ids, found, quer
     tasks = select_named([ENTITY._replace(id=id_) for id_ in ids], str, store)
     assert places(tasks) == [("order", "k", id_) for id_ in found]
     assert sum("end from ck_task" in text for text in statements) == queries
+
+
+@pytest.mark.parametrize(
+    ("error", "state"),
+    [(("HostDied", "in each attempt"), "stuck"), (("KeyError", "HostDied"), "running")],
+)
+def test_only_deaths_keep_a_task_stuck_during_a_try(store, error, state):
+    stuck = RETRYING._replace(verb="task", error_type=error[0], error_message=error[1])
+    add_task(store, 1, {STUCK: stuck})
+    [task] = listing.select(EVERY, START, 9, str, store)
+    assert with_run(task, trying("x"))["state"] == state
