@@ -17,6 +17,7 @@ from clusterkit import (
     call,
     exists,
     feed,
+    saga,
     task,
 )
 from clusterkit.errors import ConfigError, RemoteFault
@@ -201,3 +202,25 @@ def test_a_mixin_keeps_its_own_keyword_of_that_name():
         pass
 
     assert (Mixed.needs, Mixed().initial()) == (True, 0)
+
+
+@pytest.mark.parametrize("verb", ["until", "update"])
+@once
+async def test_a_saga_that_is_posted_to_a_missing_key_names_the_remedy(
+    sim, caplog, verb
+):
+    class Cart(DurableEntity[int], kind="cart", must_exist=True):
+        @call
+        def fill(self) -> None:
+            self.state = 7
+
+        @saga(public=True)
+        async def buy(self, run: TaskRun) -> int:
+            return await getattr(run, verb)("read", lambda: self.state)
+
+    cart = (await host(sim, Cart)).entity(Cart, "k")
+    await cart.post(Cart.buy)
+    await trio.sleep(0.4)
+    assert "the step waits until that entity exists" in caplog.text
+    await cart.call(Cart.fill)
+    assert await cart.result(Cart.buy) == 7

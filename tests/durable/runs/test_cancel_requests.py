@@ -9,10 +9,12 @@ import trio
 
 from clusterkit import DurableEntity, Limit, Rejected, StepFailed, call, saga
 from clusterkit.entities.durable.tasks import repairs
+from clusterkit.metrics import Metrics
 from tests.durable.failures.releases import HOUR
 from tests.durable.runs.scenes import Scene
 from tests.durable.tasks.families import Family, nap
 from tests.durable.tasks.sagas import DAY, STORE, events, on_both_loops, once
+from tests.metrics.samples import total
 
 pytestmark = pytest.mark.long_cases
 
@@ -344,3 +346,25 @@ async def test_no_error_is_the_last_of_a_step_that_fails_on_none(sim):
     scene.is_bad = False
     await trio.sleep(20)
     assert (scene.seen, scene.ends) == (["credit"], {"p": "done"})
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_refunded", [True, False])
+@once
+async def test_only_a_compensation_that_fails_alerts(sim, caplog, is_refunded):
+    async def refund() -> None:
+        if not is_refunded:
+            raise OSError
+
+    async def job(_, run, number):
+        try:
+            await run.sleep("x", DAY)
+        except StepFailed:
+            await run.step("refund", refund, tries=1)
+            raise
+
+    await (family := giving_up(job)).start(sim, middleware=[metrics := Metrics()])
+    await family.end()
+    assert family.job_ends == [("1", "failed")]
+    failed = total(metrics, "task_ends_total", outcome="failed")
+    assert failed == len(events(caplog, "task_failed")) == int(not is_refunded)
