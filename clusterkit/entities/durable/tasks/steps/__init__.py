@@ -1,7 +1,8 @@
 """The steps of a durable task.
 
 `runner.py` carries out `step`, `update`, `until` and `sleep`. It checks and applies a
-step's `tries`, `timeout` and `limit`, and refuses a step inside another.
+step's `tries`, `timeout` and `limit`, and refuses a step inside another. It holds a retry
+back for the threads of the last try.
 `time_arguments.py` checks the times of `sleep` and `until`. `step_try.py` gives a try its
 `message_id`, and `turn.py` runs an update or a condition. `commits.py` checks the
 revision before a try, and awaits the commit after it. `cancel_request.py` says which verbs
