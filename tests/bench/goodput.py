@@ -18,10 +18,10 @@ import random
 import re
 import resource
 from contextlib import ExitStack, suppress
-from statistics import median
 from time import monotonic
 
 from tests.bench.route import Way
+from tests.bench.table import times, with_range
 from tests.store.postgres import Postgres, find_programs
 
 CAPACITY = 10
@@ -107,7 +107,7 @@ def main():
     print("|---|---|" + "--:|" * len(found))
     for work, way in found[0][0]:
         shares = [[one[work, way] for one in rounds] for rounds in found]
-        cells = (f"{median(s):.2f} ({min(s):.2f} to {max(s):.2f}) |" for s in shares)
+        cells = (f"{with_range(runs, times)} |" for runs in shares)
         print(f"| {WORK[work][0]} | {WAYS[way]} |", *cells)
 
 

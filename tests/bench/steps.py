@@ -1,12 +1,13 @@
 """Stored steps a second beside DBOS, and what a step costs the same PostgreSQL server.
 
-    python -m tests.bench.steps [--steps 1920] [--tasks 1 64] [--systems clusterkit dbos-threads]
+    python -m tests.bench.steps [--steps 1920] [--tasks 1 64] [--runs 3] [--systems clusterkit dbos-threads]
 
 The tasks share the steps, each of which returns a small number at once. Each row has a new
 process and a new database, with fsync. After one task as a warm-up, the time, the commits
 and the WAL count from the start of the tasks to their end, so they include the removal of
 clusterkit's steps. Reads are the transactions that wrote nothing, in the whole process.
-The CPU time is that of the process, without the server.
+The CPU time is that of the process, without the server. The systems take turns; a figure is
+the median and the range of the runs.
 """
 
 import argparse
@@ -20,6 +21,7 @@ from time import perf_counter, process_time
 import psycopg
 
 from clusterkit import Config, TaskRun, aio, call, saga
+from tests.bench.table import with_range
 from tests.store.postgres import Postgres, find_programs
 
 WARM_UP = 10
@@ -155,6 +157,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
     parser.add_argument("--steps", type=int, default=1920)
     parser.add_argument("--tasks", type=int, nargs="+", default=[1, 64])
+    parser.add_argument("--runs", type=int, default=3)
     parser.add_argument("--systems", nargs="+", choices=SYSTEMS, default=[*SYSTEMS])
     parser.add_argument("--child", nargs=4, help=argparse.SUPPRESS)
     options = parser.parse_args()
@@ -163,15 +166,17 @@ def main():
         tasks, steps = map(int, numbers)
         assert SYSTEMS[system](url, tasks, steps) == [sum(range(steps))] * tasks
         return
-    print("| | tasks | steps a second | CPU of a step | commits | reads | WAL |")
+    print("| | tasks | steps a second | CPU of a step, ms | commits | reads | WAL, B |")
     print("|---|" + "--:|" * 6)
-    row = "| {} | {} | {:,.0f} | {:.3f} ms | {:.2f} | {:.2f} | {:,.0f} B |"
     with Postgres(find_programs(), fsync=True) as server:
         server.set("autovacuum", "off")  # its work would count for a later row
         for tasks in options.tasks:
-            for system in options.systems:
-                figures = measure(server, system, tasks, options.steps)
-                print(row.format(system, tasks, *figures), flush=True)
+            runs = {system: [] for system in options.systems}
+            for system in options.systems * options.runs:
+                runs[system].append(measure(server, system, tasks, options.steps))
+            for system, found in runs.items():
+                cells = map(with_range, zip(*found, strict=True))
+                print(f"| {system} | {tasks} | {' | '.join(cells)} |", flush=True)
 
 
 if __name__ == "__main__":

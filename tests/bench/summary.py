@@ -1,16 +1,19 @@
 """Print the tables of docs/explanation/performance.md, and say which goals hold.
 
-    python tests/bench/summary.py [--only route] [--write]
+    python tests/bench/summary.py [--only route] [--runs 3] [--write]
 
-It takes about nine minutes. All Python programs run on this interpreter, so install the peers
-beside clusterkit; `service.py` and `route.py` name them. What is missing leaves its column empty.
+It takes about a quarter of an hour. All Python programs run on this interpreter, so install the
+peers beside clusterkit; `service.py` and `route.py` name them. What is missing leaves its column
+empty.
 
-A ratio of the route is the median of the ratios of five rounds.
+Each *run* starts all programs anew. A figure is the median of the runs, with their range; a
+goal is held against that median. Within a run of the route or of the service workload, the
+programs take turns for several *rounds*. The run's time is the median of its rounds, and its
+ratio is the median of their ratios.
 
-A ratio of the service workload is the median of 21 rounds, against the best peer.
-Its *floor* is an asyncio protocol with msgspec or pydantic's JSON, and one HMAC for a
-batch. Tiny messages are medians of three rounds. Their floor sends signed frames on
-trio; within a node it is bare trio tasks. No floor has actors, timeouts or reconnects.
+The service workload is compared with the best peer. Its *floor* is an asyncio protocol with
+msgspec or pydantic's JSON, and one HMAC for a batch. The floor of tiny messages sends signed
+frames on trio; within a node it is bare trio tasks. No floor has actors, timeouts or reconnects.
 """
 
 from __future__ import annotations
@@ -28,7 +31,10 @@ import service
 from peers import LOCAL, PEERS, REMOTE
 from processes import ROOT, Failed, result_of
 from run import Run, machine, progress
-from table import ROWS, SUBJECT, Row, judge, limit, mark_of, medians, number
+from table import ROWS, SUBJECT, Row, limit, mark_of, number, times, with_range
+
+LEAST_RUNS = 3
+SERVICE_ROUNDS, ROUTE_ROUNDS = 9, 3
 
 COLUMNS = (SUBJECT, "on uvloop", "floor", "aiohttp", "casty", "grpc", "erlang")
 VERDICTS = {"": "not judged", "MISS": "**no**"}
@@ -53,15 +59,15 @@ SERVICES = (
     ("one call at a time, client as a guest", 1, "+guest", SINGLE),
 )
 PARTS = {
-    "tiny": ("Tiny messages on trio", (*REMOTE, *LOCAL), 1, 3),
-    "savina": ("Within a node, µs of CPU", ("savina",), 0.1, 3),
-    "many": ("Many actors", ("many",), 1, 1),
+    "tiny": ("Tiny messages on trio", (*REMOTE, *LOCAL), 1),
+    "savina": ("Within a node, µs of CPU", ("savina",), 0.1),
+    "many": ("Many actors", ("many",), 1),
 }
-"""The heading, the workloads, their scale and their rounds."""
+"""The heading, the workloads and their scale."""
 
 HEADLINE = """\
 An asyncio client sends a 1 kB order to 10,000 entities in another process, and gets it back. With 64 calls in flight on two cores,
-it makes {dict[rate]} signed calls a second with dicts, and {pydantic[rate]} with pydantic models. A call with models takes {pydantic[cpu]} µs of CPU in
+it makes {dict[rate]} signed calls a second with dicts, and {pydantic[rate]} with pydantic models. A call with models takes {pydantic[clusterkit]} µs of CPU in
 both processes together; aiohttp with JSON takes {pydantic[aiohttp]} µs. Within a node Erlang is ahead: the workloads of Savina and Skynet take
 {least:.0f} to {most:.0f} times Erlang's CPU time"""
 
@@ -83,7 +89,7 @@ ROUTE_PACKAGES = "fastapi uvicorn uvloop httptools psycopg asyncpg sqlalchemy db
 ROUTE_HEADLINE = """\
 A FastAPI route adds an item to a cart in PostgreSQL, once for each idempotency key. With 64 connections, a durable entity takes {keys[asyncpg]} times
 the CPU time of one hand-written asyncpg statement, and {keys[sqlalchemy]} times that of SQLAlchemy's ORM.
-A lone request takes {one[asyncpg]} times that of the statement. The figures count the web server and the database"""
+A lone request takes {one[asyncpg]} times that of the statement. Each figure is the median and range of {runs} runs, and counts the web server and the database"""
 
 PAGE, README = ROOT / "docs/explanation/performance.md", ROOT / "README.md"
 
@@ -94,7 +100,8 @@ SHOWN = [row for row in ROWS if row.key not in LEFT_OUT]
 class Summary:
     """Prints the table, and keeps what is to be said below it."""
 
-    def __init__(self):
+    def __init__(self, runs, scale, rounds):
+        self.runs, self.scale, self.rounds = runs, scale, rounds
         self.marks, self.skipped, self.versions = {}, {}, {}
         self.section, self.lines = "", []
         self.figures, self.ratios = {}, {}
@@ -112,17 +119,20 @@ class Summary:
         self.section = title
         self.line(f"**{title}**")
 
-    def row(self, row, cells, ratio, mark):
+    def row(self, row, values, ratios, mark):
+        """Print a row, from each run's value by column and each run's ratio."""
         if row.must is not None:
             self.marks[f"{self.section}: {row.title}"] = mark
-        self.figures.setdefault(row.key, cells)
-        self.ratios.setdefault(row.key, ratio)
-        times = "" if ratio is None else f"{number(ratio)} x {row.versus}"
+        middle = {name: number(median(runs)) for name, runs in values.items()}
+        self.figures.setdefault(row.key, middle)
+        self.ratios.setdefault(row.key, median(ratios) if ratios else None)
+        cells = [with_range(values[name]) if name in values else "" for name in COLUMNS]
+        ratio = f"{with_range(ratios)} x {row.versus}" if ratios else ""
         verdict = VERDICTS.get(mark, "yes")
         goal = "" if row.must is None else f"{limit(row, row.must)}: {verdict}"
-        self.line(row.title, *[cells.get(name, "") for name in COLUMNS], times, goal)
+        self.line(row.title, *cells, ratio, goal)
 
-    def services(self, scale, rounds):
+    def services(self):
         here = os.path.relpath(ROOT)
         ours = [here + m + loop for m in ("", "+guest") for loop in ("", "+uvloop")]
         variants = []
@@ -132,109 +142,104 @@ class Summary:
             else:
                 variants.append(variant)
         progress("the service workload")
-        keys = max(1, int(service.KEYS * scale))
-        results = service.measure(
-            variants, rounds=rounds or 21, seconds=0.1 * scale, keys=keys
-        )
+        sizes = {
+            "rounds": self.rounds or SERVICE_ROUNDS,
+            "seconds": 0.1 * self.scale,
+            "keys": max(1, int(service.KEYS * self.scale)),
+        }
+        runs = [service.measure(variants, **sizes) for _ in range(self.runs)]
         progress("")
         for title, flight, mode, goals in SERVICES:
             self.heading(f"Service, µs of CPU: {title}")
             for kind, (must, aim) in zip(service.KINDS, goals, strict=True):
                 row = Row(kind, PAYLOADS[kind], "", kind="ratio", must=must, aim=aim)
-                self.service(row, results[kind, flight], here + mode)
+                self.service(row, [run[kind, flight] for run in runs], here + mode)
 
     def service(self, row, runs, variant):
         names = {variant: SUBJECT, f"{variant}+uvloop": "on uvloop"}
-        cpu = {names.get(name, name): service.middle(runs[name]) for name in runs}
-        cells = {name: number(value) for name, value in cpu.items()}
-        cells["rate"] = number(service.middle(runs[variant], "per_second"))
-        cells["cpu"] = cells[SUBJECT]
-        cells[SUBJECT] += f" ({cells['rate']}/s)"
-        ratio, mark = None, ""
-        if peers := cpu.keys() & service.NEEDS.keys() - {"floor"}:
-            row = replace(row, versus=min(peers, key=cpu.get))
-            ratio = median(service.ratios(runs[variant], runs[row.versus]))
+        values = {names.get(name, name): middles(runs, name, "cpu") for name in runs[0]}
+        values["rate"] = middles(runs, variant, "per_second")
+        ratios, mark = [], ""
+        if peers := values.keys() & service.NEEDS.keys() - {"floor"}:
+            row = replace(row, versus=min(peers, key=lambda p: median(values[p])))
+            ratios = cpu_ratios(runs, variant, row.versus)
             if not self.skipped.keys() & {"aiohttp", "casty"}:  # the best are these
-                mark = mark_of(row, ratio)
-        self.row(row, cells, ratio, mark)
+                mark = mark_of(row, median(ratios))
+        self.row(row, values, ratios, mark)
 
-    def part(self, title, workloads, scale, rounds):
+    def part(self, title, workloads, scale):
         os.environ["BENCH_SCALE"] = str(scale)
         run = Run(",".join(workloads))
         run.prepare([p for p in PEERS if p.name in (SUBJECT, *FLOORS, "erlang")])
-        for _ in range(rounds):
+        for _ in range(self.runs):
             run.round(title)
         self.skipped |= {f"{who} in {title!r}": why for who, why in run.skipped.items()}
         self.versions |= run.versions
-        middle = medians(run.samples)
         # Erlang's few actors fit into memory that its VM has already touched.
-        middle.get("erlang", {}).pop("w6_rss_b", None)
+        run.samples.get("erlang", {}).pop("w6_rss_b", None)
         self.heading(title)
         for row in [row for row in SHOWN if row.workload in workloads]:
-            found = {
-                peer: values.get(row.key, values.get(row.their_key))
-                for peer, values in middle.items()
+            values = {
+                peer: runs
+                for peer, samples in run.samples.items()
+                if (runs := samples.get(row.key) or samples.get(row.their_key))
             }
-            floor = row.versus if row.versus in FLOORS else FLOORS[0]
-            found["floor"] = found.get(floor)
-            cells = {peer: number(v) for peer, v in found.items() if v is not None}
-            verdict = judge(row, middle)
+            ours, theirs = values.get(SUBJECT, []), values.get(row.versus, [])
+            ratios = [a / b for a, b in zip(ours, theirs, strict=False) if b]
+            judged = ratios if row.kind == "ratio" else ours
+            mark = mark_of(row, median(judged)) if judged else ""
+            if (floor := row.versus if row.versus in FLOORS else FLOORS[0]) in values:
+                values["floor"] = values[floor]
             named = replace(row, versus="floor") if row.versus in FLOORS else row
-            self.row(named, cells, verdict.ratio, verdict.mark)
+            self.row(named, values, ratios, mark)
 
-    def messages(self, only, scale, rounds):
+    def messages(self, only):
         self.line("", *COLUMNS, "ratio", "must")
         self.say("|---|" + "--:|" * len(COLUMNS) + "---|---|")
         if "service" in only:
-            self.services(scale, rounds)
-        for name, (title, workloads, own_scale, own_rounds) in PARTS.items():
+            self.services()
+        for name, (title, workloads, scale) in PARTS.items():
             if name in only:
-                self.part(title, workloads, own_scale * scale, rounds or own_rounds)
-        self.say(footer(self.versions, PACKAGES))
+                self.part(title, workloads, scale * self.scale)
+        self.say(footer(self.runs, self.versions, PACKAGES))
 
-    def route(self, scale, rounds):
+    def route(self):
         progress("the route")
-        command = [sys.executable, "-m", "tests.bench.route", f"--rounds={rounds or 5}"]
-        found = result_of([*command, f"--requests={int(3000 * scale)}"], timeout=900)
+        command = [sys.executable, "-m", "tests.bench.route"]
+        command += [f"--rounds={self.rounds or ROUTE_ROUNDS}"]
+        command += [f"--requests={int(3000 * self.scale)}"]
+        runs = [result_of(command, timeout=900) for _ in range(self.runs)]
         progress("")
-        for way, lacking in found["skipped"].items():
+        for way, lacking in runs[0]["skipped"].items():
             self.skipped[f"{way} in the route"] = f"it needs {', '.join(lacking)}"
-        if SUBJECT not in found["skipped"]:
-            header = ["µs of CPU", SUBJECT, "PostgreSQL's part", "WAL, bytes"]
+        if SUBJECT not in runs[0]["skipped"]:
+            header = ["µs of CPU", SUBJECT, "PostgreSQL's part", *WAYS.values()]
+            header += ["requests a second", "WAL, bytes", "must"]
             self.route_lines = [
-                f"| {' | '.join([*header, *WAYS.values(), 'must'])} |",
-                "|---|" + "--:|" * (3 + len(WAYS)) + "---|",
-                *(self.route_line(*load) for load in found["loads"].items()),
-                footer({"PostgreSQL": found["postgres"]}, ROUTE_PACKAGES),
+                f"| {' | '.join(header)} |",
+                "|---|" + "--:|" * (len(header) - 2) + "---|",
+                *(self.route_line(n, [r["loads"][n] for r in runs]) for n in ROUTES),
+                footer(self.runs, {"PostgreSQL": runs[0]["postgres"]}, ROUTE_PACKAGES),
             ]
             print("", *self.route_lines, sep="\n")
 
     def route_line(self, load, runs):
-        def middle(way, figure):
-            return median(run[figure] for run in runs[way])
-
         title, must, aim = ROUTES[load]
         row = Row(load, title, "", kind="ratio", must=must, aim=aim)
-        ratios = {
-            way: median(
-                a["cpu"] / b["cpu"]
-                for a, b in zip(runs[SUBJECT], runs[way], strict=True)
-            )
-            for way in runs
-        }
-        shown = {
-            way: f"{ratio:#.2g}" if ratio < 0.1 else f"{ratio:.2f}"
-            for way, ratio in ratios.items()
-        }
+        ratios = {way: cpu_ratios(runs, SUBJECT, way) for way in runs[0]}
+        shown = {way: with_range(found, times) for way, found in ratios.items()}
         self.route_ratios[load] = shown
-        rate = number(1e6 / middle(SUBJECT, "time"))
-        cells = [title, f"{number(middle(SUBJECT, 'cpu'))} ({rate}/s)"]
-        cells += [f"{middle(SUBJECT, figure):,.0f}" for figure in ("postgres", "wal")]
+        cells = [title]
+        cells += [with_range(middles(runs, SUBJECT, f)) for f in ("cpu", "postgres")]
         cells += [
-            f"{number(middle(way, 'cpu'))} ({shown[way]} x)" if way in runs else ""
+            f"{with_range(middles(runs, way, 'cpu'))}; {shown[way]} x"
+            if way in shown
+            else ""
             for way in WAYS
         ]
-        mark = mark_of(row, ratios["asyncpg"]) if "asyncpg" in runs else ""
+        cells += [with_range([1e6 / time for time in middles(runs, SUBJECT, "time")])]
+        cells += [with_range(middles(runs, SUBJECT, "wal"), "{:,.0f}".format)]
+        mark = mark_of(row, median(ratios["asyncpg"])) if "asyncpg" in ratios else ""
         self.marks[f"Route: {title}"] = mark
         return f"| {' | '.join(cells)} | {limit(row, must)} asyncpg: {VERDICTS.get(mark, 'yes')} |"
 
@@ -251,7 +256,7 @@ class Summary:
         """Put the tables into their page, and the route's headline also into the README."""
         if self.route_lines:
             for file in (PAGE, README):
-                headline = ROUTE_HEADLINE.format(**self.route_ratios)
+                headline = ROUTE_HEADLINE.format(**self.route_ratios, runs=self.runs)
                 rewrite(file, r"A FastAPI route adds .*? and the database", headline)
             table = without_musts(self.route_lines)
             rewrite(PAGE, r"\| µs of CPU \| .*?\nVersions: [^\n]*", table)
@@ -265,18 +270,28 @@ class Summary:
         )
 
 
+def middles(runs, name, figure):
+    """Return for each run the median of a program's rounds."""
+    return [service.middle(run[name], figure) for run in runs]
+
+
+def cpu_ratios(runs, ours, theirs):
+    """Return for each run the median of the rounds' ratios of CPU time."""
+    return [median(service.ratios(run[ours], run[theirs])) for run in runs]
+
+
 def without_musts(lines):
     """Return a table without its last column."""
     return "\n".join(re.sub(r"[^|]*\|$", "", line) for line in lines)
 
 
-def footer(versions, packages):
+def footer(runs, versions, packages):
     """Return the lines below a table: the machine, these versions and those of packages."""
     for package in packages.split():
         with suppress(PackageNotFoundError):
             versions[package] = version(package)
     listed = ", ".join(f"{name} {text}" for name, text in versions.items())
-    return f"\nMachine: {machine()}.\nVersions: {listed}."
+    return f"\nRuns: {runs}. Machine: {machine()}.\nVersions: {listed}."
 
 
 def rewrite(file, pattern, text):
@@ -290,7 +305,8 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--only", nargs="+", choices=parts, default=parts)
     parser.add_argument("--scale", type=float, default=1, help="of counts and times")
-    parser.add_argument("--rounds", type=int, help="of each part, in place of its own")
+    parser.add_argument("--runs", type=int, default=LEAST_RUNS, help="of each part")
+    parser.add_argument("--rounds", type=int, help="within a run, in place of its own")
     parser.add_argument(
         "--write", action="store_true", help="update the page and README.md"
     )
@@ -299,12 +315,14 @@ def main():
         parser.error(
             "--write needs whole tables; use no --scale, and --only only for route"
         )
-    summary = Summary()
+    if options.runs < (least := LEAST_RUNS if options.write else 1):
+        parser.error(f"--runs must be at least {least}")
+    summary = Summary(options.runs, options.scale, options.rounds)
     try:
         if options.only != ["route"]:
-            summary.messages(options.only, options.scale, options.rounds)
+            summary.messages(options.only)
         if "route" in options.only:
-            summary.route(options.scale, options.rounds)
+            summary.route()
     except Failed as reason:
         sys.exit(str(reason))
     summary.close()

@@ -12,7 +12,7 @@ from statistics import median
 from typing import TYPE_CHECKING, Literal
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Callable, Mapping, Sequence
 
     Samples = Mapping[str, Mapping[str, Sequence[float]]]
 
@@ -193,6 +193,17 @@ def number(value: float | None) -> str:
     if value >= 100 or value == 0:
         return f"{value:,.0f}"
     return f"{value:.1f}" if value >= 10 else f"{value:.2f}"
+
+
+def times(ratio: float) -> str:
+    """Return a ratio with two decimals, or a small one with two digits."""
+    return f"{ratio:#.2g}" if 0 < ratio < 0.1 else f"{ratio:.2f}"
+
+
+def with_range(runs: Sequence[float], show: Callable[[float], str] = number) -> str:
+    """Return the median of several runs, and their range in brackets."""
+    low, middle, high = (show(pick(runs)) for pick in (min, median, max))
+    return middle if low == high else f"{middle} ({low}\N{EN DASH}{high})"
 
 
 def beside(verdict: Verdict) -> str:

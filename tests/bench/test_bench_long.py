@@ -14,9 +14,12 @@ from typing import TYPE_CHECKING
 import pytest
 
 from .smoke import RUN, measured
+from .table import times, with_range
 
 if TYPE_CHECKING:
     from pathlib import Path
+
+SUMMARY = (sys.executable, RUN.with_name("summary.py"))
 
 
 @pytest.mark.full
@@ -31,7 +34,7 @@ def test_benchmark_measures_overload_and_heartbeat(tmp_path: Path) -> None:
 @pytest.mark.full
 def test_summary_has_a_figure_of_clusterkit_in_each_row(tmp_path: Path) -> None:
     run = subprocess.run(
-        [sys.executable, RUN.with_name("summary.py"), "--scale=0.002", "--rounds=1"],
+        [*SUMMARY, "--scale=0.002", "--runs=1", "--rounds=1"],
         check=True,
         capture_output=True,
         text=True,
@@ -47,3 +50,17 @@ def test_summary_has_a_figure_of_clusterkit_in_each_row(tmp_path: Path) -> None:
     assert bool(rows["Skynet, an actor"][-3].strip()) == bool(shutil.which("erl"))
     assert "not judged" in rows["W2 calls/s"][-1]  # its yardstick is missing
     assert "musts hold" in verdicts
+
+
+@pytest.mark.long
+def test_summary_writes_no_figure_of_fewer_than_three_runs() -> None:
+    run = subprocess.run(
+        [*SUMMARY, "--write", "--runs=2"], check=False, capture_output=True, text=True
+    )
+    assert run.returncode == 2
+    assert "--runs must be at least 3" in run.stderr
+
+
+def test_a_figure_is_the_median_of_its_runs_with_their_range() -> None:
+    assert with_range([1.21, 0.77, 1.04], times) == "1.04 (0.77\N{EN DASH}1.21)"
+    assert with_range([838, 838, 838]) == "838"
