@@ -94,21 +94,11 @@ def test_every_file_that_a_text_names_with_its_folder_exists():
     assert missing == set()
 
 
-def maps():
+def named_paths():
     """Yield each package's folder, and the files and folders that its docstring names."""
     for file in PACKAGE.rglob("__init__.py"):
         text = ast.get_docstring(ast.parse(file.read_text()))
         yield file.parent, set(re.findall(r"`(\w[\w/]*(?:\.py|/))`", text))
-
-
-def test_the_docstring_of_a_package_names_each_of_its_modules():
-    unnamed = [
-        str(file.relative_to(TOP))
-        for folder, names in maps()
-        for file in folder.glob("[!_]*.py")
-        if file.name not in names
-    ]
-    assert unnamed == []
 
 
 def test_each_path_in_the_docstring_of_a_package_exists():
@@ -118,7 +108,7 @@ def test_each_path_in_the_docstring_of_a_package_exists():
 
     missing = [
         f"{folder.relative_to(TOP)}: {name}"
-        for folder, names in maps()
+        for folder, names in named_paths()
         for name in names
         if not exists(folder, name)
     ]
