@@ -8,7 +8,7 @@ import pytest
 
 from clusterkit import GenServer, aio
 from clusterkit.runtime.middleware.outcome import outcome_of
-from tests.sim.carts import Cart
+from tests.entities.carts import Cart
 from tests.unit.runtime.middleware.test_middleware import hooked
 
 

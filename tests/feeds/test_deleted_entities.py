@@ -7,8 +7,8 @@ from clusterkit import DurableEntity, NoSuchEntity, blocking, call, feed
 from clusterkit.aio import web
 from tests.aio.asgi import serving
 from tests.aio.running import HERE, on_asyncio
+from tests.clients.test_clients import client_of
 from tests.durable.diaries import host, once
-from tests.sim.test_clients import client_of
 
 
 class Slate(DurableEntity[str], kind="slate"):

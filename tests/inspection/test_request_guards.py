@@ -11,8 +11,8 @@ from clusterkit.inspection import operations, rows
 from clusterkit.inspection.operations import OPERATIONS, Operation
 from clusterkit.inspection.sender import EarlierRelease, ask
 from clusterkit.testing import simulated
+from tests.clients.test_clients import client_of
 from tests.sim.rings import until
-from tests.sim.test_clients import client_of
 
 from .repairs import TOOL, Account, hosts, key_at, request, row
 

@@ -12,9 +12,9 @@ from clusterkit import Rejected, create_client
 from clusterkit.errors import ConfigError, NoSuchHandler, RemoteFault
 from clusterkit.metrics import Metrics, actor_meter, handler_meter, link_meter, series
 from clusterkit.testing import simulated
+from tests.entities.carts import Cart, cart, hosts
 from tests.metrics.actors import WORKER, Worker
 from tests.metrics.samples import HANDLED, labels, total
-from tests.sim.carts import Cart, cart, hosts
 from tests.sim.rings import form
 from tests.unit.nodes import alone, pair, virtual
 

@@ -18,8 +18,8 @@ from clusterkit import Limit, web
 from clusterkit.metrics import series
 from tests.durable.limits.queues import enqueue, queue
 from tests.durable.posts.test_posts import Log
+from tests.entities.carts import Cart, cart
 from tests.integration.nodes import running
-from tests.sim.carts import Cart, cart
 from tests.tasks.writers import Plain
 from tests.waiting import until
 

@@ -7,7 +7,7 @@ import trio
 from psycopg.conninfo import conninfo_to_dict
 
 from clusterkit.entities import store_watch
-from tests.sim.carts import Cart, cart, counts, key_at
+from tests.entities.carts import Cart, cart, counts, key_at
 from tests.store.nodes import node_with
 from tests.waiting import until
 

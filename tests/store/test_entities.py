@@ -3,7 +3,7 @@
 import pytest
 
 from clusterkit.entities.saving.revalidation import close_stale
-from tests.sim.carts import Cart, cart, counts, each
+from tests.entities.carts import Cart, cart, counts, each
 from tests.store.nodes import node_with
 from tests.waiting import until
 

@@ -11,8 +11,8 @@ from clusterkit.store import risks
 from clusterkit.store.check import check
 from clusterkit.store.location import parse_location
 from tests.durable.diaries import Diary
+from tests.entities.carts import Cart
 from tests.marks import few_seeds
-from tests.sim.carts import Cart
 from tests.store.nodes import node_with
 from tests.store.postgres import find_programs, replicated
 

@@ -12,11 +12,11 @@ import trio
 
 from clusterkit import Config, call, cast, feed, task
 from clusterkit.testing import simulated
-from tests.sim import entity_world
-from tests.sim.carts import counts, key_at
+from tests.clients.test_clients import client_of
+from tests.entities import entity_world
+from tests.entities.carts import counts, key_at
+from tests.entities.test_entity_schedules import played
 from tests.sim.rings import form, until
-from tests.sim.test_clients import client_of
-from tests.sim.test_entity_schedules import played
 
 from .writers import GRACE, Durable, Named, Plain, hosts
 

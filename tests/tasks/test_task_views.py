@@ -10,7 +10,7 @@ from clusterkit.node.overview.overview import overview_of
 from clusterkit.node.overview.serialization import from_plain, to_plain
 from clusterkit.node.overview.snapshot import NodeReport
 from clusterkit.testing import simulated
-from tests.sim.carts import key_at
+from tests.entities.carts import key_at
 
 from .writers import Plain, hosts
 

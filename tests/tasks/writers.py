@@ -8,7 +8,7 @@ from functools import partial
 import trio
 
 from clusterkit import DurableEntity, Entity, GenServer, call, cast, stream, task
-from tests.sim.carts import hosts as hosts_of
+from tests.entities.carts import hosts as hosts_of
 
 GRACE = 6.0
 

@@ -20,9 +20,9 @@ from clusterkit.actors.metadata import MAX_CHARACTERS, MAX_ENTRIES, checked
 from clusterkit.errors import NoSuchHandler, RemoteFault
 from clusterkit.testing import simulated
 from clusterkit.tracing import propagation, spans
+from tests.entities.carts import Cart, cart, hosts, key_at
 from tests.integration.nodes import COOKIE
 from tests.metrics.actors import WORKER, Worker
-from tests.sim.carts import Cart, cart, hosts, key_at
 from tests.sim.rings import form
 from tests.unit.nodes import alone, pair, virtual
 

@@ -22,7 +22,7 @@ from clusterkit import (
 from clusterkit.errors import ConfigError, EncodeError, RemoteFault
 from clusterkit.testing import simulated
 from clusterkit.wire import messages as m
-from tests.sim.carts import Cart, cart, hosts, key_at
+from tests.entities.carts import Cart, cart, hosts, key_at
 
 once = simulated(seeds=[0])
 request = ContextVar("request", default="")

@@ -1,0 +1,150 @@
+"""Removals during a partition: what the heal and a meeting make of them."""
+
+from __future__ import annotations
+
+import pytest
+import trio
+
+from clusterkit import Config
+from clusterkit.events import Removed
+from clusterkit.testing import simulate
+from tests.sim.rings import at, form, listening, members, quiet, until
+
+
+async def cut(sim, *sides):
+    """Partition the nodes, and wait until each finds the other side dead."""
+    sim.partition(*map(set, sides))
+    views = {name: set(side) for side in sides for name in side}
+    await until(
+        lambda: views == {n: set(sim.nodes[n].members.alive()) for n in views}, 60
+    )
+
+
+def rings(sim):
+    return sorted({members(node) for node in sim.nodes.values()})
+
+
+@pytest.mark.long_cases
+@pytest.mark.full_cases
+@pytest.mark.parametrize("small", ["d", "de"])
+@pytest.mark.parametrize("removal", ["none", "command", "automatic"])
+@pytest.mark.parametrize("way_back", ["ad", "db", "seeds", "restarts"])
+def test_a_cut_off_side_dissolves_no_ring(sim_seed, small, removal, way_back):
+    async def main(sim):
+        options = {"config": Config(remove_after=3)} if removal == "automatic" else {}
+        if way_back == "seeds":
+            options["seeds"] = [at("a"), at("d")]
+        a, b, _, d, *_ = await form(sim, "abc" + small, disk=True, **options)
+        await quiet(sim)
+        await cut(sim, "abc", small)
+        for name in "abc":
+            await d.gossip.remove(name)
+        if removal == "command":
+            await a.gossip.mremove(small)
+        if way_back == "restarts":
+            for name in "acd":
+                await sim.crash(name)
+                await sim.restart(name)
+        await trio.sleep(20 if way_back != "db" else 1)
+        async with listening(b, Removed) as expelled:
+            sim.heal()
+            await trio.sleep(20)
+            if way_back != "seeds":
+                assert rings(sim) == ["abc", small]
+                one, other = "cd" if way_back == "restarts" else way_back
+                assert await sim.nodes[one].meet(at(other))
+            await quiet(sim)
+        assert (rings(sim), expelled) == (["abc" + small], [])
+
+    simulate(main, seed=sim_seed)
+
+
+@pytest.mark.long_cases
+@pytest.mark.parametrize("outage", ["crash", "pause", "partition"])
+def test_a_stale_node_does_not_bring_back_a_removed_majority(sim_seed, outage):
+    async def main(sim):
+        a, *_ = await form(sim, "abcd", disk=True, seeds=[at("a")])
+        await quiet(sim)
+        if outage == "crash":
+            await sim.crash("b")
+        elif outage == "pause":
+            sim.pause("b")
+        else:
+            sim.partition({"b"}, set("acd"))
+        for name in "cd":
+            await sim.crash(name, silent=True)
+        await until(lambda: a.members.alive() == ("a",), 60)
+        await a.gossip.mremove("bcd")
+        await trio.sleep(20)
+        sim.heal()
+        if outage == "crash":
+            await sim.restart("b")
+        elif outage == "pause":
+            sim.resume("b")
+        await trio.sleep(20)
+        await a.meet(at("b"))
+        await quiet(sim)
+        assert rings(sim) == ["ab"]
+
+    simulate(main, seed=sim_seed)
+
+
+@pytest.mark.parametrize("pair", ["ad", "da"])
+def test_a_meeting_keeps_a_member_that_the_other_ring_once_removed(sim_seed, pair):
+    async def main(sim):
+        a, *_ = await form(sim, "abc")
+        await sim.crash("c")
+        await a.gossip.remove("c")
+        c = await sim.restart("c")
+        await c.meet((await sim.start("d")).address)
+        await sim.nodes[pair[0]].meet(at(pair[1]))
+        await quiet(sim)
+        assert rings(sim) == ["abcd"]
+
+    simulate(main, seed=sim_seed)
+
+
+@pytest.mark.long
+def test_a_removed_node_does_not_expel_members_through_its_neighbour(sim_seed):
+    async def main(sim):
+        a, _, _, d, _ = await form(sim, "abcde")
+        await cut(sim, "abc", "de")
+        await a.gossip.remove("d")
+        await d.gossip.mremove("ab")
+        await trio.sleep(15)
+        sim.heal()
+        await trio.sleep(20)
+        assert all(members(sim.nodes[name]).startswith("abc") for name in "abc")
+
+    simulate(main, seed=sim_seed)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("seconds", "seed"), [(3, 0), (10, 2)])
+def test_gossip_that_was_queued_in_a_partition_dissolves_no_ring(seconds, seed):
+    async def main(sim):
+        *_, d = await form(sim, "abced")
+        await trio.sleep(3)
+        sim.partition(set("abce"), {"d"})
+        await trio.sleep(seconds)
+        for name in "abc":
+            await d.gossip.remove(name)
+        await trio.sleep(1)
+        sim.heal()
+        await trio.sleep(12)
+        assert all(set(members(sim.nodes[name])) >= set("abce") for name in "abce")
+
+    simulate(main, seed=seed)
+
+
+def test_a_removal_warns_only_on_the_smaller_side(caplog):
+    async def main(sim):
+        a, _, c = await form(sim, "abc")
+        await cut(sim, "ab", "c")
+        await a.gossip.remove("c")
+        await c.gossip.remove("nobody")
+        assert "removed_by_minority" not in caplog.text
+        await c.gossip.remove("a")
+        assert "reaches only 1 of 3 members" in caplog.text
+
+    simulate(main)
