@@ -16,24 +16,13 @@
         counter = foo.ref(Counter, "counter")
         assert await counter.call(Counter.add, 5) == 5
 
-Most programs need only the names below. `errors`, `events`, `discovery`, `testing`,
-`web` and `core` are modules of their own. The names below run on trio. Programs and actors
-on asyncio use `clusterkit.aio`, and programs without a loop `clusterkit.blocking`.
+Most programs need only the names below. `errors`, `events`, `discovery`, `testing`, `web`
+and `core` are modules of their own. The names below run on trio. Programs and actors on
+asyncio use `clusterkit.aio`, and programs without a loop `clusterkit.blocking`.
 
-Modules:
-    `config.py` has each field of `Config` with its default and its check, the defaults of
-    `rfactor` and `pfactor`, and the release's number. `names.py` has the rules and
-    lengths for names and for the keys of entities, and checks addresses, URLs and
-    durations. `clock.py` is `now`.
-
-    `structured_logging.py` writes log lines: it quotes and cuts their values, names
-    `trace_id`, throttles repeats, and prints errors if logging is not set up.
-    `json_logs.py` formats them as JSON.
-
-    `stalls.py` keeps a stalled process from timing out, and `shortcuts.py` switches fast
-    paths off. `frozen.py` makes cheap dataclasses. `introspection.py` hides the
-    differences between Pythons, and `trio_internals.py` has the private parts of trio.
-    docs/explanation/architecture.md lists the packages.
+clusterkit has two halves. The core is the actors, the links between nodes, the ring and
+the command server. The options are entities, the store, locks, inspection and feeds. A
+program can use the core alone.
 """
 
 # docs/explanation/architecture.md lists the layers, and follows a message through them.

@@ -12,21 +12,6 @@
 The node runs in a thread of its own, and so do its actors, on trio or on asyncio. Any
 thread may use it, and each call blocks the thread that makes it. A program without actors
 of its own uses `process_client` or `create_client`.
-
-Modules:
-    `creation.py` starts a node or client for a `with` block. `process_node.py` makes one
-    for each process, and says whether a forked child starts it at once. `lazy_bridge.py`
-    starts it at its first use, limits that wait, and logs `not_started`. `setups.py`
-    repeats the parent's calls after a fork, and logs `setup_failed`; `node.py` and
-    `facades.py` mark those calls, with `decorators.py`.
-
-    `bridge.py` blocks a caller until the node answers, and refuses one in a handler or in
-    the node's loop. `hooks.py` runs the program's callbacks in threads.
-
-    `node.py`, `client.py` and their shared `messaging.py` have the objects that the
-    program holds. What these return is in `ref.py`, `store.py`, `locks.py` (also jobs),
-    `events.py`, `streams.py`, `subscription.py` and, for the other components,
-    `facades.py`. `transaction.py` is `using`.
 """
 
 from clusterkit.blocking.client import BlockingClient as BlockingClient

@@ -1,8 +1,9 @@
 """The protocols between members: ring, gossip, membership, state and services.
 
-`startup_wait.py` waits until a new node knows its cluster. `readiness.py` has its phase,
-and publishes in `_status` that it is offline or ending; `web/` answers health checks.
-`shutdown_once.py` says whether it has ended. `event_bus.py` buffers events for each
-subscriber, and reports lost ones. `reserved_names.py` lists a node's own actors.
-`platform.py` bundles the I/O that a simulation replaces.
+`core` makes their decisions without I/O. This package gives it messages and time, through
+actors with reserved names that each node runs. So the protocols use the same links as the
+program's own messages.
+
+There is no coordinator and no vote. Each node has its own copy of the shared data, and
+the copies converge. Until then two nodes may disagree, for example on the owner of a key.
 """

@@ -6,14 +6,6 @@
 
 Each event is also logged, under its name in snake case unless its docstring names
 another. Only `EventsLost` is not: it concerns one subscriber.
-
-Modules:
-    These files only declare the events and their fields. `base.py` has `Event` and
-    `EventsLost`. `links.py` has connections, and messages that are lost or refused, with
-    the reasons of `Dropped` and `Busy`. `discovery.py` has addresses, and `ring.py`
-    changes of the ring. `members.py` has liveness and published keys, and `services.py`
-    includes masters. `actors.py` has crashes, and `entities.py` hosts, lost values and
-    posts.
 """
 
 from __future__ import annotations

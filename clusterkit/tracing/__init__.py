@@ -1,10 +1,6 @@
 """Traces across nodes, with OpenTelemetry. They need the package `opentelemetry-api`.
 
 The program brings an SDK and an exporter, and passes `middleware=[Tracing()]`.
-
-`spans.py` has the names, attributes and error texts of all spans, also those of steps.
-`propagation.py` carries the context in a message, cuts one that is too long, and handles
-`OTEL_PROPAGATORS`. `log_records.py` adds the ids of the span to log records.
 """
 
 from __future__ import annotations

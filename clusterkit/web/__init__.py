@@ -7,16 +7,6 @@ with the extras `web` and `http`, or with `pip install starlette hypercorn httpx
         await nursery.start(web.serve, web.app(node), "127.0.0.1:8022")
         await node.serve_forever()
         nursery.cancel_scope.cancel()
-
-Modules:
-    `application.py` is `web.app`: it lists the routes, and limits how long a dashboard's
-    stream delays uvicorn's end. `health.py` answers `/livez`, `/readyz`, `/startupz`,
-    `/health` and `/list`, with the reasons for a 503. `control.py`, `metrics.py` and
-    `gossip.py` serve their routes, with limits and statuses. `bearer_auth.py` has the
-    headers and the least length of the operators' secret; `responses.py` chooses between
-    401 and 403, and has the form of a 503. `request_body.py` says how long a body may
-    take. `server.py` is `web.serve`, with its default address and grace. `relay.py`
-    reaches a node in another loop, and answers for one that does not run.
 """
 
 from __future__ import annotations

@@ -14,19 +14,6 @@
         return web.EventStream(chat, Chat.events)
 
 It needs Starlette and pydantic, which FastAPI brings along, and a server on asyncio.
-
-Modules:
-    `app_lifespan.py` starts and stops the node. `dependencies.py` gives a view its node
-    or entity, and reads or demands the header `Idempotency-Key`. `statuses.py` maps each
-    error to a status, a body, `Retry-After` and a close code, and logs `request_failed`.
-    `NoSuchEntity` has its own status, in `errors/call_errors.py`. `openapi.py` adds our
-    422 to the schema.
-
-    `event_stream.py` sends server-sent events, with their headers, pings and retry time.
-    `websocket.py` is `send_events`, with the close codes that stand for no error of a
-    call. For both, `messages.py` has an update's JSON and the timeout for a slow browser,
-    and logs `browser_stalled` and `event_not_json`. `shutdown.py` notices that the server
-    stops.
 """
 
 from clusterkit.errors import not_installed

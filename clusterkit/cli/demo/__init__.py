@@ -1,7 +1,5 @@
 """`cluster-cli demo`: a tour of a small cluster, in the terminal or a browser.
 
-`tour.py` starts the nodes and plays the scenes in the terminal; `bank.py` has their
-accounts and saga, and `cli/demo_actors.py` the counter. `ui.py` runs `demo --ui`, in
-which a node dies and comes back, and `shop.py` makes its traffic. `node.py` ends a node
-whose demo was killed.
+The nodes are real processes on loopback, and all that the demo shows is read from them.
+They keep their files in a temporary folder, and end with the demo, even if it is killed.
 """

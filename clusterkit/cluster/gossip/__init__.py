@@ -1,8 +1,7 @@
 """Gossip between members: neighbours, rumours and anti-entropy.
 
-`neighbourhood.py` chooses the members to keep links to, their number, and the partner of
-each round. `rumours.py` spreads a change after a short pause; the ring's own go out from
-`core/ring/step.py`. `anti_entropy.py` repairs differences in rounds, and `piggyback.py`
-puts its hashes on Pings. `background.py` runs these tasks. `member_actor.py` refuses
-invalid messages, and callers that are no members.
+A node keeps links to its *neighbours*: all members in a small ring, and a few in a large
+one. A *rumour* takes a change to them soon, and may be lost. *Anti-entropy* regularly
+compares hashes with one member, and repairs what differs. So rumours give speed, and
+convergence depends on anti-entropy alone.
 """

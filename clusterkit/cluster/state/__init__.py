@@ -1,7 +1,6 @@
 """`node.state`: the keys that each node publishes, copied to all members.
 
-`node_state.py` is that object. `keys.py` has its local methods, and refuses reserved
-keys. `replicas.py` holds all members' keys, expires them, and publishes the events. It
-words the errors for the number and sizes that are set in `core/state_validation.py`.
-`sync.py` spreads changes. `reconciliation.py` has its requests, and the bytes in each.
+Only its own node writes a key, so writes never conflict. Reads use the local copies, and
+may be stale. A change spreads as a rumour, and anti-entropy repairs what that has missed.
+The number and sizes of a node's keys are bounded.
 """

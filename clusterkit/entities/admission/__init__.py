@@ -21,8 +21,4 @@ These hold:
 - The oldest call goes first. A key offers only its first message, which stays in the mailbox
   meanwhile. So order holds, and a key can move or stop as it always can.
 - No call is refused before another has timed out here. Background work is never refused.
-
-`gate.py` has a gate, and the cost of each type of work. `portion.py` measures those costs.
-`waiting_calls.py` and `lanes.py` are the two queues, and `admission.py` opens the portions.
-The size of a commit is in `store/batch.py`.
 """

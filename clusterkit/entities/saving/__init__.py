@@ -1,13 +1,8 @@
 """Saves the value that the `dump` of an `Entity` returns.
 
-`autosave.py` saves while the entity runs, and `last_save.py` when it stops. A
-`DurableEntity` needs neither, because it commits each turn; see `entities/durable`.
+A host saves it in the background while the entity runs, and again when it stops. It keeps
+the key until that last save succeeds, or the value moves with the key. Each save expects
+the row's version, so a stale entity overwrites nothing.
 
-`dumper.py` encodes the value, and logs `dump_failed` and `load_changes_type`.
-`stored_value.py` writes it with its version. `revalidation.py` says how often a host
-looks for rows that another node has saved, also for durable entities and feeds, and ends
-the stale entities.
-
-`self.save()` is in `entities/entity_process.py`. Saves that are postponed or lost are
-logged in `entities/host.py`.
+A `DurableEntity` needs none of these saves, because it commits each turn.
 """

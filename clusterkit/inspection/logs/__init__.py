@@ -1,6 +1,6 @@
 """Reads and imports the logs of durable entities, without their turns.
 
-`read.py` serves `ActorRef.read`; the bounds of its `limit` are in `actors/logs.py`.
-`pages.py` serves `entity export`, `check` and `rewrite`. `import_.py` serves
-`entity import`, and says how long the entries of an interrupted one stay.
+Entries travel in pages, as they are stored, so a host need not know their classes. An
+import stages its entries first, and one commit then shows them together with the state.
+So an interrupted import changes no log.
 """

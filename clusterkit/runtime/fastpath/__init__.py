@@ -3,15 +3,9 @@
 A shortcut may decline a message, which then takes the general path. It never refuses or
 drops one, and raises no error. `clusterkit.shortcuts` has the names.
 
-- `send.py` has `call`, `cast`, `burst` and `ref_burst`. They are off on a node whose
-  middleware has an outgoing side.
-- `durable.py` has `durable_call`, which is off there, too.
-- `receive.py` has `deliver_casts`. It also chooses the records for `take_now` and
-  `handle_burst`, whose handlers `inline.py` runs.
-- The shortcut `loop` is a part of `Loop.handle_messages`.
-
-The shortcuts that run a handler decline a message that has keyword arguments, that
-middleware has to see, or that is for a durable entity.
+The shortcuts that send are off on a node whose middleware has an outgoing side. Those
+that run a handler decline a message that has keyword arguments, that middleware has to
+see, or that is for a durable entity.
 
 Each docstring has the gain of its shortcut. With these and `sleep` off, a call within a
 node takes 10 times as long, and a cast 8 times. Between nodes a call takes 1.6 to 1.9

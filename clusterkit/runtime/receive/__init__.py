@@ -1,13 +1,9 @@
 """The way in: records from other nodes, to mailboxes and waiting callers.
 
-`inbound.py` delivers or refuses each record, and `streams.py` those of streams.
-`inbound.py` also hears what became of this node's own messages. So it words `NodeDown`
-for a lost peer, remembers Chokes, and publishes and logs `undelivered` and `refused`.
+The link acknowledges each record that it passes on, and this node is responsible for it
+from then on. So nothing here blocks or raises: a record is delivered, answered with a
+refusal, or counted as dropped.
 
-`open_calls.py` tracks a call until its answer. It refuses calls beyond `inbound_calls`,
-and words `ActorDown` for an actor that has stopped. `answer_batch.py` says how long
-answers wait to share a frame. `door.py` keeps new work out of an ending node,
-while `quiescence.py` waits for its casts.
-`restart_casts.py` returns casts to their senders in a shutdown, and keeps them for their
-actors after a restart. Both hold casts in `held_casts.py`.
+An ending node holds its peers' casts here, or returns them; `node/shutdown.py` explains
+when.
 """

@@ -1,10 +1,6 @@
 """The store's side of logs: their rows, and the removal of hidden entries.
 
-`rows.py` appends, trims and reads, and bounds the bytes of a page. `cleaner.py` removes
-hidden entries in the background, and sweeps for lost anchors. `anchors.py` has their
-format; they reveal a deletion that has left a log behind. `view.py` is the SQL view
-`ck_entity_log`, and `view_upgrade.py` replaces an older one.
-
-The size of an entry is bounded in `wire/state/entry.py`, and the entries of a page in
-`actors/logs.py`.
+A log's *head* names the first and the last entry that can be read. A trim or a deletion
+changes only heads, so its cost does not depend on the log's length. Any node removes the
+hidden entries later, in small transactions that lock no row which a commit needs.
 """

@@ -18,14 +18,4 @@ While `pg_dump` or a long transaction holds a snapshot, PostgreSQL keeps each ol
 a state and of its answers, and every commit reads past them. With 64 accounts on
 PostgreSQL 15, the server's CPU time for a transfer had doubled after 100 transfers for each
 account, and kept rising.
-
-`call_attempt.py` unwraps an attempt, and computes a call's `message_id`.
-`deduplication_cache.py` decides whether it runs, and which outcomes an idempotency key
-keeps; it raises `KeyReused`. `digest.py` says which arguments count as the same for that.
-`caller_row.py` has the answers of one caller, and `idempotency_keys.py` reads and caches
-the rows of keys. `statements.py` has their SQL, with the most keys of a load. `expiry.py`
-also says how often a host prunes.
-
-How long an idempotency key lasts is in `store/answer_rows.py`, with the format of the
-rows. Its length, and how long other answers stay, are in `wire/durable_call.py`.
 """
