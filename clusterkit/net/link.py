@@ -1,10 +1,73 @@
 """Links: a `Link` holds all state towards one other node, across its connections.
 
-A link outlives its sessions. It keeps both conversations and the outbox, and starts a
-`Reconnect` when it needs a connection and has none. The link of a client keeps only the
-outbox: what was sent and not answered fails when the connection ends. Replacing a connection takes no
-await from `detach` on. So no record can be delivered between reading what was received
-and sending that to the peer.
+TCP loses bytes when a connection breaks, and does not tell the sender which. To send
+again might run a call twice, and not to send might lose a cast. A link removes that doubt
+for as long as both processes live.
+
+**The model.** A *record* is one message. Three things carry it, and each has its own
+lifetime:
+
+- A *session* is one authenticated connection (`wire/session.py`). A link has one or none.
+  When it needs one, a `Reconnect` dials until the peer answers.
+- A *conversation* is the numbered records of one direction (`wire/resume.py`). It has a
+  random id, and outlives sessions. It cannot outlive the process at either end.
+- The *outbox* has the records that were never sent (`wire/outbox.py`). It outlives
+  conversations.
+
+A record gets its number when it moves from the outbox into a frame. Until then its sender
+can take it back. From then on the conversation keeps it, until the peer *acknowledges* it.
+Each frame names the last record that its sender has received. If no frame is due within
+`ack_delay`, an empty one goes out. A window bounds what is unacknowledged, so a slow peer
+fills the outbox, and by default its senders then wait.
+
+In the handshake of a new session, each end says which conversation it holds, and how far
+it has received. If the ids match, the other end *resumes* after that number.
+
+**A timeline.** The connection from foo to bar breaks with two records under way:
+
+    foo                                           bar
+    sends records 1 to 3          ────────────►   delivers 1 to 3
+    forgets 1 to 3                ◄── ack 3 ───
+    sends 4 and 5                 ──────x         delivers 4; 5 is lost
+    queues a cast in the outbox
+    dials, and proves the cookie  ────────────►   drops the old session
+    forgets 4                     ◄── has 4 ───
+    sends 5, and the cast as 6    ────────────►   delivers 5 and 6
+
+The actors notice only a delay. If the outage lasts for `down_after`, the peer counts as
+*down*: its calls fail and its monitors fire. Casts stay queued, and the link dials on. Only
+a link that is *given up* or closed drops them.
+
+**The invariants.**
+
+1. A record is delivered at most once, and in the order of the numbers.
+2. An acknowledgement means that the peer's `Observer` has the record. It does not mean
+   that a handler has run.
+3. The link reports each call and cast that it gives up, so none is lost silently.
+4. An end tells how far it has received only when its old session can deliver nothing
+   more. Otherwise bar could say 4, then read 5 from the old socket, and get 5 again. So
+   the listener does not await between `detach` and `attach`, and a dialer has no session.
+
+**Simultaneous dials.** Both nodes may dial at once, and must keep the same connection. A
+node that accepts a dial cancels its own. If both did so, neither would have a session. So
+the node with the lower name refuses with `tie`, once its own dial has been answered. The
+loser waits `tie_wait` for the winner's connection. Both ends also number their sessions
+alike. A slow handshake whose number has been used meanwhile is refused as `stale`, so it
+cannot replace a newer session.
+
+**Incarnations.** Each process of a node has a higher *incarnation* than the one before.
+Suppose that bar had restarted in the timeline. It then holds no conversation, and nobody
+knows whether 4 and 5 have run. So foo does not send them again: such a call fails with the
+outcome "unknown", and such a cast is reported as `Undelivered`. The queued cast has never
+left, so it begins a new conversation, as queued calls and monitors would. Other queued
+records, such as replies, were meant for the old process and are dropped. A lower
+incarnation than the known one gets no session, so an old process that wakes up cannot take
+the link back.
+
+A client resumes nothing. Its link keeps only the outbox, and what was sent and not answered
+fails when the connection ends.
+
+docs/reference/wire-protocol.md has the exact rules.
 """
 
 from __future__ import annotations

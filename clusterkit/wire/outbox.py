@@ -11,9 +11,6 @@ forbids further casts.
 
 Casts for an actor with a full mailbox are *held*: they leave the lanes, so that other
 records pass them, and return when the actor has room.
-
-The outbox outlives connections. A record gets its number only when it is put into a
-frame, so an unsent one can be taken back at no cost.
 """
 
 from __future__ import annotations

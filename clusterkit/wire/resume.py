@@ -1,10 +1,9 @@
 """Conversations: numbered records between two incarnations, across connections.
 
-A link has two conversations, one per direction, which outlive its connections. The
-sender keeps each record until it is acknowledged. After a reconnect the two sides
-compare ids and numbers (`Resume`). Either they go on exactly where they were, or they
-close the old conversation and account for each of its records. The rules are in
-docs/reference/wire-protocol.md, section 6.
+This module keeps the unacknowledged records, and settles both conversations in a
+handshake. Either one resumes exactly where it was, or it closes and each of its records is
+accounted for. `net/link.py` explains the model, and docs/reference/wire-protocol.md has the
+rules in section 6.
 """
 
 from __future__ import annotations

@@ -1,9 +1,8 @@
 """A session: one authenticated connection, as a state machine without I/O.
 
 `receive_data` turns bytes into records, and `next_frame` turns queued records into
-bytes. A session begins after the handshake and ends with its connection. It has the
-frame counters and the timers. The conversations belong to the link, and go on in the
-next session.
+bytes. A session has only the frame counters and the timers. `net/link.py` explains what
+outlives it.
 
 The caller passes in the received bytes and the time. It must deliver every batch from
 `receive_data` before it requests the next, because its records count as received.

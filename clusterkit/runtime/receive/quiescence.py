@@ -1,13 +1,7 @@
 """Quiescence: the wait of an ending node until its actors have no casts.
 
-The door keeps new work out meanwhile. With the default `drain_timeout`:
-
-    0 s     The door closes. All actors run, so their handlers can cast to each other.
-    1 s     A node that stays a member and cannot finish in time returns its peers' casts.
-    2 s     Its handlers no longer wait for other nodes that restart.
-    3.5 s   If no actor has advanced, the door opens for the node's own code.
-    5 s     The wait ends. The actors stop in turn; the wait is repeated before each turn.
-    7.5 s   Actors that still run are cut.
+The door keeps new work out meanwhile. The wait is repeated before each actor's turn to stop.
+`node/shutdown.py` has a timeline.
 """
 
 from __future__ import annotations
