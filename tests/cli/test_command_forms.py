@@ -129,13 +129,13 @@ async def test_a_failure_between_pages_says_what_is_done(
         raise StoreDown("the disk is gone")
 
     async def change_once(*args):
-        monkeypatch.setattr(posts, "_change", fail)
+        monkeypatch.setattr(posts.PostsCommand, "_change", fail)
         return await change(*args)
 
     await set_aside(3, 3)
-    change = posts._change
+    change = posts.PostsCommand._change
     monkeypatch.setattr(paging, "PAGE", 2)
-    monkeypatch.setattr(posts, "_change", change_once)
+    monkeypatch.setattr(posts.PostsCommand, "_change", change_once)
     ran = await at_foo("posts", "drop", "--all")
     assert (ran.status, len(ran.json["data"]["posts"])) == (1, 2)
     assert "only a part is done: the disk is gone" in ran.err

@@ -3,7 +3,7 @@
 import trio
 
 from clusterkit.cli.output.locks import _waiters
-from clusterkit.node.commands.locks import run_locks
+from clusterkit.node.commands.locks import LocksCommand
 from clusterkit.testing import simulated
 
 
@@ -14,7 +14,7 @@ async def test_it_adds_up_the_members(sim):
             await trio.sleep_forever()
 
     async def listed():
-        data = await run_locks(a._runtime, ["a", "b"], a.store.database(), {})
+        data = await LocksCommand(a, a._runtime, None, {}).run()
         [lock] = data["locks"]
         return lock["waiting"], _waiters(lock), data["unanswered"]
 

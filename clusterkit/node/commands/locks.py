@@ -3,51 +3,46 @@
 from __future__ import annotations
 
 from dataclasses import asdict
-from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from clusterkit.locks.listing import lock_page
-from clusterkit.node.commands.other_nodes import ask_members
-from clusterkit.node.commands.paging import cursor, cursor_in, limit_in, prefix_in
-from clusterkit.node.commands.specs.locks import MAX_CLAIMS
+from clusterkit.node.commands.listing import (
+    ListingCommand,
+    cursor_in,
+    prefix_in,
+)
+from clusterkit.node.commands.paging import (
+    cursor,
+    limit_in,
+    page_of,
+)
+from clusterkit.node.commands.specs.listings import MAX_CLAIMS
 
-if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
 
-    from clusterkit.runtime.runtime import Runtime
-    from clusterkit.store.database import Database
+class LocksCommand(ListingCommand):
+    """One `locks` command."""
 
+    name = "locks"
 
-async def run_locks(
-    runtime: Runtime,
-    members: Sequence[str],
-    database: Database,
-    values: Mapping[str, Any],
-) -> dict[str, Any]:
-    """Return the result of the command for its options.
-
-    Raises:
-        ConfigError: An option is not allowed.
-        StoreError: The store has failed.
-    """
-    limit, last = limit_in(values), "/".join(cursor_in(values, 2))
-    work = partial(lock_page, prefix_in(values), last, limit + 1, MAX_CLAIMS)
-    found = await database.read_in_background(work)
-    keys = [f"{queue.type}/{queue.name}" for queue in found[:limit]]
-    asked = members if keys else ()
-    counts, unanswered = await ask_members(runtime, asked, "lock_waiters", keys)
-    locks = [
-        {
-            "type": queue.type,
-            "name": queue.name,
-            "size": queue.status.size,
-            "holders": [asdict(holder) for holder in queue.status.holders],
-            "waiters": [asdict(waiter) for waiter in queue.status.waiters],
-            "more": queue.more,
-            "waiting": sum(own[n] for own in counts.values())
-            + sum(waiter.node not in counts for waiter in queue.status.waiters),
-        }
-        for n, queue in enumerate(found[:limit])
-    ]
-    after = cursor(*found[limit - 1][:2]) if found[limit:] else None
-    return {"locks": locks, "unanswered": unanswered, "after": after}
+    async def run(self) -> dict[str, Any]:
+        """Return the locks, with the numbers of waiters that the members tell."""
+        limit, last = limit_in(self.values), "/".join(cursor_in(self.values, 2))
+        prefix = prefix_in(self.values)
+        found = await self.read(lock_page, prefix, last, limit + 1, MAX_CLAIMS)
+        queues, after = page_of(found, limit, lambda q: cursor(q.type, q.name))
+        keys = [f"{queue.type}/{queue.name}" for queue in queues]
+        counts, unanswered = await self.ask_members("lock_waiters", keys)
+        locks = [
+            {
+                "type": queue.type,
+                "name": queue.name,
+                "size": queue.status.size,
+                "holders": [asdict(holder) for holder in queue.status.holders],
+                "waiters": [asdict(waiter) for waiter in queue.status.waiters],
+                "more": queue.more,
+                "waiting": sum(own[n] for own in counts.values())
+                + sum(waiter.node not in counts for waiter in queue.status.waiters),
+            }
+            for n, queue in enumerate(queues)
+        ]
+        return {"locks": locks, "unanswered": unanswered, "after": after}

@@ -1,44 +1,28 @@
 """The options of the commands that list rows of the store: filters, `--limit`, `--after`.
 
 A cursor names the last row of a page. It is percent-encoded, so a user can paste it into
-any shell, whatever the names contain.
+any shell, whatever the names contain. The command line uses this module too, so it
+imports nothing of the store.
 """
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final
-from urllib.parse import quote, unquote
+from typing import TYPE_CHECKING, Any, Final, TypeVar
+from urllib.parse import quote
 
 from clusterkit.errors import ConfigError
 from clusterkit.names import check_name, entity_name
-from clusterkit.node.commands.specs.command import Kind, Option
-from clusterkit.store.rows import check_text
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Callable, Mapping
+
+T = TypeVar("T")
 
 PAGE: Final = 100
 MAX_ROWS: Final = 1000
 """Rows of a page by default, and at most."""
 
-PAGE_OPTIONS: Final = (
-    Option(
-        flags=("--limit",),
-        help=f"How many to list, up to {MAX_ROWS}.",
-        kind=Kind.COUNT,
-        default=PAGE,
-    ),
-    Option(
-        flags=("--after",),
-        help="The next page; the page before names this word.",
-        kind=Kind.WORD,
-    ),
-)
-PREFIX: Final = Option(
-    flags=("--prefix",),
-    help="Only names that begin with this.",
-    kind=Kind.WORD,
-)
+MAX_ID: Final = (1 << 63) - 1
 
 
 def number_in(
@@ -60,11 +44,6 @@ def limit_in(values: Mapping[str, Any]) -> int:
     return number_in(values, "limit", 1, MAX_ROWS) or PAGE
 
 
-def prefix_in(values: Mapping[str, Any]) -> str:
-    """Return the checked value of `--prefix`, or "" without it."""
-    return check_text(values.get("prefix") or "", "--prefix")
-
-
 def entities_in(values: Mapping[str, Any], name: str) -> tuple[str | None, str | None]:
     """Return the kind and the key in an option that takes `kind` or `kind/key`."""
     text = values.get(name)
@@ -81,23 +60,8 @@ def cursor(*names: str) -> str:
     return f"%2D{text[1:]}" if text.startswith("-") else text
 
 
-def cursor_in(values: Mapping[str, Any], count: int) -> list[str]:
-    """Return the `count` names in `--after`; empty ones without it.
-
-    Raises:
-        ConfigError: It is no cursor of this command.
-    """
-    text = values.get("after")
-    if text is None:
-        return [""] * count
-    if not isinstance(text, str) or text.count("/") != count - 1:
-        raise bad_after(text)
-    return [check_text(unquote(name), "--after") for name in text.split("/")]
-
-
-def bad_after(text: object) -> ConfigError:
-    """Return the error for an `--after` that is no cursor."""
-    return ConfigError(
-        f"--after {text!r:.100} names no page of this command; copy the word from "
-        "the end of the page before"
-    )
+def page_of(
+    found: list[T], limit: int, after: Callable[[T], Any]
+) -> tuple[list[T], Any]:
+    """Return the first `limit` rows, and `after` of their last if more were found."""
+    return found[:limit], after(found[limit - 1]) if found[limit:] else None

@@ -305,51 +305,50 @@ class CommandServer(CommandDispatcher):
     @command
     async def posts(self, /, **values: Any) -> dict[str, Any]:
         """List posts, or retry or drop some."""
-        from clusterkit.node.commands.posts import run_posts  # noqa: PLC0415 - large
+        from clusterkit.node.commands.posts import PostsCommand  # noqa: PLC0415
 
-        runtime, tool = self._runtime, self._operator("posts", values.get("user"))
-        return await run_posts(runtime, self.node.store.database(), tool, values)
+        tool = self._operator("posts", values.get("user"))
+        return await PostsCommand(self.node, self._runtime, tool, values).run()
 
     @command
     async def reminders(self, /, **values: Any) -> dict[str, Any]:
         """List reminders, or drop those of a kind that is gone."""
         from clusterkit.node.commands.reminders import RemindersCommand  # noqa: PLC0415
 
-        runtime, tool = self._runtime, self._operator("reminders", values.get("user"))
-        return await RemindersCommand(self.node, runtime, tool, values).run()
+        tool = self._operator("reminders", values.get("user"))
+        return await RemindersCommand(self.node, self._runtime, tool, values).run()
 
     @command
     async def tasks(self, /, **values: Any) -> dict[str, Any]:
         """List durable tasks, or retry or cancel some."""
         from clusterkit.node.commands.tasks import TasksCommand  # noqa: PLC0415
 
-        runtime, tool = self._runtime, self._operator("tasks", values.get("user"))
-        return await TasksCommand(self.node, runtime, tool, values).run()
+        tool = self._operator("tasks", values.get("user"))
+        return await TasksCommand(self.node, self._runtime, tool, values).run()
 
     @command
     async def limits(self, /, **values: Any) -> dict[str, Any]:
         """List the limits that are in use, or show one."""
-        from clusterkit.node.commands.limits import run_limits  # noqa: PLC0415
+        from clusterkit.node.commands.limits import LimitsCommand  # noqa: PLC0415
 
-        runtime, tool = self._runtime, self._operator("limits")
-        return await run_limits(runtime, self.node.store.database(), tool, values)
+        tool = self._operator("limits")
+        return await LimitsCommand(self.node, self._runtime, tool, values).run()
 
     @command
     async def jobs(self, /, **values: Any) -> dict[str, Any]:
         """List jobs, or run or reset one."""
-        from clusterkit.node.commands.jobs import run_jobs  # noqa: PLC0415
+        from clusterkit.node.commands.jobs import JobsCommand  # noqa: PLC0415
 
-        runtime, tool = self._runtime, self._operator("jobs", values.get("user"))
-        return await run_jobs(self.node, runtime, self._everyone(), tool, values)
+        tool = self._operator("jobs", values.get("user"))
+        return await JobsCommand(self.node, self._runtime, tool, values).run()
 
     @command
     async def locks(self, /, **values: Any) -> dict[str, Any]:
         """List the locks that are in use."""
-        from clusterkit.node.commands.locks import run_locks  # noqa: PLC0415
+        from clusterkit.node.commands.locks import LocksCommand  # noqa: PLC0415
 
-        self._operator("locks")
-        database = self.node.store.database()
-        return await run_locks(self._runtime, self._everyone(), database, values)
+        tool = self._operator("locks")
+        return await LocksCommand(self.node, self._runtime, tool, values).run()
 
     @command
     async def find(self, key: str, n: int | None = None) -> list[dict[str, Any]]:

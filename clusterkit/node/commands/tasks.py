@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
 from clusterkit.errors import ConfigError, NodeDown, Rejected
 from clusterkit.inspection.known_kind import require_known_kind
@@ -25,11 +25,14 @@ from clusterkit.inspection.tasks.repair import (
     repair_tasks,
     select_named,
 )
-from clusterkit.node.commands.admission import Admission
-from clusterkit.node.commands.paging import (
+from clusterkit.node.commands.listing import (
+    ListingCommand,
     bad_after,
-    cursor,
     cursor_in,
+)
+from clusterkit.node.commands.paging import (
+    MAX_ID,
+    cursor,
     entities_in,
     limit_in,
     number_in,
@@ -41,42 +44,18 @@ from clusterkit.store.tasks.record_rows import Parent
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from clusterkit.inspection.requester import Requester
-    from clusterkit.node.node import ClusterNode
-    from clusterkit.runtime.runtime import Runtime
 
-_MAX_ID: Final = (1 << 63) - 1
+class TasksCommand(ListingCommand):
+    """One `tasks` command."""
 
+    name, changes = "tasks", ("retry", "cancel")
 
-class TasksCommand:
-    """One `tasks` command.
-
-    Args:
-        requester: Who asks, for middleware and the log.
-        values: The command's argument and options.
-
-    Raises:
-        ConfigError: The node has no store, or an option is not allowed.
-    """
-
-    def __init__(
-        self,
-        node: ClusterNode,
-        runtime: Runtime,
-        requester: Requester,
-        values: Mapping[str, Any],
-    ) -> None:
-        self._runtime = runtime
-        self._database = node.store.database()
-        self._directory = node._features.directory  # noqa: SLF001
-        self._requester = requester
-        self._values = values
-        self._deadline = runtime.now() + values["timeout"]
-        self._action = action = values.get("action") or "list"
-        self._which = _selection(action, values)
-        self._admission = Admission(
-            runtime, requester, "tasks", action, values["timeout"] / 2
-        )
+    def __init__(self, *args: Any) -> None:
+        super().__init__(*args)
+        self._directory = self.node._features.directory  # noqa: SLF001
+        self._deadline = self.runtime.now() + self.values["timeout"]
+        self._which = _selection(self.action, self.values)
+        self._show_error = partial(redact, self.runtime)
 
     async def run(self) -> dict[str, Any]:
         """Return the result.
@@ -89,40 +68,39 @@ class TasksCommand:
         """
         kind, key = self._which[:2]
         if kind is not None:
-            await self._admission.require(kind, [key] if key else [])
-        if self._action == "list":
+            await self.require(kind, [key] if key else [])
+        if self.action == "list":
             return {"action": "list", **await self._list()}
-        if "among" in self._values:
+        if "among" in self.values:
             return await self._change_batch()
-        is_one = self._action == "cancel" or self._which.id is not None
+        is_one = self.action == "cancel" or self._which.id is not None
         count = await (self._change_one() if is_one else self._retry_all())
-        return {"action": self._action, "changed": count}
+        return {"action": self.action, "changed": count}
 
     async def _select(
         self, last: tuple[str, str, int], limit: int
     ) -> list[dict[str, Any]]:
-        work = partial(select, self._which, last, limit, partial(redact, self._runtime))
-        found = await self._database.read_in_background(work)
+        found = await self.read(select, self._which, last, limit, self._show_error)
         if not found:
             kind = self._which.kind
             first = partial(select, TaskFilter(kind, None), ("", "", 0), 1, str)
-            await require_known_kind(self._runtime, self._database, kind, first)
+            await require_known_kind(self.runtime, self.database, kind, first)
         return found
 
     async def _list(self) -> dict[str, Any]:
         """Outcomes follow the last task, so that they push no task to a later page."""
-        values, which = self._values, self._which
+        values, which = self.values, self._which
         limit, found, ended = limit_in(values), [], []
         if which.only_failed and cursor_in(values, 3)[2].startswith(ENDED):
             last = _start_in(values, ENDED)
         else:
             found, last = await self._select(_start_in(values), limit + 1), ("", "", 0)
         if which.only_failed and not found[limit:]:
-            show_error = partial(redact, self._runtime)
-            work = partial(select_failed, which, last, limit + 1, show_error)
-            ended = await self._database.read_in_background(work)
+            ended = await self.read(
+                select_failed, which, last, limit + 1, self._show_error
+            )
         page, after = found[:limit] + ended[:limit], None
-        keys, refused = await self._admission.sift((t["kind"], t["key"]) for t in page)
+        keys, refused = await self.sift((t["kind"], t["key"]) for t in page)
         if found[limit:] or ended[limit:]:
             kind, key, number = _position(page[-1])
             if kind not in keys:
@@ -149,15 +127,14 @@ class TasksCommand:
             if not task["parked"]:
                 active.setdefault(task["kind"], set()).add(task["key"])
         return await ask_hosts(
-            self._runtime, self._directory, self._requester, active, self._left() / 2
+            self.runtime, self._directory, self.requester, active, self._left() / 2
         )
 
     def _shown(
         self, tasks: list[dict[str, Any]], live: LiveTasks
     ) -> list[dict[str, Any]]:
-        hosted = set(
-            filter(self._directory.possible_holders, {t["kind"] for t in tasks})
-        )
+        kinds = {task["kind"] for task in tasks}
+        hosted = set(filter(self._directory.possible_holders, kinds))
         return with_groups(
             t if t["kind"] in hosted else t | {"state": "no_host"}
             for t in map(live.apply, tasks)
@@ -165,10 +142,9 @@ class TasksCommand:
 
     async def _change_batch(self) -> dict[str, Any]:
         """Change those of the named tasks that still exist, and are still in their group."""
-        named = batch_in(self._values.get("tasks"), self._which)
-        work = partial(select_named, named, partial(redact, self._runtime))
-        found = await self._database.read_in_background(work)
-        if (group := self._values.get("group")) is None:
+        named = batch_in(self.values.get("tasks"), self._which)
+        found = await self.read(select_named, named, self._show_error)
+        if (group := self.values.get("group")) is None:
             return await self._change(found)
         # A failing step stays in its group during a try that has begun since the list.
         live = await self._ask_hosts([] if list_of(group) == FAILING else found)
@@ -185,7 +161,7 @@ class TasksCommand:
         return done
 
     async def _change_one(self) -> int:
-        name, number = self._values["of"], self._which.id
+        name, number = self.values["of"], self._which.id
         found = await self._select(("", "", 0), 2)
         listing = f"`tasks --of {name}` lists"
         if not found:
@@ -195,19 +171,12 @@ class TasksCommand:
             raise ConfigError(
                 f"{name} has several tasks, so add --id or --all; {listing} them"
             )
+        who = self.runtime, self.requester
         if not await ask_repair(
-            self._runtime,
-            self._requester,
-            self._action,
-            found[0],
-            self._left(),
-            is_named=True,
+            *who, self.action, found[0], self._left(), is_named=True
         ):
-            why = (
-                "has nothing to retry"
-                if self._action == "retry"
-                else "has ended or is cancelled already"
-            )
+            why = "has ended or is cancelled already"
+            why = "has nothing to retry" if self.action == "retry" else why
             raise ConfigError(
                 f"task {found[0]['id']} of {name} {why}; {listing} what is left"
             )
@@ -215,33 +184,30 @@ class TasksCommand:
 
     async def _retry_all(self) -> int:
         """Retry failing tasks batch by batch, as long as half of the timeout is left."""
-        last, count, errors = _start_in(self._values), 0, []
+        last, count, errors = _start_in(self.values), 0, []
         while True:
             found = await self._select(last, BATCH + 1)
             done = await self._change(found[:BATCH])
             count += int(done["changed"])
             errors += [each["error"] for each in done["failures"]]
-            if not found[BATCH:] or self._left() < self._values["timeout"] / 2:
+            if not found[BATCH:] or self._left() < self.values["timeout"] / 2:
                 break
             last = _position(found[BATCH - 1])
-        problems = (
-            [f"{len(errors)} not, the first because {errors[0]}"] if errors else []
-        )
+        problems = [f"tasks that are tried again: {count}"]
+        if errors:
+            problems.append(f"{len(errors)} not, the first because {errors[0]}")
         if found[BATCH:]:
-            problems.append(
-                f"there are more, so add --after {_cursor(found[BATCH - 1])}"
-            )
-        if problems:
-            raise Rejected(
-                "; ".join([f"tasks that are tried again: {count}", *problems])
-            )
+            after = cursor(*map(str, _position(found[BATCH - 1])))
+            problems.append(f"there are more, so add --after {after}")
+        if problems[1:]:
+            raise Rejected("; ".join(problems))
         if self._which.key is not None and not count:  # one may pause after deaths
             self._which = self._which._replace(only_failed=False, only_active=True)
             done = await self._change(await self._select(("", "", 0), BATCH))
             count = int(done["changed"])
         if self._which.key is not None and not count:
             raise ConfigError(
-                f"no step of {self._values['of']} is failing; `tasks --failed` lists those that are"
+                f"no step of {self.values['of']} is failing; `tasks --failed` lists those that are"
             )
         return count
 
@@ -249,9 +215,9 @@ class TasksCommand:
         self, tasks: list[dict[str, Any]], group: str | None = None
     ) -> dict[str, Any]:
         return await repair_tasks(
-            self._runtime,
-            self._requester,
-            self._action,
+            self.runtime,
+            self.requester,
+            self.action,
             tasks,
             self._left(),
             is_named=self._which.key is not None,
@@ -259,21 +225,17 @@ class TasksCommand:
         )
 
     def _left(self) -> float:
-        return float(self._deadline - self._runtime.now())
+        return float(self._deadline - self.runtime.now())
 
 
 def _selection(action: str, values: Mapping[str, Any]) -> TaskFilter:
-    if action not in ("list", "retry", "cancel"):
-        raise ConfigError(f"expected list, retry or cancel, not {action!r:.100}")
     if "among" in values:
         if values.get("of") or not values["among"]:
             raise ConfigError("a batch needs `among`, and no `of`")
         return TaskFilter(*entities_in(values, "among"))
     kind, key = entities_in(values, "of")
-    number = number_in(values, "id", 1, _MAX_ID)
-    only_failed, only_active = (
-        values.get(name) is True for name in ("failed", "active")
-    )
+    number = number_in(values, "id", 1, MAX_ID)
+    only_failed, only_active = (values.get(n) is True for n in ("failed", "active"))
     if key is None and (number or action == "cancel"):
         raise ConfigError(
             f"{'--id' if number else 'cancel'} needs --of, with an entity: kind/key"
@@ -309,14 +271,10 @@ def _position(task: Mapping[str, Any]) -> tuple[str, str, int]:
     return task["kind"], task["key"], task["id"]
 
 
-def _cursor(task: Mapping[str, Any]) -> str:
-    return cursor(*map(str, _position(task)))
-
-
 def _start_in(values: Mapping[str, Any], prefix: str = "") -> tuple[str, str, int]:
     kind, key, text = cursor_in(values, 3)
     text = text.removeprefix(prefix)
-    is_number = text.isascii() and text.isdigit() and len(text) <= len(str(_MAX_ID))
-    if values.get("after") and not (is_number and int(text) <= _MAX_ID):
+    is_number = text.isascii() and text.isdigit() and len(text) <= len(str(MAX_ID))
+    if values.get("after") and not (is_number and int(text) <= MAX_ID):
         raise bad_after(values["after"])
     return kind, key, int(text or 0)

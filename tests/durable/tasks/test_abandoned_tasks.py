@@ -6,7 +6,7 @@ import trio
 from clusterkit import DurableEntity, Limit, StepFailed, call, saga
 from clusterkit.entities.durable.posts.delivery import PostDelivery
 from clusterkit.errors import ConfigError
-from clusterkit.node.commands.posts import run_posts
+from clusterkit.node.commands.posts import PostsCommand
 from clusterkit.node.commands.tasks import TasksCommand
 from tests.cli.test_tasks import eventually
 from tests.durable.tasks.families import Family, nap
@@ -39,7 +39,7 @@ async def cancel(node, entity):
 
 
 async def posts(node, **values):
-    return await run_posts(node._runtime, node.store.database(), TOOL, values)
+    return await PostsCommand(node, node._runtime, TOOL, values).run()
 
 
 @pytest.mark.long_cases

@@ -13,12 +13,7 @@ from clusterkit.node.commands.bench import MIN_SECONDS, SECONDS
 from clusterkit.node.commands.bench_target import MAX_SECONDS
 from clusterkit.node.commands.specs.command import Argument, Command, Kind, Option, View
 from clusterkit.node.commands.specs.entity import ENTITY, SHOW
-from clusterkit.node.commands.specs.jobs import JOBS
-from clusterkit.node.commands.specs.limits import LIMITS
-from clusterkit.node.commands.specs.locks import LOCKS
-from clusterkit.node.commands.specs.posts import POSTS
-from clusterkit.node.commands.specs.reminders import REMINDERS
-from clusterkit.node.commands.specs.tasks import TASKS
+from clusterkit.node.commands.specs.listings import LISTINGS
 
 KEYS: Final = 100
 MAX_KEYS: Final = 5000
@@ -572,7 +567,7 @@ OPERATIONS: Final = (
     ),
     SHOW,
     ENTITY,
-    *(POSTS, REMINDERS, TASKS, LIMITS, JOBS, LOCKS),
+    *LISTINGS,
 )
 
 

@@ -1,0 +1,357 @@
+"""The arguments, options and help of the listings: the commands that list rows of the store."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any, Final
+
+from clusterkit.node.commands.paging import MAX_ROWS, PAGE
+from clusterkit.node.commands.specs.command import (
+    YES,
+    Action,
+    Argument,
+    Command,
+    Kind,
+    Option,
+    View,
+)
+from clusterkit.text.tasks import TASK_STATES
+
+MAX_CLAIMS: Final = 20
+"""Holders and waiters that `locks` names for one lock."""
+
+
+def _listing(
+    name: str,
+    actions: dict[str, Action],
+    arguments: tuple[Argument, ...] = (),
+    by_default: str = "By default `list`.",
+    subject: str = "the store",
+    **fields: Any,
+) -> Command:
+    """Return a row whose first argument is an action; those that write change `subject`."""
+    action = Argument(name="action", kind=Kind.WORD, help=by_default, times="perhaps")
+    changes = " and ".join(f"`{w}`" for w in actions if not actions[w].only_reads)
+    return Command(
+        name=name,
+        actions=actions,
+        arguments=(replace(action, words=tuple(actions)), *arguments),
+        changes=changes and f"{subject}, with {changes}",
+        names_user=bool(changes),
+        view=View[name.upper()],
+        **fields,
+    )
+
+
+def _option(flag: str, text: str, kind: Kind | None = None) -> Option:
+    return Option(flags=(flag,), help=text, kind=kind)
+
+
+_OF = _option("--of", "Only those of this kind, or of this entity.", Kind.RECEIVER)
+_PREFIX = _option("--prefix", "Only names that begin with this.", Kind.WORD)
+_SIZE = _option("--limit", f"How many to list, up to {MAX_ROWS}.", Kind.COUNT)
+_PAGES = (
+    replace(_SIZE, default=PAGE),
+    _option("--after", "The next page; the page before names this word.", Kind.WORD),
+)
+_AFTER = "`after` is the `--after` of the next page, or `null`"
+_LIMIT = Argument(name="name", kind=Kind.LIMIT, help="The limit.")
+_JOB = Argument(name="name", kind=Kind.WORD, help="The job.")
+
+POSTS: Final = _listing(
+    name="posts",
+    help="List the posts that wait or have failed; retry or drop failed ones.",
+    data='`{"action", "posts", "after"}`; `posts` is a list of `{"id", "kind", "key", '
+    '"handler", "sender", "state", "posted", "tries", "next_try", "error"}`, as they '
+    "were before a change; `state` is `waiting`, `retrying`, `held` or `set_aside`; `after` is "
+    "the `--after` of the next page, or `null`; `retry` and `drop` add `retrying`, the "
+    "number of chosen posts that they leave alone because these still get tries",
+    example=("posts retry --id 17", "1 post is tried again"),
+    actions={
+        "list": Action(
+            "List posts without their arguments, the oldest first.",
+            "--failed",
+            "The error `Unfinished` means that the last try still runs, or may have ended "
+            "its process.",
+            takes=("failed",),
+            only_reads=True,
+        ),
+        "retry": Action(
+            "Make failed posts due now, unless a try is under way.",
+            "--of customer/ann",
+            "It needs `--id`, `--of` or `--all`. A post gets all its tries again, and passes "
+            "middleware with its sender's role. One that was retrying or held keeps its place in the order.",
+            takes=("all",),
+        ),
+        "drop": Action(
+            "Delete posts that are set aside.",
+            "--id 17",
+            "It needs `--id`, `--of` or `--all`. For one post or one entity it exits with 1 "
+            "if a post is still retrying. `--id` also drops a post that is held, one that is "
+            "retrying and 15 minutes old, and a failing `_child_start` of any age.",
+            takes=("all", "yes"),
+            question="Drop the set-aside posts of {}?",
+        ),
+    },
+    options=(
+        replace(
+            _OF,
+            name="to",
+            help="Only posts to this kind, or to this entity.",
+            flags=("--to", "--of"),
+        ),
+        _option("--id", "Only this post.", Kind.COUNT),
+        _option("--failed", "Only posts that have failed."),
+        _option("--all", "Retry or drop posts of any kind."),
+        YES,
+        Option(
+            flags=("--limit",),
+            help=f"How many posts, up to {MAX_ROWS}. By default a list has {PAGE}, and a "
+            "change takes all.",
+            kind=Kind.COUNT,
+        ),
+        _option("--after", "Only posts with a higher id: the next page.", Kind.WHOLE),
+    ),
+    details="It reads the store of the connected node. The node logs each post that it "
+    "changes, as `post_retried` or `post_dropped`.",
+)
+
+REMINDERS: Final = _listing(
+    name="reminders",
+    help="List the stored reminders; retry failed ones, or drop those of a kind that is gone.",
+    data='`{"action", "reminders", "refused", "after"}`; `reminders` is a list of '
+    '`{"kind", "key", "name", "state", "due", "every", "cron", "zone", "failures", '
+    '"next_try"}`; `state` is `waiting`, `due`, `retrying`, `held` or `no_host`; `every` is in '
+    "seconds; `refused` is a list of "
+    '`{"kind", "error"}`, for reminders that are left out because middleware refuses '
+    f'them or their host cannot be asked; {_AFTER}. For `drop` `{{"action", "dropped", "more"}}`: a number, and '
+    '`false`. For `retry` `{"action", "retried", "after"}`: a number, and `null`',
+    example=("reminders drop --of trial", "12 reminders are dropped"),
+    actions={
+        "list": Action(
+            "List reminders, in the order of kind, key and name.",
+            "--failed",
+            "Without `--of` it leaves out what middleware refuses, and says so.",
+            takes=("failed", "limit", "after"),
+            only_reads=True,
+        ),
+        "retry": Action(
+            "Make reminders that are retrying or held due now.",
+            "--of trial/ann",
+            "It needs `--of`. They get all their tries again. The node logs `reminders_retried`.",
+        ),
+        "drop": Action(
+            "Delete the reminders of a kind that no member hosts.",
+            "--of trial",
+            "It needs `--of`. The node logs `reminders_dropped`.",
+            takes=("force", "yes"),
+            question="Drop the reminders of {}?",
+        ),
+    },
+    options=(
+        _OF,
+        _option("--failed", "Only reminders whose last delivery has failed."),
+        Option(
+            flags=("-f", "--force"),
+            help="Drop them although a member does not answer, which may be their host.",
+        ),
+        YES,
+        *_PAGES,
+    ),
+    details="It reads the store of the connected node, and starts no entity. Middleware "
+    "sees `inspect:reminders`, `inspect:retry_reminders` and `inspect:drop_reminders`.",
+    timed=True,
+)
+
+TASKS: Final = _listing(
+    name="tasks",
+    help="Show the durable tasks in groups; list, retry or cancel them.",
+    data='`{"action", "tasks", "refused", "unanswered", "after"}`; `tasks` is a list of `{"kind", "key", '
+    '"id", "name", "task_key", "state", "parked", "asked", "attempt", "step", "running", "node", "age"}`; '
+    f"`state` is one of `{'`, `'.join(TASK_STATES)}`; "
+    "`asked` says that a saga was asked to end; "
+    '`step` is `null`, or the failing or waiting step as `{"name", "verb", "state", "began", '
+    '"seconds", "failures", "deadline", "next_try", "error", "at", "diverged", "waits_for", '
+    '"child", "age", "earlier_error"}`; `running` is `null`, or the step that has run longest; '
+    "`age` is the seconds of a task's run on its `node`, or of a step's try; `unanswered` are "
+    "the hosts that have not told these; `earlier_error` is an error that is over; "
+    "a task with several failing steps has the next ones in `also_failing`; "
+    'a child also has `parent`, as `{"entity", "task", "step"}`; '
+    "`waits_for` names a limit or a child, or is `null`; a stuck task has "
+    "the step `(stuck)`; `at` is the file and line of an error; `refused` is as for "
+    f'`reminders`; {_AFTER}. For `retry` and `cancel` `{{"action", "changed"}}`, with the '
+    "number of tasks. A list with `--failed` also has `outcomes`: the tasks that have ended as "
+    'failed in the last 30 days, as `{"kind", "key", "id", "name", "task_key", "outcome", '
+    '"at", "error"}`, with `parent` for a child. '
+    "They begin on the last page of `tasks`, and `--limit` counts for each list. "
+    'Each task and outcome has the id of its `group`. For `groups` `{"action", "groups", '
+    '"more", "all", "refused", "unanswered"}`; a group is `{"group", "kind", "name", "state", '
+    '"verb", "step", "error", "example", "at", "waits_for", "slow", "count", "more", "oldest", '
+    '"age", "oldest_entity", "oldest_id", "entities", "more_entities", "parents", '
+    '"more_parents"}`; `entities` and `parents` are the five with most tasks, as `{"entity", '
+    '"count"}`; `age` is the seconds of the longest running try; `more` says that not all '
+    "tasks are counted",
+    example=("tasks retry --of order/17", "1 task is tried again"),
+    by_default="By default `groups` on a terminal, and else `list`.",
+    subject="the tasks",
+    actions={
+        "list": Action(
+            "List tasks, in the order of kind, key and id.",
+            "--failed",
+            "It shows no arguments or results. Without `--of` it leaves out what "
+            "middleware refuses, and says so.",
+            takes=(
+                "group",
+                "failed",
+                "active",
+                "parent",
+                "waits_for",
+                "limit",
+                "after",
+            ),
+            only_reads=True,
+        ),
+        "groups": Action(
+            "Count tasks by kind, task, state, step and error; failing ones first.",
+            "--failed",
+            "Ids in names and errors do not split a group. Steps that have run for a minute "
+            "get their own group, marked `slow`. Without `--all` it counts only the first "
+            "1,000 parked tasks that wait, and 10,000 that have ended as failed.",
+            takes=("failed", "active", "parent", "waits_for", "all"),
+            only_reads=True,
+        ),
+        "retry": Action(
+            "End the pauses of failing steps and stuck tasks.",
+            "--of order",
+            "It needs `--group` or `--of`. With `--id` it also ends a pause between attempts. It "
+            "waits a minute for a host that does not answer, and exits with 1 if tasks are left. A held step runs again. "
+            "A saga that has diverged takes its new path, but only if `--of` names its entity.",
+            takes=("group", "parent", "waits_for", "after"),
+        ),
+        "cancel": Action(
+            "Cancel tasks. Their hooks run, and no step is undone.",
+            "--of order/17",
+            "It needs `--of` with an entity, and `--id` if that has several tasks. "
+            "With `--group`, or `--of` and `--all`, it cancels many, and waits as `retry` does.",
+            takes=("group", "parent", "waits_for", "all", "yes"),
+            question="Cancel the task of {}?",
+        ),
+    },
+    options=(
+        _OF,
+        _option("--id", "Only this task of the entity.", Kind.COUNT),
+        _option(
+            "--failed",
+            "Only tasks that are stuck or have a failing step. It adds those that have ended as failed.",
+        ),
+        _option("--active", "Only tasks that are not parked."),
+        _option("--parent", "Only the children of this entity.", Kind.RECEIVER),
+        _option(
+            "--waits-for", "Only tasks that wait for a slot of this limit.", Kind.LIMIT
+        ),
+        _option("--group", "Only the tasks of this group.", Kind.WORD),
+        _option("--all", "Count all tasks, or cancel all of `--of`."),
+        YES,
+        *_PAGES,
+    ),
+    details="It reads the store of the connected node. A list starts no entity. `retry` and "
+    "`cancel` start it, and return after its commit. The owner logs `task_retried` or "
+    "`task_cancelled`. Middleware sees `inspect:tasks`, `inspect:retry_tasks` and "
+    "`inspect:cancel_tasks`.",
+    timed=True,
+)
+
+LIMITS: Final = _listing(
+    name="limits",
+    help="Show how many steps run and wait under each limit.",
+    data='`{"action", "limits", "after"}`; `limits` is a list of `{"name", "concurrency", '
+    '"rate", "span", "per_key", "per_host", "waiting", "running", "oldest", "stalled"}`; '
+    "`rate` counts the starts in `span` seconds, and a missing cap is `null`; `oldest` is "
+    "the longest wait in seconds, and `stalled` the seconds in which no waiting step has "
+    f'started although the rate allowed it; {_AFTER}. For `show` `{{"action", "limits", '
+    '"keys", "holders", "more", "refused"}`; `keys` is a list of `{"limit_key", "host", '
+    '"waiting", "running", "first"}`, with a `host` only under `per_host`; `holders` are '
+    "steps, and `first` is the next step of that key, or `null`; a step is "
+    '`{"kind", "key", "id", "step", "limit_key", "state", "node", "age"}`, with the `id` of '
+    "its task, and the seconds since it asked; its `state` is `waiting`, `offered` or "
+    "`running`; `more` says whether `--limit` has cut a list; `refused` is as for `reminders`",
+    example=("limits", "smtp  20 of 20  1350  2 min  0 s  5 per key"),
+    arguments=(replace(_LIMIT, times="perhaps"),),
+    actions={
+        "list": Action(
+            "List the limits that are in use, in the order of their names.",
+            takes=("after",),
+            only_reads=True,
+        ),
+        "show": Action(
+            "Show the keys with the longest queues, and the steps that have a slot.",
+            "smtp",
+            "`--prefix` chooses keys. A node with `show_values` off hides the keys. "
+            "Middleware sees `inspect:tasks` for the entity of each step.",
+            (_LIMIT,),
+            only_reads=True,
+        ),
+    },
+    options=(_PREFIX, *_PAGES),
+    details="It reads the store of the connected node. A slot that is offered to a step "
+    "counts as running.",
+    timed=True,
+)
+
+JOBS: Final = _listing(
+    name="jobs",
+    help="List the jobs in the store; run one now, or reset it.",
+    data='`{"action", "jobs", "unanswered", "after"}`; `jobs` is a list of `{"name", '
+    '"state", "every", "due", "next", "attempt", "missed", "error", "holder", "nodes"}`, '
+    "as they are after a change; `state` is `waiting`, `due`, `running`, `retrying`, "
+    "`done`, `given_up` or `unreadable`; `due` belongs to the latest run; `holder` is "
+    "the node that runs the job, and `nodes` are the members that have it; `unanswered` "
+    f"are the members that are down or silent; {_AFTER}",
+    example=("jobs run nightly-mail", "nightly-mail is due now; it runs on bar or foo"),
+    arguments=(replace(_JOB, times="perhaps"),),
+    actions={
+        "list": Action(
+            "List jobs in the order of their names, or show one.",
+            takes=("prefix", "limit", "after"),
+            only_reads=True,
+        ),
+        "run": Action(
+            "Make a job due now.",
+            "nightly-mail",
+            "It adds a run to the schedule, or ends the pause after a failed attempt. It "
+            "does not wait for the run, and refuses a job without `every` that is over. "
+            "Nodes of another ring notice it within a minute.",
+            (_JOB,),
+        ),
+        "reset": Action(
+            "Forget a job's attempts, its error and its missed runs.",
+            "nightly-mail",
+            "It also forgets a run that is due or waits for its next attempt. A job without "
+            "`every` then runs again, even if it has succeeded.",
+            (_JOB,),
+            takes=("yes",),
+            question="Forget the attempts and the due runs of {}?",
+        ),
+    },
+    options=(_PREFIX, YES, *_PAGES),
+    details="It reads the store of the connected node. `run` and `reset` refuse a job that "
+    "is running. The node logs each change with the user, as `job_made_due` or `job_reset`.",
+)
+
+LOCKS: Final = _listing(
+    name="locks",
+    help="Show who holds and who waits for locks, semaphores and jobs.",
+    data='`{"locks", "unanswered", "after"}`; `locks` is a list of `{"type", "name", "size", '
+    '"holders", "waiters", "more", "waiting"}`; `type` is `job`, `lock` or `semaphore`, and only a '
+    'semaphore has a `size`; `holders` and `waiters` are lists of `{"node", "token", '
+    f'"shared", "remaining"}}`, together the first {MAX_CLAIMS}, and `more` counts the '
+    "others; `waiting` counts all who wait, but only the first on the members in "
+    f"`unanswered` and on nodes outside of the cluster; `remaining` is the seconds of the lease; {_AFTER}",
+    example=("locks", "report  lock  24.1 s  foo  bar"),
+    actions={"list": Action("List the locks that are in use.", only_reads=True)},
+    options=(_PREFIX, *_PAGES),
+    details="It reads the store of the connected node, and lists only what is in use. "
+    "Of the waiters it names the first of each node, and asks the members for their number.",
+)
+
+LISTINGS: Final = POSTS, REMINDERS, TASKS, LIMITS, JOBS, LOCKS
