@@ -50,3 +50,11 @@ def some_full(cases, *full):
         pytest.param(case, marks=pytest.mark.full) if case in full else case
         for case in cases
     ]
+
+
+also_pooled = pytest.mark.parametrize(
+    "store_url",
+    some_long(["sqlite", "postgres", "pgbouncer"], "pgbouncer"),
+    indirect=True,
+)
+"""Runs a test with `store_url` behind PgBouncer too."""

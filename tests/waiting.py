@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import trio
 
+TIMEOUT = 30.0
+"""Seconds that a test waits for another process."""
+
 
 async def until(condition, seconds=60.0):
     """Look again and again until `condition()` is true; return what it is."""

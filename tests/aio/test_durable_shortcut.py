@@ -4,7 +4,6 @@ import asyncio
 import gc
 import re
 from collections import defaultdict
-from contextvars import ContextVar
 from random import Random
 from unittest.mock import patch
 
@@ -19,59 +18,10 @@ from clusterkit.errors import (
     ClusterError,
     MailboxFull,
     NodeDown,
-    StoreDown,
 )
-from clusterkit.runtime.fastpath.durable import DurableSender
+from tests.aio.boxes import Box, expect_no_open_call, held, host, lost_answer, user
 from tests.aio.running import HERE, on_asyncio, until
-from tests.durable.tills import Money, Seen, Short
-
-user = ContextVar("user", default="nobody")
-held = {}  # the event that `Box.hold` waits for, by key
-
-
-class Box(aio.DurableEntity[Money], kind="box"):
-    mailbox = 8
-
-    @call
-    def add(self, cents: int) -> int:
-        self.state.cents += cents
-        if self.state.cents < 0:
-            raise Short(self.state.cents)
-        return self.state.cents
-
-    @call
-    async def sign(self, notes: list[str]) -> list[str]:
-        notes.append(user.get())
-        await asyncio.sleep(0)
-        self.state.notes += notes
-        return self.state.notes
-
-    @call(read_only=True)
-    def look(self) -> list:
-        return [self.state.cents, user.get(), asyncio.current_task() is None]
-
-    @call
-    def clear(self) -> None:
-        self.delete()
-
-    @call
-    def crash(self) -> None:
-        raise ZeroDivisionError("no")
-
-    @call
-    async def hold(self) -> None:
-        held[self.key] = asyncio.Event()
-        await held[self.key].wait()
-        self.state.cents += 1
-
-    @call
-    async def ask_itself(self) -> None:
-        with pytest.raises(CallingSelf):
-            await self.ref.call(Box.look)
-
-    @call
-    async def ask_clerk(self) -> None:
-        await self.node.call("clerk", "ask")
+from tests.durable.tills import Seen
 
 
 class Clerk(aio.GenServer):
@@ -89,41 +39,6 @@ class Incoming(Middleware):
     def incoming(self, message):
         what = message.event, message.args, message.kwargs, message.peer, user.get()
         self.seen[message.actor].append(repr(what))
-
-
-@pytest.fixture
-def taken(monkeypatch):
-    """The events of the calls that have taken the shortcut."""
-    events, queue = [], DurableSender.queue_first_try
-
-    def noting(*args, **kwargs):
-        if (first := queue(*args, **kwargs)) is not None:
-            events.append(first.event)
-        return first
-
-    held.clear()
-    monkeypatch.delenv(shortcuts.VARIABLE, raising=False)
-    monkeypatch.setattr(DurableSender, "queue_first_try", noting)
-    return events
-
-
-def host(store, name="a", **options):
-    return aio.create_cluster(name, **HERE, entities=[Box], store=store, **options)
-
-
-def expect_no_open_call(node):
-    runtime = node._target._runtime
-    assert not runtime.durable._awaited
-    assert not runtime.calls.pending
-    assert runtime.here.dependents == 0
-
-
-def lost_answer():
-    """Let the next commit take effect, while its outcome seems unknown."""
-    settle, errors = OutputGate.settle, [StoreDown("lost", outcome="unknown")]
-    return patch.object(
-        OutputGate, "settle", lambda g, r: settle(g, errors.pop() if errors else r)
-    )
 
 
 async def random_call(box, rng):

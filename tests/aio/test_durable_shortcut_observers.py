@@ -11,8 +11,8 @@ import pytest
 from clusterkit import shortcuts
 from clusterkit.errors import CallTimeout
 from clusterkit.metrics import Metrics
+from tests.aio.boxes import Box, held, host, lost_answer
 from tests.aio.running import until
-from tests.aio.test_durable_shortcut import Box, held, host, lost_answer, taken  # noqa: F401
 from tests.tracing.conftest import traces  # noqa: F401
 
 

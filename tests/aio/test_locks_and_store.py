@@ -33,8 +33,8 @@ from tests.aio.running import (
     in_thread_and_loop,
     on_asyncio,
 )
-from tests.blocking.test_names import offered
 from tests.locks.holders import take
+from tests.structure.public_names import offered
 
 pytestmark = in_thread_and_loop
 

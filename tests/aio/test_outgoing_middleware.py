@@ -9,7 +9,7 @@ import pytest
 from clusterkit import GenServer, aio
 from clusterkit.runtime.middleware.outcome import outcome_of
 from tests.entities.carts import Cart
-from tests.unit.runtime.middleware.test_middleware import hooked
+from tests.unit.runtime.intruders import hooked
 
 
 @pytest.mark.long_cases

@@ -22,7 +22,7 @@ from clusterkit.errors import (
 from clusterkit.node.messaging import runtime_of
 from clusterkit.runtime.send.entity_router import Router
 from tests.aio.running import HERE, on_asyncio, until
-from tests.unit.runtime.middleware.test_middleware import hooked
+from tests.unit.runtime.intruders import hooked
 
 GUEST = {**HERE, "run_in": "loop"}
 

@@ -8,10 +8,10 @@ from random import Random
 
 import pytest
 
+from tests.aio.boxes import Box, expect_no_open_call, host
 from tests.aio.running import until
-from tests.aio.test_durable_shortcut import Box, expect_no_open_call, host
+from tests.store.faults import url_of
 from tests.store.postgres import replicated
-from tests.store.test_postgres_failover import url_of
 
 pytestmark = pytest.mark.long
 

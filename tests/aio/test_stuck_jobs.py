@@ -9,7 +9,7 @@ import pytest
 from clusterkit import Config, aio, blocking
 from clusterkit.errors import JobFailed
 from tests.aio.running import HERE
-from tests.locks.jobs.test_stuck_runs import DB, line_of, warnings
+from tests.locks.jobs.runs import DB, line_of, warnings
 
 
 @pytest.fixture

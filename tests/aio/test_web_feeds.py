@@ -8,51 +8,20 @@ import signal
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass
 from decimal import Decimal
-from typing import Annotated
 
 import attrs
 import pydantic
 import pytest
-from fastapi import BackgroundTasks, Depends, FastAPI, WebSocket
+from fastapi import BackgroundTasks, FastAPI, WebSocket
 
-from clusterkit import ActorRef, aio, call, feed, register, saga
+from clusterkit import aio, feed, register, saga
 from clusterkit.aio import web
 from clusterkit.aio.web import event_stream, messages, websocket
-from clusterkit.errors import Rejected, StoreDown
+from clusterkit.errors import StoreDown
 
 from .asgi import parsed, serving
+from .boards import Board, TheBoard
 from .running import HERE, on_asyncio, until
-
-
-class Private(Rejected):
-    code = "web_private"
-    http_status = 403
-
-
-class Board(aio.Entity, kind="board"):
-    def __init__(self):
-        self.count = 0
-
-    @feed
-    def events(self) -> object:
-        if self.key == "private":
-            raise Private("members only")
-        return self.count
-
-    @call
-    def put(self, *values) -> None:
-        if values == ("no",):
-            raise Rejected("not that")
-        for value in values:
-            self.count += 1
-            self.events.publish(value)
-
-    @call
-    def who(self) -> list[str]:
-        return sorted(self.events.watchers)
-
-
-TheBoard = Annotated[ActorRef[Board], Depends(web.entity(Board))]
 
 
 @asynccontextmanager

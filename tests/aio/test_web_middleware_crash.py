@@ -8,8 +8,8 @@ from clusterkit.aio import web
 from clusterkit.errors import RemoteFault
 
 from .asgi import serving
+from .boards import Board, TheBoard
 from .running import HERE, on_asyncio
-from .test_web_feeds import Board, TheBoard
 
 
 def crash(self, message):

@@ -36,7 +36,7 @@ from clusterkit.cluster.services.services import Services
 from clusterkit.cluster.state.node_state import NodeState
 from clusterkit.net.kernel import Kernel
 from tests.aio.running import on_asyncio
-from tests.structure.test_conventions import REACHED
+from tests.structure.public_names import REACHED, offered
 
 PARTS = {
     "Gossip": GossipRing,
@@ -61,20 +61,6 @@ INTERNAL = {
     "Masters": {"end", "follow"},
 }
 """What the node calls itself."""
-
-
-def offered(cls, names=None):
-    """Return the public methods and properties of a class."""
-    kinds = (property, classmethod)
-    return {
-        name
-        for name in names or dir(cls)
-        if not name.startswith("_")
-        and (
-            inspect.isfunction(member := inspect.getattr_static(cls, name, None))
-            or isinstance(member, kinds)
-        )
-    }
 
 
 FRONTS = [

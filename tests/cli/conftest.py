@@ -5,8 +5,15 @@ from __future__ import annotations
 import io
 import json
 import os
+import signal
 import sys
-from contextlib import ExitStack, contextmanager, redirect_stderr, redirect_stdout
+from contextlib import (
+    ExitStack,
+    contextmanager,
+    redirect_stderr,
+    redirect_stdout,
+    suppress,
+)
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -19,11 +26,11 @@ from clusterkit import Config, create_cluster
 from clusterkit.cli.client import Destination, open_client
 from clusterkit.cli.main import main
 from clusterkit.names import Address
+from tests.cli.workers import ACTORS, Run
+from tests.waiting import TIMEOUT
 
 ROOT = Path(__file__).parents[2]
 COOKIE = "monster"
-TIMEOUT = 30.0
-"""Seconds that a test waits for another process."""
 
 
 @dataclass(frozen=True)
@@ -205,3 +212,27 @@ def lasting_foo(tmp_path_factory):
 def process():
     """Run `cluster-cli` beside the test: `with process("run", "foo") as p`."""
     return _process
+
+
+@pytest.fixture
+def run(home, monkeypatch):
+    monkeypatch.chdir(home)
+    (home / "worker_actors.py").write_text(ACTORS)
+
+    def kill(popen):
+        if popen.returncode is None:
+            with suppress(ProcessLookupError):
+                os.killpg(popen.pid, signal.SIGKILL)
+
+    with ExitStack() as stack:
+
+        def start(workers, *words):
+            command = [sys.executable, "-m", "clusterkit", "run", "foo", "--port", "0"]
+            command += ["--actor", "a=worker_actors:Plain", "--workers", str(workers)]
+            pipes = {"stdin": DEVNULL, "stdout": PIPE, "stderr": PIPE, "text": True}
+            popen = Popen([*command, *words], **pipes, start_new_session=True)
+            stack.enter_context(popen)
+            stack.callback(kill, popen)
+            return Run(popen)
+
+        yield start

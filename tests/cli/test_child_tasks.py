@@ -9,7 +9,7 @@ from clusterkit.cli.entity import check as command
 from clusterkit.cli.output.tasks import task_title
 from clusterkit.entities.durable.tasks.children import inbox
 from clusterkit.errors import CallTimeout, NoSuchHandler
-from tests.cli.test_tasks import eventually
+from tests.cli.listings import eventually
 from tests.integration.nodes import PATIENT
 
 

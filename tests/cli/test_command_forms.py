@@ -12,7 +12,7 @@ from clusterkit.cli.parsing.parser import parse
 from clusterkit.cli.prompt.completion import NOTHING_KNOWN, offers
 from clusterkit.errors import Rejected, StoreDown
 from clusterkit.node.commands import paging, posts, reminders
-from tests.cli.test_posts_command import eventually
+from tests.cli.listings import eventually
 
 ACTIONS = [(name, word) for name in COMMANDS for word in COMMANDS[name].actions]
 

@@ -7,7 +7,8 @@ import pytest
 
 from clusterkit import Config, DurableEntity, call, task
 from clusterkit.store.rows import MAX_KEY
-from tests.cli.test_tasks import Guard, both, eventually, reserve, stored_tasks
+from tests.cli.listings import Guard, both, eventually, stored_tasks
+from tests.cli.orders import reserve
 from tests.hostile_text import HOSTILE, assert_is_only_text
 
 

@@ -12,8 +12,8 @@ from clusterkit.entities.durable import logs
 from clusterkit.errors import EncodeError
 from clusterkit.inspection import export_pages
 from clusterkit.wire.state import entry
-from tests.cli import test_tasks
-from tests.cli.test_tasks import both, eventually
+from tests.cli import orders
+from tests.cli.listings import both, eventually
 
 EFFECTS = []
 PART = 50
@@ -56,7 +56,7 @@ class Desk(DurableEntity[Notebook], kind="desk"):
             self.state.lines.append("waits")
 
         await run.step("partial", partial(quote, "sesame"))
-        await run.step("imported", test_tasks.reserve)
+        await run.step("imported", orders.reserve)
         await run.step("call", self.ref.call, Desk.write)
         await run.update("method", self.stamp)
         await run.until("condition", self.stamp)
@@ -112,7 +112,7 @@ async def test_results_are_read_by_their_functions(foo, check, monkeypatch):
     assert "sesame" not in secret.out + secret.err
     assert "has no function 'self.stamp'" in (await check(stamp=None)).err
     monkeypatch.setitem(globals(), "quote", number)
-    monkeypatch.setattr(test_tasks, "reserve", number)
+    monkeypatch.setattr(orders, "reserve", number)
     monkeypatch.setattr(Desk, "write", number)
     assert failed_steps(await check()) == {"partial", "imported", "call"}
 

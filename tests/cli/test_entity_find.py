@@ -1,11 +1,8 @@
 """`entity find` reads values as people type them, and gives no hidden value away."""
 
-import json
 import shlex
 from base64 import urlsafe_b64decode
-from dataclasses import dataclass, field
 from datetime import datetime
-from enum import Enum
 from uuid import UUID
 
 import pytest
@@ -18,34 +15,10 @@ from clusterkit.errors import ConfigError
 from clusterkit.inspection import operator_search
 from clusterkit.inspection.operations import OPERATIONS
 from clusterkit.inspection.query_text import conditions_in, value_of
+from tests.cli.parcels import NOON, Parcel, State, Status, put
 from tests.integration.nodes import PATIENT
 
 URL = "postgresql://shop:sesame@db/shop"
-NOON = "2026-07-01T12:00:00.000000Z"
-
-
-class Status(Enum):
-    OPEN = "open"
-    HELD_UP = "stuck"
-    NONE = "none"
-
-
-@dataclass
-class State:
-    status: Status | None = None
-    user: str | None = None
-    size: int = 0
-    paid: bool = False
-    id: UUID | None = None
-    at: datetime | None = None
-    shop: str = ""
-    pin: str = field(default="", repr=False)
-
-
-INDEXES = [("status", "at"), ("paid", "user"), "user", "size", "id", ("shop", "pin")]
-
-
-class Parcel(DurableEntity[State], kind="parcel", index=[*INDEXES, "pin"]): ...
 
 
 class Diary(DurableEntity[State], kind="diary", index=["user"]):
@@ -116,13 +89,6 @@ def guard():
 @pytest.fixture
 def config():
     return Config(**PATIENT)
-
-
-async def put(node, key, **values):
-    state = vars(State()) | {"status": "stuck", "at": NOON, "pin": "1234"} | values
-    row = json.dumps({"version": 1, "state": state}).encode()
-    revision, _ = await node.store.load_encoded("parcel", key)
-    await node.store.save_encoded("parcel", key, revision, row)
 
 
 @pytest.fixture

@@ -1,56 +1,24 @@
 """Logs in `show` and in the actions of `entity`, against a node in this process."""
 
 import json
-from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from functools import partial
 
 import pytest
 import trio
 
-from clusterkit import Config, DurableEntity, Log, Middleware, call
+from clusterkit import Config, DurableEntity, Log, Middleware
 from clusterkit.cli.entity import check, logs as log_import
 from clusterkit.cli.entity.invocation import Invocation
 from clusterkit.errors import BadArguments, CallTimeout, Rejected
 from clusterkit.inspection.logs import pages as log_pages
+from tests.cli.chats import Chat, texts
 from tests.hostile_text import HOSTILE, assert_is_only_text
 from tests.inspection.repairs import request
 from tests.marks import some_long
 
 ENGINES = some_long(["sqlite", "postgres"], "postgres")
 AT = "2030-01-31T12:00:00.000001+00:00"
-
-
-@dataclass
-class Line:
-    text: str
-    token: str = field(default="", repr=False)
-
-
-def from_text(old, version):
-    return {"text": old}
-
-
-class Chat(DurableEntity[int], kind="chat"):
-    history = Log(Line, version=2, migrate=from_text)
-    visits = Log(int)
-
-    @call
-    def say(self, *texts: str):
-        return [self.history.append(Line(text, "sesame")) for text in texts][-1]
-
-    @call
-    def visit(self):
-        return self.visits.append(7)
-
-    @call
-    def forget(self, log: str, before: int):
-        getattr(self, log).trim(before=before)
-
-    @call
-    async def lines(self):
-        entries = await self.history.read(limit=1000)
-        return [[entry.number, entry.at, entry.value.text] for entry in entries]
 
 
 class Careless(DurableEntity[int], kind="chat"):
@@ -162,10 +130,6 @@ def before_request(monkeypatch):
 def failures(ran, by="line"):
     assert (ran.status, ran.code) == (1, "incomplete"), ran
     return [(f[by], f["error"]) for f in ran.json["data"]["failures"]]
-
-
-async def texts(ref):
-    return [text for *_, text in await ref.call(Chat.lines)]
 
 
 async def count(node, table):

@@ -10,9 +10,8 @@ from pathlib import Path
 import pexpect
 import pytest
 
-from tests.cli.conftest import TIMEOUT
-from tests.cli.test_repl_pty import Screen
-from tests.cli.test_shell_completion import SETUPS, install
+from tests.cli.terminals import SETUPS, Screen, install
+from tests.waiting import TIMEOUT
 
 pytestmark = pytest.mark.long
 
@@ -32,7 +31,7 @@ def port(process, home, monkeypatch):
     )
     monkeypatch.chdir(home)
     options = ("--port", 0, "--store", home / "app.db", "--entity", "shop:Order")
-    options += ("--entity", "tests.cli.test_entity_find:Parcel")
+    options += ("--entity", "tests.cli.parcels:Parcel")
     with process("run", "foo", *options) as node:
         node.read_line()
         yield node.port

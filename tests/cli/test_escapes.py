@@ -13,9 +13,9 @@ from clusterkit.cli.parsing.command_table import COMMANDS
 from clusterkit.cli.prompt.completion import Snapshot
 from clusterkit.cli.prompt.line_editor import TableCompleter
 from clusterkit.errors import RemoteFault
-from tests.cli.conftest import TIMEOUT
-from tests.cli.test_top import terminal
+from tests.cli.terminals import terminal
 from tests.hostile_text import HOSTILE, READABLE, assert_is_only_text
+from tests.waiting import TIMEOUT
 
 KEY = "a\u202eb\u2028c"
 

@@ -18,7 +18,7 @@ from clusterkit.cli.output.printer import Output
 from clusterkit.cli.run.reloader import Reloader
 from clusterkit.cli.run.settings import run_settings
 from clusterkit.cli.run.supervisor import Supervisor
-from tests.cli.test_run_workers import Run
+from tests.cli.workers import Run
 from tests.unit.nodes import virtual_with_io
 
 REPORT = {"address": "foo@127.0.0.1:1", "port": 1, "url": None, "line": "ready"}

@@ -13,14 +13,13 @@ from clusterkit.cli.prompt.known_names import KnownNames
 from clusterkit.errors import ClusterError
 from clusterkit.text.passwords import HIDDEN
 from clusterkit.web.dashboard.renderer import compiled_templates
-from tests.cli.test_lists import engines, pages
-from tests.cli.test_tasks import Guard
+from tests.cli.listings import Guard, engines, pages
 from tests.durable.limits.queues import enqueue, queue
 from tests.durable.tasks.sagas import Saga, once
 from tests.hostile_text import assert_is_only_text
 from tests.inspection.listing import shown, start, typed
 from tests.integration.nodes import PATIENT
-from tests.web.dashboard.test_kind_page import Page
+from tests.web.dashboard.pages import Page
 
 SMTP = Limit("smtp", concurrency=2, rate=(100, 60), per_key=1)
 TENANTS = {"a": "acme", "b": "bolt", "c": "postgres://u:hunter2@db/x"}

@@ -8,21 +8,16 @@ import pytest
 import trio
 
 from clusterkit import create_client
-from clusterkit.cli.parsing.command_table import COMMANDS
 from clusterkit.entities.reminders import sql
 from clusterkit.entities.reminders.schedule import Schedule
 from clusterkit.errors import JobFailed, Rejected
 from clusterkit.node.commands import locks, reminders
 from tests.cli.conftest import COOKIE
+from tests.cli.listings import engines, pages
 from tests.hostile_text import HOSTILE, assert_is_only_text
-from tests.marks import some_long
 
 NAMES = sorted(
     ["-x", "a", "a b", "a/b", "a%2F", "~", "ключ '\"%s:x\u202e", "\U0010ffff"]
-)
-
-engines = pytest.mark.parametrize(
-    "engine", some_long(["sqlite", "postgres", "pgbouncer"], "postgres", "pgbouncer")
 )
 
 
@@ -40,18 +35,6 @@ def url(request, engine):
 async def foo(start_node, url):
     async with start_node("foo", store=url) as node:
         yield node
-
-
-async def pages(client, name, *fields, **values):
-    """Return these fields of all rows, which are read in pages of three."""
-    rows, values = [], {**values, "limit": 3}
-    while True:
-        page = await client.ask(COMMANDS[name], values, 30)
-        rows += [tuple(row[field] for field in fields) for row in page[name]]
-        if page["after"] is None:
-            return rows
-        assert re.fullmatch(r"[\w%@:][\w%@:/.-]*", page["after"], re.ASCII)
-        values["after"] = page["after"]
 
 
 @engines

@@ -27,13 +27,13 @@ from clusterkit.text.tasks import (
 )
 from clusterkit.web.dashboard.notation import tone
 from clusterkit.web.dashboard.renderer import compiled_templates
-from tests.cli.test_tasks import Guard, eventually
+from tests.cli.listings import Guard, eventually
 from tests.durable.tasks.families import Family, nap
 from tests.durable.tasks.sagas import DAY, Saga, on_both_loops, once
 from tests.inspection.listing import DB, shown, start, typed
 from tests.metrics.samples import samples, total
 from tests.store.nodes import node_with
-from tests.web.dashboard.test_kind_page import Page
+from tests.web.dashboard.pages import Page
 
 SMTP = Limit("smtp", concurrency=1)
 

@@ -11,9 +11,9 @@ from clusterkit.cli.parsing.command_table import GROUPS
 from clusterkit.errors import ClusterError, Rejected
 from clusterkit.node.commands.specs.table import COMMANDS
 from clusterkit.node.overview.event_log import QUOTES_ERROR
-from tests.cli.test_tasks import eventually
+from tests.cli.listings import eventually
 from tests.web.dashboard.clusters import OPERATOR, SECRET
-from tests.web.dashboard.test_routes import client_of
+from tests.web.dashboard.pages import client_of
 
 VALUE, PASSWORD = "ann-smith", "sesame"
 TEXT = f"{VALUE} me:{PASSWORD}@db:5432"

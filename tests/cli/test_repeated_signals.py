@@ -11,7 +11,7 @@ import pytest
 import trio
 
 from clusterkit.node.shutdown import until_second_signal
-from tests.cli.conftest import TIMEOUT
+from tests.waiting import TIMEOUT
 
 ACTOR = """
 import os, signal, time, trio

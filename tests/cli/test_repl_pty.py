@@ -6,76 +6,13 @@ prompt. So each test waits for `foo>` before it presses a key.
 
 from __future__ import annotations
 
-import os
-import re
 import signal
-import sys
 import time
 from contextlib import contextmanager
 
-import pexpect
-import pyte
 import pytest
 
-COLUMNS, LINES = 100, 30
-BOTH = {"dimensions": (LINES, COLUMNS), "encoding": "utf-8", "timeout": 30}
-
-
-class Screen:
-    """A program on a pseudo-terminal, and the content of its screen."""
-
-    def __init__(self, *words):
-        self._screen = pyte.HistoryScreen(COLUMNS, LINES, history=1_000)
-        self._stream = pyte.Stream(self._screen)
-        command = ["-m", "clusterkit", *map(str, words)]
-        self.child = pexpect.spawn(
-            sys.executable, command, env=dict(os.environ), **BOTH
-        )
-        self.child.logfile_read = self
-
-    def write(self, text):
-        self._stream.feed(text)
-
-    def flush(self):
-        """Do nothing; pexpect needs it of a log file."""
-
-    @property
-    def lines(self):
-        return [line.rstrip() for line in self._screen.display if line.strip()]
-
-    def until(self, pattern):
-        """Wait until the screen shows a text; return its last line."""
-        deadline = time.monotonic() + 30
-        while not any(re.search(pattern, line) for line in self.lines):
-            self.read(deadline)
-        return self.lines[-1]
-
-    def until_prompt(self, prompt="foo>"):
-        """Wait until the last line is an empty prompt."""
-        deadline = time.monotonic() + 30
-        while not self.lines or self.lines[-1] != prompt:
-            self.read(deadline)
-
-    def type(self, line):
-        """Type a line at an empty prompt; return when the next prompt appears."""
-        self.until_prompt()
-        self.child.send(line)
-        self.until(re.escape(f"foo> {line}"))
-        self.child.send("\r")
-        self.until_prompt()
-
-    def read(self, deadline):
-        assert time.monotonic() < deadline, "\n".join(self.lines)
-        try:
-            self.child.read_nonblocking(4_096, timeout=1)
-        except pexpect.TIMEOUT:
-            return
-
-    def end(self):
-        """Wait until the program ends; return its exit status."""
-        self.child.expect(pexpect.EOF)
-        self.child.close()
-        return self.child.exitstatus
+from tests.cli.terminals import Screen
 
 
 @contextmanager

@@ -11,8 +11,9 @@ import pytest
 import trio
 
 from clusterkit.events import MemberDown, MemberLeft, MemberUp, StateUpdated
-from tests.cli.conftest import TIMEOUT, run_here
+from tests.cli.conftest import run_here
 from tests.signals import insist
+from tests.waiting import TIMEOUT
 
 ACTOR = """
 import logging, trio

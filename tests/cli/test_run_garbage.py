@@ -6,7 +6,8 @@ import sys
 import pytest
 
 from clusterkit.cli.run.garbage import YOUNG_OBJECTS
-from tests.cli.conftest import TIMEOUT, run_here
+from tests.cli.conftest import run_here
+from tests.waiting import TIMEOUT
 
 pytestmark = pytest.mark.long
 

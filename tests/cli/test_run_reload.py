@@ -19,9 +19,9 @@ from clusterkit.cli.run import watcher
 from clusterkit.cli.run.reloader import Reloader, TemporaryStore
 from clusterkit.cli.run.settings import run_settings
 from clusterkit.errors import ClusterError, StoreDown
-from tests.cli.conftest import TIMEOUT
-from tests.cli.test_run_workers import Run
+from tests.cli.workers import Run
 from tests.signals import insist
+from tests.waiting import TIMEOUT
 
 APP = """
 import asyncio

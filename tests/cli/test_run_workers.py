@@ -4,95 +4,14 @@ from __future__ import annotations
 
 import json
 import os
-import re
 import signal
 import socket
-import sys
-from contextlib import ExitStack, suppress
-from subprocess import DEVNULL, PIPE, Popen
 from urllib.request import ProxyHandler, build_opener
 
 import pytest
 
-from tests.cli.conftest import TIMEOUT
 from tests.signals import insist
-
-ACTORS = """
-import logging, os, sys, time, trio
-from pathlib import Path
-from clusterkit import GenServer
-
-NAME = sys.argv[-1]
-if Path(f"{NAME}.wrong").exists():
-    raise ImportError("a mistake")
-if Path(f"{NAME}.dies").exists():
-    os.kill(os.getpid(), 9)
-
-class Plain(GenServer):
-    async def init(self):
-        if Path(f"{NAME}.down").exists():
-            raise OSError("the database is down")
-
-    async def terminate(self, reason):
-        logging.getLogger("clusterkit.test").info("terminating")
-        while Path("hold").exists():
-            await trio.sleep(0.01)
-        while Path(f"{NAME}.blocks").exists():
-            time.sleep(0.01)  # blocks the loop, as a hung worker does
-        Path(f"{NAME}.terminated").touch()
-"""
-
-
-class Run:
-    """The command, as the leader of a process group."""
-
-    def __init__(self, popen):
-        self.popen = popen
-        self.log = []
-
-    def ready(self, count):
-        return [self.popen.stdout.readline().split() for _ in range(count)]
-
-    def logged(self, pattern, times=1):
-        """Wait until so many lines of the log match; return the last match."""
-        while True:
-            found = [m for line in self.log if (m := re.search(pattern, line))]
-            if len(found) >= times:
-                return found[times - 1]
-            self.log.append(self.popen.stderr.readline())
-            assert self.log[-1], "".join(self.log)
-
-    def pid(self, worker, times=1):
-        return int(self.logged(rf"worker_started worker={worker} pid=(\d+)", times)[1])
-
-    def end(self):
-        """Wait for all its processes, which hold the pipes; return status and output."""
-        self.log += self.popen.stderr.readlines()
-        return self.popen.wait(TIMEOUT), self.popen.stdout.read()
-
-
-@pytest.fixture
-def run(home, monkeypatch):
-    monkeypatch.chdir(home)
-    (home / "worker_actors.py").write_text(ACTORS)
-
-    def kill(popen):
-        if popen.returncode is None:
-            with suppress(ProcessLookupError):
-                os.killpg(popen.pid, signal.SIGKILL)
-
-    with ExitStack() as stack:
-
-        def start(workers, *words):
-            command = [sys.executable, "-m", "clusterkit", "run", "foo", "--port", "0"]
-            command += ["--actor", "a=worker_actors:Plain", "--workers", str(workers)]
-            pipes = {"stdin": DEVNULL, "stdout": PIPE, "stderr": PIPE, "text": True}
-            popen = Popen([*command, *words], **pipes, start_new_session=True)
-            stack.enter_context(popen)
-            stack.callback(kill, popen)
-            return Run(popen)
-
-        yield start
+from tests.waiting import TIMEOUT
 
 
 def terminated(home):

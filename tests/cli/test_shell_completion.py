@@ -1,14 +1,13 @@
 """The completion files, in the real shells."""
 
-import os
-import shutil
 import subprocess
 
 import pexpect
 import pytest
 
 from clusterkit.cli.commands.shell_completion import script
-from tests.cli.conftest import TIMEOUT
+from tests.cli.terminals import SETUPS, install
+from tests.waiting import TIMEOUT
 
 COMPLETED = {
     "tra": "trace",
@@ -24,17 +23,6 @@ COMPLETED = {
     "--cookie-file sett": "settings.toml",
     "ping sett": "sett",
 }
-SETUPS = {
-    "bash": ("--norc", "source ./_cluster-cli"),
-    "zsh": ("-f", "fpath=($PWD $fpath); autoload compinit; compinit -uD"),
-}
-
-
-def install(shell, folder):
-    if shutil.which(shell) is None:
-        (pytest.fail if os.environ.get("CI") else pytest.skip)(f"{shell} is missing")
-    (folder / "settings.toml").touch()
-    (folder / "_cluster-cli").write_text(script(shell))
 
 
 @pytest.mark.long_cases

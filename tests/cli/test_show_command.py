@@ -9,9 +9,8 @@ import trio
 from clusterkit import GenServer, Middleware, Rejected, call, cast, task
 from clusterkit.cli.prompt.completion import Snapshot, offers
 from clusterkit.inspection import operations
-from tests.cli.conftest import TIMEOUT
 from tests.hostile_text import HOSTILE, assert_is_only_text
-from tests.waiting import until
+from tests.waiting import TIMEOUT, until
 
 
 class Shop(GenServer):

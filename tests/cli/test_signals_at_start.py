@@ -9,7 +9,7 @@ from subprocess import PIPE, Popen
 
 import pytest
 
-from tests.cli.conftest import TIMEOUT
+from tests.waiting import TIMEOUT
 
 ACTORS = """
 import sys, trio

@@ -5,7 +5,7 @@ from contextlib import closing
 
 import pytest
 
-from tests.store.test_connections import limited_url
+from tests.store.faults import limited_url
 
 
 @pytest.fixture

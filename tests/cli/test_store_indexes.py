@@ -5,7 +5,7 @@ from contextlib import closing
 
 import pytest
 
-from tests.inspection.test_index_builds import STORED, Order
+from tests.inspection.indexed_stores import STORED, Order
 
 PLACE = f"{Order.__module__}:Order"
 

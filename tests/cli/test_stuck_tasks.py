@@ -7,7 +7,7 @@ import pytest
 
 from clusterkit import Config, DurableEntity, Rejected, call, saga
 from clusterkit.entities import failures
-from tests.cli.test_tasks import eventually, stored_tasks
+from tests.cli.listings import eventually, stored_tasks
 
 CHARGES = []
 

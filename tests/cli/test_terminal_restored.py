@@ -13,7 +13,7 @@ from subprocess import Popen
 import pexpect
 import pytest
 
-from tests.cli.conftest import TIMEOUT
+from tests.waiting import TIMEOUT
 
 
 class Terminal:

@@ -1,24 +1,15 @@
 """`top`, `actors --watch` and `trace`, on a terminal and without one."""
 
 import json
-import os
-import pty
 import re
-import select
 import signal
-import sys
 import termios
-from contextlib import contextmanager
-from subprocess import Popen
 
 import pytest
 
 from clusterkit import Entity, GenServer, call
-from tests.cli.conftest import TIMEOUT
-from tests.waiting import until
-
-LEAVES = "\x1b[?1049l"
-HOSTILE = "\x1b]0;owned\x07"
+from tests.cli.terminals import HOSTILE, terminal
+from tests.waiting import TIMEOUT, until
 
 
 class Worker(GenServer):
@@ -29,64 +20,6 @@ class Worker(GenServer):
 
 class Cart(Entity, Worker):
     pass
-
-
-class Terminal:
-    """A command on a terminal that outlives it."""
-
-    def __init__(self, words):
-        self.ours, self.theirs = pty.openpty()
-        termios.tcsetwinsize(self.theirs, (24, 140))
-        self.before = termios.tcgetattr(self.theirs)
-        self.shown, self.seen = b"", 0
-        self.process = Popen(
-            # A test run in the background ignores some signals.
-            [
-                "env",
-                "--default-signal",
-                sys.executable,
-                "-m",
-                "clusterkit",
-                *map(str, words),
-            ],
-            start_new_session=True,
-            **dict.fromkeys(("stdin", "stdout", "stderr"), self.theirs),
-        )
-
-    def read(self):
-        while select.select([self.ours], [], [], 0)[0]:
-            self.shown += os.read(self.ours, 65536)
-        return self.shown.decode(errors="ignore")
-
-    async def expect(self, pattern):
-        found = await until(lambda: re.compile(pattern).search(self.read(), self.seen))
-        self.seen = found.end()
-
-    def type(self, keys):
-        os.write(self.ours, keys.encode())
-
-    async def status(self):
-        """Wait until the command has ended and the terminal is as before."""
-        await until(lambda: self.read() and self.process.poll() is not None)
-        await until(
-            lambda: self.read().rfind("\x1b[?1049h") <= self.read().rfind(LEAVES)
-        )
-        assert termios.tcgetattr(self.theirs) == self.before
-        assert "Traceback" not in self.read()
-        assert HOSTILE not in self.read()
-        return self.process.returncode
-
-
-@contextmanager
-def terminal(node, *words):
-    tty = Terminal(["-p", node.port, "--timeout", TIMEOUT, *words])
-    try:
-        yield tty
-    finally:
-        tty.process.kill()
-        tty.process.wait(TIMEOUT)
-        os.close(tty.ours)
-        os.close(tty.theirs)
 
 
 @pytest.fixture

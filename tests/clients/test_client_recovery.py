@@ -13,7 +13,7 @@ from tests.entities.carts import Cart, cart, key_at
 from tests.marks import some_long
 from tests.sim.rings import form, listening, until
 
-from .test_clients import Counter, client_of
+from .counters import Counter, client_of
 
 
 async def hosts(

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from contextlib import asynccontextmanager
 from random import Random
 
 import pytest
 import trio
 import trio.lowlevel
 
-from clusterkit import Config, GenServer, Stream, call, cast, create_client, stream
+from clusterkit import Config, GenServer, Stream, create_client, stream
 from clusterkit.errors import (
     ConfigError,
     NodeDown,
@@ -30,70 +29,10 @@ from clusterkit.events import (
     Undelivered,
 )
 from clusterkit.testing.sim import simulate
-from tests.sim.rings import at, form, listening, quiet, until
+from tests.clients.counters import Counter, client_of
+from tests.sim.rings import form, listening, quiet, until
 
 KEYS = [f"user:{n}" for n in range(50)]
-
-
-class Counter(GenServer):
-    def __init__(self):
-        self.value = 0
-        self.ran = []
-        self.running = trio.Event()
-
-    @call
-    async def add(self, n):
-        self.value += n
-        return self.value
-
-    @cast
-    async def add_later(self, n):
-        self.value += n
-
-    @call
-    async def note(self, number):
-        self.ran.append(number)
-
-    @call
-    async def where(self):
-        return self.node.name
-
-    @call
-    async def me(self):
-        return self.ref
-
-    @call
-    async def ask(self, other):
-        return await other.call(Counter.where)
-
-    @call(concurrent=True)
-    async def hang(self):
-        self.running.set()
-        await trio.sleep_forever()
-
-    @call(concurrent=True)
-    async def finish(self, seconds):
-        self.running.set()
-        await trio.sleep(seconds)
-        return "done"
-
-    @stream
-    async def echo(self, both: Stream, times: int) -> str:
-        async for message in both:
-            for _ in range(times):
-                await both.send(message)
-        return self.node.name
-
-
-@asynccontextmanager
-async def client_of(sim, names, name="web", **options):
-    async with create_client(
-        name,
-        nodes=[at(node) for node in names],
-        platform=sim.platform(name),
-        **{"cookie": "simulated", **options},
-    ) as client:
-        yield client
 
 
 async def cluster(sim, names="abc", **options):

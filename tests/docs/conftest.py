@@ -2,14 +2,20 @@
 
 from __future__ import annotations
 
+import ast
 import os
+import sys
 import tempfile
 from dataclasses import dataclass
+from types import ModuleType
 from typing import TYPE_CHECKING
 
 import pytest
 
-from .checkouts import Checkout, clean_environment, copy_tree, ended, run_python
+from clusterkit import DurableEntity, aio, call
+
+from .checkouts import ROOT, Checkout, clean_environment, copy_tree, ended, run_python
+from .pages import blocks
 
 if TYPE_CHECKING:
     import subprocess
@@ -62,3 +68,20 @@ def network_is_there() -> bool:
     with tempfile.TemporaryDirectory() as folder:
         ask = ["-m", "pip", "download", "--no-deps", "--dest", folder, "hatchling"]
         return run_python(*ask).returncode == 0
+
+
+@pytest.fixture
+def load(monkeypatch):
+    """Return a function that imports the block of a page which has a given text."""
+
+    def load(page, text, **names):
+        (block,) = [b for b in blocks(ROOT / "docs" / page) if text in b.text]
+        module = ModuleType(f"block_{block.line}")
+        monkeypatch.setitem(sys.modules, module.__name__, module)
+        vars(module).update(DurableEntity=DurableEntity, aio=aio, call=call, **names)
+        tree = ast.parse(block.text)
+        tree.body = [node for node in tree.body if not isinstance(node, ast.Expr)]
+        exec(compile(tree, str(block), "exec", dont_inherit=True), vars(module))
+        return module
+
+    return load

@@ -9,7 +9,6 @@ import trio
 
 from clusterkit import DurableEntity, call, create_client
 from tests.cli.conftest import home  # noqa: F401 - a fixture
-from tests.cli.test_run_workers import run  # noqa: F401 - a fixture
 from tests.integration.guide_pages import block, replaced
 
 SHOP = """

@@ -2,63 +2,17 @@
 
 from __future__ import annotations
 
-import ast
-import sys
-from types import ModuleType
-
 import pydantic
 import pytest
 import trio
 
-from clusterkit import DurableEntity, Entity, aio, call
+from clusterkit import DurableEntity, Entity, call
 from clusterkit.errors import NewerState, RemoteFault
 from tests.marks import few_seeds
 
-from .checkouts import ROOT
-from .pages import blocks
+from .releases import opened, release
 
 DEPLOY = "how-to/deploy-a-change.md"
-
-
-@pytest.fixture
-def load(monkeypatch):
-    """Return a function that imports the block of a page which has a given text."""
-
-    def load(page, text, **names):
-        (block,) = [b for b in blocks(ROOT / "docs" / page) if text in b.text]
-        module = ModuleType(f"block_{block.line}")
-        monkeypatch.setitem(sys.modules, module.__name__, module)
-        vars(module).update(DurableEntity=DurableEntity, aio=aio, call=call, **names)
-        tree = ast.parse(block.text)
-        tree.body = [node for node in tree.body if not isinstance(node, ast.Expr)]
-        exec(compile(tree, str(block), "exec", dont_inherit=True), vars(module))
-        return module
-
-    return load
-
-
-def opened(cls):
-    """Return a subclass whose state a test can read and change."""
-
-    class Opened(cls):
-        @call
-        def put(self, **fields):
-            vars(self.state).update(fields)
-            return vars(self.state)
-
-    return Opened
-
-
-async def release(sim, cls, *calls):
-    """Run a release for some calls, each a key, a handler's name and its arguments."""
-    node = await sim.start(f"host{sim.now:.6f}", entities=[cls], store="db")
-    try:
-        return [
-            await node.entity(cls, key).call(getattr(cls, event), **arguments)
-            for key, event, arguments in calls
-        ]
-    finally:
-        await sim.stop(node.name)
 
 
 @few_seeds

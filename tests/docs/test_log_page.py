@@ -17,7 +17,7 @@ from tests.store.nodes import node_with
 
 from .checkouts import ROOT
 from .pages import blocks
-from .test_durable_pages import load, opened, release  # noqa: F401 - a fixture
+from .releases import opened, release
 
 PAGE = "how-to/a-list-that-grows.md"
 
@@ -55,7 +55,7 @@ async def test_pages_and_trim(sim, statement):
 async def test_an_old_entry_migrates_and_an_old_caller_refuses_a_new_one(
     sim,
     statement,
-    load,  # noqa: F811
+    load,
 ):
     old, page = statement.Account, load(PAGE, "def migrate_movement")
 
@@ -78,7 +78,7 @@ async def test_an_old_entry_migrates_and_an_old_caller_refuses_a_new_one(
 
 @pytest.mark.long
 @simulated
-async def test_a_list_moves_into_a_log_once(sim, load):  # noqa: F811
+async def test_a_list_moves_into_a_log_once(sim, load):
     page = load("reference/stored-data.md", "class Ticket")
 
     class Old(DurableEntity[page.Notes], kind="ticket"):

@@ -5,13 +5,11 @@ import trio
 
 from tests.marks import few_seeds
 
-from .test_durable_pages import load  # noqa: F401 - a fixture
-
 
 @pytest.mark.long
 @pytest.mark.parametrize("end", ["stop", "crash"])
 @few_seeds
-async def test_names_stay_through_a_move_and_the_absent_go(sim, load, end):  # noqa: F811
+async def test_names_stay_through_a_move_and_the_absent_go(sim, load, end):
     cls = load("how-to/feeds.md", "class Room").Room
     first = await sim.start("one", entities=[cls], store="db")
     await sim.start("two", entities=[cls], store="db", seeds=[first.address])

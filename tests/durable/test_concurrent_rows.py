@@ -11,8 +11,7 @@ from clusterkit.entities.durable.reminders import reminder_rows
 from clusterkit.entities.reminders import sql
 from clusterkit.entities.reminders.rows import rows_of
 from clusterkit.entities.reminders.schedule import Schedule, postponed, renewed
-from tests.durable.test_deadlocks import WAITING
-from tests.durable.test_tables import commit, opened
+from tests.durable.tables import WAITING, commit, opened
 from tests.waiting import until
 
 POST = {POSTED: [("k", "a", "sender", b"")]}

@@ -10,10 +10,8 @@ from clusterkit.entities.durable.tables import Commit
 from clusterkit.entities.reminders.rows import Row
 from clusterkit.entities.reminders.sql import ChangeRequest, change_all
 from clusterkit.errors import Stale
-from tests.durable.test_tables import commit, opened
+from tests.durable.tables import WAITING, commit, opened
 from tests.waiting import until
-
-WAITING = "select pid from pg_locks where not granted"
 
 
 async def meet(postgres, database, hold, *works):

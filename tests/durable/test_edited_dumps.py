@@ -7,7 +7,7 @@ from contextlib import closing
 
 import pytest
 
-from tests.durable.test_kept_logs import KEPT, NOTES, LaterShop, Shop, stored_entries
+from tests.durable.kept_logs import KEPT, NOTES, LaterShop, Shop, stored_entries
 from tests.store.nodes import node_with
 
 EDITS = {

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.durable.test_kept_logs import Shop, stored_entries
+from tests.durable.kept_logs import Shop, stored_entries
 from tests.store.nodes import node_with
 
 LOSE = "delete from ck_reminder where key <> 'k'"

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from clusterkit import create_cluster
-from tests.cli.test_entity_logs import Chat, texts
+from tests.cli.chats import Chat, texts
 
 
 @pytest.mark.long

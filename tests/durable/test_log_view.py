@@ -7,7 +7,7 @@ import pytest
 import trio
 
 from clusterkit.store.logs.view_upgrade import is_outdated
-from tests.durable.test_logs import Journal
+from tests.durable.journals import Journal
 from tests.store.nodes import node_with
 from tests.waiting import until
 

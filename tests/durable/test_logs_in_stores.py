@@ -14,7 +14,7 @@ from clusterkit.store.logs.rows import PageRequest, read_heads, read_pages
 from clusterkit.store.schema import script
 from tests.aio.running import HERE, on_asyncio
 from tests.durable.diaries import Pages
-from tests.durable.test_logs import Journal, Plain, Steps
+from tests.durable.journals import Journal, Plain, Steps
 from tests.store.nodes import node_with
 
 KEY = 'ключ "\\'

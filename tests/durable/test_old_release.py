@@ -3,39 +3,15 @@
 import pytest
 import trio
 
-from clusterkit import DurableEntity, call, feed
 from clusterkit.entities.durable.versions import INTERVAL, SAMPLE
 from clusterkit.entities.host_directory import RESTART, VERSIONS
 from clusterkit.errors import NewerState, NodeDown
 from clusterkit.metrics import Metrics
 from tests.durable.diaries import STORE, after, in_order, once
 from tests.durable.newer_rows import Refusals
-from tests.durable.posts.test_posts_through_clients import client_of
+from tests.durable.posts.logs import client_of
+from tests.durable.two_versions import SAID, New, Old
 from tests.metrics.samples import total
-
-SAID = "store_has_newer_rows"
-
-
-class Old(DurableEntity[int], kind="till"):
-    @feed
-    def money(self) -> int:
-        return self.state
-
-    @call
-    def add(self, n: int) -> int:
-        self.state += n
-        return self.state
-
-    @call
-    async def add_slowly(self) -> None:
-        await trio.sleep(1)
-        self.state += 1
-
-
-class New(Old, kind="till", version=2):
-    @staticmethod
-    def migrate(old, version):
-        return old
 
 
 async def start(sim, name, cls, *seeds):

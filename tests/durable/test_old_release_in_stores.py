@@ -7,7 +7,7 @@ from fastapi import FastAPI
 from clusterkit import Config, aio
 from clusterkit.aio import web
 from tests.aio.running import HERE, on_asyncio
-from tests.durable.test_old_release import SAID, New, Old
+from tests.durable.two_versions import SAID, New, Old
 
 PATIENT = Config(durable_timeout=600)  # a call that waited would end the test
 

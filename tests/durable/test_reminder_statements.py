@@ -8,7 +8,7 @@ from clusterkit.clock import SECOND
 from clusterkit.entities.reminders import sql
 from clusterkit.entities.reminders.schedule import Schedule
 from clusterkit.store.schema import CRON
-from tests.durable.test_tables import opened
+from tests.durable.tables import opened
 
 
 @pytest.fixture(params=["sqlite", "postgresql"])

@@ -21,7 +21,7 @@ from clusterkit.store.dialect import (
 )
 from clusterkit.store.location import parse_location
 from clusterkit.store.schema import script
-from tests.durable.test_tables import LATER, LOGGED, commit, opened
+from tests.durable.tables import LATER, LOGGED, commit, opened
 from tests.store.nodes import node_with, together
 
 

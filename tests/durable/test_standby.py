@@ -11,9 +11,9 @@ from clusterkit.errors import ClusterError, StoreDown
 from clusterkit.store.database import Database
 from clusterkit.store.engine import Transaction
 from clusterkit.store.postgres.primary import Primary
+from tests.store.faults import WAITING, url_of
 from tests.store.nodes import node_with, together
 from tests.store.postgres import replicated
-from tests.store.test_postgres_failover import WAITING, url_of
 from tests.waiting import until
 
 from .tills import Money

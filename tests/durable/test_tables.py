@@ -1,6 +1,5 @@
 """The statements of durable entities, on every engine."""
 
-from contextlib import asynccontextmanager
 from functools import partial
 from operator import methodcaller
 
@@ -14,22 +13,15 @@ from clusterkit.entities.durable.answers.statements import (
     KNOWN_KEYS,
 )
 from clusterkit.entities.durable.reminders import reminder_rows
-from clusterkit.entities.durable.tables import KEEP, Commit, Tables
+from clusterkit.entities.durable.tables import KEEP, Commit
 from clusterkit.entities.reminders.rows import Row
 from clusterkit.errors import Stale, StoreDown, StoreError
 from clusterkit.store.compare_and_set import KEPT_US
 from clusterkit.store.engine import Unavailable
 from clusterkit.store.statements import CommitStatement
 from clusterkit.store.sweep import sweep
+from tests.durable.tables import LATER, LOGGED, commit, opened
 from tests.store.nodes import node_with, together
-
-LATER = 2**62
-LOGGED = CommitStatement(
-    "logged",
-    {"data": bytes},
-    """insert into ck_post (kind, key, due, sender, posted, tries, data)
-    select kind, key, 0, '', version, 0, data from given order by place""",
-)
 
 
 @pytest.fixture(
@@ -37,21 +29,6 @@ LOGGED = CommitStatement(
 )
 def url(request):
     return request.getfixturevalue(f"{request.param}_url")
-
-
-@asynccontextmanager
-async def opened(url):
-    async with node_with(url) as node:
-        tables = Tables(node.store)
-        await tables.prepare()
-        yield tables, node.store.database()
-
-
-async def commit(tables, key, value=KEEP, rows=None):
-    loaded = await tables.load("k", key)
-    [version] = await tables.commit([Commit("k", key, loaded.version, value, rows)])
-    assert version > max(loaded.version, 0)
-    return version
 
 
 async def test_only_the_commits_that_pass_the_check_write_their_parts(url):

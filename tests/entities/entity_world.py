@@ -15,6 +15,7 @@ import trio
 
 from clusterkit import Entity, call, cast
 from clusterkit.errors import ClusterError, NodeDown, NotSaved, StoreDown
+from clusterkit.testing import simulate
 from tests.promises import OVERTIME, STRICT, Promise, overtime
 from tests.sim.promised import AT_MOST_ONCE, IN_TIME, NOT_SENT, ONE_ENTITY
 from tests.sim.rings import until
@@ -280,3 +281,14 @@ class EntityWorld:
         store.down(self.rng.choice(self.hosts), silent=self.rng.random() < 0.5)
         await trio.sleep(self.rng.uniform(0.5, 7))
         store.heal()
+
+
+def played(seed, faults, seconds=15, **options):
+    worlds = []
+
+    async def main(sim):
+        worlds.append(EntityWorld(sim, faults, **options))
+        await worlds[0].play(seconds)
+
+    simulate(main, seed=seed)
+    return worlds[0]

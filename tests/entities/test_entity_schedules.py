@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from clusterkit.testing import simulate
 from tests.promises import STRICT, Promise
 from tests.sim.promised import MOVED, ONE_ENTITY, ONLY_A_PAUSE, SAVED
 
@@ -15,19 +14,8 @@ from .entity_world import (
     PARTITIONS,
     STORE,
     STORE_LOSSES,
-    EntityWorld,
+    played,
 )
-
-
-def played(seed, faults, seconds=15, **options):
-    worlds = []
-
-    async def main(sim):
-        worlds.append(EntityWorld(sim, faults, **options))
-        await worlds[0].play(seconds)
-
-    simulate(main, seed=seed)
-    return worlds[0]
 
 
 @pytest.mark.full_cases

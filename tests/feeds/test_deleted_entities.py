@@ -7,7 +7,7 @@ from clusterkit import DurableEntity, NoSuchEntity, blocking, call, feed
 from clusterkit.aio import web
 from tests.aio.asgi import serving
 from tests.aio.running import HERE, on_asyncio
-from tests.clients.test_clients import client_of
+from tests.clients.counters import client_of
 from tests.durable.diaries import host, once
 
 

@@ -21,7 +21,7 @@ from clusterkit.wire.feeds import (
     Who,
 )
 from clusterkit.wire.values.stream_values import encode_value
-from tests.clients.test_clients import client_of
+from tests.clients.counters import client_of
 from tests.entities.carts import counts, hosts, key_at
 
 from .boards import STORE, Durable, Named, Plain, board, line_to, seen

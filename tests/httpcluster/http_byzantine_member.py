@@ -82,3 +82,10 @@ class ByzantineMember:
             if answer_body is not None:
                 return response, decode_value(self._codec, answer_body)
         raise AssertionError("the node has not accepted the request")
+
+
+def encoded(value):
+    from clusterkit.wire.codec import Codec
+    from clusterkit.wire.values.stream_values import encode_value
+
+    return encode_value(Codec(2**20), value)

@@ -9,6 +9,7 @@ import trio
 from clusterkit.cluster.shutdown_once import Shutdown
 from clusterkit.httpcluster.creation import create_http_cluster
 from clusterkit.httpcluster.transport import WITHIN, NoAnswer
+from clusterkit.testing.sim import simulate
 
 COOKIE = "simulated"
 
@@ -169,3 +170,14 @@ async def until(condition, seconds=60.0):
         while not condition():
             await trio.sleep(0.05)
     return trio.current_time() - began
+
+
+def run_world(scenario, seed=0, limit=3600.0, **world):
+    """Run `scenario(world)` in virtual time."""
+
+    async def main(sim):
+        async with trio.open_nursery() as nursery:
+            await scenario(HttpWorld(sim, nursery, **world))
+            nursery.cancel_scope.cancel()
+
+    return simulate(main, seed=seed, limit=limit)

@@ -9,9 +9,8 @@ from clusterkit.events import MemberDown
 from clusterkit.wire.http_message import MAX_TIME, Answer, read_request
 from tests.sim.rings import listening
 
-from .http_byzantine_member import ByzantineMember
-from .http_world import formed, sees, until, url
-from .test_http_cluster import run_world
+from .http_byzantine_member import ByzantineMember, encoded
+from .http_world import formed, run_world, sees, until, url
 
 
 def introduced(world, node, byzantine, *, at=None):
@@ -31,13 +30,6 @@ def tell(node, byzantine, state, *, version=1, beat=1):
     part = [byzantine.name, 1, 0, version + len(changes) - 1, 0, changes]
     response, _ = byzantine.ask(node, "exchange", {}, [part], {})
     assert response.status == 200
-
-
-def encoded(value):
-    from clusterkit.wire.codec import Codec
-    from clusterkit.wire.values.stream_values import encode_value
-
-    return encode_value(Codec(2**20), value)
 
 
 @pytest.mark.parametrize("time_ms", [0, 2**62, 2**63, 2**64 - 1])

@@ -15,24 +15,12 @@ from clusterkit.events import (
     StateUpdated,
 )
 from clusterkit.httpcluster.creation import create_http_cluster
-from clusterkit.testing.sim import simulate
 from tests.marks import some_long
 from tests.sim.rings import listening
 
-from .http_world import HttpWorld, formed, sees, until, url
+from .http_world import formed, run_world, sees, until, url
 
 DAY = 86_400.0
-
-
-def run_world(scenario, seed=0, limit=3600.0, **world):
-    """Run `scenario(world)` in virtual time."""
-
-    async def main(sim):
-        async with trio.open_nursery() as nursery:
-            await scenario(HttpWorld(sim, nursery, **world))
-            nursery.cancel_scope.cancel()
-
-    return simulate(main, seed=seed, limit=limit)
 
 
 @pytest.mark.long

@@ -7,10 +7,8 @@ import trio
 
 from clusterkit.core.validation import MAX_INCARNATION
 
-from .http_byzantine_member import ByzantineMember
-from .http_world import formed, until, url
-from .test_http_byzantine_members import encoded
-from .test_http_cluster import run_world
+from .http_byzantine_member import ByzantineMember, encoded
+from .http_world import formed, run_world, until, url
 
 NAMES = ["n0", "n1", "n2", "byzantine", "ghost", "", "a b"]
 KEYS = ["_http", "_status", "_master", "a", "", "x" * 200]

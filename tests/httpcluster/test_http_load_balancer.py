@@ -6,8 +6,7 @@ import pytest
 import trio
 
 from .http_byzantine_member import ByzantineMember
-from .http_world import formed, sees, until, url
-from .test_http_cluster import run_world
+from .http_world import formed, run_world, sees, until, url
 
 
 class Balancer:

@@ -12,6 +12,7 @@ import trio
 from clusterkit import DurableEntity, Entity, aio, call, feed, task
 from clusterkit.inspection.requester import USER, Requester
 from clusterkit.inspection.sender import ask
+from clusterkit.node.commands.posts import PostsCommand
 from tests.sim.rings import until
 
 TOOL = Requester("client-0123abcd", "tool", {USER: "root@laptop"})
@@ -145,3 +146,7 @@ async def hosts(sim, names="a", entities=(Account, Cart), **options):
 def key_at(node, host):
     keys = (f"k{n}" for n in count())
     return next(key for key in keys if node.owner(key, kind="payments").id == host)
+
+
+async def posts(node, **values):
+    return await PostsCommand(node, node._runtime, TOOL, values).run()

@@ -9,7 +9,7 @@ from clusterkit.inspection import deletion
 from clusterkit.store import schema
 from clusterkit.store.dialect import Dialect
 from clusterkit.testing import simulated
-from tests.clients.test_clients import client_of
+from tests.clients.counters import client_of
 from tests.store.nodes import node_with
 
 once = simulated(seeds=[0])

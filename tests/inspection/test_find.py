@@ -36,6 +36,7 @@ from clusterkit.inspection.query import Query
 from clusterkit.inspection.receiver import Receiver
 from clusterkit.inspection.requester import Requester
 from clusterkit.inspection.sender import EarlierRelease, ask
+from tests.inspection.order_hosts import QUERY, host
 from tests.inspection.orders import (
     NOON,
     OPEN,
@@ -49,15 +50,6 @@ from tests.inspection.orders import (
     place,
 )
 from tests.marks import few_seeds
-
-
-async def host(sim, name="a", cls=Order, **options):
-    seeds = [node.address for node in sim.nodes.values()]
-    node = await sim.start(name, entities=[cls], store="db", seeds=seeds, **options)
-    if seeds:
-        await sim.converged()
-        await trio.sleep(1)  # for the announcements of kinds
-    return node
 
 
 def store_row(sim, key, value):
@@ -233,10 +225,6 @@ async def test_a_guard_of_the_kind_or_of_one_key_refuses_a_client(sim):
         guard.refuses = lambda actor: actor == "order/old"
         with pytest.raises(Rejected):  # the other error would name the key
             await client.find(Order, OPEN)
-
-
-QUERY = {"where": {"user": b'"ann"'}, "order": None, "descending": False}
-QUERY |= {"after": None, "limit": 1, "room": 10_000}
 
 
 @few_seeds

@@ -14,8 +14,8 @@ from clusterkit.inspection.operations import OPERATIONS
 from clusterkit.inspection.receiver import Receiver
 from clusterkit.inspection.sender import ask
 from tests.aio.running import HERE, on_asyncio
+from tests.inspection.order_hosts import QUERY, host
 from tests.inspection.orders import NOON, OPEN, Order, client_of, keys_of, place
-from tests.inspection.test_find import QUERY, host
 from tests.marks import few_seeds
 from tests.store.nodes import node_with
 

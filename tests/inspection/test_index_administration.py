@@ -8,7 +8,7 @@ from clusterkit.errors import StoreError
 from clusterkit.store.dialect import Dialect
 from clusterkit.store.indexes import index_script
 from clusterkit.store.schema import script
-from tests.inspection.test_index_builds import (
+from tests.inspection.indexed_stores import (
     STORED,
     Order,
     Unindexed,

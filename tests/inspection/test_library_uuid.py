@@ -6,7 +6,7 @@ from uuid import UUID
 from asyncpg.pgproto.pgproto import UUID as PgUUID  # noqa: N811
 
 from clusterkit import Config, DurableEntity, call
-from tests.durable.state.test_library_values import ID, Safe
+from tests.durable.state.library_values import ID, Safe
 from tests.marks import few_seeds
 
 

@@ -1,6 +1,5 @@
 """`ref.read`: pages of a log from outside, with guards, deploys and faults, on all fronts."""
 
-from dataclasses import dataclass
 from datetime import UTC
 
 import pytest
@@ -30,48 +29,17 @@ from clusterkit.inspection.requester import Requester
 from clusterkit.inspection.search_operations import REPLY_BYTES, ROW_BYTES
 from clusterkit.inspection.sender import ask
 from tests.aio.running import COOKIE, HERE, on_asyncio
+from tests.inspection.chats import Chat, Line, texts
+from tests.inspection.order_hosts import host
 from tests.inspection.orders import client_of
-from tests.inspection.test_find import host
 from tests.marks import few_seeds, some_long
 from tests.store.nodes import node_with
-
-
-@dataclass
-class Line:  # not registered
-    text: str
-
-
-class Chat(DurableEntity[int], kind="chat"):
-    history = Log(Line)
-
-    @call
-    def say(self, *texts):
-        for text in texts:
-            self.history.append(Line(text))
-
-    @call
-    async def hesitate(self):
-        self.history.append(Line("never"))
-        await trio.sleep(2)
-        raise Rejected("no")
-
-    @call
-    def forget(self, before):
-        self.history.trim(before=before)
-
-    @call
-    def remove(self):
-        self.delete()
 
 
 class Reader(aio.DurableEntity[int], kind="reader"):
     @call
     async def quote(self):
         return await texts(self.node.entity(Chat, "ann"), limit=1)
-
-
-async def texts(ref, **page):
-    return "".join(entry.value.text for entry in await ref.read(Chat.history, **page))
 
 
 async def numbers(ref, **page):

@@ -11,32 +11,15 @@ from clusterkit.inspection import operations, rows
 from clusterkit.inspection.operations import OPERATIONS, Operation
 from clusterkit.inspection.sender import EarlierRelease, ask
 from clusterkit.testing import simulated
-from tests.clients.test_clients import client_of
+from tests.clients.counters import client_of
 from tests.sim.rings import until
 
+from .guards import RULES, Guard
 from .repairs import TOOL, Account, hosts, key_at, request, row
 
 once = simulated(seeds=[0])
 
 NAMES = {"kind": "payments/"}
-RULES = {
-    "name": lambda message: message.actor == "payments",
-    "prefix": lambda message: message.actor.startswith("payments/"),
-    "key": lambda message: message.actor == "payments/ann",
-    "class": lambda message: message.type is Account,
-    "public events": lambda message: not message.event.startswith("_"),
-}
-
-
-class Guard(Middleware):
-    def __init__(self, rule=RULES["name"]):
-        self.rule = rule
-        self.seen = []
-
-    def incoming(self, message):
-        self.seen.append(message)
-        if self.rule(message) and message.role != "member":
-            raise Rejected(f"{message.peer} may not use payments")
 
 
 def refused(name=TOOL.name):

@@ -18,8 +18,8 @@ from clusterkit.cli.tasks.dispatch import carry_out_tasks
 from clusterkit.errors import Rejected
 from clusterkit.testing import simulated
 
+from .batches import groups, send, tasks
 from .repairs import hosts, request
-from .test_task_groups import groups, send, tasks
 
 BANK = Limit("bank", concurrency=1)
 FAILING = "slow", "paused", "limited", "held", "stuck"

@@ -1,8 +1,8 @@
 """A read of a page has its whole deadline, however short `call_timeout` is."""
 
 from clusterkit import Config
-from tests.inspection.test_find import host
-from tests.inspection.test_log_read import Chat, texts
+from tests.inspection.chats import Chat, texts
+from tests.inspection.order_hosts import host
 from tests.marks import few_seeds
 
 

@@ -11,23 +11,8 @@ from clusterkit.errors import NodeDown
 from tests.marks import some_long
 from tests.waiting import until
 
+from .cuts import FAST, burn_fuses
 from .nodes import got, open_wire, running, wired
-
-FAST = {
-    "ping_after": 0.1,
-    "dead_after": 0.3,
-    "backoff_first": 0.002,
-    "backoff_cap": 0.01,
-}
-
-
-async def burn_fuses(wires, rng, cuts, reach):
-    """Cut both wires again and again, each after a random number of bytes."""
-    while sum(wire.cuts for wire in wires) < cuts:
-        for wire in wires:
-            if wire.fuse is None:
-                wire.fuse = rng.randrange(1, reach)
-        await trio.sleep(0.001)
 
 
 async def send(node, target, count, event="put"):

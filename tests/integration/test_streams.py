@@ -12,8 +12,8 @@ from clusterkit import Stream, call, stream
 from clusterkit.errors import ActorDown, NodeDown
 from tests.waiting import until
 
+from .cuts import FAST, burn_fuses
 from .nodes import Sink, linked, wired
-from .test_reconnect import FAST, burn_fuses
 
 SIZE = 8 * 1024 * 1024
 

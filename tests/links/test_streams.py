@@ -13,7 +13,7 @@ from clusterkit.errors import ActorDown, NodeDown, StreamError
 from clusterkit.testing.sim import simulate
 from tests.sim.rings import at
 
-from .test_link_delivery import cuts, mixed_faults
+from .conversations import cuts, mixed_faults
 
 ENDS = (NodeDown, ActorDown, StreamError)
 

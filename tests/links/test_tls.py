@@ -9,7 +9,7 @@ from clusterkit.testing import simulate
 from tests.certificates import files
 from tests.sim.rings import at
 
-from .test_link_delivery import converse, mixed_faults, pair
+from .conversations import converse, mixed_faults, pair
 
 
 @pytest.mark.long

@@ -51,3 +51,10 @@ async def is_free(node, name="x"):
         return bool(await take(node.lock(name, timeout=0)))
     except LockTimeout:
         return False
+
+
+DB = "app.db"
+
+
+async def start(sim, names="ab", store=DB):
+    return [await sim.start(name, store=store) for name in names]

@@ -13,9 +13,11 @@ from clusterkit.errors import LockLost, LockTimeout, SizeDiffers
 from tests.docs.checkouts import ROOT, run_python
 from tests.locks.holder_process import FENCED, write
 from tests.locks.holders import holding, is_free, take, waiting
+from tests.marks import also_pooled
 from tests.store.nodes import ROUNDS, node_with, together
 
 
+@also_pooled
 async def test_readers_share_and_do_not_pass_a_waiting_writer(store_url):
     async with node_with(store_url) as a, node_with(store_url, "b") as b:
         name = "a/b @'%\n鍵".ljust(1022)
@@ -58,6 +60,7 @@ async def test_a_semaphore_has_one_size_while_it_is_in_use(store_url):
 
 
 @pytest.mark.long
+@also_pooled
 async def test_contending_writers_never_overlap(store_url):
     tokens = []
 

@@ -17,16 +17,11 @@ from clusterkit.errors import (
 )
 from clusterkit.node.lock_and_job_methods import locks_of
 from clusterkit.testing import simulated
-from tests.locks.holders import Holder, holding, is_free, take, waiting
+from tests.locks.holders import DB, Holder, holding, is_free, start, take, waiting
 from tests.store.nodes import together
 from tests.waiting import until
 
-DB = "app.db"
 scenario = simulated(seeds=[0])
-
-
-async def start(sim, names="ab", store=DB):
-    return [await sim.start(name, store=store) for name in names]
 
 
 @scenario

@@ -5,8 +5,7 @@ import trio
 
 from clusterkit.locks.claim import FRONT
 from clusterkit.testing import simulated
-from tests.locks.holders import holding, take, waiting
-from tests.locks.test_locks import DB, start
+from tests.locks.holders import DB, holding, start, take, waiting
 
 PG = "postgresql://db/app"
 scenario = simulated(seeds=[0])

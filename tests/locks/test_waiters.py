@@ -7,8 +7,7 @@ import trio
 
 from clusterkit.errors import ConfigError, LockTimeout, SizeDiffers
 from clusterkit.testing import simulated
-from tests.locks.holders import holding, take, waiting
-from tests.locks.test_locks import DB, start
+from tests.locks.holders import DB, holding, start, take, waiting
 from tests.marks import some_long
 from tests.store.nodes import node_with
 

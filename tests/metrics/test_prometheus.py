@@ -17,7 +17,7 @@ import trio
 from clusterkit import Limit, web
 from clusterkit.metrics import series
 from tests.durable.limits.queues import enqueue, queue
-from tests.durable.posts.test_posts import Log
+from tests.durable.posts.logs import Log
 from tests.entities.carts import Cart, cart
 from tests.integration.nodes import running
 from tests.tasks.writers import Plain

@@ -13,11 +13,10 @@ from clusterkit.node.overview.serialization import from_plain, to_plain
 from clusterkit.node.overview.snapshot import Snapshot
 from clusterkit.web.dashboard.renderer import compiled_templates
 from tests.durable.tasks.sagas import once
-from tests.inspection.test_task_groups import counts, groups, tasks
+from tests.inspection.batches import counts, groups, tasks
 from tests.metrics.samples import total
 from tests.overload.mailers import IDLE, Mailers
-from tests.web.dashboard.test_durable_figures import top
-from tests.web.dashboard.test_kind_page import Page
+from tests.web.dashboard.pages import Page, top
 
 pytestmark = pytest.mark.long
 

@@ -14,6 +14,7 @@ from clusterkit.entities.failures import after_reminder
 from clusterkit.entities.reminders.arguments import checked_name, checked_timing
 from clusterkit.errors import BadArguments, ConfigError, NotSaved, RemoteFault
 from clusterkit.testing import simulate
+from tests.marks import also_pooled
 from tests.reminders.alarms import LONG_AGO, STORE, Deaf, World, once, sleeping
 from tests.store.nodes import node_with, together
 from tests.waiting import until
@@ -298,6 +299,7 @@ def test_pauses_and_the_count_of_failures_are_bounded():
 
 
 @pytest.mark.long_cases
+@also_pooled
 async def test_reminders_outlive_their_node_on_a_real_store(store_url):
     world, keys = World(), ["007", "NULL", '日本 "a"@b/{c},\'\\😀']
     async with node_with(store_url, entities=world.kinds) as node:

@@ -9,9 +9,7 @@ import trio
 from clusterkit.events import Demotion, Promotion
 from clusterkit.testing import simulate
 from tests.promises import OVERTIME, Promise, overtime
-from tests.sim.rings import form, until
-
-from .test_masters import agree
+from tests.sim.rings import agree, form, until
 
 NAMES = "abcde"
 

@@ -12,24 +12,13 @@ from clusterkit.core.election import MAX_COUNTER, Epoch
 from clusterkit.errors import ConfigError, MessageTooLarge, NodeDown
 from clusterkit.events import Demotion, MasterDown, MasterUp, Promotion
 from clusterkit.testing import simulate
-from tests.sim.rings import form, listening, until
+from tests.sim.rings import agree, form, listening, until
 
 KINDS = (Promotion, Demotion, MasterUp, MasterDown)
 
 
 def names(node):
     return [epoch.name for epoch in node.masters.all()]
-
-
-def agree(nodes, count):
-    """Return whether all nodes see the same `count` masters, and these agree."""
-    seen = {node.masters.all() for node in nodes}
-    masters = {node.name for node in nodes if node.masters.is_master}
-    return (
-        len(seen) == 1
-        and {e.name for e in next(iter(seen))} == masters
-        and len(masters) == count
-    )
 
 
 def fill(node, value):

@@ -113,3 +113,14 @@ def links(node):
 def causes(received):
     """Return the causes of collected `RingChanged` events."""
     return [event.cause for event in received]
+
+
+def agree(nodes, count):
+    """Return whether all nodes see the same `count` masters, and these agree."""
+    seen = {node.masters.all() for node in nodes}
+    masters = {node.name for node in nodes if node.masters.is_master}
+    return (
+        len(seen) == 1
+        and {e.name for e in next(iter(seen))} == masters
+        and len(masters) == count
+    )

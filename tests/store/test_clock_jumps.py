@@ -5,11 +5,10 @@ import trio
 
 from clusterkit import DurableEntity, aio, call, task
 from clusterkit.testing import simulated
-from tests.durable.answers.test_answers import Shop
-from tests.locks.jobs.test_jobs import DB, Work
+from tests.durable.answers.shops import Shop
+from tests.locks.jobs.runs import DB, Work
 from tests.store.nodes import together
-from tests.transactions.test_exactly_once_holds import nothing
-from tests.transactions.test_exactly_once_simulated import World, open_shop, sell, sql
+from tests.transactions.simulated_shop import World, nothing, open_shop, sell, sql
 from tests.waiting import until
 
 MONTH = 31 * 86_400

@@ -12,26 +12,13 @@ import trio
 
 from clusterkit import Entity, cast
 from clusterkit.store.engine import Attempt
+from tests.store.faults import limited_url, new_user
 from tests.store.nodes import node_with, together
 from tests.store.pgbouncer import PgBouncer
 from tests.waiting import until
 
 CROWD = float(os.environ.get("CLUSTERKIT_TEST_CROWD") or 0)
 """Seconds for which a whole crowd is watched. Without it, a fifth of the crowd runs."""
-
-
-def new_user(postgres, limit=-1):
-    """Return a user who is no superuser, and owns the schema of the same name."""
-    user = postgres.fresh_name()
-    postgres.execute(
-        f"create role {user} login connection limit {limit}; "
-        f"create schema authorization {user}"
-    )
-    return user
-
-
-def limited_url(postgres, limit):
-    return postgres.url(user=new_user(postgres, limit))
 
 
 def backends(connection, user):

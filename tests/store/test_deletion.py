@@ -7,8 +7,8 @@ from clusterkit import Entity, aio, blocking, call
 from clusterkit.errors import ConfigError, DecodeError, NotSaved, Stale
 from tests.aio.running import HERE, on_asyncio
 from tests.marks import few_seeds
+from tests.store.faults import losing_the_answer
 from tests.store.nodes import node_with
-from tests.store.test_simulated_store import losing_the_answer
 
 GONE = msgpack.ExtType(11, msgpack.packb(["NoLongerRegistered", {}]))
 

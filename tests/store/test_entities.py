@@ -4,6 +4,7 @@ import pytest
 
 from clusterkit.entities.saving.revalidation import close_stale
 from tests.entities.carts import Cart, cart, counts, each
+from tests.marks import also_pooled
 from tests.store.nodes import node_with
 from tests.waiting import until
 
@@ -11,6 +12,7 @@ KEYS = ["alice@example.com", 'a/b "c" \\ %s :kind', "鍵 🙂", "007", "null"]
 
 
 @pytest.mark.long_cases
+@also_pooled
 async def test_values_outlive_their_node_and_stale_entities_end(store_url):
     async with node_with(store_url, entities={"cart": Cart}) as node:
         await each(KEYS, lambda key: cart(node, key).call(Cart.add, key))

@@ -6,10 +6,7 @@ import psycopg
 import pytest
 import trio
 
-from tests.locks import test_engines
 from tests.locks.holders import holding, take, waiting
-from tests.reminders import test_reminders
-from tests.store import test_entities, test_store
 from tests.store.nodes import node_with
 from tests.store.pgbouncer import PgBouncer
 
@@ -79,18 +76,3 @@ async def test_an_idle_node_leaves_a_full_pooler_to_others(
         async with node_with(url) as a, node_with(url, "b") as b:
             await a.store.table("t").set("a", 1)
             assert await b.store.table("t").get("a") == 1
-
-
-@pytest.mark.parametrize(
-    "contract",
-    [
-        test_engines.test_readers_share_and_do_not_pass_a_waiting_writer,
-        test_engines.test_contending_writers_never_overlap,
-        test_entities.test_values_outlive_their_node_and_stale_entities_end,
-        test_reminders.test_reminders_outlive_their_node_on_a_real_store,
-        test_store.test_a_transaction_that_raises_leaves_nothing,
-    ],
-)
-@pytest.mark.long
-async def test_the_store_keeps_its_contract(contract, pgbouncer_url):
-    await contract(pgbouncer_url)

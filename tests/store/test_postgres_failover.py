@@ -10,13 +10,12 @@ from trio.to_thread import run_sync
 
 from clusterkit.errors import StoreDown, StoreReadOnly
 from clusterkit.store.postgres import MOST_CONNECTIONS
+from tests.store.faults import WAITING, saving, url_of
 from tests.store.nodes import node_with, together
 from tests.store.pgbouncer import PgBouncer
-from tests.store.postgres import PORT, replicated
-from tests.store.test_postgres_faults import saving
+from tests.store.postgres import replicated
 from tests.waiting import until
 
-WAITING = "select pid from pg_stat_activity where wait_event = 'SyncRep'"
 BLOCKED = "select pid from pg_locks where not granted"
 LISTENING = (
     "select pid from pg_stat_activity where query like 'listen %' and state = 'idle'"
@@ -27,11 +26,6 @@ LISTENING = (
 def servers(postgres):
     with replicated(postgres.programs) as both:
         yield both
-
-
-def url_of(*folders):
-    hosts = ",".join(map(str, folders))
-    return f"postgresql://postgres@/postgres?host={hosts}&port={PORT}"
 
 
 def point(name, server):

@@ -1,7 +1,6 @@
 """A real PostgreSQL that is killed, restarted and frozen loses no acknowledged save."""
 
 import signal
-from contextlib import asynccontextmanager
 from functools import partial
 
 import pytest
@@ -9,35 +8,9 @@ import trio
 
 from clusterkit.errors import StoreDown, StoreFull
 from clusterkit.store.compare_and_set import Save, SaveBatch, find_saved
+from tests.store.faults import saving
 from tests.store.nodes import ROUNDS, node_with, together
 from tests.waiting import until
-
-
-@asynccontextmanager
-async def saving(store):
-    """Save without a pause; yield a function that waits until all savers have gone on.
-
-    If an acknowledged save is lost, the next one of that key raises `Stale`.
-    """
-    counts = [0] * 20
-
-    async def save(n):
-        version = 0
-        while True:
-            version = await store.save("k", str(n), version, counts[n])
-            counts[n] += 1
-
-    async def progress():
-        goal = max(counts) + 2
-        await until(lambda: min(counts) >= goal)
-
-    async with trio.open_nursery() as nursery:
-        for n in range(len(counts)):
-            nursery.start_soon(save, n)
-        await progress()
-        yield progress
-        await progress()
-        nursery.cancel_scope.cancel()
 
 
 @pytest.mark.long

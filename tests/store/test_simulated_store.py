@@ -9,6 +9,7 @@ from clusterkit.store import batch
 from clusterkit.store.clock_guard import PROBATION
 from clusterkit.testing import simulate
 from tests.marks import few_seeds
+from tests.store.faults import losing_the_answer
 from tests.store.nodes import together
 
 
@@ -35,24 +36,6 @@ async def test_a_full_store_still_loads(sim):
     assert await node.store.load("k", "a") == (0, None)
     sim.store("postgresql://db/app").heal()
     await node.store.save("k", "a", 0, 1)
-
-
-async def losing_the_answer(sim, write, meanwhile):
-    """Run a write of host a; `meanwhile` runs between its commit and its retry."""
-    store = sim.store("app.db")
-    before = store.execute("select * from ck_state")
-
-    async def interfere():
-        while store.execute("select * from ck_state") == before:
-            await trio.sleep(0.0001)
-        store.down("a")
-        await trio.sleep(0.1)
-        await meanwhile()
-        store.up("a")
-
-    result, failure = await together(write, interfere())
-    assert failure is None
-    return result
 
 
 @few_seeds

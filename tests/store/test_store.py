@@ -16,6 +16,7 @@ from clusterkit.errors import (
     StoreError,
 )
 from clusterkit.store import sweep
+from tests.marks import also_pooled
 from tests.store.nodes import node_with, together
 from tests.waiting import until
 
@@ -125,6 +126,7 @@ async def test_the_store_is_open_from_init_to_terminate_and_awaited_tasks(store_
         assert [(await node.store.load("k", key))[1] for key in "ab"] == [1, 2]
 
 
+@also_pooled
 async def test_a_transaction_that_raises_leaves_nothing(store_url):
     def work(transaction):
         transaction.execute("insert into ck_lock values (:name, 1, {wall})", name="a")

@@ -9,7 +9,7 @@ from clusterkit.aio import facades as aio_parts
 from clusterkit.blocking import facades as blocking_parts
 from clusterkit.config import NOT_TIMES
 from clusterkit.metrics import Metrics
-from tests.structure.test_conventions import CLASSES, FUNCTIONS
+from tests.structure.public_names import CLASSES, FUNCTIONS
 
 NO_TIMES = {"loss", "p", "rows_per_second", "short", "weight"}
 """Parameters that take a float, but no seconds."""

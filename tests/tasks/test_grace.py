@@ -12,10 +12,10 @@ import trio
 
 from clusterkit import Config, call, cast, feed, task
 from clusterkit.testing import simulated
-from tests.clients.test_clients import client_of
+from tests.clients.counters import client_of
 from tests.entities import entity_world
 from tests.entities.carts import counts, key_at
-from tests.entities.test_entity_schedules import played
+from tests.entities.entity_world import played
 from tests.sim.rings import form, until
 
 from .writers import GRACE, Durable, Named, Plain, hosts

@@ -4,7 +4,7 @@ import pytest
 import trio
 
 from clusterkit.errors import CallingSelf
-from tests.tasks.test_tasks import Worker, logged, stubborn, worker
+from tests.tasks.workers import Worker, logged, stubborn, worker
 from tests.unit.nodes import virtual
 
 

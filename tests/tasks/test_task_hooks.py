@@ -5,7 +5,7 @@ import trio
 
 from clusterkit import Rejected, task
 from clusterkit.errors import RemoteFault
-from tests.tasks.test_tasks import (
+from tests.tasks.workers import (
     Worker,
     cancel,
     forever,

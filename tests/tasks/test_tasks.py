@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from contextlib import asynccontextmanager, suppress
+from contextlib import suppress
 from functools import partial
 from math import inf
 from random import Random
@@ -11,98 +11,29 @@ from random import Random
 import pytest
 import trio
 
-from clusterkit import GenServer, Rejected, Supervisor, TaskRunning, call, task
+from clusterkit import Rejected, Supervisor, TaskRunning
 from clusterkit.errors import ActorDown, CallingSelf, CallTimeout, RemoteFault
+from tests.tasks.workers import (
+    Worker,
+    cancel,
+    forever,
+    instance,
+    logged,
+    second,
+    stubborn,
+    worker,
+)
 from tests.unit.nodes import alone, statistics_of, virtual
 
 LIMIT = 2.5  # a quarter of `drain_timeout`
-
-
-class Worker(GenServer):
-    """Runs the functions of a test: in a handler, as its task, or as its hook."""
-
-    def __init__(self, log):
-        self.log = log
-        self.hook = None
-
-    @call
-    async def do(self, function):
-        return await function(self)
-
-    @call(concurrent=True)
-    async def beside(self, function):
-        return await function(self)
-
-    @call
-    def ping(self):
-        return "pong"
-
-    @call
-    async def begin(self, function, key=""):
-        await self.work[key].start(function)
-
-    @task
-    async def work(self, run, function):
-        return await function(self, run)
-
-    @work.ended
-    async def ended(self, run):
-        self.log.append(f"{run.key} {run.outcome}".strip())
-        self.last = run
-        if self.hook is not None:
-            await self.hook(self, run)
-
-    def terminate(self, reason):
-        self.log.append(f"terminate {reason}")
-
-
-@asynccontextmanager
-async def worker(cls=Worker, **options):
-    log = []
-    async with alone(**options) as node:
-        yield node, await node.start("w", cls, log), log
-
-
-def instance(node):
-    return node._runtime.local("w").server
 
 
 def restarts(node):
     return statistics_of(node, "w").restarts
 
 
-def logged(caplog, event):
-    return [r.fields for r in caplog.records if getattr(r, "event", "") == event]
-
-
-async def second(self, run):
-    await trio.sleep(1)
-    return "result"
-
-
-async def forever(self, run):
-    try:
-        await trio.sleep_forever()
-    finally:
-        self.log.append("finally")
-
-
-async def stubborn(self, run):
-    with trio.CancelScope(shield=True):
-        for _ in range(8):
-            with suppress(trio.Cancelled):
-                await trio.sleep(1)
-    async with run.turn():
-        self.log.append("late turn")
-
-
 async def running(self):
     return self.work.running
-
-
-async def cancel(self):
-    await self.work.cancel()
-    return [*self.log], self.work.running
 
 
 # Start and hook.

@@ -12,8 +12,8 @@ from psycopg import rows
 
 from clusterkit import aio, blocking
 from clusterkit.errors import ConfigError
-from tests.transactions.test_exactly_once import LIBRARIES, POSTGRES, Shop, with_each
-from tests.transactions.test_using import Basket, Database
+from tests.transactions.databases import Basket, Database
+from tests.transactions.shops import LIBRARIES, POSTGRES, Shop, with_each
 
 
 @pytest.fixture

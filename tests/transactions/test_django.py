@@ -35,7 +35,7 @@ from clusterkit import TaskRun, aio, blocking, call, task
 from clusterkit.errors import ConfigError
 from clusterkit.runtime import django_connections
 from clusterkit.transactions import django_transactions
-from tests.transactions.test_using import Basket, Database, Undone
+from tests.transactions.databases import Basket, Database, Undone
 
 pytestmark = pytest.mark.long
 

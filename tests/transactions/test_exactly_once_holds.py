@@ -16,7 +16,7 @@ from clusterkit.inspection.tasks import listing as task_list
 from tests.marks import some_long
 from tests.waiting import until
 
-from .test_exactly_once_simulated import World, one_seed, open_shop, sell, sql
+from .simulated_shop import World, nothing, one_seed, open_shop, sell, sql
 
 WAYS = ["step", "update", "hook", "cancelled", "reminder"]
 LONG = timedelta(days=31)
@@ -77,10 +77,6 @@ async def outage(sim, *, sweeps=True):
     if sweeps:
         await aio.run(aio.ExactlyOnce(World.sessions), "other", nothing)
     return await sim.restart("payer")
-
-
-async def nothing(db) -> None:
-    pass
 
 
 async def results(node, way):

@@ -16,13 +16,7 @@ import trio
 from clusterkit import Config, DurableEntity, TaskRun, aio, call, create_cluster, task
 from clusterkit.entities.durable.tasks.steps.step_try import current_try
 from clusterkit.errors import StepFailed
-from tests.transactions.test_exactly_once import (
-    SHORT,
-    Failed,
-    Receipt,
-    shop,  # noqa: F401 - a fixture
-    with_each,
-)
+from tests.transactions.shops import SHORT, Failed, Receipt, with_each
 
 OPTIONS = {"host": "127.0.0.1", "port": 0, "cookie": "x"}
 
@@ -65,7 +59,7 @@ async def one_try(url, step, on_restart=lambda: None):
 
 @pytest.mark.long
 @with_each(SHORT)
-async def test_a_step_ends_although_its_sql_holds_up_the_store(shop):  # noqa: F811
+async def test_a_step_ends_although_its_sql_holds_up_the_store(shop):
     began, may_end = threading.Event(), threading.Event()
 
     def hold(_):
@@ -88,7 +82,7 @@ async def test_a_step_ends_although_its_sql_holds_up_the_store(shop):  # noqa: F
 
 @pytest.mark.long
 @with_each(SHORT)
-async def test_an_error_after_the_end_of_the_entity_counts_as_a_try(shop):  # noqa: F811
+async def test_an_error_after_the_end_of_the_entity_counts_as_a_try(shop):
     began, may_end, unhandled = threading.Event(), threading.Event(), []
     asyncio.get_running_loop().set_exception_handler(lambda _, c: unhandled.append(c))
 
@@ -120,7 +114,7 @@ def short_overtime(monkeypatch):
 @pytest.mark.long
 @pytest.mark.usefixtures("short_overtime")
 @with_each(["async-maker-aiosqlite"])
-async def test_a_function_that_outlives_its_step_times_out(shop):  # noqa: F811
+async def test_a_function_that_outlives_its_step_times_out(shop):
     began = asyncio.Event()
 
     async def hang(_):
@@ -139,7 +133,7 @@ async def test_a_function_that_outlives_its_step_times_out(shop):  # noqa: F811
 
 @pytest.mark.long
 @with_each(["engine-pysqlite"])
-async def test_a_step_ends_although_its_timeout_cannot_be_stored(shop):  # noqa: F811
+async def test_a_step_ends_although_its_timeout_cannot_be_stored(shop):
     loop, may_end, limits = asyncio.get_running_loop(), threading.Event(), []
 
     def hold(_):
@@ -159,7 +153,7 @@ async def test_a_step_ends_although_its_timeout_cannot_be_stored(shop):  # noqa:
 
 @pytest.mark.long
 @with_each(["engine-pysqlite"])
-async def test_a_step_whose_timeout_is_stored_has_no_effect(shop):  # noqa: F811
+async def test_a_step_whose_timeout_is_stored_has_no_effect(shop):
     from sqlalchemy import event
 
     loop, steps = asyncio.get_running_loop(), []
@@ -192,7 +186,7 @@ async def test_a_step_whose_timeout_is_stored_has_no_effect(shop):  # noqa: F811
 
 @pytest.mark.long
 @with_each(["engine-pysqlite"])
-async def test_a_relative_store_is_recognised_in_another_directory(shop):  # noqa: F811
+async def test_a_relative_store_is_recognised_in_another_directory(shop):
     file, began, may_end = Path(shop.url), threading.Event(), threading.Event()
 
     def hold(_):
@@ -216,7 +210,7 @@ async def test_a_relative_store_is_recognised_in_another_directory(shop):  # noq
 
 @pytest.mark.long
 @with_each(["async-maker-aiosqlite"])
-async def test_an_error_does_not_swallow_a_cancellation_at_the_end(shop):  # noqa: F811
+async def test_an_error_does_not_swallow_a_cancellation_at_the_end(shop):
     async def step(id_):
         def fail(_):
             asyncio.current_task().add_done_callback(lambda _: use.cancel())
@@ -232,7 +226,7 @@ async def test_an_error_does_not_swallow_a_cancellation_at_the_end(shop):  # noq
 
 
 @pytest.mark.parametrize("shop", ["engine-pysqlite"], indirect=True)
-async def test_a_step_on_trio_uses_it_in_another_thread(shop):  # noqa: F811
+async def test_a_step_on_trio_uses_it_in_another_thread(shop):
     send, outcomes = trio.open_memory_channel(1)
 
     class OnTrio(DurableEntity[int], kind="on-trio"):

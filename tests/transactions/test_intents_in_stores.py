@@ -13,7 +13,6 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-import trio
 from trio.to_thread import run_sync
 
 from clusterkit import DurableEntity, aio, call, task
@@ -22,10 +21,10 @@ from clusterkit.entities.failures import HELD_REMINDER
 from clusterkit.store.dialect import Dialect
 from clusterkit.store.erasure import Erasure
 from clusterkit.store.schema import script
-from tests.durable.test_kept_format import main
+from tests.durable.kept_stores import main
 from tests.store.nodes import node_with
 
-from .test_kept_transactions import engine_of
+from .databases import engine_of, eventually
 
 KEPT = Path(__file__).parent / "intents_format1"
 SCHEMA = "kept_intents"
@@ -80,13 +79,6 @@ async def host(url, *, app_url=None, fails=False, keep=3e9):
         app = SimpleNamespace(once=once, fails=fails, runs=0, ids=[])
         async with node_with(url, entities=[partial(Refund, app)]) as node:
             yield node, app
-
-
-async def eventually(ask, *args):
-    with trio.fail_after(30):
-        while not (found := await ask(*args)):
-            await trio.sleep(0.02)
-    return found
 
 
 async def refund(node, key):

@@ -8,7 +8,6 @@ annotations name, and a state that names a class.
 import asyncio  # noqa: TID251 - ExactlyOnce runs on it
 import shutil
 import sys
-from contextlib import contextmanager
 from dataclasses import dataclass, field
 from datetime import timedelta
 from pathlib import Path
@@ -18,13 +17,13 @@ from uuid import UUID, uuid4
 import pytest
 import trio
 from pydantic import BaseModel, Field
-from sqlalchemy import create_engine
 from trio.to_thread import run_sync
 
 from clusterkit import DurableEntity, aio, blocking, call
 from clusterkit.errors import KeyReused, Rejected
-from tests.durable.test_kept_format import ORDER, Order, main
+from tests.durable.kept_stores import ORDER, Order, main
 from tests.store.nodes import node_with
+from tests.transactions.databases import engine_of
 
 KEPT = Path(__file__).parent / "format1"
 SCHEMA = "kept_transactions"
@@ -67,19 +66,6 @@ class Till(DurableEntity[Drawer], kind="till", version=2):
     @call
     def drawer(self) -> Drawer:
         return self.state
-
-
-@contextmanager
-def engine_of(url):
-    if url.startswith("postgresql:"):
-        url = url.replace(":", "+psycopg:", 1)
-        engine = create_engine(url.replace("&schema=", "&options=-csearch_path%3D"))
-    else:
-        engine = create_engine(f"sqlite:///{url}")
-    try:
-        yield engine
-    finally:
-        engine.dispose()
 
 
 def sell_once(url):

@@ -17,9 +17,8 @@ from clusterkit.store.schema import script
 from tests.store.nodes import node_with
 from tests.waiting import until
 
-from .test_exactly_once_simulated import World, one_seed, open_shop, sell, sql
-from .test_intents_in_stores import eventually
-from .test_kept_transactions import engine_of
+from .databases import engine_of, eventually
+from .simulated_shop import World, one_seed, open_shop, sell, sql
 
 
 class Sale(DurableEntity[list[str]], kind="sale"):

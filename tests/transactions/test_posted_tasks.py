@@ -3,7 +3,7 @@
 import pytest
 from trio.to_thread import run_sync
 
-from tests.durable.tasks.test_public_tasks import Job
+from tests.durable.tasks.public_jobs import Job
 from tests.store.nodes import node_with
 from tests.transactions.applications import LIBRARIES
 

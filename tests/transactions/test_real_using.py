@@ -11,7 +11,7 @@ from trio.to_thread import run_sync
 from tests.durable.hosts import Hosts, until_hosted_by
 from tests.store.nodes import node_with
 from tests.transactions.applications import LIBRARIES
-from tests.transactions.test_using import Basket, post_and_undo
+from tests.transactions.databases import Basket, post_and_undo
 
 BULK = int(os.environ.get("CLUSTERKIT_TEST_SQL_POSTS", "300"))
 """Posts in one transaction. 12,000 exceed the limit on the posts that wait."""

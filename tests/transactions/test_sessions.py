@@ -21,7 +21,7 @@ from clusterkit.store import schema
 from clusterkit.store.dialect import Dialect
 from tests.store.postgres import Postgres
 from tests.transactions.applications import alchemy_url
-from tests.transactions.test_using import Basket, Undone
+from tests.transactions.databases import Basket, Undone
 
 POSTGRES = ("psycopg", "psycopg2", "asyncpg")
 DRIVERS = ("pysqlite", "aiosqlite", *POSTGRES)

@@ -12,8 +12,8 @@ from clusterkit.entities.durable.posts import scan, sql_poller
 from clusterkit.errors import StoreReadOnly
 from clusterkit.store import index_build
 from clusterkit.store.database import Database
-from tests.durable.posts.test_post_backlogs import LATER, insert
-from tests.durable.posts.test_posts import (
+from tests.durable.posts.backlogs import LATER, insert
+from tests.durable.posts.logs import (
     STORE,
     Log,
     World,
@@ -22,7 +22,7 @@ from tests.durable.posts.test_posts import (
     start,
     tries_of,
 )
-from tests.durable.test_tables import opened
+from tests.durable.tables import opened
 from tests.sim.rings import form
 from tests.waiting import until
 

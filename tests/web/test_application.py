@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import logging
-from contextlib import asynccontextmanager
 
 import httpx
 import msgpack
@@ -16,26 +15,9 @@ from clusterkit.errors import ConfigError
 from clusterkit.web.control import MAX_BODY
 from tests.integration.nodes import running
 from tests.waiting import until
+from tests.web.operators import SECRET, bearer, served
 
 pytestmark = pytest.mark.usefixtures("few_cas")
-
-SECRET = "an operator's secret"
-
-
-@asynccontextmanager
-async def served(node, **options):
-    """Serve a node's application, and yield a client for it."""
-    application = web.app(node, **options)
-    async with trio.open_nursery() as nursery:
-        url = await nursery.start(web.serve, application, "127.0.0.1:0")
-        async with httpx.AsyncClient(base_url=url, timeout=20) as client:
-            client.refused = application.state.gate.refused
-            yield client
-        nursery.cancel_scope.cancel()
-
-
-def bearer(secret=SECRET):
-    return {"authorization": f"Bearer {secret}"}
 
 
 async def test_a_running_node_passes_all_probes():

@@ -10,7 +10,6 @@ from pathlib import Path
 import httpx
 import pytest
 import trio
-from starlette.applications import Starlette
 
 from clusterkit import web
 from clusterkit.errors import ConfigError
@@ -21,31 +20,11 @@ from tests.sim.rings import listening
 from tests.waiting import until
 
 from .http_node import COOKIE
+from .http_nodes import FAST, SECRET, alive, served
 
 pytestmark = pytest.mark.usefixtures("few_cas")
 
-SECRET = "an operator's secret"
-FAST = 0.05
 PATIENT = 0.5  # for separate processes, which may be suspended for a while
-
-
-@asynccontextmanager
-async def served(name, seeds=(), *, path="/cluster", **options):
-    """Run a node whose pages are mounted in another application."""
-    options = {"cookie": COOKIE, "interval": FAST, "allow": ["127.0.0.1"], **options}
-    outer = Starlette()
-    async with trio.open_nursery() as nursery:
-        url = await nursery.start(web.serve, outer, "127.0.0.1:0")
-        async with web.create_http_cluster(
-            name, url + path, seeds=seeds, **options
-        ) as cluster:
-            outer.mount(path, web.app(cluster, operator_secret=SECRET))
-            yield cluster
-        nursery.cancel_scope.cancel()
-
-
-def alive(cluster):
-    return sorted(cluster.members.alive())
 
 
 @pytest.mark.long

@@ -15,7 +15,7 @@ from clusterkit import web
 from clusterkit.discovery import MasterList
 from tests.waiting import until
 
-from .test_http_cluster import alive, served
+from .http_nodes import alive, served
 
 pytestmark = pytest.mark.usefixtures("few_cas")
 

@@ -6,7 +6,7 @@ import pytest
 
 from clusterkit import GenServer
 from tests.integration.nodes import running
-from tests.web.test_application import SECRET, bearer, served
+from tests.web.operators import SECRET, bearer, served
 
 pytestmark = pytest.mark.usefixtures("few_cas")
 

@@ -14,7 +14,7 @@ from clusterkit import web
 from clusterkit.errors import ConfigError
 from tests.integration.nodes import running
 from tests.waiting import until
-from tests.web.test_application import served
+from tests.web.operators import served
 
 pytestmark = pytest.mark.usefixtures("few_cas")
 

@@ -12,7 +12,6 @@ import trio
 from clusterkit import Config, Middleware, create_client
 from clusterkit.entities.durable.answers import idempotency_keys
 from clusterkit.entities.durable.answers.caller_row import ROW_BYTES
-from clusterkit.entities.durable.answers.expiry import prune
 from clusterkit.entities.durable.answers.statements import KNOWN_KEYS
 from clusterkit.entities.durable.tables import Tables
 from clusterkit.errors import (
@@ -25,41 +24,11 @@ from clusterkit.errors import (
 )
 from clusterkit.testing import simulated
 from clusterkit.wire.durable_call import CallHeader, WrongTime, why_no_key
-from tests.durable.tries import HOUR, STORE, Short, Tries, till_with
+from tests.durable.answers.shops import Shop, prune_now
+from tests.durable.tries import HOUR, Short, Tries, till_with
 from tests.store.nodes import node_with, together
 
 once = simulated(seeds=[0], limit=3 * 24 * HOUR)
-
-
-class Shop(Tries):
-    """One simulated host with the entity `till/a`."""
-
-    @classmethod
-    async def open(cls, sim, **options):
-        runs = []
-        till = till_with(runs)
-        node = await sim.start("h", entities=[till], store=STORE, **options)
-        store = sim.store(STORE)
-        shop = cls(node, lambda: store.execute("select wall_clock()")[0][0])
-        shop.runs, shop.Till, shop.store = runs, till, store
-        shop.ref = node.entity(till, "a")
-        return shop
-
-    def rows(self, prefix=""):
-        query = "select id, length(data) from ck_answer where id like :id order by id"
-        return self.store.execute(query, id=prefix + "%")
-
-    def version(self):
-        return self.store.execute("select version from ck_state where kind = 'till'")
-
-    @property
-    def activation(self):
-        return self.node._runtime.registry.get("till/a")
-
-
-async def prune_now(node):
-    clock = node._runtime.entities.durables.tables.clock
-    await prune(node.store.database(), clock.surely_past())
 
 
 @pytest.fixture

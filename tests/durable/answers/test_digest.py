@@ -13,16 +13,9 @@ from hypothesis import given, strategies as st
 from pydantic import BaseModel
 
 from clusterkit import call, register
-from clusterkit.entities.durable.answers.digest import digests_of
 from clusterkit.errors import BadArguments
 from clusterkit.wire.codec import Codec
-from clusterkit.wire.durable_call import CallHeader
-
-MISSING = object()
-
-
-@call
-def pay(self, to=None, cents=1, /, note="", *more, tags=(), marker=MISSING, **rest): ...
+from tests.durable.answers.digests import digest
 
 
 @register
@@ -43,11 +36,6 @@ class DigestOrder(BaseModel):
 class DigestColour(Enum):
     RED = 1
     BLUE = 2
-
-
-def digest(*args, handler=pay, **kwargs):
-    head = CallHeader("pay", bytes(12), 1, 1, 0)
-    return digests_of(Codec(2**20), head, handler.handler, args, kwargs).whole
 
 
 def shuffled(value, rng):

@@ -18,8 +18,8 @@ from clusterkit.store.dialect import Dialect
 from clusterkit.store.engine import Transaction
 from clusterkit.store.schema import script
 from clusterkit.testing import simulated
-from tests.durable.answers.test_answers import Shop, prune_now
-from tests.durable.test_tables import commit, opened
+from tests.durable.answers.shops import Shop, prune_now
+from tests.durable.tables import commit, opened
 
 ROWS = [(f"k{n}", [2**62, 1, 2**61, 1][n % 4], b"") for n in range(6)]
 

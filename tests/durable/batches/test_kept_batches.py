@@ -5,7 +5,6 @@
 
 import shutil
 import sys
-from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
 
@@ -14,7 +13,7 @@ import trio
 
 from clusterkit import DurableEntity, Limit, Rejected, call, saga
 from clusterkit.errors import StepFailed
-from tests.durable.test_kept_format import main
+from tests.durable.kept_stores import execute, killed_after, main, until_rows
 from tests.store.nodes import node_with, together
 
 KEPT = Path(__file__).parent / "format1"
@@ -60,12 +59,6 @@ class Batch(DurableEntity[None], kind="batch"):
         return [*map(str, await together(*children))]
 
 
-async def until_rows(node, count, query):
-    with trio.fail_after(60):
-        while len(await node.store.database().read(query)) != count:
-            await trio.sleep(0.02)
-
-
 async def use_kept(url):
     async with node_with(url, entities=[Batch, partial(Mail, "new")]) as node:
 
@@ -94,14 +87,6 @@ async def test_a_kept_dump_works(postgres):
     await use_kept(f"{postgres.url()}&schema={SCHEMA}")
 
 
-@asynccontextmanager
-async def killed_after(url, *entities):
-    with trio.CancelScope() as scope:
-        async with node_with(url, entities=entities) as node:
-            yield node
-            scope.cancel()
-
-
 async def write(url):
     """Leave results, open and finished children, each post of a child, and a full limit."""
     async with killed_after(url, Batch, partial(Mail, "old")) as node:
@@ -128,10 +113,6 @@ async def write(url):
         await execute(node, f"update ck_task_outcome set expires = {2**57}")
         for table in "ck_limit", "ck_wait":
             await execute(node, f"update {table} set expires = 1 where expires > 0")
-
-
-async def execute(node, statement):
-    await node.store.database().transact(lambda t: t.execute(statement))
 
 
 if __name__ == "__main__":

@@ -10,20 +10,11 @@ from clusterkit.entities.durable.limits import broker
 from clusterkit.store.dialect import LIMIT_TABLES, Dialect
 from clusterkit.store.limits.rows import Numbers
 from clusterkit.store.schema import script
+from tests.durable.limits.jobs import ENTITIES, two_hosts
 from tests.durable.limits.tries import ONE, ask, broker_of, reach, until, use
 from tests.durable.tasks.sagas import STORE, Saga, events, once
 from tests.marks import few_seeds
 from tests.store.nodes import node_with, together
-
-ENTITIES = [Saga(None).cls]
-
-
-async def two_hosts(sim):
-    a = await sim.start("a", entities=ENTITIES, store=STORE)
-    b = await sim.start("b", entities=ENTITIES, store=STORE, seeds=[a.address])
-    for node in (a, b):
-        await until(lambda n=node: len(n._runtime.entities.directory.holders) == 2)
-    return a, b
 
 
 @once

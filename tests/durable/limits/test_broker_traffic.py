@@ -10,7 +10,7 @@ from clusterkit.entities.durable.limits import broker, offers, poller
 from clusterkit.errors import StoreDown, StoreError
 from clusterkit.store.limits.rows import Numbers
 from clusterkit.store.limits.transaction import due_within, serve
-from tests.durable.limits.test_broker import ENTITIES, two_hosts
+from tests.durable.limits.jobs import ENTITIES, two_hosts
 from tests.durable.limits.tries import ONE, ask, broker_of, reach, until, use
 from tests.durable.tasks.sagas import STORE, events, once
 

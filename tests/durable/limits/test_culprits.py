@@ -7,7 +7,7 @@ import trio
 
 from clusterkit import Limit
 from clusterkit.actors.tasks.methods import ATTEMPTS
-from tests.durable.limits.test_limited_steps import Jobs
+from tests.durable.limits.jobs import Jobs
 from tests.durable.limits.tries import until
 from tests.durable.tasks.sagas import once
 

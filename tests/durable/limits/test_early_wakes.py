@@ -4,7 +4,7 @@ import pytest
 import trio
 
 from clusterkit import Limit
-from tests.durable.limits.test_limited_steps import Jobs
+from tests.durable.limits.jobs import Jobs
 from tests.durable.limits.tries import until
 from tests.durable.tasks.sagas import once
 

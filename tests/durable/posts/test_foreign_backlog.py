@@ -5,12 +5,12 @@ from __future__ import annotations
 import pytest
 
 from clusterkit.entities.durable.posts import scan
-from tests.durable.posts.test_post_backlogs import insert, url  # noqa: F401 - a fixture
-from tests.durable.test_tables import opened
+from tests.durable.posts.backlogs import insert
+from tests.durable.tables import opened
 
 
 @pytest.mark.long_cases
-async def test_a_scan_leaves_a_foreign_kind_after_one_step(url):  # noqa: F811
+async def test_a_scan_leaves_a_foreign_kind_after_one_step(url):
     def fill(transaction):
         insert(transaction.execute, "'k' || n", 3 * scan.PAGE_SIZE)
         transaction.execute("update ck_post set kind = 'other'")

@@ -10,8 +10,8 @@ import pytest
 from clusterkit.entities.durable.posts import reads
 from clusterkit.entities.durable.posts.read_ahead import ReadAhead
 from clusterkit.entities.durable.posts.sql_cursor import SqlCursor
-from tests.durable.posts.test_post_backlogs import LATER, insert
-from tests.durable.posts.test_posts import (
+from tests.durable.posts.backlogs import LATER, insert
+from tests.durable.posts.logs import (
     STORE,
     World,
     _world,  # noqa: F401 - a fixture

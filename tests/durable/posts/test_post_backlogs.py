@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from functools import partial
 
-import msgpack
 import pytest
 import trio
 
@@ -12,7 +11,8 @@ from clusterkit.entities.durable.posts import post_poller, reads, scan
 from clusterkit.entities.durable.posts.post import SET_ASIDE
 from clusterkit.entities.durable.tables import Tables
 from clusterkit.errors import StoreDown
-from tests.durable.posts.test_posts import (
+from tests.durable.posts.backlogs import LATER, insert
+from tests.durable.posts.logs import (
     STORE,
     Log,
     World,
@@ -25,26 +25,7 @@ from tests.durable.posts.test_posts import (
     start,
     tries_of,
 )
-from tests.durable.test_tables import opened
-
-INSERT = """
-with recursive numbers (n) as (select 1 union all select n + 1 from numbers where n < :n)
-insert into ck_post (kind, key, due, sender, posted, tries, data)
-select 'log', {}, {}, :sender, 0, 0, :data from numbers"""
-LATER = "{wall} + 290000000"
-
-
-def insert(execute, key, n=1, *, due="0", sender="s", item=0):
-    """Store late posts without a wake-up; `key` and `due` are SQL."""
-    data = msgpack.packb(["add", "member", "a", {}, [item], {}])
-    execute(INSERT.format(key, due), n=n, sender=sender, data=data)
-
-
-@pytest.fixture(params=["sqlite", "postgresql"])
-def url(request, tmp_path):
-    if request.param == "sqlite":
-        return str(tmp_path / "posts.db")
-    return request.getfixturevalue("postgres_url")
+from tests.durable.tables import opened
 
 
 @once

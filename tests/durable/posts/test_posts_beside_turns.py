@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from clusterkit.entities.durable.answers import idempotency_keys
-from tests.durable.test_slow_work import Seen, desk_with, once
+from tests.durable.desks import Seen, desk_with, once
 from tests.durable.tills import STORE
 
 

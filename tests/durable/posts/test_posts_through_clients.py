@@ -13,9 +13,9 @@ from clusterkit import (
     Middleware,
     Rejected,
     call,
-    create_client,
 )
 from clusterkit.testing import simulated
+from tests.durable.posts.logs import client_of
 from tests.durable.tills import STORE, Till
 from tests.waiting import eventually
 
@@ -36,11 +36,6 @@ class Payer(DurableEntity[int], kind="payer"):
     @call
     def meet(self, other) -> None:
         """Take a reference."""
-
-
-def client_of(sim, node, **options):
-    options |= {"cookie": "simulated", "platform": sim.platform("app")}
-    return create_client("app", nodes=[node.address], **options)
 
 
 async def host(sim, name="a", **options):

@@ -9,7 +9,7 @@ from clusterkit.entities.failures import HELD
 from tests.durable.diaries import once
 from tests.durable.failures.releases import HOUR
 from tests.durable.runs.tills import Tills, first_waits, slow
-from tests.durable.tasks.test_abandoned_tasks import posts
+from tests.inspection.repairs import posts
 
 
 def typo_in(tills):

@@ -15,10 +15,8 @@ from clusterkit import DurableEntity, Rejected, StepFailed, call, cast, saga
 from clusterkit.entities.durable.posts.post import NO_NEXT_TRY
 from clusterkit.entities.failures import HELD, MAX_TRIES
 from clusterkit.node.commands.tasks import TasksCommand
-from tests.durable.batches.test_kept_batches import execute, killed_after, until_rows
-from tests.durable.tasks.test_abandoned_tasks import posts
-from tests.durable.test_kept_format import main
-from tests.inspection.repairs import TOOL
+from tests.durable.kept_stores import execute, killed_after, main, until_rows
+from tests.inspection.repairs import TOOL, posts
 from tests.store.nodes import node_with
 
 KEPT = Path(__file__).parent / "format1"

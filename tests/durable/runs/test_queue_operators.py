@@ -11,12 +11,11 @@ from clusterkit import DurableEntity, NoSuchRun, Rejected, call, saga
 from clusterkit.inspection.sender import ask
 from clusterkit.web.dashboard.renderer import compiled_templates
 from tests.cli.conftest import cli, home, start_node  # noqa: F401
-from tests.durable.batches.test_kept_batches import until_rows
 from tests.durable.diaries import once
+from tests.durable.kept_stores import until_rows
 from tests.durable.runs.tills import Tills, first_waits
 from tests.web.dashboard.clusters import OPERATOR
-from tests.web.dashboard.test_kind_page import Page
-from tests.web.dashboard.test_task_pages import follow
+from tests.web.dashboard.pages import Page, follow
 
 
 @pytest.mark.parametrize("of", [None, "till", "till/b"])

@@ -15,16 +15,10 @@ from psycopg.types.numeric import Int8
 from clusterkit import register
 from clusterkit.actors.typecheck.annotations import compile_test
 from clusterkit.errors import EncodeError
-from tests.durable.answers.test_digest import digest
+from tests.durable.answers.digests import digest
+from tests.durable.state.library_values import ID, Safe
 from tests.durable.state.rows import loaded, saved
 from tests.unit.wire.carrying import carry, encode
-
-
-class Safe(str):
-    __slots__ = ()
-
-    def __str__(self):
-        return self  # as Django's `SafeString` does
 
 
 class Amount(Decimal):
@@ -43,7 +37,6 @@ class Level(IntEnum):
     LOW = 1
 
 
-ID = UUID(int=7)
 REPEATED = {"tzinfo": ZoneInfo("Europe/Berlin"), "fold": 1}
 each_value = pytest.mark.parametrize(
     ("value", "base"),

@@ -94,3 +94,10 @@ class Family(Saga):
 async def nap(_, run, seconds):
     await run.sleep("nap", seconds)
     return seconds
+
+
+async def deploy(family, job_cls):
+    [name] = family.sim.nodes
+    await family.sim.stop(name)
+    entities = [family.cls, job_cls]
+    family.node = await family.sim.start(f"{name}a", entities=entities, store=STORE)

@@ -6,13 +6,11 @@ import trio
 from clusterkit import DurableEntity, Limit, StepFailed, call, saga
 from clusterkit.entities.durable.posts.delivery import PostDelivery
 from clusterkit.errors import ConfigError
-from clusterkit.node.commands.posts import PostsCommand
 from clusterkit.node.commands.tasks import TasksCommand
-from tests.cli.test_tasks import eventually
-from tests.durable.tasks.families import Family, nap
+from tests.cli.listings import eventually
+from tests.durable.tasks.families import Family, deploy, nap
 from tests.durable.tasks.sagas import DAY, STORE, Facts, once
-from tests.durable.tasks.test_child_posts import deploy
-from tests.inspection.repairs import TOOL
+from tests.inspection.repairs import TOOL, posts
 from tests.store.nodes import node_with
 
 DAILY = Limit("daily", rate=(1, DAY))
@@ -36,10 +34,6 @@ class Renamed(Bare, kind="job"):
 async def cancel(node, entity):
     values = {"action": "cancel", "of": entity, "timeout": 60}
     await TasksCommand(node, node._runtime, TOOL, values).run()
-
-
-async def posts(node, **values):
-    return await PostsCommand(node, node._runtime, TOOL, values).run()
 
 
 @pytest.mark.long_cases

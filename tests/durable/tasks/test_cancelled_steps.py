@@ -8,9 +8,8 @@ import trio
 
 from clusterkit.entities.durable.tasks.concurrency import cancelled_steps
 
+from .saga_parts import by_timeout, noted, take
 from .sagas import Saga, events, once
-from .test_step_notes import noted
-from .test_step_order import by_timeout, take
 
 
 async def deployed(sim, script, **options):

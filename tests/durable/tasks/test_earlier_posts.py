@@ -15,10 +15,10 @@ from clusterkit.entities.durable.posts.post import SET_ASIDE
 from clusterkit.entities.durable.tasks.concurrency.step_order import StepOrder
 from clusterkit.entities.failures import HELD
 from clusterkit.testing import simulated
+from tests.inspection.repairs import posts
 from tests.store.nodes import node_with
 
 from .sagas import STORE, events, on_both_loops, once
-from .test_abandoned_tasks import posts
 
 FORMS = ["timeout", "absolute", "sleep first", "sleep last", "child"]
 DEADLINE, HOUR = 30, 3600

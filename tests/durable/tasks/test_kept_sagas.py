@@ -17,9 +17,8 @@ import trio
 from clusterkit import DurableEntity, call, saga
 from clusterkit.entities import failures
 from clusterkit.entities.durable.tasks import repairs, stuck
-from tests.cli.test_tasks import eventually, stored_tasks
-from tests.durable.tasks.test_kept_steps import CENTURY, LEFT, expect
-from tests.durable.test_kept_format import main
+from tests.cli.listings import eventually, stored_tasks
+from tests.durable.kept_stores import CENTURY, LEFT, expect, main
 from tests.store.nodes import node_with
 
 KEPT = Path(__file__).parent / "sagas_format1"

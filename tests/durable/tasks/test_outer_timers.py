@@ -8,8 +8,8 @@ import trio
 
 from clusterkit.entities.durable.tasks.concurrency import delayed_steps
 
+from .saga_parts import by_scope, by_shield, by_timeout, by_wait_for, loop_of, take
 from .sagas import Saga, events, once
-from .test_step_order import by_scope, by_shield, by_timeout, by_wait_for, loop_of, take
 
 
 @pytest.mark.long_cases

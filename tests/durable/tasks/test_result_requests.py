@@ -10,8 +10,8 @@ from clusterkit.errors import BadArguments, CallTimeout, MessageTooLarge, StoreD
 from clusterkit.inspection.search_operations import REPLY_BYTES, ROW_BYTES
 from clusterkit.inspection.sender import EarlierRelease, ask
 from clusterkit.inspection.tasks import results
+from tests.durable.tasks.public_jobs import SEEDS, Job, job_on, run
 from tests.durable.tasks.sagas import STORE, once
-from tests.durable.tasks.test_public_tasks import SEEDS, Job, job_on, run
 from tests.store.nodes import together
 
 

@@ -12,8 +12,8 @@ from clusterkit import Rejected, RetryAfter, StepFailed, now
 from clusterkit.entities.durable.tasks.steps import quota
 from clusterkit.errors import ConfigError
 
+from .saga_parts import by_scope, by_timeout, loop_of, noted, take
 from .sagas import DAY, Saga, events, once
-from .test_step_order import by_scope, by_timeout, loop_of, take
 
 
 async def stored(sim, script, seconds, loop="asyncio", **options):
@@ -29,10 +29,6 @@ async def stored(sim, script, seconds, loop="asyncio", **options):
     await saga.call("begin")
     await trio.sleep(seconds)
     return saga
-
-
-def noted(saga, note):
-    return {n: s.notes[note] for n, s in saga.steps().items() if note in s.notes}
 
 
 def fail(error) -> None:

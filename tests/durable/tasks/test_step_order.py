@@ -13,30 +13,20 @@ from clusterkit.entities.durable.tasks.concurrency import running_tries
 from clusterkit.errors import CallError
 from tests.aio.running import until
 
+from .saga_parts import (
+    act,
+    by_nursery,
+    by_scope,
+    by_shield,
+    by_timeout,
+    by_wait_for,
+    loop_of,
+    refuse,
+    take,
+)
 from .sagas import STORE, Saga, events, on_both_loops, once
 
 long = pytest.mark.long
-
-
-async def act(saga, name, seconds=0) -> str:
-    await saga.sleep(seconds)
-    return await saga.effect(name)
-
-
-async def refuse(saga, seconds) -> None:
-    await saga.sleep(seconds)
-    raise Rejected
-
-
-async def take(saga, run, verb, name, seconds):
-    """Run a verb that takes some time."""
-    if verb == "sleep":
-        await run.sleep(name, seconds)
-    elif verb == "until":
-        await run.until(name, lambda: False, timeout=seconds)
-    else:
-        await getattr(run, verb)(name, act, saga, name, seconds)
-    return name
 
 
 async def nested(saga, depth, function):
@@ -72,50 +62,14 @@ async def by_as_completed(branches):
     return [await each for each in asyncio.as_completed(tasks)]
 
 
-async def by_nursery(branches):
-    async def compete(branch):
-        winners.append(await branch())
-        nursery.cancel_scope.cancel()
-
-    winners = []
-    async with trio.open_nursery() as nursery:
-        for branch in branches:
-            nursery.start_soon(compete, branch)
-    return winners
-
-
-async def by_wait_for(function, seconds):
-    with suppress(TimeoutError):
-        return await asyncio.wait_for(function(), seconds)
-
-
-async def by_timeout(function, seconds):
-    with suppress(TimeoutError):
-        async with asyncio.timeout(seconds):
-            return await function()
-
-
-async def by_shield(function, seconds):
-    return await by_wait_for(lambda: asyncio.shield(function()), seconds)
-
-
 async def by_cancel(function, seconds):
     task = asyncio.create_task(function())
     await asyncio.wait([task], timeout=seconds)
     return None if task.cancel() else task.result()
 
 
-async def by_scope(function, seconds):
-    with trio.move_on_after(seconds):
-        return await function()
-
-
 RACES = [by_wait, by_as_completed, by_nursery]
 TIMEOUTS = [by_wait_for, by_timeout, by_shield, by_cancel, by_scope]
-
-
-def loop_of(form):
-    return "trio" if form in (by_nursery, by_scope) else "asyncio"
 
 
 @pytest.mark.parametrize(

@@ -12,8 +12,8 @@ from clusterkit import Limit, Rejected
 from clusterkit.entities.durable.tasks.concurrency.deadline_order import DeadlineOrder
 from clusterkit.entities.durable.tasks.concurrency.running_tries import RunningTries
 
+from .saga_parts import act, refuse
 from .sagas import Saga, once
-from .test_step_order import act, refuse
 
 
 def test_a_barrier_opens_when_all_tries_before_it_have_ended():

@@ -1,6 +1,7 @@
 """A bug keeps a saga, or the hook of a task with steps, until a deploy mends it."""
 
 import asyncio  # noqa: TID251
+import inspect
 from functools import partial
 from itertools import pairwise
 from types import FunctionType, SimpleNamespace
@@ -22,32 +23,10 @@ from clusterkit.inspection.tasks.listing import TaskFilter, select
 from clusterkit.metrics import Metrics
 from clusterkit.store.tasks.step_rows import OPEN, STUCK, Step, step_id
 from tests.aio.running import HERE, until
+from tests.durable.tasks.saga_parts import buggy
 from tests.durable.tasks.sagas import STORE, Facts, Saga, events, on_both_loops, once
 from tests.metrics.samples import total
 from tests.store.nodes import node_with
-
-
-def buggy(where, loop="asyncio", **options):
-    """Return a saga that raises in its `task` or `hook`, while it `has_bug`."""
-
-    def check(part):
-        if saga.has_bug and part == where:
-            saga.failures.append(saga.sim.wall())
-            raise NameError("typo")
-
-    async def script(order, run):
-        await run.step("charge", saga.effect, "charge")
-        check("task")
-        return await run.step("ship", saga.effect, "ship")
-
-    class Ends(list):
-        def append(self, run):
-            check("hook")
-            super().append(run)
-
-    saga = Saga(script, loop, **{"is_saga": True, "attempts": 1} | options)
-    saga.has_bug, saga.failures, saga.ends = True, [], Ends()
-    return saga
 
 
 async def failed(saga):
@@ -99,7 +78,7 @@ async def test_an_operator_finds_it_and_retries(sim, caplog, where, secret):
     [task] = await failed(saga)
     assert (task["state"], task["step"]["verb"]) == ("stuck", where)
     error = "NameError" if secret else "NameError: typo"
-    assert step_error(task["step"]).startswith(f"{error}, at {__file__}:")
+    assert step_error(task["step"]).startswith(f"{error}, at {inspect.getfile(buggy)}:")
     assert ("typo" in events(caplog, "task_stuck")[0].getMessage()) != secret
     assert not events(caplog, "task_failed")
     saga.has_bug = False
@@ -453,7 +432,7 @@ async def test_the_log_has_the_remedy_and_one_traceback(sim, caplog, where, is_s
     await trio.sleep(0.3)
     [line] = events(caplog, "task_stuck")
     fields = {name: value for name, value in line.fields.items() if value is not None}
-    assert fields.pop("at").startswith(f"{__file__}:")
+    assert fields.pop("at").startswith(f"{inspect.getfile(buggy)}:")
     assert fields == {
         "entity": "order/k",
         "task": "work",

@@ -18,8 +18,8 @@ from clusterkit.inspection.tasks.outcomes import outcomes_of, select_failed
 from clusterkit.store.dialect import Dialect
 from clusterkit.store.schema import script as store_sql
 from clusterkit.store.sweep import sweep
+from tests.durable.kept_stores import main
 from tests.durable.tasks.sagas import DAY, STORE, Saga, events, on_both_loops, once
-from tests.durable.test_kept_format import main
 from tests.store.nodes import node_with
 
 KEPT = Path(__file__).parent / "outcomes_format1"

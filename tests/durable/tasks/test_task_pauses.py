@@ -9,7 +9,7 @@ from clusterkit import DurableEntity, TaskGaveUp, call, task
 from clusterkit.entities import failures
 from clusterkit.errors import RemoteFault
 from clusterkit.testing import simulated
-from tests.durable.tasks.test_task_records import LONG, STORE, World
+from tests.durable.tasks.scripted_hosts import LONG, STORE, World
 from tests.waiting import eventually, until
 
 once = simulated(seeds=[0])

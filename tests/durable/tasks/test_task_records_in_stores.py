@@ -20,7 +20,7 @@ from clusterkit.store.check import check
 from clusterkit.store.dialect import Dialect
 from clusterkit.store.location import parse_location
 from clusterkit.store.schema import script
-from tests.durable import test_kept_format as without_tasks
+from tests.durable import kept_stores as without_tasks
 from tests.store.nodes import node_with, together
 from tests.waiting import until
 

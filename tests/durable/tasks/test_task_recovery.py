@@ -9,7 +9,7 @@ from clusterkit.entities.durable.tasks.recovery import attempt_release, task_rec
 from clusterkit.entities.durable.tasks.stuck_count import StuckCount
 from clusterkit.errors import DecodeError, StoreError
 from tests.durable.tasks.sagas import DAY, Saga, events, once
-from tests.durable.tasks.test_task_records import LONG, World
+from tests.durable.tasks.scripted_hosts import LONG, World
 from tests.waiting import eventually
 
 

@@ -14,7 +14,7 @@ from clusterkit.entities.durable.tasks.recovery.takeover import Takeover
 from clusterkit.entities.failures import full_pause
 from clusterkit.errors import NewerState, StoreError
 from clusterkit.testing import simulated
-from tests.durable.tasks.test_task_records import STORE
+from tests.durable.tasks.scripted_hosts import STORE
 from tests.waiting import eventually
 
 once = simulated(seeds=[0])

@@ -10,7 +10,7 @@ from clusterkit.errors import JobFailed
 from clusterkit.locks.jobs.progress import JobProgress
 from clusterkit.locks.schedule import describe, parse_schedule
 from clusterkit.testing import simulated
-from tests.locks.jobs.test_jobs import DB, Work
+from tests.locks.jobs.runs import DB, Work
 from tests.marks import some_long
 from tests.waiting import until
 

@@ -9,30 +9,11 @@ import trio
 from clusterkit.errors import ConfigError, JobFailed, NodeDown
 from clusterkit.locks.schedule import as_datetime, parse_schedule
 from clusterkit.testing import simulated
+from tests.locks.jobs.runs import DB, Work
 from tests.store.nodes import together
 from tests.waiting import until
 
-DB = "app.db"
 scenario = simulated(seeds=[0])
-
-
-class Work:
-    """A task that notes its runs."""
-
-    def __init__(self, seconds=0, failures=0):
-        self.runs, self.done = [], 0
-        self.seconds, self.failures = seconds, failures
-
-    async def on(self, sim, host, **options):
-        async def task(run):
-            self.runs.append((f"{run.due:%d %H:%M}", run.attempt, run.missed))
-            await trio.sleep(self.seconds)
-            if len(self.runs) <= self.failures:
-                raise ValueError("no mail")
-            self.done += 1
-
-        node = sim.nodes.get(host) or await sim.start(host, store=DB)
-        return node.once("job", task, ttl=3, **options)
 
 
 @pytest.mark.long

@@ -1,6 +1,5 @@
 """Runs that wait for ever, and their time limits."""
 
-import inspect
 from datetime import timedelta
 from math import inf
 
@@ -9,17 +8,9 @@ import trio
 
 from clusterkit.errors import JobFailed
 from clusterkit.testing import simulated
+from tests.locks.jobs.runs import DB, line_of, warnings
 
-DB = "app.db"
 scenario = simulated(seeds=[0])
-
-
-def line_of(function, offset):
-    return f"{inspect.getfile(function)}:{inspect.getsourcelines(function)[1] + offset}"
-
-
-def warnings(caplog):
-    return [r.fields for r in caplog.records if getattr(r, "event", "") == "job_stuck"]
 
 
 async def hangs(run):

@@ -9,7 +9,7 @@ import trio
 
 from clusterkit.errors import ClusterError
 from tests.unit.nodes import alone, pair, virtual
-from tests.unit.runtime.test_thread_guard import from_a_thread, refused
+from tests.unit.runtime.intruders import from_a_thread, refused
 
 
 def interleaved(read, change):

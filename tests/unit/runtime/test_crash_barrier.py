@@ -12,6 +12,7 @@ from clusterkit.errors import BadArguments, EncodeError, RemoteFault
 from clusterkit.events import ServiceFailed
 from clusterkit.wire.values import registration
 from tests.unit.nodes import alone, hearing, pair, statistics_of, virtual
+from tests.unit.runtime.intruders import cancellation_of_another_task
 from tests.waiting import until
 
 
@@ -22,19 +23,6 @@ class Panic(BaseException):
 class Unprintable(Exception):
     def __str__(self):
         raise Panic
-
-
-async def cancellation_of_another_task():
-    """Return the `Cancelled` that a task has raised, as a library may store it."""
-    stored = []
-    with trio.CancelScope() as scope:
-        scope.cancel()
-        try:
-            await trio.sleep_forever()
-        except trio.Cancelled as error:
-            stored.append(error)
-            raise
-    return stored[0]
 
 
 class Panicking(GenServer):

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import threading
 from functools import partial
 
 import trio
@@ -10,6 +9,7 @@ import trio
 from clusterkit import call, later
 from clusterkit.errors import ClusterError
 from tests.unit.nodes import alone, pair, virtual
+from tests.unit.runtime.intruders import from_a_thread, refused
 from tests.unit.servers import Sink
 
 
@@ -21,28 +21,6 @@ class Box(Sink):
 
     async def handle_info(self, message):
         self.got.append(message)
-
-
-def from_a_thread(function, *args):
-    """Call a function in another thread, which blocks the loop; return its error."""
-    errors = []
-
-    def run():
-        try:
-            function(*args)
-        except Exception as error:
-            errors.append(error)
-
-    thread = threading.Thread(target=run)
-    thread.start()
-    thread.join()
-    return errors[0] if errors else None
-
-
-def refused(function, *args):
-    error = from_a_thread(function, *args)
-    assert isinstance(error, ClusterError), repr(error)
-    assert "from_thread" in str(error)
 
 
 @virtual

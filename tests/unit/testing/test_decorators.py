@@ -3,18 +3,13 @@
 from __future__ import annotations
 
 import inspect
-import os
-import subprocess
-import sys
-from pathlib import Path
 
 import pytest
 import trio
 
 from clusterkit.testing import on_trio, simulated
 from tests.marks import some_long
-
-ROOT = Path(__file__).parents[3]
+from tests.unit.testing.pytest_process import run_pytest
 
 MODES = {
     "no mode": "",
@@ -99,21 +94,6 @@ async def test_real_sockets(five, n):
     ) as foo:
         assert await foo.proxy(Counter, "counter").add(n) == n
 """
-
-
-def run_pytest(folder, *words, **env):
-    command = [sys.executable, "-m", "pytest", f"--rootdir={folder}", *words]
-    # With one of these variables pytest repeats each failure whole in its summary.
-    verbose = {"CI", "BUILD_NUMBER", "PYTEST_ADDOPTS"}
-    ours = {k: v for k, v in os.environ.items() if k not in verbose}
-    return subprocess.run(
-        command,
-        check=False,
-        cwd=folder,
-        env=ours | {"PYTHONPATH": str(ROOT)} | env,
-        capture_output=True,
-        text=True,
-    )
 
 
 @pytest.mark.full_cases

@@ -22,7 +22,7 @@ from clusterkit.testing.diagram import draw
 from clusterkit.testing.recording import LAST, Kind, Recording, shown
 from clusterkit.testing.runner import run
 from clusterkit.testing.sim import ClusterSimulation
-from tests.unit.testing.test_decorators import run_pytest
+from tests.unit.testing.pytest_process import run_pytest
 
 SVG = "{http://www.w3.org/2000/svg}"
 

@@ -2,7 +2,7 @@
 
 import os
 import re
-from contextlib import asynccontextmanager, closing
+from contextlib import asynccontextmanager
 from dataclasses import replace
 from urllib.parse import urlencode
 
@@ -19,7 +19,7 @@ from tests.integration.nodes import PATIENT, running
 from tests.waiting import until
 from tests.web.dashboard import checkout
 from tests.web.dashboard.batch import BATCH, STEP, Batches
-from tests.web.dashboard.chromium import PROGRAM, chromium
+from tests.web.dashboard.browsing import fits, unlock
 from tests.web.dashboard.clusters import (
     APPLICATION,
     MARKUP,
@@ -34,42 +34,10 @@ from tests.web.dashboard.login_proxy import LOGIN, LoginProxy
 from tests.web.dashboard.shop import ODD_KEY, real_shop
 
 
-@pytest.fixture(scope="module")  # not longer: its asyncio loop would meet other tests
-def browser():
-    if PROGRAM is None and not os.environ.get("CI"):
-        pytest.skip("needs Chromium: apt-get install chromium")
-    with chromium() as browser:
-        yield browser
-
-
-@pytest.fixture
-def page(browser):
-    """A page on which no script fails and nothing violates the security policy."""
-    errors, lines = [], []
-    with closing(browser.new_context()) as context:
-        context.set_default_timeout(100_000)
-        page = context.new_page()
-        page.on("pageerror", lambda error: errors.append(error))
-        page.on("console", lambda message: lines.append(message.text))
-        yield page
-    assert errors + [line for line in lines if "Content Security" in line] == []
-
-
-def unlock(page, secret=SECRET):
-    page.locator("#unlock").press("Enter")
-    page.keyboard.insert_text(secret)
-    page.keyboard.press("Enter")
-
-
 def advance(page, call, replay, **changes):
     call(lambda: replay.advance(**changes))
     number = str(replay.current.number)
     expect(page.locator("#summary")).to_have_attribute("data-number", number)
-
-
-def fits(page, width):
-    page.set_viewport_size({"width": width, "height": 700})
-    return page.evaluate("document.documentElement.scrollWidth") <= width
 
 
 @pytest.mark.long

@@ -8,20 +8,16 @@ import pytest
 import trio
 
 from clusterkit import DurableEntity, GenServer, aio, call, cast, feed, stream, task
-from clusterkit.cli.live.board import Board
-from clusterkit.cli.live.page import cluster_page
 from clusterkit.entities.failures import LAST_REMINDER_TRY, MAX_TRIES
 from clusterkit.errors import Rejected
 from clusterkit.node.overview import figures, kind_rows
 from clusterkit.node.overview.overview import overview_of
 from clusterkit.node.overview.reporter import Reporter
-from clusterkit.node.overview.serialization import from_plain, to_plain
-from clusterkit.node.overview.snapshot import Snapshot
 from clusterkit.testing import simulated
 from clusterkit.web.dashboard.renderer import compiled_templates
-from tests.inspection.test_request_guards import Guard
+from tests.inspection.guards import Guard
 from tests.web.dashboard.clusters import MARKUP
-from tests.web.dashboard.test_kind_page import Page
+from tests.web.dashboard.pages import Page, top
 
 once = simulated(seeds=[0])
 
@@ -102,14 +98,6 @@ async def make_trouble(node):
     await parcel("refuses").post(Parcel.refuse)
     await parcel("forgets").call(Parcel.plan, "private nudge", 1)
     await parcel("forgets").call(Parcel.plan, "later", 86_400)
-
-
-async def top(node):
-    """Return the text of `top --once`, with single spaces."""
-    overview = overview_of(node)
-    snapshot = await overview.snapshot(await overview.snapshot(overview.latest))
-    page = cluster_page(from_plain(Snapshot, to_plain(snapshot)))
-    return re.sub(" +", " ", Board(page).text(0))
 
 
 @pytest.mark.long

@@ -7,10 +7,10 @@ import pytest
 from playwright.sync_api import expect
 
 from clusterkit import web
-from tests.cli.test_entity_find import Parcel, put
+from tests.cli.parcels import Parcel, put
 from tests.integration.nodes import PATIENT, running
+from tests.web.dashboard.browsing import fits, unlock
 from tests.web.dashboard.clusters import MARKUP, SECRET, in_thread, serving
-from tests.web.dashboard.test_browser import browser, fits, page, unlock  # noqa: F401
 
 
 @asynccontextmanager
@@ -26,7 +26,7 @@ async def parcels(store):
 
 
 @pytest.mark.long
-def test_an_operator_types_a_query_and_turns_its_pages(page, tmp_path):  # noqa: F811
+def test_an_operator_types_a_query_and_turns_its_pages(page, tmp_path):
     with in_thread(parcels(tmp_path / "app.db")) as (url, _):
         page.goto(f"{url}/ui?entities=parcel&where=status%3Dopen")
         card, rows = page.locator("#keys"), page.locator("#keys tbody tr")

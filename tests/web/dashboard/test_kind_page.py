@@ -2,22 +2,21 @@
 
 import json
 import re
-from html import unescape
 from random import Random
 
 import pytest
 import trio
 
-from clusterkit import Config, web
+from clusterkit import Config
 from clusterkit.inspection.operations import OPERATIONS
 from clusterkit.testing import simulated
 from clusterkit.web.dashboard.notation import as_json
 from clusterkit.web.dashboard.renderer import compiled_templates
-from tests.inspection.test_request_guards import Guard
+from tests.inspection.guards import Guard
 from tests.sim.rings import until
-from tests.web.dashboard.clusters import APPLICATION, MARKUP, OPERATOR, SECRET, Cart
+from tests.web.dashboard.clusters import APPLICATION, MARKUP, Cart
+from tests.web.dashboard.pages import Page
 from tests.web.dashboard.shop import ODD_KEY, Basket, Order, fill
-from tests.web.dashboard.test_routes import client_of
 
 once = simulated(seeds=[0])
 
@@ -25,28 +24,6 @@ once = simulated(seeds=[0])
 @pytest.fixture(autouse=True)
 def _templates():
     compiled_templates()  # a thread would compile them, while virtual time runs on
-
-
-class Page:
-    def __init__(self, node):
-        self.client = client_of(web.app(node, operator_secret=SECRET))
-
-    async def html(self, headers=OPERATOR, **choices):
-        query = {"entities": "orders"} | choices
-        answer = await self.client.get("/ui", params=query, headers=headers)
-        assert answer.status_code == 200
-        assert "<img src=x" not in answer.text
-        return answer.text
-
-    async def cards(self, **choices):
-        """Return the text of each section, by its id."""
-        html = await self.html(**choices)
-        return {
-            name: " ".join(unescape(re.sub(r"<[^>]*>", "", body)).split())
-            for name, body in re.findall(
-                r'(?s)<section id="(\w+)"[^>]*>(.*?)</sec', html
-            )
-        }
 
 
 async def shop(sim, **options):

@@ -2,9 +2,9 @@
 
 from clusterkit.testing import simulated
 from clusterkit.web.dashboard.renderer import compiled_templates
-from tests.cli.test_entity_logs import Chat
+from tests.cli.chats import Chat
 from tests.web.dashboard.clusters import MARKUP
-from tests.web.dashboard.test_kind_page import Page
+from tests.web.dashboard.pages import Page
 
 
 @simulated(seeds=[0])

@@ -18,11 +18,7 @@ from clusterkit.web.dashboard import renderer, stream
 from tests.integration.nodes import running
 from tests.waiting import until
 from tests.web.dashboard.clusters import MARKUP, OPERATOR, SECRET, Replay, serving
-
-
-def client_of(application):
-    transport = httpx.ASGITransport(application)
-    return httpx.AsyncClient(transport=transport, base_url="http://127.0.0.1")
+from tests.web.dashboard.pages import client_of
 
 
 async def open_events(url):

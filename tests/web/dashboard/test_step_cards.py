@@ -4,10 +4,10 @@ import trio
 
 from clusterkit.testing import simulated
 from clusterkit.web.dashboard.renderer import compiled_templates
-from tests.cli.test_tasks import OUTAGE, Order
-from tests.durable.tasks.test_stuck_tasks import buggy
+from tests.cli.orders import OUTAGE, Order
+from tests.durable.tasks.saga_parts import buggy
 from tests.web.dashboard.clusters import MARKUP
-from tests.web.dashboard.test_kind_page import Page
+from tests.web.dashboard.pages import Page
 
 
 @simulated(seeds=[0])

@@ -1,9 +1,5 @@
 """Groups and timelines, served by a node that has neither the classes nor the store."""
 
-import re
-from html import unescape
-from urllib.parse import parse_qsl
-
 import pytest
 import trio
 
@@ -11,22 +7,16 @@ from clusterkit import Config
 from clusterkit.inspection.operations import OPERATIONS
 from clusterkit.web.dashboard.renderer import compiled_templates
 from tests.durable.tasks.sagas import DAY, Saga, events, once
-from tests.inspection.test_request_guards import Guard
+from tests.inspection.guards import Guard
 from tests.sim.rings import until
 from tests.web.dashboard.batch import BATCH, STEP, Batches
 from tests.web.dashboard.clusters import MARKUP, OPERATOR
-from tests.web.dashboard.test_kind_page import Page
+from tests.web.dashboard.pages import Page, follow
 
 
 @pytest.fixture(autouse=True)
 def _templates():
     compiled_templates()  # a thread would compile them, while virtual time runs on
-
-
-async def follow(page, choices, text):
-    """Return the choices of the first link whose text begins like this."""
-    found = re.search(rf'href="\?([^"]*)"><bdi>{text}', await page.html(**choices))
-    return dict(parse_qsl(unescape(found[1])))
 
 
 async def failing(sim, **options):

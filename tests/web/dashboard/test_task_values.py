@@ -13,13 +13,13 @@ from clusterkit.inspection.tasks import listing, values
 from clusterkit.node.overview import tracer
 from clusterkit.store.tasks.line_rows import RECORD_ID
 from clusterkit.web.dashboard.renderer import compiled_templates
-from tests.cli.test_tasks import eventually
+from tests.cli.listings import eventually
 from tests.durable.tasks.sagas import events, once
-from tests.inspection.test_request_guards import Guard
+from tests.inspection.guards import Guard
 from tests.store.nodes import node_with
 from tests.web.dashboard import checkout
 from tests.web.dashboard.clusters import OPERATOR
-from tests.web.dashboard.test_kind_page import Page
+from tests.web.dashboard.pages import Page
 
 
 async def bought(sim, key, **options):

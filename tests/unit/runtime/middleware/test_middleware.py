@@ -23,6 +23,7 @@ from clusterkit.errors import ConfigError, EncodeError, RemoteFault
 from clusterkit.testing import simulated
 from clusterkit.wire import messages as m
 from tests.entities.carts import Cart, cart, hosts, key_at
+from tests.unit.runtime.intruders import hooked
 
 once = simulated(seeds=[0])
 request = ContextVar("request", default="")
@@ -94,10 +95,6 @@ class Carrier(Middleware):
             (side, message.event, round(trio.current_time() - began), failure)
         )
         self.last = message
-
-
-def hooked(**hooks):
-    return type("Hooked", (Middleware,), hooks)()
 
 
 async def pair(sim, *middleware):

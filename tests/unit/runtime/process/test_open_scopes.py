@@ -24,7 +24,7 @@ from clusterkit.entities import hibernation
 from clusterkit.errors import CallError, RemoteFault
 from clusterkit.testing import simulated
 from tests.unit.nodes import alone, virtual
-from tests.unit.runtime.test_crash_barrier import cancellation_of_another_task
+from tests.unit.runtime.intruders import cancellation_of_another_task
 from tests.waiting import until
 
 pytestmark = pytest.mark.filterwarnings("ignore:Async generator:ResourceWarning")

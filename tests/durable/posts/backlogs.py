@@ -1,0 +1,17 @@
+"""Inserts posts straight into the store."""
+
+from __future__ import annotations
+
+import msgpack
+
+INSERT = """
+with recursive numbers (n) as (select 1 union all select n + 1 from numbers where n < :n)
+insert into ck_post (kind, key, due, sender, posted, tries, data)
+select 'log', {}, {}, :sender, 0, 0, :data from numbers"""
+LATER = "{wall} + 290000000"
+
+
+def insert(execute, key, n=1, *, due="0", sender="s", item=0):
+    """Store late posts without a wake-up; `key` and `due` are SQL."""
+    data = msgpack.packb(["add", "member", "a", {}, [item], {}])
+    execute(INSERT.format(key, due), n=n, sender=sender, data=data)
