@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn, ParamSpec, TypeVar
 import trio
 
 from clusterkit.aio.executor_work import executors_watched
-from clusterkit.bridge.simulation import simulated_loop
+from clusterkit.bridge.loop_on_demand import simulated_loop
 from clusterkit.bridge.thread import current
 from clusterkit.errors import ClusterError
 from clusterkit.locks.jobs.time_limit import job_futures

@@ -24,10 +24,10 @@ from clusterkit.aio.lock_owner import LockOwner
 from clusterkit.bridge.locks import ClaimHandle, JobFacade, LocksFacade, cancel_job
 from clusterkit.bridge.requests import RunAsync, RunSync
 from clusterkit.errors import NodeDown
-from clusterkit.locks.blocks import OpenBlocks
 from clusterkit.locks.grant import TTL, Grant, JobRun, lease_of, locate
 from clusterkit.locks.jobs.registry import check_task
 from clusterkit.locks.jobs.time_limit import coroutine_probe
+from clusterkit.locks.lock import OpenBlocks
 from clusterkit.node.lock_and_job_methods import locks_of
 from clusterkit.runtime.process.tasks.lock import TaskLock
 

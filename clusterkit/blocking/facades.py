@@ -6,10 +6,16 @@ from functools import partial, wraps
 from math import inf
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from trio import CapacityLimiter, to_thread
+
 from clusterkit.blocking.bridge import Bridge
-from clusterkit.blocking.decorators import Method, decorated, includes_start
-from clusterkit.blocking.hooks import in_thread
-from clusterkit.blocking.setups import sets_up, undoes
+from clusterkit.blocking.setups import (
+    Method,
+    decorated,
+    includes_start,
+    sets_up,
+    undoes,
+)
 from clusterkit.bridge.facades import (
     ChannelsFacade,
     ClientChannelsFacade,
@@ -29,6 +35,7 @@ from clusterkit.clock import monotonic
 from clusterkit.cluster.services.channels import Channels
 from clusterkit.cluster.services.services import Services
 from clusterkit.names import node_info, to_seconds
+from clusterkit.runtime.django_connections import as_request
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -39,6 +46,22 @@ if TYPE_CHECKING:
     from clusterkit.names import Duration, NodeInfo
 
 C = TypeVar("C", Channels, ClientChannels)
+
+
+def in_thread(function: Any, limiter: CapacityLimiter | None = None) -> Any:
+    """Wrap a plain hook in an async function for trio, which runs it in a thread.
+
+    A value that is not callable is returned unchanged, so that the method that receives
+    it raises its usual error.
+    """
+    if not callable(function):
+        return function
+
+    @wraps(function, updated=())  # so the hook ends with the actor that owns it
+    async def wrapped(*args: Any) -> Any:
+        return await to_thread.run_sync(as_request, function, *args, limiter=limiter)
+
+    return wrapped
 
 
 @decorated(meet=sets_up("meeting"), seek=sets_up("seeds"))

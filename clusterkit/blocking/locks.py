@@ -14,14 +14,14 @@ from typing import TYPE_CHECKING, Any, Final
 import trio
 
 from clusterkit.blocking.bridge import Bridge
-from clusterkit.blocking.hooks import in_thread
+from clusterkit.blocking.facades import in_thread
 from clusterkit.bridge.locks import ClaimHandle, JobFacade, LocksFacade, cancel_job
 from clusterkit.bridge.requests import RunAsync, RunSync
 from clusterkit.errors import ConfigError, NodeDown
-from clusterkit.locks.blocks import OpenBlocks
 from clusterkit.locks.grant import TTL, Grant, JobRun, locate
 from clusterkit.locks.jobs.registry import check_task
 from clusterkit.locks.jobs.time_limit import thread_probe
+from clusterkit.locks.lock import OpenBlocks
 from clusterkit.names import check_timeout
 from clusterkit.node.lock_and_job_methods import locks_of
 

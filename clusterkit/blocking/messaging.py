@@ -11,9 +11,9 @@ from clusterkit.actors.ref import ActorRef
 from clusterkit.actors.server import GenServer
 from clusterkit.blocking import facades
 from clusterkit.blocking.bridge import Bridge
-from clusterkit.blocking.decorators import decorated, includes_start
 from clusterkit.blocking.events import BlockingEvents
 from clusterkit.blocking.ref import BlockingRef, proxy_for
+from clusterkit.blocking.setups import decorated, includes_start
 from clusterkit.blocking.streams import BlockingStream
 from clusterkit.bridge.facades import MessagingFacade
 from clusterkit.events import Event

@@ -9,11 +9,10 @@ from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, overload
 from clusterkit.actors.server import GenServer
 from clusterkit.blocking import facades
 from clusterkit.blocking.bridge import Bridge
-from clusterkit.blocking.decorators import decorated, includes_start
 from clusterkit.blocking.locks import BlockingCoordination
 from clusterkit.blocking.messaging import BlockingMessaging
 from clusterkit.blocking.ref import BlockingRef
-from clusterkit.blocking.setups import sets_up, undoes
+from clusterkit.blocking.setups import decorated, includes_start, sets_up, undoes
 from clusterkit.blocking.store import BlockingStore
 from clusterkit.bridge.facades import NodeFacade
 from clusterkit.bridge.foreground import Foreground, handling_signals

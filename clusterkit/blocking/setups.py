@@ -3,6 +3,8 @@
 A server such as `gunicorn --preload` imports the program once, and then forks. Each
 child gets a new node, and repeats on it the calls that have a lasting effect, such as
 `channels.join`. So it ends up like a process that has imported the program itself.
+
+The decorators here mark those calls, and the others that do more on such a node.
 """
 
 from __future__ import annotations
@@ -11,6 +13,7 @@ import logging
 import os
 from collections.abc import Iterator
 from functools import partial, wraps
+from inspect import unwrap
 from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar, cast
 
 from clusterkit.introspection import signature_of
@@ -28,6 +31,34 @@ Key: TypeAlias = tuple[object, ...]
 
 FEW: Final = 64
 """How many setups may accumulate before those that have ended are dropped."""
+
+C = TypeVar("C", bound=type)
+Method: TypeAlias = "Callable[..., Any]"
+
+
+def decorated(**decorators: Callable[[Method], Method]) -> Callable[[C], C]:
+    """Return a decorator for a class that decorates its inherited methods, by name."""
+
+    def decorate(cls: C) -> C:
+        for name, decorator in decorators.items():
+            setattr(cls, name, decorator(getattr(cls, name)))
+        return cls
+
+    return decorate
+
+
+def includes_start(forwarded: Method) -> Method:
+    """Let the `timeout` of a forwarded async method include the node's start."""
+    method = unwrap(forwarded)
+    default = method.__kwdefaults__["timeout"]
+
+    @wraps(method)
+    def timed(facade: Any, /, *args: Any, **kwargs: Any) -> Any:
+        bridge, left = facade._bridge.within(kwargs.get("timeout", default))  # noqa: SLF001
+        wrapped = facade._find(bridge.node)  # noqa: SLF001
+        return bridge.run(method, wrapped, *args, **kwargs | {"timeout": left})
+
+    return timed
 
 
 class Setup:

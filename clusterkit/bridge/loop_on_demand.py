@@ -2,7 +2,8 @@
 
 These are the nodes of `cluster-cli run` and of `clusterkit.blocking`, whose trio run
 belongs to clusterkit. Until an `aio.GenServer` starts, such a node has no asyncio loop,
-and imports nothing for one.
+and imports nothing for one. A simulation, which lies in a layer above `aio`, provides its
+own loops through `simulated_loop`.
 """
 
 from __future__ import annotations
@@ -11,14 +12,22 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 from weakref import WeakKeyDictionary
 
+import trio
+
 from clusterkit.cluster.platform import Platform
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from asyncio import AbstractEventLoop  # noqa: TID251 - only its type
+    from collections.abc import Callable, Mapping
 
     from clusterkit.runtime.runtime import Runtime
 
 _hosts: Final[WeakKeyDictionary[Runtime, Any]] = WeakKeyDictionary()
+
+simulated_loop: trio.lowlevel.RunVar[Callable[[], AbstractEventLoop] | None] = (
+    trio.lowlevel.RunVar("simulated loop", None)
+)
+"""Returns the asyncio loop for the current task; None outside of a simulation."""
 
 
 def may_start_loop(runtime: Runtime) -> bool:

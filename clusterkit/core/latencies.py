@@ -1,12 +1,15 @@
-"""A histogram of latencies with logarithmic buckets.
+"""Histograms of latencies.
 
-Each doubling of the time has eight buckets. So memory stays small, and a quantile is at
-most a tenth too high, whatever the times are and however many. The shortest and the
-longest time and the mean are exact.
+In `Latencies`, each doubling of the time has eight buckets. So memory stays small, and a
+quantile is at most a tenth too high, whatever the times are and however many. The
+shortest and the longest time and the mean are exact.
+
+A `Histogram` has a few fixed buckets, so that those of several nodes can be added.
 """
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from math import ceil, log2
 from typing import Final
 
@@ -14,6 +17,9 @@ PER_DOUBLING: Final = 8
 """Buckets of `Latencies` between a time and its double."""
 
 _LEAST: Final = 1e-9
+
+BOUNDS: Final = (1e-4, 5e-4, 1e-3, 5e-3, 0.01, 0.05, 0.1, 0.25, 0.5, 1.0, 5.0, 30.0)
+"""The upper bounds of a `Histogram`'s buckets in seconds. One more has the longer ones."""
 
 
 class Latencies:
@@ -77,3 +83,32 @@ class Latencies:
             (2.0 ** (bucket / PER_DOUBLING), self._buckets[bucket])
             for bucket in sorted(self._buckets)
         ]
+
+
+class Histogram:
+    """Counts durations.
+
+    Attributes:
+        counts: The number of durations in each bucket.
+        seconds: Their sum.
+    """
+
+    __slots__ = ("counts", "seconds")
+
+    def __init__(self) -> None:
+        self.counts = [0] * (len(BOUNDS) + 1)
+        self.seconds = 0.0
+
+    def __repr__(self) -> str:
+        return f"<Histogram of {sum(self.counts)}>"
+
+    def add(self, seconds: float, n: int = 1) -> None:
+        """Count a duration `n` times."""
+        self.counts[bisect_left(BOUNDS, seconds)] += n
+        self.seconds += n * seconds
+
+    def copy(self) -> Histogram:
+        """Return a histogram with the same counts."""
+        other = Histogram()
+        other.counts, other.seconds = [*self.counts], self.seconds
+        return other

@@ -20,8 +20,8 @@ from clusterkit.entities.admission.admission import Admission
 from clusterkit.entities.handover.actor import HandoverActor
 from clusterkit.entities.handover.batches import BatchSender
 from clusterkit.entities.handover.drain import Drain
-from clusterkit.entities.handover.forwarding import ADDRESS_LIFETIME, Forwarding
 from clusterkit.entities.handover.holds import Holds
+from clusterkit.entities.handover.lookup import ADDRESS_LIFETIME, Forwarding
 from clusterkit.entities.handover.rebalancer import rebalance
 from clusterkit.entities.hibernation import Hibernation
 from clusterkit.entities.host_discovery import HostDiscovery

@@ -14,13 +14,12 @@ from clusterkit.cluster.state.reconciliation import Answers, Reconciliation
 from clusterkit.cluster.state.replicas import StateStore
 from clusterkit.core.heartbeats import Heartbeats
 from clusterkit.httpcluster.client import GossipClient
-from clusterkit.httpcluster.cluster import HttpCluster
+from clusterkit.httpcluster.cluster import HttpCluster, HttpState
 from clusterkit.httpcluster.gossip import GossipLoop
 from clusterkit.httpcluster.master_list_adapter import MasterListAdapter
 from clusterkit.httpcluster.members import MAX_NODES, HttpMembers
 from clusterkit.httpcluster.node_url import HttpNodeInfo
 from clusterkit.httpcluster.server import GossipServer
-from clusterkit.httpcluster.state import HttpState
 from clusterkit.runtime.thread_guard import ThreadGuard
 from clusterkit.wire.http_verifier import RequestVerifier
 
@@ -29,8 +28,7 @@ if TYPE_CHECKING:
     from clusterkit.cluster.platform import Platform
     from clusterkit.cluster.shutdown_once import Shutdown
     from clusterkit.config import Config
-    from clusterkit.httpcluster.identity import Identity
-    from clusterkit.httpcluster.transport import Post
+    from clusterkit.httpcluster.transport import Identity, Post
     from clusterkit.httpcluster.url_allowlist import UrlAllowlist
 
 MAX_AHEAD: Final = 31_557_600_000.0

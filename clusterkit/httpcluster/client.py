@@ -23,9 +23,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from random import Random
 
-    from clusterkit.httpcluster.identity import Identity
     from clusterkit.httpcluster.members import HttpMembers
-    from clusterkit.httpcluster.transport import Post
+    from clusterkit.httpcluster.transport import Identity, Post
 
 ROUTE: Final = "/gossip"
 """Path after a node's URL."""

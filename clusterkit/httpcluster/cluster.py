@@ -1,4 +1,4 @@
-"""`HttpCluster`, the object that `create_http_cluster` yields."""
+"""`HttpCluster`, the object that `create_http_cluster` yields, and its `state`."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final, TypeVar, overload
 
 import trio
 
+from clusterkit.cluster.state.keys import StateKeys
 from clusterkit.events import Event
 from clusterkit.names import Duration, check_timeout
 from clusterkit.node.shutdown import in_foreground
@@ -19,9 +20,9 @@ if TYPE_CHECKING:
     from clusterkit.cluster.gossip.background import Background
     from clusterkit.cluster.readiness import Phase, Readiness
     from clusterkit.cluster.shutdown_once import Shutdown
+    from clusterkit.cluster.state.replicas import StateStore
     from clusterkit.httpcluster.members import HttpMembers
     from clusterkit.httpcluster.server import GossipServer
-    from clusterkit.httpcluster.state import HttpState
     from clusterkit.httpcluster.transport import Response
     from clusterkit.runtime.thread_guard import ThreadGuard
 
@@ -29,6 +30,34 @@ E = TypeVar("E", bound=Event)
 
 DRAIN: Final = 10.0
 """Time limit of a shutdown by `drain` or by the end of the block, in seconds."""
+
+
+class HttpState(StateKeys):
+    """Published keys of all members; used like `ClusterNode.state`.
+
+    Guarantees:
+        As for `NodeState`. Only a node itself writes its keys. The other members see
+        its writes in order. When a node restarts, its earlier keys are gone.
+
+    Args:
+        name: Name of the node.
+        store: Keeps the keys of all members.
+        thread: Checks that methods are called in the node's thread.
+        members: The members of the cluster.
+    """
+
+    def __init__(
+        self, name: str, store: StateStore, thread: ThreadGuard, members: HttpMembers
+    ) -> None:
+        super().__init__(name, store, thread)
+        self._members = members
+
+    def __repr__(self) -> str:
+        return f"<HttpState {self._store!r}>"
+
+    def peers(self) -> tuple[str, ...]:
+        """Return the names of the members, this node first, without forgotten ones."""
+        return self._members.names()
 
 
 class HttpCluster:

@@ -14,10 +14,9 @@ from clusterkit.cluster.shutdown_once import Shutdown
 from clusterkit.errors import ConfigError
 from clusterkit.httpcluster.assembly import Assembly
 from clusterkit.httpcluster.cluster import DRAIN
-from clusterkit.httpcluster.identity import Identity
 from clusterkit.httpcluster.members import MAX_INTERVAL, PLACE
 from clusterkit.httpcluster.node_url import read_url
-from clusterkit.httpcluster.transport import httpx_post
+from clusterkit.httpcluster.transport import Identity, httpx_post
 from clusterkit.httpcluster.url_allowlist import UrlAllowlist
 from clusterkit.names import Duration, check_name, check_timeout
 from clusterkit.node.exception_groups import collapsed_groups

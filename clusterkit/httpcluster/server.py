@@ -24,8 +24,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from clusterkit.cluster.state.reconciliation import Answers
-    from clusterkit.httpcluster.identity import Identity
     from clusterkit.httpcluster.members import HttpMembers
+    from clusterkit.httpcluster.transport import Identity
     from clusterkit.wire.http_verifier import Rejection, RequestVerifier
 
 logger = logging.getLogger("clusterkit.http")

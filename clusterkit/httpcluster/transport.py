@@ -1,4 +1,7 @@
-"""Sends requests to other nodes: by httpx, or by a replacement in simulations."""
+"""Requests to other nodes: the identity that signs them, and the `Post` that sends them.
+
+That is httpx, or a replacement in simulations.
+"""
 
 from __future__ import annotations
 
@@ -10,9 +13,12 @@ from clusterkit.discovery.http import RequestFailed, open_client, send
 from clusterkit.errors import ClusterError
 from clusterkit.frozen import frozen
 from clusterkit.net.host_lookup import LookupFailed, host_lookups
+from clusterkit.wire.codec import Codec
+from clusterkit.wire.http_message import MAX_HEAD, HttpKeys
+from clusterkit.wire.seal import stretch
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator
+    from collections.abc import AsyncIterator, Sequence
 
 WITHIN: Final = 5.0
 """Seconds for a request and its answer, after the look-up of the host."""
@@ -74,3 +80,34 @@ async def httpx_post() -> AsyncIterator[Post]:
             return Response(answer.status, answer.body)
 
         yield post
+
+
+class Identity:
+    """Identifies a node to the others; a `Holder` of cookies for a `Keyring`.
+
+    Args:
+        life: Random bytes that identify this process of the node.
+        cookies: The first signs requests; all are accepted. `stretch` must have been
+            called for each, because here it would block the event loop.
+
+    Attributes:
+        codec: Encodes the bodies of requests and answers.
+        keys: The keys that were derived from the cookies.
+    """
+
+    def __init__(
+        self, ring: str, name: str, life: bytes, cookies: Sequence[bytes]
+    ) -> None:
+        self.ring = ring
+        self.name = name
+        self.life = life
+        self.codec = Codec(MAX_GOSSIP - MAX_HEAD)
+        self.use_cookies(cookies)
+
+    def __repr__(self) -> str:
+        return f"<Identity {self.name} of {self.ring}>"
+
+    def use_cookies(self, cookies: Sequence[bytes]) -> None:
+        """Replace the cookies."""
+        self.cookies = list(cookies)
+        self.keys = HttpKeys([stretch(cookie) for cookie in cookies])

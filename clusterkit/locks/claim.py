@@ -11,7 +11,7 @@ import trio
 from clusterkit.errors import LockTimeout, StoreDown, StoreError
 from clusterkit.locks import queue_sql
 from clusterkit.locks.lease import Lease
-from clusterkit.locks.owner import Owner
+from clusterkit.locks.queue_sql import Owner
 from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:

@@ -22,7 +22,7 @@ from clusterkit.locks.status import LockStatus, status_of
 from clusterkit.locks.terms import LockOptions, lock_options, semaphore_options
 
 if TYPE_CHECKING:
-    from clusterkit.locks.owner import Owner
+    from clusterkit.locks.queue_sql import Owner
     from clusterkit.names import Duration
     from clusterkit.store.database import Database
     from clusterkit.store.store import Store

@@ -11,8 +11,6 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from clusterkit.errors import SizeDiffers
-from clusterkit.locks.fencing_token import next_token
-from clusterkit.locks.owner import Owner, parse_owner
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -54,6 +52,43 @@ from ck_claim join ck_lock using (name)
 where name = :name and not {dead} order by ticket"""
 """The living claims of a lock, in order."""
 
+# It locks the row until the commit, so claims appear in the order of their tickets.
+_DRAW: Final = """
+insert into ck_lock as kept (name, size, last) values (:name, :size, {wall})
+on conflict (name) do update set last = {most}(kept.last + 1, excluded.last)
+returning last, size"""
+
+
+class Owner(NamedTuple):
+    """The parts of the text in the column `owner` of a claim.
+
+    It is a random id, a space, and the node's name. Suffixes of the id hold the facts that
+    the table has no column for. Nodes that do not know the suffixes only compare the text.
+
+    Attributes:
+        claim_id: The random id of the claim.
+        node: The name of its node.
+        size: The claim's own size while a semaphore changes its size; otherwise 0.
+        is_waiting: Whether its node has yet to take the grant.
+    """
+
+    claim_id: str
+    node: str
+    size: int = 0
+    is_waiting: bool = False
+
+    def text(self, *, is_waiting: bool) -> str:
+        """Return the column's value for a waiter or a holder."""
+        size = f"/{self.size}" if self.size else ""
+        return f"{self.claim_id}{size}{'?' if is_waiting else ''} {self.node}"
+
+
+def parse_owner(text: str) -> Owner:
+    """Return the parts of a column's value."""
+    with_suffixes, _, node = text.partition(" ")
+    claim_id, _, size = with_suffixes.removesuffix("?").partition("/")
+    return Owner(claim_id, node, int(size or 0), with_suffixes.endswith("?"))
+
 
 class QueuePlace(NamedTuple):
     """A claim's position in the queue.
@@ -85,7 +120,7 @@ def join(
     execute, name = transaction.execute, options.key
     # Nodes that know only the previous size refuse any other in the lock's row.
     shown = options.previous_size or options.size
-    ticket, size = next_token(name, shown, transaction)
+    ticket, size = _next_token(name, shown, transaction)
     execute(_DELETE_DEAD, name=name)
     # Also its own: after a lost answer the claim would wait for itself.
     for each in (owner, *released):
@@ -165,3 +200,13 @@ def _texts(owner: Owner) -> dict[str, str]:
         "holder": owner.text(is_waiting=False),
         "waiter": owner.text(is_waiting=True),
     }
+
+
+def _next_token(name: str, size: int, transaction: Transaction) -> tuple[int, int]:
+    """Return a lock's next token and its stored size, which is `size` for a new lock.
+
+    The tokens of a lock only grow. Each is at least the store's clock in microseconds, so
+    they go on growing after the sweep has removed the row of an unused lock.
+    """
+    [(token, stored)] = transaction.execute(_DRAW, name=name, size=size)
+    return token, stored

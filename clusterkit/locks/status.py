@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from clusterkit.frozen import frozen
-from clusterkit.locks.owner import parse_owner
+from clusterkit.locks.queue_sql import parse_owner
 
 if TYPE_CHECKING:
     from collections.abc import Container, Iterable

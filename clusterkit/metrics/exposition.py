@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 from prometheus_client import PROCESS_COLLECTOR, core, generate_latest
 from prometheus_client.registry import Collector
 
-from clusterkit.core.histogram import BOUNDS, Histogram
+from clusterkit.core.latencies import BOUNDS, Histogram
 from clusterkit.metrics.series import COUNTERS, GAUGES, HISTOGRAMS
 
 if TYPE_CHECKING:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from clusterkit.core.histogram import Histogram
+from clusterkit.core.latencies import Histogram
 from clusterkit.metrics.series import OTHER
 from clusterkit.runtime.middleware.outcome import (
     FAILURES,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 if TYPE_CHECKING:
-    from clusterkit.core.histogram import Histogram
+    from clusterkit.core.latencies import Histogram
 
 Sample: TypeAlias = "tuple[str, tuple[str, ...], float | Histogram]"
 """The name of a metric, the values of its labels, and its value."""

@@ -89,7 +89,7 @@ from clusterkit.wire import messages as m
 from clusterkit.wire.outbox import CONTROL, SENT_AFTER_RESTART
 from clusterkit.wire.peer_ending import LEAVE
 from clusterkit.wire.resume import FailedRecords
-from clusterkit.wire.traffic import Traffic
+from clusterkit.wire.session import Traffic
 
 if TYPE_CHECKING:
     from clusterkit.names import Address

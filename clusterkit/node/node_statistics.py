@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING
 from clusterkit.frozen import frozen
 
 if TYPE_CHECKING:
-    from clusterkit.actors.statistics import ActorStatistics
     from clusterkit.entities.kind import EntityStatistics
     from clusterkit.net.peer import LinkStatistics
+    from clusterkit.runtime.process.process import ActorStatistics
 
 
 @frozen(kw_only=True)

@@ -27,7 +27,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar, get_args
 import trio
 
 from clusterkit.core.backoff import Backoff
-from clusterkit.core.histogram import Histogram
+from clusterkit.core.latencies import Histogram
 from clusterkit.errors import StoreDown, StoreError, StoreReadOnly
 from clusterkit.stalls import AwakeTimeout
 from clusterkit.store.engine import READS, Attempt, Mode, ReadOnly, Unavailable

@@ -17,8 +17,7 @@ import trio
 from clusterkit.introspection import signature_of
 from clusterkit.testing.failure import report
 from clusterkit.testing.recording import Recording
-from clusterkit.testing.runner import LIMIT, require_free_thread, run
-from clusterkit.testing.seeds import chosen_seeds
+from clusterkit.testing.runner import LIMIT, chosen_seeds, require_free_thread, run
 from clusterkit.testing.sim import ClusterSimulation
 
 if TYPE_CHECKING:

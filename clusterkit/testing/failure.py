@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from clusterkit.runtime.faults import describe
 from clusterkit.testing.diagram import draw
-from clusterkit.testing.seeds import VARIABLE
+from clusterkit.testing.runner import SEEDS_VARIABLE
 
 if TYPE_CHECKING:
     from clusterkit.testing.sim import ClusterSimulation
@@ -73,7 +73,7 @@ def command(seed: int, request: Any) -> str:
         file = os.path.relpath(request.path)
         test = "::".join([file, *request.node.nodeid.split("::")[1:]])
         words = ["python", "-m", "pytest", test]
-    return f"{VARIABLE}={seed} {shlex.join(words)}"
+    return f"{SEEDS_VARIABLE}={seed} {shlex.join(words)}"
 
 
 def _is_failure(error: BaseException) -> bool:

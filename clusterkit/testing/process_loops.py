@@ -19,7 +19,7 @@ from weakref import WeakKeyDictionary
 
 import trio
 
-from clusterkit.bridge.simulation import simulated_loop
+from clusterkit.bridge.loop_on_demand import simulated_loop
 from clusterkit.runtime.crash_barrier import leaves
 from clusterkit.runtime.faults import describe
 from clusterkit.runtime.process.crash_hints import needs_asyncio, needs_trio

@@ -9,7 +9,9 @@ from __future__ import annotations
 
 import gc
 import hashlib
+import os
 import random
+import re
 from contextlib import asynccontextmanager, contextmanager
 from typing import TYPE_CHECKING, Final, TypeVar
 
@@ -54,6 +56,10 @@ WRITE_LATENCY: Final = 0.001
 
 _LAST_LINES = 10  # of the trace, shown with a failure
 _COLLECT = (10_000, 50, 100)  # saves a fifth of the time that 100 nodes need to start
+
+SEEDS_VARIABLE: Final = "SIMULATED_SEEDS"
+"""Has one seed, as in `7`, or the first and the last, as in `0-999`. It does not begin
+with `CLUSTERKIT_`, since nodes take such variables for settings."""
 
 
 @frozen
@@ -318,3 +324,25 @@ def _python_random(seed: str) -> Iterator[None]:
         yield
     finally:
         random.setstate(state)
+
+
+def chosen_seeds(usual: Iterable[int]) -> Iterable[int]:
+    """Return the seeds that `SIMULATED_SEEDS` has, or else the usual ones.
+
+    Args:
+        usual: The seeds without the variable.
+
+    Raises:
+        ValueError: The variable has neither a number nor a range.
+    """
+    text = os.environ.get(SEEDS_VARIABLE, "").strip()
+    if not text:
+        return usual
+    match = re.fullmatch(r"(\d+)(?:-(\d+))?", text)
+    first, last = match.groups() if match else ("", None)
+    seeds = range(int(first), int(last or first) + 1) if match else range(0)
+    if not seeds:
+        raise ValueError(
+            f"{SEEDS_VARIABLE} must be a seed or a range, 7 or 0-999: {text!r}"
+        )
+    return seeds

@@ -8,9 +8,8 @@ from typing import TYPE_CHECKING, Final
 from clusterkit.errors import StateError
 from clusterkit.httpcluster.cluster import HttpCluster
 from clusterkit.structured_logging import log
+from clusterkit.web.bodies import answer, read_object, refused, unable
 from clusterkit.web.health import phase
-from clusterkit.web.request_body import read_object
-from clusterkit.web.responses import answer, refused, unable
 
 if TYPE_CHECKING:
     from starlette.requests import Request

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from clusterkit.httpcluster.transport import MAX_GOSSIP
-from clusterkit.web.request_body import read_body
+from clusterkit.web.bodies import read_body
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable

@@ -8,7 +8,7 @@ from clusterkit.cluster.readiness import STATUS
 from clusterkit.errors import DecodeError
 from clusterkit.httpcluster.cluster import HttpCluster
 from clusterkit.web.bearer_auth import BearerAuth, offers_secret
-from clusterkit.web.responses import answer, refused, unable
+from clusterkit.web.bodies import answer, refused, unable
 
 if TYPE_CHECKING:
     from starlette.requests import Request

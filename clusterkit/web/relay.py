@@ -20,7 +20,7 @@ from clusterkit.bridge.forwarding import Facade
 from clusterkit.bridge.requests import RunAsync
 from clusterkit.errors import ClusterError, ConfigError
 from clusterkit.node.exception_groups import collapsed_groups
-from clusterkit.web.responses import unable
+from clusterkit.web.bodies import unable
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterator

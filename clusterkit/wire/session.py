@@ -34,7 +34,6 @@ from clusterkit.wire.receiver import (
     check_records,
 )
 from clusterkit.wire.seal import TAG_BYTES
-from clusterkit.wire.traffic import Traffic
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -73,6 +72,19 @@ trip. A busy session would otherwise send none, and neither would an idle listen
 
 _BODY_AT = HEADER.size
 _DATA_OF: Final = itemgetter(0)
+
+
+class Traffic:
+    """What a link's sessions have carried, counted once per frame; see `LinkStatistics`."""
+
+    __slots__ = ("received_bytes", "received_messages", "sent_bytes", "sent_messages")
+
+    def __init__(self) -> None:
+        self.sent_bytes = self.sent_messages = 0
+        self.received_bytes = self.received_messages = 0
+
+    def __repr__(self) -> str:
+        return f"<Traffic bytes out={self.sent_bytes} in={self.received_bytes}>"
 
 
 @frozen(kw_only=True)

@@ -11,7 +11,6 @@ import clusterkit.discovery
 import clusterkit.testing
 import clusterkit.web
 from clusterkit import errors, events
-from clusterkit.actors.statistics import ActorStatistics
 from clusterkit.cluster.cookies.keyring import Keyring
 from clusterkit.cluster.event_bus import Events
 from clusterkit.cluster.membership.members import Members
@@ -20,15 +19,15 @@ from clusterkit.cluster.services.channels import Channels
 from clusterkit.cluster.services.masters import Masters
 from clusterkit.cluster.services.services import Services
 from clusterkit.cluster.state.node_state import NodeState
-from clusterkit.httpcluster.cluster import HttpCluster
+from clusterkit.httpcluster.cluster import HttpCluster, HttpState
 from clusterkit.httpcluster.members import HttpMembers
-from clusterkit.httpcluster.state import HttpState
 from clusterkit.locks.jobs.registry import Job
 from clusterkit.locks.lock import Lock
 from clusterkit.locks.status import Claimant, LockStatus
 from clusterkit.net.kernel import Kernel
 from clusterkit.net.peer import LinkStatistics
 from clusterkit.node.node_statistics import NodeStatistics
+from clusterkit.runtime.process.process import ActorStatistics
 from clusterkit.store.store import Store, StoreStatistics
 from clusterkit.store.table import Table
 

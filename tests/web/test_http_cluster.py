@@ -15,7 +15,7 @@ from clusterkit import web
 from clusterkit.errors import ConfigError
 from clusterkit.events import MemberDown
 from clusterkit.httpcluster.transport import MAX_GOSSIP
-from clusterkit.web import gossip as gossip_module, request_body
+from clusterkit.web import bodies, gossip as gossip_module
 from tests.sim.rings import listening
 from tests.waiting import until
 
@@ -152,7 +152,7 @@ async def test_a_member_is_not_dialled_at_a_url_that_is_not_allowed():
 
 @pytest.mark.long
 async def test_a_body_that_is_too_long_or_incomplete_is_refused(monkeypatch):
-    monkeypatch.setattr(request_body, "BODY_WITHIN", 0.2)
+    monkeypatch.setattr(bodies, "BODY_WITHIN", 0.2)
     async with served("a") as a, httpx.AsyncClient(timeout=20) as client:
         long = await client.post(a.url + "/gossip", content=b"x" * (MAX_GOSSIP + 1))
         assert long.status_code == 413
@@ -168,7 +168,7 @@ async def test_a_body_that_is_too_long_or_incomplete_is_refused(monkeypatch):
 
 async def test_slow_clients_do_not_block_other_nodes(monkeypatch):
     monkeypatch.setattr(gossip_module, "MAX_AT_ONCE", 4)
-    monkeypatch.setattr(request_body, "BODY_WITHIN", 600)
+    monkeypatch.setattr(bodies, "BODY_WITHIN", 600)
     answers = []
     async with served("a") as a, trio.open_nursery() as nursery:
         server = httpx.URL(a.url)

@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING, Any, ParamSpec, Protocol, overload
 
 from clusterkit.aio.asgi_middleware import when_connected
 from clusterkit.aio.creation import create_client, create_cluster
-from clusterkit.aio.web.openapi import extend_openapi
 from clusterkit.aio.web.shutdown import server_shutdown
 
 if TYPE_CHECKING:
@@ -16,6 +15,7 @@ if TYPE_CHECKING:
     from typing import TypeAlias
 
     Lifespan: TypeAlias = Callable[[Any], AbstractAsyncContextManager[dict[str, Any]]]
+    from collections.abc import Callable
 
 C = ParamSpec("C")
 N = ParamSpec("N")
@@ -62,7 +62,7 @@ def _with_signatures_of(
 
         @asynccontextmanager
         async def run(app: object) -> AsyncIterator[dict[str, Any]]:
-            extend_openapi(app)
+            _extend_openapi(app)
             async with when_connected(create(*args, **options)) as facade:
                 # Listen from the start, so that a stream that begins after the shutdown
                 # signal also ends.
@@ -75,3 +75,30 @@ def _with_signatures_of(
 
 
 lifespan = _with_signatures_of(create_client, create_cluster)
+
+
+def _extend_openapi(app: Any) -> None:
+    """Add the body of our status 422 to the schema of an application and its mounts.
+
+    FastAPI says that its `detail` is a list of errors. Ours is text, and may have a `code`.
+    """
+    if hasattr(app, "openapi_schema") and not isinstance(app.openapi, _Extended):
+        app.openapi = _Extended(app.openapi)
+    for route in getattr(app, "routes", ()):
+        _extend_openapi(getattr(route, "app", None))
+
+
+class _Extended:
+    """Takes the place of `FastAPI.openapi`, which FastAPI lets applications replace."""
+
+    def __init__(self, openapi: Callable[[], dict[str, Any]]) -> None:
+        self._openapi = openapi
+
+    def __call__(self) -> dict[str, Any]:
+        document = self._openapi()
+        schemas = document.get("components", {}).get("schemas", {})
+        fields = schemas.get("HTTPValidationError", {}).get("properties", {})
+        if (detail := fields.get("detail", {})).get("type") == "array":
+            fields["detail"] = {"anyOf": [detail, {"type": "string"}]}
+            fields["code"] = {"title": "Code", "type": "string"}
+        return document

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.errors import ConfigError
 from clusterkit.names import Address, check_name
-from clusterkit.settings.discovery_sources import dns_addresses
 from clusterkit.settings.precedence import require_name
+from clusterkit.settings.values import dns_addresses
 
 if TYPE_CHECKING:
     from clusterkit.settings.values import Settings

@@ -18,8 +18,17 @@ from clusterkit.cluster.gossip.rumours import Rumours
 from clusterkit.cluster.reserved_names import MEMBERS
 from clusterkit.core.bucket_hashes import bucket_of
 from clusterkit.core.state_validation import read_buckets
-from clusterkit.core.swim import ALIVE, DEAD, LEFT, SUSPECT, UNHEARD, Claim, Turn
-from clusterkit.core.swim_validation import plain_claims, read_claims
+from clusterkit.core.swim import (
+    ALIVE,
+    DEAD,
+    LEFT,
+    SUSPECT,
+    UNHEARD,
+    Claim,
+    Turn,
+    plain_claims,
+    read_claims,
+)
 from clusterkit.errors import ClusterError
 from clusterkit.events import (
     MemberBack,

@@ -1,13 +1,14 @@
 """The lookup of a key: before a host starts an entity, it asks who may have the key.
 
 A host that has the key answers `wait`, stops the entity, and gives it to the asking host.
-A host without the key answers with its forwarding addresses; see `forwarding`. The key is
+A host without the key answers with its forwarding addresses; see `Forwarding`. The key is
 new if no host has it. A host that answers `held` keeps the key while the entity's tasks
 run, and gets the entity's messages meanwhile; see `holds`.
 """
 
 from __future__ import annotations
 
+from itertools import count
 from typing import TYPE_CHECKING, Final
 
 from clusterkit.entities.handover.batches import RETRY, BatchItem, NoAnswer
@@ -26,6 +27,9 @@ it may be gone, or have handed over all keys of others."""
 UNREACHABLE_AFTER: Final = 4.0
 """Seconds after which a host that cannot be reached counts as not having the key. It may
 never be reported dead, because other nodes may still reach it."""
+
+ADDRESS_LIFETIME: Final = 15.0
+"""Seconds for which a forwarding address is kept at least; at most twice as long."""
 
 
 class Lookup:
@@ -114,3 +118,32 @@ class Lookup:
                 self._forwarded_to[node] = None
                 self._lacking.discard(node)
                 self._asked.pop(node, None)
+
+
+class Forwarding:
+    """A host's forwarding addresses: the hosts that recently got a key or asked for it.
+
+    During a lookup, the key may move from a host that has not answered yet to one that
+    has. The first host then answers with a forwarding address, so the second one is asked
+    again. Each address has a number, so it is followed once.
+    """
+
+    def __init__(self) -> None:
+        self._numbers = count(1)
+        self._new: dict[str, dict[str, int]] = {}
+        self._old: dict[str, dict[str, int]] = {}
+
+    def __repr__(self) -> str:
+        return f"<Forwarding of {len(self._new) + len(self._old)} keys>"
+
+    def add(self, name: str, node: str) -> None:
+        """Note that an entity may be on a node from now on."""
+        self._new.setdefault(name, {})[node] = next(self._numbers)
+
+    def addresses(self, name: str) -> dict[str, int]:
+        """Return the nodes on which an entity may be, each with its address's number."""
+        return self._old.get(name, {}) | self._new.get(name, {})
+
+    def expire(self) -> None:
+        """Forget the addresses from before the last call, once in `ADDRESS_LIFETIME`."""
+        self._old, self._new = self._new, {}

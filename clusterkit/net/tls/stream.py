@@ -13,8 +13,8 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from clusterkit.errors import ProtocolError
+from clusterkit.net.handshake_io import refuse_clear
 from clusterkit.net.tls.credentials import describe
-from clusterkit.net.tls.detection import refuse_clear
 from clusterkit.net.transport import StreamBroken, always
 
 if TYPE_CHECKING:

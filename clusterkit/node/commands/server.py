@@ -15,13 +15,13 @@ from typing import TYPE_CHECKING, Any, Final
 import trio
 
 from clusterkit.cluster.reserved_names import COMMAND, NODE
-from clusterkit.cluster.ring.member_addresses import as_listed
 from clusterkit.errors import NotInRing, RingError
 from clusterkit.inspection.operations import EVENT
 from clusterkit.inspection.request import Forbidden
 from clusterkit.inspection.requester import USER, Requester
 from clusterkit.inspection.sender import ask
 from clusterkit.names import NodeInfo, split_target
+from clusterkit.net.node_identity import as_listed
 from clusterkit.node.commands.arguments import typed_arguments
 from clusterkit.node.commands.bench import SECONDS, Benches, other_member
 from clusterkit.node.commands.dispatcher import CommandDispatcher, command, logger

@@ -15,9 +15,8 @@ from clusterkit.runtime.faults import describe, text_of
 from clusterkit.runtime.redaction import error_class, redact
 
 if TYPE_CHECKING:
-    from clusterkit.actors.statistics import ActorStatistics
     from clusterkit.runtime.process.loop import Loop
-    from clusterkit.runtime.process.process import Process
+    from clusterkit.runtime.process.process import ActorStatistics, Process
 
 MAX_ACTORS: Final = 100
 MAX_TEXT: Final = 300

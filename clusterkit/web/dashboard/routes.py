@@ -24,6 +24,7 @@ from clusterkit.node.messaging import runtime_of
 from clusterkit.node.overview.actions import ACTIONS
 from clusterkit.node.overview.overview import overview_of
 from clusterkit.web.bearer_auth import HEADER, offers_secret
+from clusterkit.web.bodies import answer, read_object, refused, unable
 from clusterkit.web.dashboard.choices import Choices
 from clusterkit.web.dashboard.kind_page import REQUESTER
 from clusterkit.web.dashboard.renderer import Renderer, View
@@ -31,8 +32,6 @@ from clusterkit.web.dashboard.stream import Streams
 from clusterkit.web.dashboard.tasks.reader import TIMEOUT
 from clusterkit.web.dashboard.timeline import Timeline
 from clusterkit.web.health import phase
-from clusterkit.web.request_body import read_object
-from clusterkit.web.responses import answer, refused, unable
 
 if TYPE_CHECKING:
     from starlette.requests import Request

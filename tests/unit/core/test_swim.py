@@ -1,4 +1,4 @@
-"""Claims about members: merging, refuting, and declaring suspects dead."""
+"""Claims about members: merging, refuting, declaring suspects dead, and validation."""
 
 from __future__ import annotations
 
@@ -19,7 +19,10 @@ from clusterkit.core.swim import (
     Claim,
     SwimState,
     Turn,
+    plain_claims,
+    read_claims,
 )
+from clusterkit.core.validation import MAX_INCARNATION
 
 ME, OTHER = "me", "other"
 
@@ -175,3 +178,38 @@ def test_equal_views_have_equal_hashes():
     one.merge({n: two.claim(n) for n in two.names()}, 1.0)
     two.merge({n: one.claim(n) for n in one.names()}, 1.0)
     assert one.hashes.hash == two.hashes.hash
+
+
+def test_claims_survive_encoding():
+    claims = {"foo": Claim(7, 1, SUSPECT, ("a", "b")), "bar": Claim(0, 0, 0)}
+    assert read_claims(plain_claims(claims), 2) == claims
+
+
+BAD = {
+    "no_map": [],
+    "too_many": {key: [1, 0, 0, []] for key in "abc"},
+    "no_name": {"": [1, 0, 0, []]},
+    "number_for_a_name": {1: [1, 0, 0, []]},
+    "short": {"foo": [1, 0, 0]},
+    "no_list": {"foo": None},
+    "incarnation": {"foo": [MAX_INCARNATION + 1, 0, 0, []]},
+    "rumour": {"foo": [1, MAX_RUMOUR + 1, 0, []]},
+    "negative": {"foo": [1, -1, 0, []]},
+    "true_for_one": {"foo": [True, 0, 0, []]},
+    "state": {"foo": [1, 0, 4, []]},
+    "accusers": {"foo": [1, 0, 1, ["a"] * (MAX_ACCUSERS + 1)]},
+    "accusers_no_list": {"foo": [1, 0, 1, "a"]},
+    "accuser_no_name": {"foo": [1, 0, 1, [None]]},
+}
+
+
+@pytest.mark.parametrize("name", BAD)
+def test_malformed_claims_are_refused(name):
+    with pytest.raises(ValueError, match=r"claim|name|incarnation|rumour|state|accus"):
+        read_claims(BAD[name], 2)
+
+
+def test_claim_without_an_incarnation_has_no_rumour_number():
+    with pytest.raises(ValueError, match="incarnation"):
+        read_claims({"a": [0, 1, 0, []]}, 10)
+    assert read_claims({"a": [0, 0, 2, []]}, 10)

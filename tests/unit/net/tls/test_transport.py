@@ -12,10 +12,9 @@ import trio
 
 from clusterkit.errors import ProtocolError
 from clusterkit.names import Address
-from clusterkit.net.handshake_io import send_all
+from clusterkit.net.handshake_io import refuse_clear, refuse_tls, send_all
 from clusterkit.net.tls import stream as tls_stream
 from clusterkit.net.tls.credentials import _digest
-from clusterkit.net.tls.detection import refuse_clear, refuse_tls
 from clusterkit.net.transport import StreamBroken
 from clusterkit.testing import MemoryNetwork
 from tests.certificates import contexts, files, secured

@@ -1,4 +1,4 @@
-"""Reads the body of a request, with a limit for its size and its duration."""
+"""Bodies: reads a request's within limits of size and time, and builds JSON responses."""
 
 from __future__ import annotations
 
@@ -8,9 +8,11 @@ from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.stalls import AwakeTimeout
 from clusterkit.text.json_lines import unique_members
+from clusterkit.web.bearer_auth import HEADER
 
 if TYPE_CHECKING:
     from starlette.requests import Request
+    from starlette.responses import Response
 
 BODY_WITHIN: Final = 5.0
 """Seconds within which a body must be complete."""
@@ -49,3 +51,28 @@ async def read_object(request: Request, most: int) -> dict[str, Any] | None:
     except (ValueError, RecursionError):  # RecursionError: nested too deeply
         return None
     return found if isinstance(found, dict) else None
+
+
+def answer(value: object, status: int = 200) -> Response:
+    """Return a JSON response that must not be cached."""
+    from starlette.responses import JSONResponse  # noqa: PLC0415 - an extra
+
+    return JSONResponse(value, status, headers={"cache-control": "no-store"})
+
+
+def unable(why: str) -> Response:
+    """Return the response 503: the node's state does not allow the request."""
+    return answer({"status": "error", "error": why}, 503)
+
+
+def refused(request: Request) -> Response:
+    """Return the response 401 or 403, which does not reveal the reason.
+
+    401 is about `Authorization`. At that status a browser forgets its password for a
+    proxy, so a wrong secret in the other header gets 403.
+    """
+    response = answer({"error": "unauthorized"}, 403)
+    if HEADER not in request.headers:
+        response.status_code = 401
+        response.headers["www-authenticate"] = "Bearer"
+    return response
