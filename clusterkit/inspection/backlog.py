@@ -1,20 +1,24 @@
-"""The operations that list the unfinished work of a durable kind, for the dashboard.
+"""The operations that list the unfinished work of a durable kind, for the dashboard and `show`.
 
-Each reads a bounded number of rows. It returns its first `rows`, and whether there are `more`.
+Each reads a bounded number of rows. It returns the first ones, and whether there are `more`.
 """
 
 from __future__ import annotations
 
 from functools import partial
 from itertools import islice
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
-from clusterkit.entities.durable.posts import scan
+from clusterkit.entities.durable.posts import repairs, scan
+from clusterkit.entities.durable.posts.post import AT_ONCE
 from clusterkit.entities.reminders import sql
+from clusterkit.errors import BadArguments
 from clusterkit.inspection.activity import MAX_ROWS
 from clusterkit.inspection.tasks.listing import TaskFilter, select
 from clusterkit.inspection.tasks.live import with_live
 from clusterkit.locks.schedule import as_text
+from clusterkit.names import entity_name
+from clusterkit.runtime.redaction import redact_error
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -24,6 +28,26 @@ if TYPE_CHECKING:
     from clusterkit.store.engine import Transaction
 
     Found = tuple[list[dict[str, Any]], bool]  # rows, and whether the read left any out
+
+MAX_POSTS: Final = 20
+"""Posts in one answer."""
+
+
+async def failed_posts(request: InspectionRequest, key: object) -> dict[str, Any]:
+    """Return the `posts` to a key, or to any for None, and whether there are `more`."""
+    if not (key is None or type(key) is str):
+        raise BadArguments("a key or none is needed")
+    if key is not None:
+        entity_name(request.kind_name, key)
+        request.admit([key])
+    if not request.store.is_configured:
+        return {"posts": [], "more": False}
+    which = repairs.PostFilter(request.kind_name, key, None, None, AT_ONCE + 1)
+    work = partial(repairs.select, which, MAX_POSTS + 1)
+    found = await request.store.database().read_in_background(work)
+    request.admit(dict.fromkeys(post["key"] for post in found[:MAX_POSTS]))
+    posts = [redact_error(request.runtime, post) for post in found[:MAX_POSTS]]
+    return {"posts": posts, "more": len(found) > MAX_POSTS}
 
 
 async def waiting_posts(request: InspectionRequest) -> dict[str, Any]:

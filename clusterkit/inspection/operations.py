@@ -5,6 +5,8 @@ from __future__ import annotations
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple
 
+from clusterkit.errors import Rejected
+
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
@@ -13,6 +15,12 @@ EVENT: Final = "inspect"
 
 RUNS: Final = "runs_entity"
 """The handler of `_node` that says whether an entity runs there."""
+
+
+class EarlierRelease(Rejected):
+    """The other node's release of clusterkit does not answer this query; update it."""
+
+    code = "earlier_release"
 
 
 class Operation(NamedTuple):
@@ -51,7 +59,7 @@ OPERATIONS: Final = {
     "admit": Operation("inspection.request:admit", "kind"),
     "show": Operation("inspection.show:show", "actor"),
     "list_keys": Operation("inspection.search_operations:list_keys", "kind"),
-    "failed_posts": Operation("inspection.failed_posts:failed_posts", "kind"),
+    "failed_posts": Operation("inspection.backlog:failed_posts", "kind"),
     **{
         name: Operation(f"inspection.backlog:{name}", "kind")
         for name in ("waiting_posts", "stored_tasks", "overdue_reminders")

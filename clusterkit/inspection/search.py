@@ -25,9 +25,9 @@ from clusterkit.errors import (
     StoreDown,
 )
 from clusterkit.inspection.cursor import bad_cursor, cursor_of, position_in
-from clusterkit.inspection.operations import OPERATIONS
+from clusterkit.inspection.operations import OPERATIONS, EarlierRelease
 from clusterkit.inspection.query import Query, checked_limit
-from clusterkit.inspection.sender import EarlierRelease, ask
+from clusterkit.inspection.sender import ask
 from clusterkit.names import check_name, check_timeout
 from clusterkit.runtime.send.entity_router import FIRST_PAUSE, LONGEST_PAUSE
 from clusterkit.store.rows import check_text

@@ -22,8 +22,8 @@ from clusterkit.errors import (
     StoreError,
 )
 from clusterkit.inspection.known_kind import require_known_kind
+from clusterkit.inspection.operations import EarlierRelease
 from clusterkit.inspection.query import checked_limit, declaration, fitting
-from clusterkit.inspection.sender import EarlierRelease
 from clusterkit.runtime.send.entity_router import FIRST_PAUSE
 from clusterkit.store.pages import read_keys
 from clusterkit.store.rows import check_text

@@ -18,11 +18,10 @@ from clusterkit.errors import (
     NodeUnknown,
     NoSuchActor,
     NoSuchHandler,
-    Rejected,
     rebuilt,
     subclasses,
 )
-from clusterkit.inspection.operations import EVENT, OPERATIONS
+from clusterkit.inspection.operations import EVENT, OPERATIONS, EarlierRelease
 from clusterkit.runtime.send.entity_router import (
     FIRST_PAUSE,
     LONGEST_PAUSE,
@@ -41,12 +40,6 @@ TIMEOUT: Final = 4.0
 
 SHARE: Final = 0.9
 """The share of that time which the operation gets, so that its own error arrives."""
-
-
-class EarlierRelease(Rejected):
-    """The other node's release of clusterkit does not answer this query; update it."""
-
-    code = "earlier_release"
 
 
 async def ask(

@@ -26,7 +26,7 @@ from clusterkit.entities.activation import Activation
 from clusterkit.entities.reminders import sql
 from clusterkit.errors import NoSuchActor, StoreError
 from clusterkit.inspection.activity import MAX_ROWS, activity_of
-from clusterkit.inspection.failed_posts import failed_posts
+from clusterkit.inspection.backlog import failed_posts
 from clusterkit.inspection.stored_state import show_stored
 from clusterkit.inspection.tasks.listing import steps_of
 from clusterkit.inspection.tasks.live import runs_of

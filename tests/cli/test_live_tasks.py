@@ -11,8 +11,8 @@ from clusterkit import Config, DurableEntity, Limit, Rejected, saga
 from clusterkit.cli.errors import UsageError
 from clusterkit.cli.tasks.dispatch import carry_out_tasks
 from clusterkit.errors import BadArguments, ClusterError
-from clusterkit.inspection.operations import OPERATIONS
-from clusterkit.inspection.sender import EarlierRelease, ask
+from clusterkit.inspection.operations import OPERATIONS, EarlierRelease
+from clusterkit.inspection.sender import ask
 from clusterkit.inspection.tasks import listing as task_list
 from clusterkit.metrics import Metrics
 from clusterkit.store.tasks.record_rows import Parent

@@ -9,7 +9,7 @@ from clusterkit.cli.entity.logs import LogImport
 from clusterkit.cli.entity.row_lines import EntryLine, LogLine
 from clusterkit.cli.entity.spool import ROW_BYTES, Spool
 from clusterkit.errors import MessageTooLarge
-from clusterkit.inspection.sender import EarlierRelease
+from clusterkit.inspection.operations import EarlierRelease
 
 SIZE = len(b"row") + ROW_BYTES
 

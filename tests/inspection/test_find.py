@@ -32,10 +32,11 @@ from clusterkit.errors import (
     StoreError,
 )
 from clusterkit.inspection.cursor import cursor_of
+from clusterkit.inspection.operations import EarlierRelease
 from clusterkit.inspection.query import Query
 from clusterkit.inspection.receiver import Receiver
 from clusterkit.inspection.requester import Requester
-from clusterkit.inspection.sender import EarlierRelease, ask
+from clusterkit.inspection.sender import ask
 from tests.inspection.order_hosts import QUERY, host
 from tests.inspection.orders import (
     NOON,

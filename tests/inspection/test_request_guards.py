@@ -8,8 +8,8 @@ import trio
 from clusterkit import Middleware, Rejected
 from clusterkit.errors import BadArguments, ConfigError, NodeDown, RemoteFault
 from clusterkit.inspection import operations, rows
-from clusterkit.inspection.operations import OPERATIONS, Operation
-from clusterkit.inspection.sender import EarlierRelease, ask
+from clusterkit.inspection.operations import OPERATIONS, EarlierRelease, Operation
+from clusterkit.inspection.sender import ask
 from clusterkit.testing import simulated
 from tests.clients.counters import client_of
 from tests.sim.rings import until

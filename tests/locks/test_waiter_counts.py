@@ -2,7 +2,7 @@
 
 import trio
 
-from clusterkit.cli.output.locks import _waiters
+from clusterkit.cli.output.listings import _waiters
 from clusterkit.node.commands.locks import LocksCommand
 from clusterkit.testing import simulated
 

@@ -7,6 +7,8 @@ import sys
 from dataclasses import fields
 from pathlib import Path
 
+import pytest
+
 import clusterkit
 from clusterkit.frozen import frozen
 
@@ -99,3 +101,18 @@ def test_on_windows_the_import_says_that_it_is_not_supported():
     )
     last = ran.stderr.splitlines()[-1]
     assert last.startswith("ImportError: clusterkit does not run on Windows; ")
+
+
+LISTINGS = """
+import sys
+import clusterkit.cli.commands.execution, clusterkit.cli.tasks.dispatch
+print(*sys.modules)
+"""
+
+
+@pytest.mark.long
+def test_the_command_line_loads_neither_store_nor_entities_for_a_listing():
+    done = subprocess.run(
+        [sys.executable, "-c", LISTINGS], capture_output=True, text=True, check=True
+    )
+    assert not {"clusterkit.store", "clusterkit.entities"} & {*done.stdout.split()}

@@ -13,6 +13,7 @@ from clusterkit.cli.entity.question import confirm
 from clusterkit.cli.entity.stored_names import PATIENCE, stored_names
 from clusterkit.cli.errors import UsageError
 from clusterkit.cli.output.help_pages import overview, overview_json, page, page_json
+from clusterkit.cli.output.listings import refusals
 from clusterkit.cli.output.printer import OK, result_line
 from clusterkit.cli.parsing.command_table import COMMANDS
 from clusterkit.cli.parsing.parser import look_up, look_up_action
@@ -131,9 +132,7 @@ def _left_out(
     elif command.unchanged and data is False:
         yield command.unchanged.format_map(request.values)
     elif command.view in (View.REMINDERS, View.TASKS):
-        yield from (
-            f"{r['kind']}: left out: {r['error']}" for r in data.get("refused", ())
-        )
+        yield from refusals(data)
     elif command.view is View.ENTITIES:
         yield from (
             f"{r['node']} is not counted: {r['error']}" for r in data["unanswered"]

@@ -14,7 +14,7 @@ from clusterkit.node.commands.specs.command import View
 
 if TYPE_CHECKING:
     from clusterkit.cli.output.printer import Output
-    from clusterkit.cli.tasks.listing import Ask
+    from clusterkit.cli.tasks.pages import Ask
     from clusterkit.node.commands.specs.command import Command
 
 

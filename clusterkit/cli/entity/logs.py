@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.cli.entity.spool import ROW_BYTES
 from clusterkit.errors import MessageTooLarge
-from clusterkit.inspection.sender import EarlierRelease
+from clusterkit.inspection.operations import EarlierRelease
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -7,7 +7,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.config import Config
-from clusterkit.inspection.sender import EarlierRelease
+from clusterkit.inspection.operations import EarlierRelease
 
 if TYPE_CHECKING:
     from clusterkit.cli.entity.invocation import Invocation

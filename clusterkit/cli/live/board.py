@@ -5,8 +5,7 @@ from __future__ import annotations
 import sys
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from clusterkit.cli.live.cells import cut
-from clusterkit.cli.live.grid import grid
+from clusterkit.cli.live.grid import cut, grid
 from clusterkit.cli.live.page import ACTOR_COLUMNS, NODE_COLUMNS
 from clusterkit.text.escapes import escaped
 

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from clusterkit.cli.live.cells import cut, width_of
+from prompt_toolkit.utils import get_cwidth
+
 from clusterkit.cli.output.tables import NOTHING
 from clusterkit.text.escapes import escaped
 
@@ -54,6 +55,22 @@ def grid(
         for c, room in widths.items()
     ]
     return ["  ".join(line).rstrip() for line in zip(*padded, strict=True)]
+
+
+def width_of(text: str) -> int:
+    """Return the columns that an escaped text takes."""
+    # By character, since `get_cwidth` keeps each short text for ever.
+    return len(text) if text.isascii() else sum(map(get_cwidth, text))
+
+
+def cut(text: str, width: int) -> str:
+    """Return as much of an escaped text as fits into `width` columns."""
+    if width_of(text) <= width:
+        return text
+    text = text[:width]
+    while text and width_of(text) >= width:
+        text = text[:-1]
+    return f"{text}…"
 
 
 def _padded(text: str, column: Column, width: int) -> str:

@@ -6,7 +6,7 @@ import json
 from textwrap import indent
 from typing import TYPE_CHECKING, Any, Final
 
-from clusterkit.cli.output.posts import post_parts
+from clusterkit.cli.output.listings import POSTS
 from clusterkit.cli.output.tables import Style, span_cell, table, time_cell
 from clusterkit.cli.output.tasks import (
     step_error,
@@ -127,7 +127,7 @@ def _failed_posts(data: Mapping[str, Any], style: Style) -> Iterator[tuple[str, 
     elif posts:
         more = "… there are more; " if "posts" in data["more"] else ""
         hint = f"{more}`posts` lists, retries or drops them"
-        yield "failed posts", "\n".join(filter(None, [*post_parts(posts, style), hint]))
+        yield "failed posts", "\n".join(filter(None, [*POSTS.parts(data, style), hint]))
 
 
 def _sections(data: Mapping[str, Any], style: Style) -> Iterator[tuple[str, str]]:

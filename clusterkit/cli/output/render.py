@@ -11,13 +11,9 @@ import json
 from dataclasses import field, replace
 from typing import TYPE_CHECKING, Any, Final
 
+from clusterkit.cli.output import listings
 from clusterkit.cli.output.actor_report import actor_report, with_values_as_text
 from clusterkit.cli.output.bench_picture import bench_picture
-from clusterkit.cli.output.jobs import job_list
-from clusterkit.cli.output.limits import limit_list
-from clusterkit.cli.output.locks import lock_list
-from clusterkit.cli.output.posts import post_list
-from clusterkit.cli.output.reminders import reminder_list
 from clusterkit.cli.output.ring_picture import (
     percent,
     ring_picture,
@@ -356,12 +352,12 @@ _VIEWS: Final[dict[View, Callable[[Result], str]]] = {
     View.ACTOR: lambda result: actor_report(result.data, result.style),
     View.TREE_OF_ACTORS: _tree_of_actors,
     View.ENTITIES: _entities,
-    View.POSTS: lambda result: post_list(result.data, result.style),
-    View.REMINDERS: lambda result: reminder_list(result.data, result.style),
+    View.POSTS: lambda r: listings.posts_text(r.data, r.style),
+    View.REMINDERS: lambda r: listings.reminders_text(r.data, r.style),
     View.TASKS: lambda result: tasks_text(result.data, result.style),
-    View.JOBS: lambda result: job_list(result.data, result.style),
-    View.LIMITS: lambda result: limit_list(result.data, result.style),
-    View.LOCKS: lambda result: lock_list(result.data, result.style),
+    View.JOBS: lambda r: listings.jobs_text(r.data, r.style),
+    View.LIMITS: lambda r: listings.limits_text(r.data, r.style),
+    View.LOCKS: lambda r: listings.LOCKS.page(r.data, r.style),
     View.COOKIES: _cookies,
     View.MEMBERS: _members,
     View.WHY: _why,

@@ -13,18 +13,18 @@ from typing import TYPE_CHECKING, Any, Final
 import trio
 
 from clusterkit.cli.entity import question
-from clusterkit.cli.output.paging import DONE
+from clusterkit.cli.output.listings import DONE
 from clusterkit.cli.output.printer import Failure
 from clusterkit.cli.output.progress_line import ProgressLine
-from clusterkit.cli.tasks.listing import Listing
+from clusterkit.cli.tasks.pages import Pages
 from clusterkit.errors import ClusterError, ConfigError, Rejected
 from clusterkit.inspection.tasks import groups as lists
-from clusterkit.inspection.tasks.repair import BATCH
+from clusterkit.inspection.tasks.groups import BATCH
 from clusterkit.text.tasks import is_in_line
 
 if TYPE_CHECKING:
     from clusterkit.cli.output.printer import Output
-    from clusterkit.cli.tasks.listing import Ask
+    from clusterkit.cli.tasks.pages import Ask
 
 PATIENCE: Final = 60.0
 PAUSE: Final = 0.5
@@ -61,7 +61,7 @@ class BulkChange:
         self._found: set[tuple[str, int]] = set()
         self._changed = 0
         self._errors: list[tuple[str, str]] = []  # a key and a text for each task
-        self._listing = Listing(self._ask, values)
+        self._pages = Pages(self._ask, values)
 
     async def find(self) -> bool:
         """List the tasks; return whether there are any."""
@@ -73,7 +73,7 @@ class BulkChange:
         sources = lists.lists_with(source) if group else (source,)
         # The first list comes again, for a task that has gone back to it meanwhile.
         for each in sources + sources[:-1]:
-            await self._listing.read(each, self._add)
+            await self._pages.read(each, self._add)
         if group and source == lists.FAILING:
             await self._note_filtered()
         self._left[:0] = self._in_line  # or they would begin when their heads end
@@ -100,20 +100,17 @@ class BulkChange:
             ConfigError: The group is empty.
             Rejected: Not all tasks were changed.
         """
-        action, total, group = (
-            self._values["action"],
-            len(self._left),
-            self._values.get("group"),
-        )
+        action, group = self._values["action"], self._values.get("group")
+        total = len(self._left)
         problems = [
             f"some of {each['kind']} are left out: {each['error']}"
-            for each in self._listing.refused
+            for each in self._pages.refused
             if self._kind in ("", each["kind"])
         ]
         if group and group[0] == lists.ACTIVE:
             problems += [
                 f"{host} has not said what runs there"
-                for host in sorted(self._listing.unanswered)
+                for host in sorted(self._pages.unanswered)
             ]
         if group and not total and not problems:
             raise ConfigError(
@@ -132,11 +129,8 @@ class BulkChange:
             for key, text in [*dict(errors).items()][1:MOST_NAMED]:
                 self._output.note(f"{self._kind}/{key}: {text}")
         if problems:
-            raise Rejected(
-                "; ".join(
-                    [f"tasks that are {DONE[action]}: {self._changed}", *problems]
-                )
-            )
+            done = f"tasks that are {DONE[action]}: {self._changed}"
+            raise Rejected("; ".join([done, *problems]))
         if total > self._changed:
             self._output.note(
                 f"tasks that had moved on meanwhile: {total - self._changed}"
@@ -155,7 +149,7 @@ class BulkChange:
         wide = {k: v for k, v in self._values.items() if k not in _PASSING}
         tasks: list[dict[str, Any]] = []
         if wide != self._values:
-            await Listing(self._ask, wide).read(lists.FAILING, tasks.extend)
+            await Pages(self._ask, wide).read(lists.FAILING, tasks.extend)
         if others := {(task["key"], task["id"]) for task in tasks} - self._found:
             self._output.note(
                 f"tasks of the group that --active or --waits-for leaves out now: {len(others)}"

@@ -8,13 +8,13 @@ from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.cli.errors import UsageError
 from clusterkit.cli.tasks.bulk_change import BulkChange
-from clusterkit.cli.tasks.listing import Listing, require_upgraded
+from clusterkit.cli.tasks.pages import Pages, require_upgraded
 from clusterkit.errors import Rejected
-from clusterkit.inspection.sender import EarlierRelease
+from clusterkit.inspection.operations import EarlierRelease
 
 if TYPE_CHECKING:
     from clusterkit.cli.output.printer import Output
-    from clusterkit.cli.tasks.listing import Ask
+    from clusterkit.cli.tasks.pages import Ask
 
 FEW: Final = 10
 """Up to this many tasks are listed below their groups."""
@@ -31,7 +31,7 @@ async def carry_out_tasks(ask: Ask, values: dict[str, Any], output: Output) -> A
         _refuse(values, "limit", "after", "group")
         return await _groups(ask, values, output)
     if "group" in given:
-        return await Listing(ask, values).page_of_group()
+        return await Pages(ask, values).page_of_group()
     data = await ask(values)
     if given & _RELATIONS:
         require_upgraded(data, "neither --parent nor --waits-for")
@@ -45,7 +45,7 @@ async def carry_out_tasks(ask: Ask, values: dict[str, Any], output: Output) -> A
 
 async def _groups(ask: Ask, values: dict[str, Any], output: Output) -> dict[str, Any]:
     """For text, add the `filters`: without them a change reaches more than is shown."""
-    groups = await Listing(ask, values).groups()
+    groups = await Pages(ask, values).groups()
     filters = "".join(
         f" --{name.replace('_', '-')} {shlex.quote(str(values[name]))}"
         for name in ("of", "id", *sorted(_RELATIONS))

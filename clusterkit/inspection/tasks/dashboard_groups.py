@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING, Any, Final
 from clusterkit.errors import BadArguments
 from clusterkit.inspection.exclusion import wait_budget
 from clusterkit.inspection.tasks import groups as lists
+from clusterkit.inspection.tasks.groups import BATCH
 from clusterkit.inspection.tasks.listing import TaskFilter, select
 from clusterkit.inspection.tasks.live import with_live
 from clusterkit.inspection.tasks.outcomes import select_failed
 from clusterkit.inspection.tasks.repair import (
-    BATCH,
     batch_in,
     repair_tasks,
     select_named,

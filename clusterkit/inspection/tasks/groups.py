@@ -28,6 +28,9 @@ SOURCES: Final = FAILING, ACTIVE, ENDED, WAITING
 PAGE: Final = 500
 """Rows that are read at once."""
 
+BATCH: Final = 50
+"""Tasks that are changed at once. Each may start an entity."""
+
 SAMPLE: Final = {ENDED: 10_000, WAITING: 1000}
 """Rows that an overview reads of the lists that grow although nothing is stuck."""
 

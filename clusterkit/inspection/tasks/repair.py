@@ -16,6 +16,7 @@ from clusterkit.errors import (
 )
 from clusterkit.inspection.exclusion import wait_budget
 from clusterkit.inspection.sender import ask, cause_of
+from clusterkit.inspection.tasks.groups import BATCH
 from clusterkit.inspection.tasks.listing import TaskFilter, select
 from clusterkit.runtime.send.entity_router import has_not_run
 from clusterkit.store.rows import check_text
@@ -29,9 +30,6 @@ if TYPE_CHECKING:
     from clusterkit.inspection.tasks.listing import ShowError
     from clusterkit.runtime.runtime import Runtime
     from clusterkit.store.engine import Transaction
-
-BATCH: Final = 50
-"""Tasks that are changed at once. Each may start an entity."""
 
 LOGGED_RETRIES: Final = 10
 """Further retries are only counted. A cancel cannot be undone, so each has its line."""

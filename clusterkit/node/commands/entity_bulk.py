@@ -18,7 +18,8 @@ from clusterkit.errors import (
     StoreDown,
     StoreFull,
 )
-from clusterkit.inspection.sender import EarlierRelease, ask
+from clusterkit.inspection.operations import EarlierRelease
+from clusterkit.inspection.sender import ask
 from clusterkit.names import check_name, entity_name
 from clusterkit.node.commands.specs.entity import BATCH
 from clusterkit.node.multi_call import gather

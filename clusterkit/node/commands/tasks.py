@@ -9,6 +9,7 @@ from clusterkit.errors import ConfigError, NodeDown, Rejected
 from clusterkit.inspection.known_kind import require_known_kind
 from clusterkit.inspection.tasks.groups import (
     ACTIVE,
+    BATCH,
     ENDED,
     FAILING,
     list_of,
@@ -18,7 +19,6 @@ from clusterkit.inspection.tasks.listing import TaskFilter, select
 from clusterkit.inspection.tasks.live import LiveTasks, ask_hosts
 from clusterkit.inspection.tasks.outcomes import select_failed
 from clusterkit.inspection.tasks.repair import (
-    BATCH,
     ask_repair,
     batch_in,
     failure,

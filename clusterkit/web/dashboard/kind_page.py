@@ -14,8 +14,9 @@ from typing import TYPE_CHECKING, Any, Final
 import trio
 
 from clusterkit.errors import ClusterError, ConfigError, NoSuchActor, StoreError
+from clusterkit.inspection.operations import EarlierRelease
 from clusterkit.inspection.requester import Requester
-from clusterkit.inspection.sender import EarlierRelease, ask
+from clusterkit.inspection.sender import ask
 from clusterkit.inspection.show import NOT_RUNNING
 from clusterkit.names import entity_name
 from clusterkit.node.messaging import runtime_of

@@ -7,8 +7,9 @@ import trio
 
 from clusterkit import Config
 from clusterkit.errors import BadArguments, CallTimeout, MessageTooLarge, StoreDown
+from clusterkit.inspection.operations import EarlierRelease
 from clusterkit.inspection.search_operations import REPLY_BYTES, ROW_BYTES
-from clusterkit.inspection.sender import EarlierRelease, ask
+from clusterkit.inspection.sender import ask
 from clusterkit.inspection.tasks import results
 from tests.durable.tasks.public_jobs import SEEDS, Job, job_on, run
 from tests.durable.tasks.sagas import STORE, once

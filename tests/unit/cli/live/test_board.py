@@ -3,7 +3,7 @@
 import pytest
 
 from clusterkit.cli.live.board import SORTS, Board
-from clusterkit.cli.live.cells import width_of
+from clusterkit.cli.live.grid import width_of
 from clusterkit.cli.live.page import Page, Row, actors_page
 from clusterkit.cli.parsing.command_table import COMMANDS
 

@@ -7,9 +7,9 @@ from math import inf
 from typing import TYPE_CHECKING, Any
 
 from clusterkit.cli.output.progress_line import ProgressLine
-from clusterkit.inspection.sender import EarlierRelease
+from clusterkit.inspection.operations import EarlierRelease
 from clusterkit.inspection.tasks import groups as lists
-from clusterkit.node.commands.paging import cursor, limit_in
+from clusterkit.node.commands.paging import cursor, limit_in, page_of
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -26,7 +26,7 @@ def require_upgraded(page: dict[str, Any], lack: str) -> None:
         )
 
 
-class Listing:
+class Pages:
     """The tasks that the options of one command choose.
 
     Attributes:
@@ -69,16 +69,15 @@ class Listing:
         by_place = {(task["key"], task["id"]): task for task in found}
         found = [by_place[place] for place in sorted(by_place)]
         name, mark = ("outcomes", source) if source == lists.ENDED else ("tasks", "")
-        data: dict[str, Any] = {
+        rows, after = page_of(
+            found, limit, lambda t: cursor(t["kind"], t["key"], f"{mark}{t['id']}")
+        )
+        return {
             "action": "list",
             "tasks": [],
-            name: found[:limit],
-            "after": None,
-        }
-        if found[limit:]:
-            last = found[limit - 1]
-            data["after"] = cursor(last["kind"], last["key"], f"{mark}{last['id']}")
-        return data | self._gaps()
+            name: rows,
+            "after": after,
+        } | self._gaps()
 
     async def read(
         self,
