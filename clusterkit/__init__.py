@@ -44,6 +44,7 @@ import clusterkit.cli.startup as _startup  # noqa: F401
 from clusterkit.actors.durable import DurableEntity as DurableEntity, exists as exists
 from clusterkit.actors.entity import Entity as Entity, Reminder as Reminder
 from clusterkit.actors.feeds import WatchersChanged as WatchersChanged, feed as feed
+from clusterkit.actors.grant import Grant as Grant, JobRun as JobRun
 from clusterkit.actors.handlers import call as call, cast as cast, later as later
 from clusterkit.actors.limits import Limit as Limit
 from clusterkit.actors.logs import (
@@ -85,7 +86,6 @@ from clusterkit.errors import (
     TaskGaveUp as TaskGaveUp,
     TaskRunning as TaskRunning,
 )
-from clusterkit.locks.grant import Grant as Grant, JobRun as JobRun
 from clusterkit.names import NodeInfo as NodeInfo
 from clusterkit.net.tls.config import Tls as Tls, TlsContexts as TlsContexts
 from clusterkit.node.creation import (

@@ -18,13 +18,13 @@ from functools import partial, wraps
 from inspect import isawaitable
 from typing import TYPE_CHECKING, Any
 
+from clusterkit.actors.grant import TTL, Grant, JobRun, lease_of, locate
 from clusterkit.aio.bridge import Bridge
 from clusterkit.aio.from_trio import on_loop
 from clusterkit.aio.lock_owner import LockOwner
 from clusterkit.bridge.locks import ClaimHandle, JobFacade, LocksFacade, cancel_job
 from clusterkit.bridge.requests import RunAsync, RunSync
 from clusterkit.errors import NodeDown
-from clusterkit.locks.grant import TTL, Grant, JobRun, lease_of, locate
 from clusterkit.locks.jobs.registry import check_task
 from clusterkit.locks.jobs.time_limit import coroutine_probe
 from clusterkit.locks.lock import OpenBlocks

@@ -13,12 +13,12 @@ from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
+from clusterkit.actors.grant import TTL, Grant, JobRun, locate
 from clusterkit.blocking.bridge import Bridge
 from clusterkit.blocking.facades import in_thread
 from clusterkit.bridge.locks import ClaimHandle, JobFacade, LocksFacade, cancel_job
 from clusterkit.bridge.requests import RunAsync, RunSync
 from clusterkit.errors import ConfigError, NodeDown
-from clusterkit.locks.grant import TTL, Grant, JobRun, locate
 from clusterkit.locks.jobs.registry import check_task
 from clusterkit.locks.jobs.time_limit import thread_probe
 from clusterkit.locks.lock import OpenBlocks

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
+from clusterkit.actors.grant import TIMEOUT, TTL
 from clusterkit.bridge.forwarding import B_co, Facade, forwarded
-from clusterkit.locks.grant import TIMEOUT, TTL
 from clusterkit.locks.jobs.registry import Job
 from clusterkit.locks.terms import lock_options, semaphore_options
 from clusterkit.node.lock_and_job_methods import locks_of

@@ -20,9 +20,9 @@ from clusterkit.bridge.copies import Copier
 from clusterkit.bridge.requests import ENDED, BridgeRequest, RunSync
 from clusterkit.config import Config
 from clusterkit.errors import ClusterError, NodeDown
-from clusterkit.node.exception_groups import collapsed_groups
 from clusterkit.node.messaging import runtime_of
 from clusterkit.node.watchdog import culprit
+from clusterkit.runtime.crash_barrier import collapsed_groups
 from clusterkit.runtime.running_clock import RealClock
 from clusterkit.structured_logging import log
 

@@ -41,7 +41,7 @@ from clusterkit.frozen import frozen
 from clusterkit.net.client import ServingNode, connect_as_client, look_up
 from clusterkit.net.tcp import TcpTransport
 from clusterkit.net.transport import StreamBroken
-from clusterkit.node.exception_groups import collapsed_groups
+from clusterkit.runtime.crash_barrier import collapsed_groups
 from clusterkit.runtime.faults import from_fault
 from clusterkit.runtime.send.pending_calls import Calls, Pending
 from clusterkit.wire import messages as m

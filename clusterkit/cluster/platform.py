@@ -18,7 +18,6 @@ from clusterkit.frozen import frozen
 from clusterkit.net.disk import FileDisk
 from clusterkit.net.tcp import TcpTransport
 from clusterkit.net.udp import UdpTransport
-from clusterkit.store.engine import real_engine
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -40,7 +39,8 @@ class Platform:
         datagrams: Opens UDP sockets, for beacons.
         rng: Random numbers for jitter, ids and the choice of gossip partners.
         disk: Reads and writes the state file.
-        store_engine: Returns the engine for a store's location and time limit.
+        store_engine: Returns the engine for a store's location and time limit. By
+            default it is that of SQLite or PostgreSQL.
         wall_clock: Returns the seconds since 1970. Incarnations and expiry depend on
             it, and it confirms that the store's clock was ahead.
         run_blocking: Runs a function that computes for tens of milliseconds, or reads a
@@ -64,7 +64,7 @@ class Platform:
     datagrams: DatagramTransport = field(default_factory=UdpTransport)
     rng: random.Random = field(default_factory=random.SystemRandom)
     disk: Disk = field(default_factory=FileDisk)
-    store_engine: Callable[[StoreLocation, float], Engine] = real_engine
+    store_engine: Callable[[StoreLocation, float], Engine] | None = None
     wall_clock: Callable[[], float] = wall_time
     run_blocking: Callable[..., Awaitable[Any]] = partial(
         trio.to_thread.run_sync, abandon_on_cancel=True

@@ -17,6 +17,12 @@ that another ring can insert the node."""
 NODE: Final = "_node"
 """Answers other nodes about the node itself: `node_actor`."""
 
+INSPECT: Final = "inspect"
+"""The handler of `_node` that takes all requests of `inspection/`."""
+
+RUNS: Final = "runs_entity"
+"""The handler of `_node` that says whether an entity runs there."""
+
 BENCH: Final = "_bench"
 """Receives the messages of a bench: `commands.bench_target`."""
 

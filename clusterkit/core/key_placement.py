@@ -18,6 +18,9 @@ if TYPE_CHECKING:
 
 DIGEST_BYTES: Final = 8
 
+MAX_KINDS: Final = 200
+"""Kinds of one host. Their names must fit into one value of `node.state`."""
+
 
 class Host(NamedTuple):
     """A node that takes entities.

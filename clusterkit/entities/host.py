@@ -44,8 +44,8 @@ if TYPE_CHECKING:
 
     from clusterkit.cluster.membership.members import Members
     from clusterkit.cluster.ring.gossip_ring import GossipRing
+    from clusterkit.cluster.services.host_directory import HostDirectory
     from clusterkit.entities.durable.host import DurableHost
-    from clusterkit.entities.host_directory import HostDirectory
     from clusterkit.entities.kind import EntityFactory, EntityStatistics
     from clusterkit.net.peer import Peer
     from clusterkit.runtime.runtime import Runtime

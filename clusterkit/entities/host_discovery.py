@@ -21,7 +21,7 @@ from clusterkit.stalls import AwakeTimeout
 
 if TYPE_CHECKING:
     from clusterkit.cluster.ring.gossip_ring import GossipRing
-    from clusterkit.entities.host_directory import HostDirectory
+    from clusterkit.cluster.services.host_directory import HostDirectory
     from clusterkit.runtime.runtime import Runtime
 
 ROUND_TIMEOUT: Final = 4.0

@@ -14,6 +14,7 @@ from clusterkit.actors.entity import Entity
 from clusterkit.actors.runner import class_of
 from clusterkit.actors.server import GenServer
 from clusterkit.actors.tasks.methods import check_durable_tasks
+from clusterkit.core.key_placement import MAX_KINDS
 from clusterkit.entities.saving.dumper import Dumper
 from clusterkit.errors import ConfigError
 from clusterkit.frozen import frozen
@@ -35,9 +36,6 @@ Entities: TypeAlias = "Collection[EntityFactory] | Mapping[str, EntityFactory]"
 
 IDLE: Final = 300.0
 """Seconds after which an idle entity ends, unless its class says otherwise."""
-
-MAX_KINDS: Final = 200
-"""Kinds of one host. Their names must fit into one value of `node.state`."""
 
 
 @frozen(kw_only=True)

@@ -25,6 +25,7 @@ from clusterkit.errors import (
     Moved,
     Rejected,
 )
+from clusterkit.feeds.host import FeedHost
 from clusterkit.feeds.watch_cursor import ITEM_BYTES, WatchCursor, size_of
 from clusterkit.names import MAX_WHO
 from clusterkit.runtime.faults import fault_forms
@@ -34,8 +35,9 @@ from clusterkit.wire.values.stream_values import CHUNK_ROOM
 
 if TYPE_CHECKING:
     from clusterkit.actors.stream import Stream
-    from clusterkit.feeds.host import FeedHost
+    from clusterkit.entities.host import EntityHost
     from clusterkit.runtime.local_peer import Origin
+    from clusterkit.runtime.runtime import Runtime
 
 MAX_WATCHES: Final = 250_000
 MAX_NAMES: Final = 1_000_000
@@ -49,6 +51,16 @@ YIELD_EVERY: Final = 200
 
 _LIST_BYTES: Final = 5
 """The bytes that the list around the items of a message takes."""
+
+
+async def serve(
+    runtime: Runtime, entities: EntityHost | None, origin: Origin, stream: Stream
+) -> None:
+    """Serve the stream of a process. The first one creates the node's `FeedHost`."""
+    host = runtime.feeds
+    if not isinstance(host, FeedHost):
+        host = runtime.feeds = FeedHost(runtime, entities)
+    await SubscriberConnection(host, origin, stream).run()
 
 
 class SubscriberConnection:

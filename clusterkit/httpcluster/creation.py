@@ -19,8 +19,8 @@ from clusterkit.httpcluster.node_url import read_url
 from clusterkit.httpcluster.transport import Identity, httpx_post
 from clusterkit.httpcluster.url_allowlist import UrlAllowlist
 from clusterkit.names import Duration, check_name, check_timeout
-from clusterkit.node.exception_groups import collapsed_groups
 from clusterkit.node.options import checked_config
+from clusterkit.runtime.crash_barrier import collapsed_groups
 from clusterkit.wire.http_message import LIFE_BYTES
 from clusterkit.wire.seal import stretch
 

@@ -10,12 +10,6 @@ from clusterkit.errors import Rejected
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
-EVENT: Final = "inspect"
-"""The handler of `_node` that takes all requests."""
-
-RUNS: Final = "runs_entity"
-"""The handler of `_node` that says whether an entity runs there."""
-
 
 class EarlierRelease(Rejected):
     """The other node's release of clusterkit does not answer this query; update it."""

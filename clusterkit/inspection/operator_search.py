@@ -28,8 +28,8 @@ from clusterkit.inspection.query_text import (
     constants_of,
     value_of,
 )
-from clusterkit.inspection.request import Forbidden
 from clusterkit.inspection.search_operations import outdated_row, store_timeout
+from clusterkit.node.commands.dispatcher import Forbidden
 from clusterkit.runtime.redaction import redact
 from clusterkit.wire.state.index import LACKING
 from clusterkit.wire.state.leaves import STR

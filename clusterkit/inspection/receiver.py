@@ -13,7 +13,7 @@ import trio
 
 from clusterkit.actors.handlers import later
 from clusterkit.actors.metadata import received
-from clusterkit.cluster.reserved_names import NODE
+from clusterkit.cluster.reserved_names import INSPECT, NODE, RUNS
 from clusterkit.errors import (
     BadArguments,
     CallTimeout,
@@ -25,11 +25,13 @@ from clusterkit.errors import (
     RemoteFault,
 )
 from clusterkit.inspection.exclusion import wait_budget
-from clusterkit.inspection.operations import EVENT, OPERATIONS, RUNS
-from clusterkit.inspection.request import Forbidden, InspectionRequest, logger
+from clusterkit.inspection.operations import OPERATIONS
+from clusterkit.inspection.request import InspectionRequest, logger
 from clusterkit.inspection.requester import Requester
 from clusterkit.introspection import signature_of
 from clusterkit.names import check_name, entity_name
+from clusterkit.node.commands.dispatcher import Forbidden
+from clusterkit.node.commands.entity_queries import runs_here
 from clusterkit.runtime.crash_barrier import is_crash
 from clusterkit.runtime.faults import text_of
 from clusterkit.structured_logging import log
@@ -38,42 +40,26 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
     from clusterkit.actors.server import Caller, GenServer
-    from clusterkit.entities.host import EntityHost
     from clusterkit.inspection.operations import Operation
+    from clusterkit.node.optional_parts import OptionalParts
     from clusterkit.runtime.runtime import Runtime
-    from clusterkit.store.store import Store
 
 PEER_TIMEOUT: Final = 1.0
 """Seconds to wait for other nodes to say whether they host a kind or run an entity."""
 
 
 class Receiver:
-    """Carries out the requests that reach one node."""
+    """Carries out a request that reaches the actor `_node`."""
 
-    _server: GenServer  # from `add_to` on
-
-    def __init__(
-        self,
-        runtime: Runtime,
-        host: EntityHost | None,
-        store: Store,
-        members: Callable[[], list[str]],
-    ) -> None:
-        self._runtime = runtime
-        self._members = members
-        self._host = host
-        self._store = store
-
-    def add_to(self, server: GenServer) -> None:
-        """Let the actor `_node` take requests."""
+    def __init__(self, server: GenServer, optional: OptionalParts) -> None:
         self._server = server
-        server.on_call(EVENT)(self._take)
-        server.on_call(RUNS)(self._answer_runs)
+        self._runtime = server._clusterkit_process.runtime  # noqa: SLF001
+        self._parts = self._runtime, optional.entities, optional.store
 
-    async def _answer_runs(self, name: object) -> bool:
-        return type(name) is str and _runs_here(self._host, name)
+    def _members(self) -> list[str]:
+        return [*self._server.node.gossip.view.actual_ring.weights()]
 
-    async def _take(
+    def take(
         self,
         operation: Any,
         action: Any,
@@ -98,8 +84,8 @@ class Receiver:
         requester = self._requester(caller, *who)
         if requester.role == "client" and not found.is_for_clients:
             raise Forbidden(f"only a tool may {action:.100} {name:.300}, not a client")
-        parts = self._runtime, self._host, self._store
-        request = InspectionRequest(*parts, requester, f"{EVENT}:{action:.100}", name)
+        event = f"{INSPECT}:{action:.100}"
+        request = InspectionRequest(*self._parts, requester, event, name)
         self._runtime.spawn(self._answer, caller, request, found, arguments, seconds)
         return later()
 
@@ -172,13 +158,6 @@ def _check_name(request: InspectionRequest, operation: Operation) -> None:
         entity_name(request.kind_name, request.key)
 
 
-def _runs_here(host: EntityHost | None, name: str) -> bool:
-    """Return whether an entity runs on this host."""
-    kind = host.kind_of(name) if host else None
-    activation = kind.activations.get(name) if kind else None
-    return activation is not None and activation.is_running
-
-
 async def _require_destination(
     request: InspectionRequest, operation: Operation, members: Callable[[], list[str]]
 ) -> None:
@@ -199,7 +178,7 @@ async def _require_destination(
         if owner is not None:
             raise Moved(owner)
         await _require_no_host(runtime, request.kind_name, members())
-    elif request.key and operation.needs_owner and not _runs_here(host, name):
+    elif request.key and operation.needs_owner and not runs_here(host.kinds, name):
         if owner not in (None, runtime.name):
             raise Moved(owner)
         # An earlier owner may still run it, for example until its tasks end. If that
@@ -210,7 +189,7 @@ async def _require_destination(
         ]
         answers = await _ask_all(runtime, nodes, RUNS, name)
         found = [node for node, answer in answers.items() if answer is True]
-        if found and not _runs_here(host, name):
+        if found and not runs_here(host.kinds, name):
             raise Moved(found[0])
 
 

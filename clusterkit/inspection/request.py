@@ -15,6 +15,7 @@ from clusterkit.actors.middleware import Message
 from clusterkit.actors.secrecy import is_secret
 from clusterkit.actors.server import GenServer
 from clusterkit.errors import BadArguments, NodeDown, NoSuchActor, Rejected, StoreDown
+from clusterkit.node.commands.dispatcher import Forbidden
 from clusterkit.runtime.redaction import redact
 from clusterkit.structured_logging import log
 from clusterkit.text.passwords import HIDDEN
@@ -31,12 +32,6 @@ if TYPE_CHECKING:
     from clusterkit.store.store import Store
 
 logger = logging.getLogger("clusterkit.entities")
-
-
-class Forbidden(Rejected):
-    """The node does not take this command from this sender, or its settings forbid it."""
-
-    code = "forbidden"
 
 
 class InspectionRequest:

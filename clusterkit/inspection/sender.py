@@ -9,7 +9,7 @@ import trio
 
 from clusterkit.actors.metadata import checked
 from clusterkit.actors.middleware import Message
-from clusterkit.cluster.reserved_names import NODE
+from clusterkit.cluster.reserved_names import INSPECT, NODE
 from clusterkit.errors import (
     CallError,
     ClusterError,
@@ -21,7 +21,7 @@ from clusterkit.errors import (
     rebuilt,
     subclasses,
 )
-from clusterkit.inspection.operations import EVENT, OPERATIONS, EarlierRelease
+from clusterkit.inspection.operations import OPERATIONS, EarlierRelease
 from clusterkit.runtime.send.entity_router import (
     FIRST_PAUSE,
     LONGEST_PAUSE,
@@ -155,7 +155,7 @@ class _Route:
         self, node: str, arguments: Mapping[str, Any], requester: Requester | None
     ) -> Any:
         """Make one try."""
-        runtime, event = self._runtime, f"{EVENT}:{self._action}"
+        runtime, event = self._runtime, f"{INSPECT}:{self._action}"
         message = Message("call", self._name, event, (), {}, {}, runtime.name, node)
         with nullcontext() if requester else runtime.middleware.around_sending(message):
             who = (
@@ -168,7 +168,9 @@ class _Route:
             values = *what, who, SHARE * left
             named = node or "the connected node"  # a client does not know its name
             try:
-                value, failure = await runtime.call(node, NODE, EVENT, values, {}, left)
+                value, failure = await runtime.call(
+                    node, NODE, INSPECT, values, {}, left
+                )
             except NoSuchHandler as error:
                 known = OPERATIONS.get(self._operation)
                 lack = (known and known.feature) or f"`{self._action}`"

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 import trio
 
-from clusterkit.locks.grant import Grant
+from clusterkit.actors.grant import Grant
 from clusterkit.runtime.process.tasks.lock import TaskLock
 
 if TYPE_CHECKING:

@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING, Final, cast, get_args
 
 from clusterkit.cluster.reserved_names import IN_BACKGROUND
 from clusterkit.config import VERSION
-from clusterkit.errors import ConfigError
 from clusterkit.events import BusyReason, DropReason
 from clusterkit.metrics.actor_meter import ActorMeter
 from clusterkit.metrics.handler_meter import HandlerMeter
@@ -88,7 +87,7 @@ class NodeMeter:
             yield "connections_rejected_total", (reason,), n
 
     def _kinds(self) -> Iterable[Kind]:
-        host = self._node._features.entities
+        host = self._node._optional.entities
         return () if host is None else host.kinds.values()
 
     def _stuck(self) -> Iterator[Sample]:
@@ -102,10 +101,11 @@ class NodeMeter:
         for label, n in counts.items():
             yield "handlers_stuck", (label,), n
         # No label: a program may make up the name of a job for each piece of work.
-        yield "jobs_stuck", (), len(self._node._jobs.stuck())
+        optional = self._node._optional
+        yield "jobs_stuck", (), len(optional.jobs.stuck()) if optional.database else 0
 
     def _entities(self) -> Iterator[Sample]:
-        host = self._node._features.entities
+        host = self._node._optional.entities
         if host is None:
             return
         for kind in host.store_watch.kinds:
@@ -134,7 +134,7 @@ class NodeMeter:
                     yield from _step_samples(host.kinds[row.kind], recovery.step_counts)
 
     def _limits(self) -> Iterator[Sample]:
-        host = self._node._features.entities
+        host = self._node._optional.entities
         for row in host.durables.limits.busiest if host and host.durables else ():
             labels = (row["name"],)
             yield "limit_waiting", labels, row["waiting"]
@@ -143,9 +143,7 @@ class NodeMeter:
             yield "limit_stalled_seconds", labels, row["stalled"]
 
     def _store(self) -> Iterator[Sample]:
-        try:
-            database = self._node.store.database()
-        except ConfigError:  # the node has no store
+        if (database := self._node._optional.database) is None:
             return
         yield "store_up", (), not database.is_down
         yield "store_retries_total", (), database.retries

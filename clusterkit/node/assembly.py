@@ -24,16 +24,12 @@ from clusterkit.cluster.shutdown_once import Shutdown
 from clusterkit.core import HashRing
 from clusterkit.core.ring.incarnation_memory import IncarnationMemory
 from clusterkit.core.ring.membership import Membership
-from clusterkit.entities.host import EntityHost
 from clusterkit.errors import NodeDown
 from clusterkit.events import Event, LinkUp
-from clusterkit.feeds.server import FeedServer
 from clusterkit.frozen import frozen
-from clusterkit.inspection.receiver import Receiver
-from clusterkit.locks.claim_registry import Locks
-from clusterkit.locks.jobs.registry import Jobs
 from clusterkit.names import FEEDS, Address, NodeInfo
 from clusterkit.net.kernel import Kernel
+from clusterkit.node import by_need
 from clusterkit.node.client_server import ClientServer
 from clusterkit.node.commands.arguments import answer_build_arguments
 from clusterkit.node.commands.bench_target import BenchTarget
@@ -41,11 +37,10 @@ from clusterkit.node.commands.entity_queries import answer_entity_queries
 from clusterkit.node.commands.ring_shares import shares
 from clusterkit.node.commands.rows import actor_rows, link_rows, task_rows
 from clusterkit.node.commands.server import CommandServer
-from clusterkit.node.exception_groups import collapsed_groups
-from clusterkit.node.lock_and_job_methods import jobs_of
 from clusterkit.node.node import ClusterNode
 from clusterkit.node.node_actor import node_actor
 from clusterkit.node.offline_file import StatusFile
+from clusterkit.node.optional_parts import FeedServer, OptionalParts
 from clusterkit.node.overview.event_log import EventLog
 from clusterkit.node.overview.overview import Overview
 from clusterkit.node.overview.queries import Queries
@@ -53,11 +48,9 @@ from clusterkit.node.overview.reporter import Reporter
 from clusterkit.node.overview.tracer import Tracer
 from clusterkit.node.service_assembly import Features
 from clusterkit.node.watchdog import Watchdog
+from clusterkit.runtime.crash_barrier import collapsed_groups
 from clusterkit.runtime.django_connections import close_connections, in_node
 from clusterkit.runtime.runtime import Runtime
-from clusterkit.store.database import Database
-from clusterkit.store.risks import log_risks
-from clusterkit.store.store import Store
 from clusterkit.structured_logging import log
 from clusterkit.wire.codec import Codec
 from clusterkit.wire.handshake import Identity
@@ -129,7 +122,11 @@ class Assembly:
         if plan.state is not None:
             self._file = RingStateFile(plan.platform.disk, plan.state)
         self._status = StatusFile(plan.platform.disk, plan.state)
-        self._database: Database | None = None
+        self._optional = (
+            by_need.parts.StoreAndEntities(self._runtime, plan, self._ending)
+            if plan.entities or plan.store is not None
+            else OptionalParts(self._runtime)
+        )
 
     @asynccontextmanager
     async def running(self) -> AsyncIterator[None]:
@@ -143,10 +140,7 @@ class Assembly:
         kernel = self._kernel()
         try:
             await self._status.open()
-            await self._open_database()
-            self._store = Store(
-                self._database, kernel.codec, self._runtime.thread.require
-            )
+            await self._optional.open()
             bound = await self._listen(kernel)
             self._make_node(kernel, saved)
             self._make_overview()
@@ -175,44 +169,16 @@ class Assembly:
             if self._file is not None:
                 self._file.close()
             await close_connections(self._runtime, plan.platform.run_blocking)
-            if self._database is not None:
-                await self._database.aclose()
-
-    async def _open_database(self) -> None:
-        location, platform = self._plan.store, self._plan.platform
-        if location is None:
-            return
-        timeout = self._plan.config.store_timeout
-        # Importing psycopg takes several tenths of a second.
-        engine = await platform.run_blocking(platform.store_engine, location, timeout)
-        self._database = Database(
-            engine, location, timeout, platform.rng, platform.wall_clock
-        )
-        self._database.before_up = self._runtime.throttled_log.flush
-        self._ending.at_cut(self._database.cut)
-        await self._database.open()
-        await log_risks(self._database)
+            await self._optional.aclose()
 
     async def _shut_down(self, parts: trio.CancelScope) -> None:
         """Shut the node down, then cancel its parts, which are shielded."""
         try:
             with trio.CancelScope(shield=True):
                 await self.node.shutdown(timeout=self._plan.config.drain_timeout)
-                self._locks.end()
-                if self._database is not None:
-                    await self._drain_store(self._database)
+                await self._optional.drain()
         finally:  # also if Ctrl-C interrupts the shutdown
             parts.cancel()
-
-    async def _drain_store(self, database: Database) -> None:
-        """Wait for the last writes. A job keeps its lock for as long as its thread works."""
-        jobs, seconds = jobs_of(self.node), self._plan.config.drain_timeout / 4
-        await database.drain(seconds)
-        if jobs.are_working:
-            if (actors := self._runtime.nursery) is not None:
-                actors.cancel_scope.cancel()  # those that hang have had their time
-            await jobs.outlast()
-            await database.drain(seconds)
 
     async def _listen(self, kernel: Kernel) -> Address:
         try:
@@ -238,12 +204,10 @@ class Assembly:
 
     def begin(self) -> None:
         """Make the node ready, after everything has started."""
-        if self._database is not None:
-            self._features.announce_store(self._database)
+        self._optional.announce()
         self._features.readiness.begin()
         self._runtime.router.is_starting = False
-        if self._features.entities is not None:
-            self._features.entities.discovery.begin(discovers=bool(self._plan.sources))
+        self._optional.begin()
 
     def _publish(self, event: Event) -> None:
         self._event_bus.publish(event)
@@ -315,18 +279,9 @@ class Assembly:
             self._event_bus,
             plan.platform.rng,
             lambda: int(plan.platform.wall_clock() * 1000),
+            self._optional,
         )
-        if plan.entities:
-            self._features.entities = EntityHost(
-                plan.entities,
-                self._runtime,
-                self._features.directory,
-                self._gossip,
-                self._features.members,
-                self._store,
-            )
-        self._locks = Locks(self._store, plan.name)
-        self._ending.at_cut(self._locks.end)
+        self._optional.attach(self._features, self._gossip)
         self.node = self._runtime.node = ClusterNode(
             plan.name,
             kernel,
@@ -338,14 +293,6 @@ class Assembly:
             self._ending,
             Keyring(kernel, plan.platform.run_blocking, plan.secrets.file),
             self._status,
-            self._store,
-            self._locks,
-            Jobs(
-                self._store,
-                self._locks,
-                plan.config.stuck_after,
-                lambda: self._features.readiness.is_online,
-            ),
             leaves=plan.leaves,
         )
         self.node.discovery = AutoJoin(
@@ -361,9 +308,7 @@ class Assembly:
         runtime, wall_clock = self._runtime, self._plan.platform.wall_clock
         events = EventLog(runtime.now)
         self._event_bus.record = events.add
-        reporter = Reporter(
-            runtime, self._features.entities, events, lambda: self._watchdog.lag
-        )
+        reporter = Reporter(runtime, self._optional, events, lambda: self._watchdog.lag)
         self._queries = Queries(
             self.node, runtime, reporter, Tracer(runtime, wall_clock)
         )
@@ -409,8 +354,7 @@ class Assembly:
             self._ending.cut()  # without the parts a shutdown would wait in vain
 
     async def _start_parts(self, nursery: trio.Nursery) -> None:
-        if self._database is not None:
-            await nursery.start(self._database.run)
+        await self._optional.run(nursery)
         await nursery.start(self._runtime.run)
         await nursery.start(self.node.kernel.run)
         nursery.start_soon(self._work.run)
@@ -423,18 +367,14 @@ class Assembly:
             "links": lambda: link_rows(kernel.links()),
             "tasks": lambda: task_rows(registry),
         }
-        about_node = node_actor(self.node.cookies, kernel.codec, tables)
-        answer_entity_queries(about_node, self._features.entities)
-        answer_build_arguments(about_node, self._runtime, self._features.entities)
+        about_node = node_actor(self.node.cookies, kernel.codec, tables, self._optional)
+        answer_entity_queries(about_node, self._optional.kinds)
+        answer_build_arguments(about_node, self._runtime, self._optional.kinds)
         self._queries.add_to(about_node)
-        parts = self._runtime, self._features.entities, self.node.store
-        Receiver(*parts, lambda: [*self._gossip.view.actual_ring.weights()]).add_to(
-            about_node
-        )
         await self._runtime.start(NODE, about_node, reserved=True)
         await self._runtime.start(BENCH, BenchTarget, reserved=True)
         await self._features.start(nursery)
-        for_watchers = partial(FeedServer, self._features.entities)
+        for_watchers = partial(FeedServer, self._optional)
         await self._runtime.start(FEEDS, for_watchers, reserved=True)
         for_clients = partial(ClientServer, self._features.readiness)
         await self._runtime.start(CLIENTS, for_clients, reserved=True)

@@ -185,10 +185,8 @@ class ClientServer(GenServer):
     @call(concurrent=True)
     async def lacks_store(self) -> bool:
         """Return whether this node has a store, and does not reach it now."""
-        store = self.node.store
-        if not store.is_configured:
-            return False
-        return store.database().is_down or not await store.database().probe()
+        database = self.node._optional.database  # noqa: SLF001
+        return database is not None and (database.is_down or not await database.probe())
 
     def _members(self) -> list[Any]:
         node = self.node

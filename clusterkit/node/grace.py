@@ -37,7 +37,7 @@ class Grace:
 
     def __init__(self, runtime: Runtime, features: Features) -> None:
         self._runtime = runtime
-        self._features = features
+        self._features, self._optional = features, features.optional
         self._began = inf
 
     def __repr__(self) -> str:
@@ -51,12 +51,10 @@ class Grace:
         """Start the clock, unless it runs; return whether there are tasks to wait for."""
         now = self._runtime.now()
         self._began = began = min(self._began, now)
-        if self._features.entities is not None:
-            self._features.entities.holds.limit(began)
+        self._optional.limit_holds(began)
         runs = [run for tasks in self._awaited() for run in tasks.in_grace(began)]
         if runs:
-            if self._features.entities is not None:  # it may be killed while it waits
-                self._runtime.spawn(self._features.entities.drain.release_attempts)
+            self._optional.release_attempts()
             left = began + max(run.spec.grace for run in runs) - now
             remedy = "a second signal ends the node at once"
             fields = {"n": len(runs), "seconds": f"{left:g}", "remedy": remedy}
@@ -77,17 +75,15 @@ class Grace:
         Returns:
             The seconds that do not count as those; 0 if it has waited only for handlers.
         """
-        entities, before = self._features.entities, self._runtime.now()
+        before = self._runtime.now()
         has_waited = False
         while True:
-            if entities is not None:
-                has_waited |= await entities.drain.until_released(self._began, timeout)
+            has_waited |= await self._optional.until_released(self._began, timeout)
             if not any(self._awaited()):
                 break
             has_waited = True
             await trio.sleep(POLL_INTERVAL)
-        if entities is not None:
-            entities.holds.limit(-inf)
+        self._optional.limit_holds(-inf)
         return self._runtime.now() - before if has_waited else 0.0
 
     def _awaited(self) -> Iterator[Tasks]:
@@ -96,9 +92,8 @@ class Grace:
 
     def _has_successor(self, tasks: Tasks) -> bool:
         """Return whether another host takes an entity; for an actor, another member."""
-        runtime, entities = self._runtime, self._features.entities
-        kind = None if entities is None else entities.kind_of(tasks.process.name)
-        if kind is None:
+        kind, is_entity, _ = tasks.process.name.partition("/")
+        if not is_entity:
             return len(self._features.members.alive()) > 1
-        hosts = runtime.router.placement.kinds.get(kind.name, ())
-        return any(host.node.id != runtime.name for host in hosts)
+        hosts = self._runtime.router.placement.kinds.get(kind, ())
+        return any(host.node.id != self._runtime.name for host in hosts)

@@ -4,26 +4,26 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from clusterkit.locks.grant import TIMEOUT, TTL
+from clusterkit.actors.grant import TIMEOUT, TTL
 from clusterkit.runtime.django_connections import in_node
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
     from datetime import time, timedelta, tzinfo
 
+    from clusterkit.actors.grant import JobRun
     from clusterkit.locks.claim_registry import Locks
-    from clusterkit.locks.grant import JobRun
-    from clusterkit.locks.jobs.registry import Job, Jobs
+    from clusterkit.locks.jobs.registry import Job
     from clusterkit.locks.lock import Lock
     from clusterkit.names import Duration
+    from clusterkit.node.optional_parts import OptionalParts
     from clusterkit.runtime.runtime import Runtime
 
 
 class Coordination:
     """Locks, semaphores and jobs, among all nodes that have the same store."""
 
-    _locks: Locks
-    _jobs: Jobs
+    _optional: OptionalParts
     _runtime: Runtime
 
     def lock(
@@ -85,7 +85,8 @@ class Coordination:
         Cancellation:
             Leaves the queue, or releases the lock.
         """
-        return self._locks.lock(name, ttl, timeout, shared=shared, reentrant=reentrant)
+        locks = self._optional.locks
+        return locks.lock(name, ttl, timeout, shared=shared, reentrant=reentrant)
 
     def semaphore(
         self,
@@ -114,7 +115,7 @@ class Coordination:
         Raises:
             SizeDiffers: The semaphore is in use with neither of these sizes.
         """
-        return self._locks.semaphore(
+        return self._optional.locks.semaphore(
             name, size, previous_size, ttl, timeout, reentrant=reentrant
         )
 
@@ -198,16 +199,11 @@ class Coordination:
             goes back by more than a minute. The manual's page "Only one at a time"
             covers the other runs.
         """
-        return in_node(self._runtime, self._jobs.start)(
+        return in_node(self._runtime, self._optional.jobs.start)(
             name, task, every, zone, ttl, attempts, time_limit
         )
 
 
 def locks_of(node: Coordination) -> Locks:
     """Return the locks of a node."""
-    return node._locks  # noqa: SLF001 - for the fronts
-
-
-def jobs_of(node: Coordination) -> Jobs:
-    """Return the jobs of a node."""
-    return node._jobs  # noqa: SLF001 - for the actor `_node`, and the node's end
+    return node._optional.locks  # noqa: SLF001 - for the fronts

@@ -6,16 +6,19 @@ Its methods delegate to the node's parts, which `assembly` builds.
 from __future__ import annotations
 
 import logging
-from functools import partial
+from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, overload
 
 import trio
 
+from clusterkit.actors.feeds import feeds_of
+from clusterkit.actors.runner import class_of
 from clusterkit.actors.server import GenServer
 from clusterkit.cluster.reserved_names import IN_BACKGROUND, OWN
 from clusterkit.errors import ConfigError, RingError
 from clusterkit.events import Event
 from clusterkit.names import Duration, NodeInfo, check_timeout, key_text
+from clusterkit.node import by_need
 from clusterkit.node.grace import Grace
 from clusterkit.node.lock_and_job_methods import Coordination
 from clusterkit.node.messaging import Messaging
@@ -40,8 +43,6 @@ if TYPE_CHECKING:
     from clusterkit.cluster.shutdown_once import Shutdown
     from clusterkit.cluster.state.node_state import NodeState
     from clusterkit.core import HashRing
-    from clusterkit.locks.claim_registry import Locks
-    from clusterkit.locks.jobs.registry import Jobs
     from clusterkit.net.kernel import Kernel
     from clusterkit.node.offline_file import StatusFile
     from clusterkit.node.overview.overview import Overview
@@ -81,7 +82,6 @@ class ClusterNode(Messaging, Coordination):
         services: Services that members offer, and those that this node needs.
         masters: Which members are masters.
         channels: Publish and subscribe among the members.
-        store: Values and tables that outlive the nodes, if `store=` was given.
         cookies: The cookies of this node; they can be replaced while it runs.
         discovery: Addresses that this node has found, and what became of them.
     """
@@ -108,17 +108,13 @@ class ClusterNode(Messaging, Coordination):
         ending: Shutdown,
         cookies: Keyring,
         status: StatusFile,
-        store: Store,
-        locks: Locks,
-        jobs: Jobs,
         *,
         leaves: bool,
     ) -> None:
         super().__init__(name, kernel, runtime)
         self.gossip = gossip
         self.cookies = cookies
-        self.store = store
-        self._locks, self._jobs = locks, jobs
+        self._optional = features.optional
         self._features = features
         self._grace = Grace(runtime, features)
         self.state = features.state
@@ -136,6 +132,11 @@ class ClusterNode(Messaging, Coordination):
 
     def __repr__(self) -> str:
         return f"<ClusterNode {self.address}>"
+
+    @cached_property
+    def store(self) -> Store:
+        """Values and tables that outlive the nodes, if `store=` was given."""
+        return self._optional.store
 
     @property
     def address(self) -> str:
@@ -166,12 +167,8 @@ class ClusterNode(Messaging, Coordination):
             self._readiness.is_ready
             and not self._ending.over
             and not self.missing_actors
-            and not self._is_cut_off()
+            and not self._optional.is_cut_off()
         )
-
-    def _is_cut_off(self) -> bool:
-        host = self._features.entities
-        return host is not None and bool(host.store_watch.given_up)
 
     @property
     def missing_actors(self) -> list[str]:
@@ -300,6 +297,9 @@ class ClusterNode(Messaging, Coordination):
         Cancellation:
             Stops the actor. Another start may use its name at once.
         """
+        cls = type(server) if isinstance(server, GenServer) else class_of(server)
+        if isinstance(cls, type) and feeds_of(cls):
+            by_need.load("feeds")  # now, since the first watcher may find the node busy
         return await self._runtime.start_process(name, server, args, kwargs)
 
     async def stop(self, name: str) -> None:
@@ -402,7 +402,7 @@ class ClusterNode(Messaging, Coordination):
         """
         self._runtime.thread.require()
         runtime, kernel = self._runtime, self.kernel
-        dropped, entities = runtime.drop_counts.dropped, self._features.entities
+        dropped = runtime.drop_counts.dropped
         return NodeStatistics(
             links=kernel.links(),
             actors=tuple(p.statistics() for p in runtime.registry if p.name[0] != "_"),
@@ -423,7 +423,7 @@ class ClusterNode(Messaging, Coordination):
             rejected=dict(kernel.refusals.rejected),
             handshakes=kernel.acceptor.under_way,
             loop_lag=self._watchdog.lag,
-            entities=() if entities is None else entities.statistics(),
+            entities=self._optional.statistics(),
         )
 
     async def serve_forever(
@@ -540,7 +540,6 @@ class ClusterNode(Messaging, Coordination):
             self._runtime,
             self._features,
             self.discovery,
-            self._jobs,
             self._grace,
             self.gossip,
             timeout,

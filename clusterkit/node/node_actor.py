@@ -12,6 +12,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from clusterkit.actors.server import GenServer
+from clusterkit.cluster.reserved_names import INSPECT
 from clusterkit.errors import (
     BadArguments,
     CallError,
@@ -20,8 +21,8 @@ from clusterkit.errors import (
     MessageTooLarge,
     Rejected,
 )
-from clusterkit.node.lock_and_job_methods import jobs_of, locks_of
-from clusterkit.runtime.faults import to_fault
+from clusterkit.node import by_need
+from clusterkit.runtime.faults import describe, to_fault
 from clusterkit.runtime.local_peer import LocalPeer
 from clusterkit.runtime.send.call_cycles import AWAITED
 from clusterkit.wire import messages as m
@@ -30,11 +31,15 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
     from clusterkit.cluster.cookies.keyring import Keyring
+    from clusterkit.node.optional_parts import OptionalParts
     from clusterkit.wire.codec import Codec
 
 
 def node_actor(
-    cookies: Keyring, codec: Codec, tables: Mapping[str, Callable[[], object]]
+    cookies: Keyring,
+    codec: Codec,
+    tables: Mapping[str, Callable[[], object]],
+    optional: OptionalParts,
 ) -> GenServer:
     """Return the actor for a node.
 
@@ -42,6 +47,7 @@ def node_actor(
         cookies: The node's cookies.
         codec: Encodes the answers.
         tables: What the node tells about itself, by the name of the query.
+        optional: Its optional parts.
     """
     server = GenServer()
 
@@ -78,25 +84,43 @@ def node_actor(
         except ConfigError as error:
             raise Rejected(str(error)) from error
 
+    server.on_call(INSPECT)(_inspecting(server, optional))
     server.on_call(AWAITED)(partial(_awaited_calls, server))
     server.on_call("expect_cast")(_expecting_casts(server))
-    server.on_call("jobs")(partial(_jobs_among, server))
-    server.on_call("lock_waiters")(partial(_lock_waiters, server))
+    server.on_call("jobs")(partial(_jobs_among, optional))
+    server.on_call("lock_waiters")(partial(_lock_waiters, optional))
     return server
 
 
-async def _lock_waiters(server: GenServer, keys: object) -> list[int]:
+def _inspecting(server: GenServer, optional: OptionalParts) -> Callable[..., Any]:
+    async def inspect(
+        operation: Any, action: Any, name: Any, arguments: Any, who: Any, seconds: Any
+    ) -> Any:
+        try:
+            receiver = by_need.receiver.Receiver(server, optional)
+        except Exception as error:  # after a deploy; a crash would end this actor
+            raise Rejected(describe(error)) from error
+        return receiver.take(operation, action, name, arguments, who, seconds)
+
+    return inspect
+
+
+async def _lock_waiters(optional: OptionalParts, keys: object) -> list[int]:
     if type(keys) is not list or not all(type(key) is str for key in keys):
         raise BadArguments("a list of names is needed")
-    return [locks_of(server.node).count_waiters(key) for key in keys]
+    return [optional.locks.count_waiters(k) if optional.database else 0 for k in keys]
 
 
-async def _jobs_among(server: GenServer, names: object, wake: object) -> list[str]:
+async def _jobs_among(
+    optional: OptionalParts, names: object, wake: object
+) -> list[str]:
     if type(names) is not list or not all(type(name) is str for name in names):
         raise BadArguments(
             "a list of names, and whether to wake their jobs, are needed"
         )
-    return jobs_of(server.node).among(set(names), wake=wake is True)
+    if optional.database is None:
+        return []
+    return optional.jobs.among(set(names), wake=wake is True)
 
 
 async def _awaited_calls(server: GenServer, actor: object, id: object) -> object:

@@ -6,6 +6,8 @@ from collections import deque
 from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 
+from clusterkit.node import by_need
+
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
     from uuid import UUID
@@ -202,9 +204,8 @@ class Search(FindAll):
         Cancellation:
             Ends the wait.
         """
-        from clusterkit.inspection import query, search  # noqa: PLC0415
-
-        wanted = query.Query(cls, where, order, at_least, below)
+        wanted = by_need.query.Query(cls, where, order, at_least, below)
+        search = by_need.search
         return await search.find(self._runtime, cls, wanted, limit, after, timeout)
 
     async def keys(
@@ -240,8 +241,7 @@ class Search(FindAll):
         Cancellation:
             Ends the wait.
         """
-        from clusterkit.inspection import search  # noqa: PLC0415
-
+        search = by_need.search
         return await search.keys(self._runtime, kind, prefix, limit, after, timeout)
 
     async def erase(
@@ -285,22 +285,16 @@ class Search(FindAll):
         Cancellation:
             Ends the wait; the entity may still be erased.
         """
-        from clusterkit.inspection import deletion  # noqa: PLC0415
-
-        return await deletion.erase(self._runtime, kind, key, timeout)
+        return await by_need.deletion.erase(self._runtime, kind, key, timeout)
 
     async def _await_result(
         self, name: str, spec: Any, key: object, timeout: Duration
     ) -> Any:
         """Carry out `ActorRef.result`, whose own module cannot import the code for it."""
-        from clusterkit.inspection.tasks import results as result_read  # noqa: PLC0415
-
-        return await result_read.wait(self._runtime, name, spec, key, timeout)
+        return await by_need.results.wait(self._runtime, name, spec, key, timeout)
 
     async def _read_log(
         self, name: str, log: object, page: dict[str, Any], timeout: Duration | None
     ) -> list[Any]:
         """Carry out `ActorRef.read`, whose own module cannot import the code for it."""
-        from clusterkit.inspection.logs import read as log_read  # noqa: PLC0415
-
-        return await log_read.read(self._runtime, name, log, page, timeout)
+        return await by_need.log_read.read(self._runtime, name, log, page, timeout)

@@ -18,15 +18,13 @@ from clusterkit.cluster.joining.listen_address import (
 )
 from clusterkit.cluster.ring.seeds import checked_seeds
 from clusterkit.config import DEFAULT_PFACTOR, DEFAULT_WEIGHT
-from clusterkit.entities.kind import checked_entities, require_store
 from clusterkit.frozen import frozen
 from clusterkit.names import Address, check_host, check_name, check_port
 from clusterkit.net.tls.transport import TlsTransport
-from clusterkit.node import options
+from clusterkit.node import by_need, options
 from clusterkit.node.assembly import Plan
 from clusterkit.node.placeholders import filled_name
 from clusterkit.runtime.middleware.chain import checked_middleware
-from clusterkit.store.location import parse_location
 
 if TYPE_CHECKING:
     from clusterkit.cluster.platform import Platform
@@ -116,16 +114,16 @@ async def planned(
         rfactor=factors[0],
         pfactor=factors[1],
         state=options.checked_state(state),
-        store=None if store is None else parse_location(store),
+        store=None if store is None else by_need.parts.parse_location(store),
         leaves=options.leaves(on_exit, state),
         config=options.checked_config(config),
         platform=encrypted(platform, credentials),
-        entities=checked_entities(entities),
+        entities={} if entities is None else by_need.parts.checked_entities(entities),
         middleware=checked_middleware(middleware),
         sources=placed(sources, host),
     )
-    if plan.store is None:
-        require_store(plan.entities or {})
+    if plan.entities and plan.store is None:
+        by_need.parts.require_store(plan.entities)
     meetings = checked_seeds(seeds)
     return Planned(plan, meetings, options.checked_actors(actors))
 

@@ -3,16 +3,21 @@
 Libraries also raise what is no `Exception`: a Rust extension that panics, or asyncio's
 `CancelledError`. Such an error is a crash like any other. Only three kinds go further
 than the handler: `KeyboardInterrupt`, `SystemExit`, and trio's cancellation of the
-current task.
+current task. Errors may come in groups, which `leaves` and `collapsed_groups` take apart.
 """
 
 from __future__ import annotations
 
+from contextlib import contextmanager
 from math import inf
+from typing import TYPE_CHECKING
 
 import trio
 
 from clusterkit.errors import ENDS_PROGRAM
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
 
 
 def is_crash(error: BaseException) -> bool:
@@ -56,3 +61,29 @@ def leaves(error: BaseException) -> list[BaseException]:
     if isinstance(error, BaseExceptionGroup):
         return [leaf for inner in error.exceptions for leaf in leaves(inner)]
     return [error]
+
+
+@contextmanager
+def collapsed_groups() -> Iterator[None]:
+    """Raise the only exception in a group instead of the group.
+
+    The nursery inside `create_cluster` wraps every exception in a group. But its caller
+    does not know of the nursery, and expects an exception as the block raised it.
+    Cancellations beside an error are dropped. Several errors stay a group.
+    """
+    try:
+        yield
+    except BaseExceptionGroup as group:
+        error = _single(group)
+        if error is group:
+            raise
+        # Without the group, whose traceback only shows the nursery.
+        raise error from error.__cause__
+
+
+def _single(group: BaseExceptionGroup[BaseException]) -> BaseException:
+    errors = leaves(group)
+    real = [leaf for leaf in errors if not isinstance(leaf, trio.Cancelled)]
+    if len(real) == 1:
+        return real[0]
+    return group if real else errors[0]

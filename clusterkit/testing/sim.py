@@ -33,7 +33,7 @@ from clusterkit.entities.kind import checked_entities
 from clusterkit.errors import ConfigError
 from clusterkit.names import Duration, to_seconds
 from clusterkit.node.creation import create_cluster
-from clusterkit.node.exception_groups import collapsed_groups
+from clusterkit.runtime.crash_barrier import collapsed_groups
 from clusterkit.store.location import parse_location
 from clusterkit.testing import clock_skip
 from clusterkit.testing.agreement import Agreement

@@ -115,7 +115,7 @@ def why_not_ready(node: Hosted) -> list[str]:
     if isinstance(node, HttpCluster):
         return [] if node.is_ready else ["the node is offline"]
     lost = [f"the actor {name} was given up" for name in node.missing_actors]
-    if node._is_cut_off():  # noqa: SLF001
+    if node._optional.is_cut_off():  # noqa: SLF001
         lost.append("the node has lost the store, and other hosts have its keys")
     offline = [] if node.is_ready or lost else ["the node is offline"]
     return lost + offline + [f"no provider of {s}" for s in node.services.missing]

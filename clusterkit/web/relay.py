@@ -19,7 +19,7 @@ from clusterkit.blocking.lazy_bridge import LazyBridge
 from clusterkit.bridge.forwarding import Facade
 from clusterkit.bridge.requests import RunAsync
 from clusterkit.errors import ClusterError, ConfigError
-from clusterkit.node.exception_groups import collapsed_groups
+from clusterkit.runtime.crash_barrier import collapsed_groups
 from clusterkit.web.bodies import unable
 
 if TYPE_CHECKING:

@@ -48,7 +48,7 @@ class Keyed(Counter, Entity):
 class Gauge(GenServer):
     @call
     async def active(self):
-        return len(self.node._features.entities.kinds["keyed"].activations)
+        return len(self.node._optional.entities.kinds["keyed"].activations)
 
     @call
     async def resident(self):

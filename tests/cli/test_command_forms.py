@@ -11,7 +11,8 @@ from clusterkit.cli.parsing.command_table import COMMANDS, GROUPS
 from clusterkit.cli.parsing.parser import parse
 from clusterkit.cli.prompt.completion import NOTHING_KNOWN, offers
 from clusterkit.errors import Rejected, StoreDown
-from clusterkit.node.commands import paging, posts, reminders
+from clusterkit.node.commands import paging
+from clusterkit.optional.commands import posts, reminders
 from tests.cli.listings import eventually
 
 ACTIONS = [(name, word) for name in COMMANDS for word in COMMANDS[name].actions]

@@ -11,7 +11,7 @@ from clusterkit import create_client
 from clusterkit.entities.reminders import sql
 from clusterkit.entities.reminders.schedule import Schedule
 from clusterkit.errors import JobFailed, Rejected
-from clusterkit.node.commands import locks, reminders
+from clusterkit.optional.commands import locks, reminders
 from tests.cli.conftest import COOKIE
 from tests.cli.listings import engines, pages
 from tests.hostile_text import HOSTILE, assert_is_only_text

@@ -60,7 +60,7 @@ LIMITS = (
     ("config", "MAX_MESSAGE", "bytes"),
     ("names", "MAX_NAME", ""),
     ("names", "MAX_KEY", "bytes"),
-    ("entities.kind", "MAX_KINDS", ""),
+    ("core.key_placement", "MAX_KINDS", ""),
     ("actors.metadata", "MAX_ENTRIES", ""),
     ("actors.metadata", "MAX_CHARACTERS", ""),
     ("wire.validation", "MAX_DEPTH", ""),

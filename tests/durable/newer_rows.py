@@ -12,8 +12,8 @@ from math import inf
 from unittest.mock import patch
 
 from clusterkit.cluster.services.announcements import GONE
+from clusterkit.cluster.services.host_directory import HostDirectory
 from clusterkit.entities.durable.versions import Versions
-from clusterkit.entities.host_directory import HostDirectory
 from clusterkit.errors import NewerState
 from clusterkit.wire.state.row import version_of
 

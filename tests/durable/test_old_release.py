@@ -3,8 +3,8 @@
 import pytest
 import trio
 
+from clusterkit.cluster.services.host_directory import RESTART, VERSIONS
 from clusterkit.entities.durable.versions import INTERVAL, SAMPLE
-from clusterkit.entities.host_directory import RESTART, VERSIONS
 from clusterkit.errors import NewerState, NodeDown
 from clusterkit.metrics import Metrics
 from tests.durable.diaries import STORE, after, in_order, once
@@ -169,7 +169,7 @@ async def test_only_a_host_without_announced_versions_is_waited_for(sim):
     await trio.sleep(1)
     assert alert() == 1
     peer, _ = await start(sim, "peer", Old, old)
-    peer._features._announcements.withdraw(VERSIONS)
+    peer._features.announcements.withdraw(VERSIONS)
     await trio.sleep(3)
     with pytest.raises(NewerState) as raised:
         await old.call("till/k", "add", 1, timeout=2)
@@ -187,7 +187,7 @@ async def test_a_commit_leaves_a_pointer_for_a_store_with_many_rows(sim):
 @pytest.mark.parametrize("patience", [RESTART, RESTART / 2])
 @once
 async def test_the_banks_audit_notices_an_early_refusal(sim, monkeypatch, patience):
-    monkeypatch.setattr("clusterkit.entities.host_directory.RESTART", patience)
+    monkeypatch.setattr("clusterkit.cluster.services.host_directory.RESTART", patience)
     refusals = Refusals(lambda: sim.now)
     with refusals.recording():
         old, _, _, name = await mid_deploy(sim)

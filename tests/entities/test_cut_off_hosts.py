@@ -170,7 +170,7 @@ async def test_it_gives_nothing_to_a_host_that_would_lose_changes(sim, other):
     store = {"another store": "other.db", "no store": None}.get(other, STORE)
     b = await sim.start("b", entities={"cart": Cart}, store=store, seeds=[a.address])
     if other == "earlier release":
-        b._features._announcements.withdraw("_cut_off")
+        b._features.announcements.withdraw("_cut_off")
     await trio.sleep(1)
     await cart(a, key_at(a, "a")).call(Cart.add, 1)
     sim.store(STORE).down("a")

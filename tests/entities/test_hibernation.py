@@ -269,7 +269,7 @@ async def test_it_moves_and_is_saved_at_a_shutdown(sim):
     await each(keys, lambda key: cart(web, key).call(Cart.add, key))
     for name in "ab":
         await trio.sleep(2)
-        left = list(sim.nodes[name]._features.entities.activations())
+        left = list(sim.nodes[name]._optional.entities.activations())
         assert {activation.task for activation in left} == {None}
         await sim.stop(name)
     node = await sim.start("c", entities={"cart": Cart}, store="app.db")

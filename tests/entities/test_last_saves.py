@@ -157,7 +157,7 @@ async def test_entities_that_cannot_save_do_not_fill_the_memory(sim):
 @once
 async def test_it_stays_if_the_next_host_is_of_an_earlier_release(sim):
     web, a, b = await hosts(sim, "ab", store=STORE)
-    b._features._announcements.withdraw("_cut_off")
+    b._features.announcements.withdraw("_cut_off")
     key = key_at(web, "a")
     await cart(web, key).call(Cart.add, 1)
     sim.store(STORE).fill()

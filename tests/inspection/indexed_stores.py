@@ -56,7 +56,7 @@ async def fill(url):
 
 async def found(node, n=0, value="änn"):
     index = STORED[n].index
-    reader = node._features.entities.durables.indexes
+    reader = node._optional.entities.durables.indexes
     page = await reader.page("order", index, [index.fields[0].code(value)], limit=9)
     return [row.key for row in page.rows]
 

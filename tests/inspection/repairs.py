@@ -12,7 +12,7 @@ import trio
 from clusterkit import DurableEntity, Entity, aio, call, feed, task
 from clusterkit.inspection.requester import USER, Requester
 from clusterkit.inspection.sender import ask
-from clusterkit.node.commands.posts import PostsCommand
+from clusterkit.optional.commands.posts import PostsCommand
 from tests.sim.rings import until
 
 TOOL = Requester("client-0123abcd", "tool", {USER: "root@laptop"})

@@ -34,7 +34,6 @@ from clusterkit.errors import (
 from clusterkit.inspection.cursor import cursor_of
 from clusterkit.inspection.operations import EarlierRelease
 from clusterkit.inspection.query import Query
-from clusterkit.inspection.receiver import Receiver
 from clusterkit.inspection.requester import Requester
 from clusterkit.inspection.sender import ask
 from tests.inspection.order_hosts import QUERY, host
@@ -347,10 +346,9 @@ async def test_a_deploy_that_adds_and_replaces_indexes(sim):
 
 
 @few_seeds
-async def test_a_host_of_an_earlier_release_is_passed_over(sim, monkeypatch):
-    with monkeypatch.context() as patch:
-        patch.setattr(Receiver, "add_to", lambda *_: None)
-        await place(old := await host(sim, "old"), 1)
+async def test_a_host_of_an_earlier_release_is_passed_over(sim):
+    await place(old := await host(sim, "old"), 1)
+    del old._runtime.registry.get("_node").server._clusterkit_handlers["inspect"]
     async with client_of(sim, old) as client:
         for request in client.find(Order, OPEN), client.keys(Order):
             with pytest.raises(NoSuchHandler, match=r"old runs an earlier release"):

@@ -135,17 +135,17 @@ async def test_wrong_bounds_are_explained(sim):
 async def test_a_client_waits_for_a_host_although_its_contact_is_older(
     sim, monkeypatch
 ):
-    take = Receiver._take
+    take = Receiver.take
 
-    async def earlier(self, operation, *rest):
+    def earlier(self, operation, *rest):
         is_old = self._runtime.name == "old"
-        return await take(self, "unknown" if is_old else operation, *rest)
+        return take(self, "unknown" if is_old else operation, *rest)
 
     async def start_host():
         await trio.sleep(1)
         await sim.start("a", entities=[Order], store="db", seeds=[contact.address])
 
-    monkeypatch.setattr(Receiver, "_take", earlier)
+    monkeypatch.setattr(Receiver, "take", earlier)
     newer = OPERATIONS["find_range"]._replace(feature="bounds")
     monkeypatch.setitem(OPERATIONS, "find_range", newer)
     contact = await sim.start("old")

@@ -250,7 +250,7 @@ async def test_an_earlier_release_saves_beside_the_indexes(
             )
             async with hosts.client() as client:
                 await client.entity(Order, "d").call(Order.place, None, 0)
-        reader = node._features.entities.durables.indexes
+        reader = node._optional.entities.durables.indexes
         page = await reader.page("order", STORED[0].index, [], limit=9)
         assert page.lacking == "d"
 
@@ -262,7 +262,7 @@ async def use_kept(url):
         await node.entity(Order, "d").call(Order.place, "änn", 0)
         assert await found(node) == ["c", "d", "a"]
         for stored in STORED:
-            reader = node._features.entities.durables.indexes
+            reader = node._optional.entities.durables.indexes
             page = await reader.page("order", stored.index, [], limit=9)
             sale = Sale(*ORDERS["c"])
             values = [getattr(sale, name) for name in stored.index.names]

@@ -5,7 +5,7 @@ import trio
 
 from clusterkit import Entity, Middleware, call
 from clusterkit.errors import Rejected
-from clusterkit.node.commands import reminders
+from clusterkit.optional.commands import reminders
 from clusterkit.testing import simulated
 from tests.inspection.listing import shown, start, typed
 

@@ -7,7 +7,7 @@ import trio
 
 from clusterkit import Middleware, Rejected
 from clusterkit.errors import BadArguments, ConfigError, NodeDown, RemoteFault
-from clusterkit.inspection import operations, rows
+from clusterkit.inspection import rows
 from clusterkit.inspection.operations import OPERATIONS, EarlierRelease, Operation
 from clusterkit.inspection.sender import ask
 from clusterkit.testing import simulated
@@ -103,7 +103,7 @@ async def test_a_host_that_is_new_offline_or_silent_is_not_passed_over(sim):
 @once
 async def test_a_kind_is_asked_at_a_host_that_knows_the_request(sim):
     web, a, _ = await hosts(sim, "ab")
-    del a._runtime.registry.get("_node").server._clusterkit_handlers[operations.EVENT]
+    del a._runtime.registry.get("_node").server._clusterkit_handlers["inspect"]
     for _ in range(5):
         assert await request(web, "admit", "payments/") == {}
     with pytest.raises(EarlierRelease, match=r"a runs an earlier release.*no `read`"):

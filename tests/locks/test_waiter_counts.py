@@ -3,7 +3,7 @@
 import trio
 
 from clusterkit.cli.output.listings import _waiters
-from clusterkit.node.commands.locks import LocksCommand
+from clusterkit.optional.commands.locks import LocksCommand
 from clusterkit.testing import simulated
 
 

@@ -133,7 +133,7 @@ class Mailers:
         return self.sim.store(STORE).execute(query)
 
     def room(self, host="a"):
-        return self.sim.nodes[host]._features.entities.durables.room
+        return self.sim.nodes[host]._optional.entities.durables.room
 
     async def finish(self, within):
         """Wait until no task is left, and check that no host has lost a place."""

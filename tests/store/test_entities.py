@@ -22,7 +22,7 @@ async def test_values_outlive_their_node_and_stale_entities_end(store_url):
         await cart(node, "never saved").call(Cart.get)
         version, _ = await node.store.load("cart", KEYS[1])
         await node.store.save("cart", KEYS[1], version, ["other"])
-        host = node._features.entities
+        host = node._optional.entities
         await close_stale(host, host.kinds["cart"])
         await until(lambda: counts(node).active <= len(KEYS))
         assert counts(node).active == len(KEYS)

@@ -255,7 +255,7 @@ async def test_a_host_whose_class_has_no_tasks_takes_a_key_at_once(sim):
     writer = entity_at(web, "a")
     await writer.call(Plain.add, "kept")
     await writer.call(Plain.begin, FOR_EVER)
-    b._features.entities.kinds["cart"].has_tasks = False  # so it asks with `take`
+    b._optional.entities.kinds["cart"].has_tasks = False  # so it asks with `take`
     with trio.fail_after(1):
         a.set_online(False)
         await trio.sleep(0.2)

@@ -30,7 +30,7 @@ from clusterkit.cli.output.ring_picture import bar
 from clusterkit.cluster.cookies.lookup import COOKIE_VARIABLE
 from clusterkit.errors import ClusterError, ConfigError, NodeDown
 from clusterkit.names import Address
-from clusterkit.node.exception_groups import collapsed_groups
+from clusterkit.runtime.crash_barrier import collapsed_groups
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable

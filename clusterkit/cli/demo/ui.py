@@ -20,7 +20,7 @@ from clusterkit.cli.demo.tour import (
 )
 from clusterkit.cli.output.printer import OK
 from clusterkit.errors import not_installed
-from clusterkit.node.exception_groups import collapsed_groups
+from clusterkit.runtime.crash_barrier import collapsed_groups
 
 if TYPE_CHECKING:
     from clusterkit.cli.output.printer import Output

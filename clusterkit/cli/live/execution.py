@@ -16,7 +16,7 @@ from clusterkit.cli.output.printer import OK, Failure
 from clusterkit.cli.prompt.persistent_connection import PersistentConnection
 from clusterkit.errors import ClusterError
 from clusterkit.node.commands.specs.command import View
-from clusterkit.node.exception_groups import collapsed_groups
+from clusterkit.runtime.crash_barrier import collapsed_groups
 
 if TYPE_CHECKING:
     from clusterkit.cli.client import Destination

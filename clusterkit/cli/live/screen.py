@@ -20,7 +20,7 @@ from prompt_toolkit.output import ColorDepth, create_output
 from prompt_toolkit.styles import Style
 
 from clusterkit.cli.output.printer import discard
-from clusterkit.node.exception_groups import collapsed_groups
+from clusterkit.runtime.crash_barrier import collapsed_groups
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable

@@ -12,13 +12,13 @@ from clusterkit.cli.live.pollers import checked
 from clusterkit.cli.output.printer import Failure
 from clusterkit.errors import ClusterError
 from clusterkit.node.overview.serialization import to_plain
-from clusterkit.node.overview.trace_rows import TraceBatch
+from clusterkit.node.overview.snapshot import TraceBatch
 from clusterkit.text.units import cell_duration
 
 if TYPE_CHECKING:
     from clusterkit.cli.live.pollers import Ask
     from clusterkit.cli.output.printer import Output
-    from clusterkit.node.overview.trace_rows import TracedMessage
+    from clusterkit.node.overview.snapshot import TracedMessage
 
 POLL: Final = 0.2
 MAX_TIME: Final = 2**36

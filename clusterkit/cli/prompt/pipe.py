@@ -13,7 +13,7 @@ from clusterkit.cli.output.printer import OK
 from clusterkit.cli.parsing.tokenizer import commands_of
 from clusterkit.cli.prompt.interpreter import Interpreter
 from clusterkit.cli.prompt.persistent_connection import PersistentConnection
-from clusterkit.node.exception_groups import collapsed_groups
+from clusterkit.runtime.crash_barrier import collapsed_groups
 from clusterkit.text.lines import NOT_TEXT, LineReader
 
 if TYPE_CHECKING:

@@ -19,7 +19,7 @@ from clusterkit.cli.prompt.history import open_history, state_folder
 from clusterkit.cli.prompt.interpreter import Interpreter
 from clusterkit.cli.prompt.known_names import KnownNames
 from clusterkit.cli.prompt.persistent_connection import PersistentConnection
-from clusterkit.node.exception_groups import collapsed_groups
+from clusterkit.runtime.crash_barrier import collapsed_groups
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable

@@ -27,7 +27,7 @@ from clusterkit.cli.run.actors import check_actor, labelled_error
 from clusterkit.entities.kind import checked_entities
 from clusterkit.errors import ConfigError
 from clusterkit.node import early_signals
-from clusterkit.node.exception_groups import collapsed_groups
+from clusterkit.runtime.crash_barrier import collapsed_groups
 from clusterkit.settings.factories import (
     Factory,
     classes_of,

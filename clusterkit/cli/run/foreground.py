@@ -31,7 +31,7 @@ from clusterkit.errors import ClusterError, ConfigError, StateInUse
 from clusterkit.names import Address
 from clusterkit.node import early_signals
 from clusterkit.node.creation import create_cluster, not_started
-from clusterkit.node.exception_groups import collapsed_groups
+from clusterkit.runtime.crash_barrier import collapsed_groups
 from clusterkit.settings.precedence import require_name
 
 if TYPE_CHECKING:

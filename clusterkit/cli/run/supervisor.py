@@ -36,13 +36,13 @@ from clusterkit.cli.startup import INTERRUPTED, PROGRAM
 from clusterkit.core.backoff import Backoff
 from clusterkit.errors import ClusterError
 from clusterkit.node import early_signals
-from clusterkit.node.exception_groups import collapsed_groups
 from clusterkit.node.shutdown import (
     HANDLED_SIGNALS,
     STOP_SIGNALS,
     until_ending_signal,
     until_second_signal,
 )
+from clusterkit.runtime.crash_barrier import collapsed_groups
 from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:

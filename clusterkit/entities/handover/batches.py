@@ -31,7 +31,7 @@ from clusterkit.runtime.send.entity_router import has_not_run
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from clusterkit.entities.host_directory import HostDirectory
+    from clusterkit.cluster.services.host_directory import HostDirectory
     from clusterkit.runtime.runtime import Runtime
 
 OVERHEAD: Final = 280

@@ -2,7 +2,7 @@
 
 `listing.py` reads and filters open tasks. It has the states and fields of tasks and
 steps, and bounds the steps, also of a timeline. `outcomes.py` reads ended tasks, and
-`live.py` asks the hosts for running steps. `node/commands/tasks.py` adds `no_host`.
+`live.py` asks the hosts for running steps. `optional/commands/tasks.py` adds `no_host`.
 
 `groups.py` decides which tasks form a group: it masks ids in errors, and says when a step
 is slow. It also orders the groups, and bounds the sample of waiting and ended tasks.

@@ -15,7 +15,7 @@ from clusterkit.inspection.tasks.listing import LiveRun, with_run
 if TYPE_CHECKING:
     from collections.abc import Collection, Mapping, Sequence
 
-    from clusterkit.entities.host_directory import HostDirectory
+    from clusterkit.cluster.services.host_directory import HostDirectory
     from clusterkit.inspection.request import InspectionRequest
     from clusterkit.inspection.requester import Requester
     from clusterkit.runtime.runtime import Runtime

@@ -14,6 +14,7 @@ import trio
 
 from clusterkit.actors.secrecy import is_secret
 from clusterkit.actors.tasks.run_keys import is_run_key
+from clusterkit.cluster.reserved_names import INSPECT
 from clusterkit.entities.durable.tasks.result_waits import HOLD, POLL
 from clusterkit.entities.durable.tasks.task_result import Result
 from clusterkit.errors import (
@@ -28,7 +29,6 @@ from clusterkit.errors import (
     NoSuchHandler,
     StoreDown,
 )
-from clusterkit.inspection.operations import EVENT
 from clusterkit.inspection.search import Hosts
 from clusterkit.inspection.search_operations import class_differs, count_within
 from clusterkit.names import check_timeout, key_text
@@ -143,7 +143,7 @@ async def result(
     Raises:
         EarlierRelease: The class on this host has no such public task.
     """
-    if type(task) is not str or request.event != f"{EVENT}:{_action(task):.100}":
+    if type(task) is not str or request.event != f"{INSPECT}:{_action(task):.100}":
         raise BadArguments(
             "the action must name the task, since middleware checks that"
         )

@@ -21,8 +21,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Container
     from datetime import tzinfo
 
+    from clusterkit.actors.grant import JobRun
     from clusterkit.locks.claim_registry import Locks
-    from clusterkit.locks.grant import JobRun
     from clusterkit.locks.schedule import Every
     from clusterkit.names import Duration
     from clusterkit.store.store import Store

@@ -25,8 +25,10 @@ from clusterkit.node.commands.entities import owner_of
 from clusterkit.runtime.faults import text_of
 
 if TYPE_CHECKING:
+    from collections.abc import Mapping
+
     from clusterkit.actors.server import GenServer
-    from clusterkit.entities.host import EntityHost
+    from clusterkit.entities.kind import Kind
     from clusterkit.runtime.runtime import Runtime
 
 _TRY: Final = 2.0
@@ -35,7 +37,7 @@ _PAUSE: Final = 0.1
 
 
 def answer_build_arguments(
-    server: GenServer, runtime: Runtime, host: EntityHost | None
+    server: GenServer, runtime: Runtime, kinds: Mapping[str, Kind]
 ) -> None:
     """Add the handlers to the actor `_node`. They start no entity."""
 
@@ -47,7 +49,7 @@ def answer_build_arguments(
         if not (type(actor) is type(event) is str and type(args) is list):
             raise BadArguments("an actor, an event and a list of arguments are needed")
         name, is_entity, _ = actor.partition("/")
-        kind = host.kinds.get(name) if host and is_entity else None
+        kind = kinds.get(name) if is_entity else None
         process = runtime.registry.get(actor)
         found = getattr(process, "server", None) or (kind and kind.cls)
         handler = getattr(found, "_clusterkit_handlers", {}).get(event)

@@ -14,10 +14,8 @@ from clusterkit.actors.handlers import CallHandler
 from clusterkit.actors.metadata import received
 from clusterkit.actors.middleware import Message
 from clusterkit.actors.server import GenServer
-from clusterkit.cluster.reserved_names import COMMAND
+from clusterkit.cluster.reserved_names import COMMAND, INSPECT
 from clusterkit.errors import CallTimeout, ClusterError, Rejected
-from clusterkit.inspection.operations import EVENT
-from clusterkit.inspection.request import Forbidden
 from clusterkit.node.commands.specs.table import COMMANDS
 from clusterkit.runtime.drop_counts import MAX_TEXT
 from clusterkit.runtime.faults import text_of
@@ -38,6 +36,14 @@ logger = logging.getLogger("clusterkit.cluster")
 
 _LISTS: Final = ("posts", "reminders", "tasks", "jobs")
 """Commands that change something only with another action than `list`."""
+
+
+# Not in a module that `import clusterkit` loads. Of two classes with one code the earlier
+# one counts, and a program may have its own `forbidden`.
+class Forbidden(Rejected):
+    """The node does not take this command from this sender, or its settings forbid it."""
+
+    code = "forbidden"
 
 
 class CommandRefused(Rejected):
@@ -116,7 +122,7 @@ class CommandDispatcher(GenServer):
         if (stands_for := _as_call(name, values)) is None:
             return
         target, action = stands_for
-        call = {"target": target, "event": f"{EVENT}:{action}", "args": []}
+        call = {"target": target, "event": f"{INSPECT}:{action}", "args": []}
         message = Message(
             "call",
             COMMAND,

@@ -6,25 +6,26 @@ from dataclasses import asdict
 from heapq import nsmallest
 from typing import TYPE_CHECKING, Any
 
+from clusterkit.cluster.reserved_names import RUNS
 from clusterkit.errors import BadArguments, CallError
 from clusterkit.node.commands.rows import MAX_HANDLERS
 from clusterkit.node.commands.specs.table import MAX_KEYS
 from clusterkit.runtime.faults import to_fault
 
 if TYPE_CHECKING:
+    from collections.abc import Mapping
+
     from clusterkit.actors.server import GenServer
-    from clusterkit.entities.host import EntityHost
     from clusterkit.entities.kind import Kind
 
 
-def answer_entity_queries(server: GenServer, host: EntityHost | None) -> None:
+def answer_entity_queries(server: GenServer, kinds: Mapping[str, Kind]) -> None:
     """Add the handlers. They check their arguments, since a crash would end the actor.
 
     Args:
         server: The actor `_node`.
-        host: The node's entities; None if it hosts none.
+        kinds: The kinds that the node hosts, by name.
     """
-    kinds = {} if host is None else host.kinds
 
     @server.on_call("entities")
     async def entities(kind: object, limit: object) -> dict[str, Any]:
@@ -35,6 +36,10 @@ def answer_entity_queries(server: GenServer, host: EntityHost | None) -> None:
             "kinds": [asdict(k.statistics()) for k in chosen],
             "keys": _keys(chosen[0], min(limit, MAX_KEYS)) if kind and chosen else [],
         }
+
+    @server.on_call(RUNS)
+    async def runs(name: object) -> bool:
+        return type(name) is str and runs_here(kinds, name)
 
     @server.on_call("entity_handlers")
     async def handlers() -> list[dict[str, Any]]:
@@ -54,6 +59,13 @@ def answer_entity_queries(server: GenServer, host: EntityHost | None) -> None:
         except CallError as error:
             return to_fault(error)
         return None
+
+
+def runs_here(kinds: Mapping[str, Kind], name: str) -> bool:
+    """Return whether an entity runs on the host of these kinds."""
+    kind = kinds.get(name.partition("/")[0])
+    activation = kind.activations.get(name) if kind else None
+    return activation is not None and activation.is_running
 
 
 def _keys(kind: Kind, limit: int) -> list[dict[str, Any]]:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 from clusterkit.actors.handlers import handler_names
 from clusterkit.errors import DecodeError, EncodeError
 from clusterkit.node.commands.json_values import json_value
-from clusterkit.node.overview.tasks import oldest_tasks
+from clusterkit.node.overview.actor_rows import oldest_tasks
 from clusterkit.runtime.process.crash_history import group_of
 from clusterkit.runtime.redaction import redact_error
 

@@ -10,21 +10,23 @@ import datetime as dt
 import logging
 from contextlib import AsyncExitStack
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
 import trio
 
-from clusterkit.cluster.reserved_names import COMMAND, NODE
+from clusterkit.cluster.reserved_names import COMMAND, INSPECT, NODE
 from clusterkit.errors import NotInRing, RingError
-from clusterkit.inspection.operations import EVENT
-from clusterkit.inspection.request import Forbidden
-from clusterkit.inspection.requester import USER, Requester
-from clusterkit.inspection.sender import ask
 from clusterkit.names import NodeInfo, split_target
 from clusterkit.net.node_identity import as_listed
+from clusterkit.node import by_need
 from clusterkit.node.commands.arguments import typed_arguments
 from clusterkit.node.commands.bench import SECONDS, Benches, other_member
-from clusterkit.node.commands.dispatcher import CommandDispatcher, command, logger
+from clusterkit.node.commands.dispatcher import (
+    CommandDispatcher,
+    Forbidden,
+    command,
+    logger,
+)
 from clusterkit.node.commands.entities import (
     expect_entity_cast,
     list_entities,
@@ -55,13 +57,22 @@ from clusterkit.structured_logging import log
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
+    from clusterkit.actors.handlers import CallHandler
     from clusterkit.cluster.event_bus import Events
     from clusterkit.core import HashRing
     from clusterkit.events import Event
     from clusterkit.net.peer import Peer
     from clusterkit.runtime.runtime import Runtime
 
-_MAX_USER: Final = 200
+
+def _optional_command(name: str) -> CallHandler[Any, ..., Any]:
+    """Return the handler of a command that `optional/commands/` carries out."""
+
+    async def handler(server: CommandServer, /, **values: Any) -> Any:
+        return await by_need.commands.run(name, server, values)
+
+    handler.__name__ = name
+    return command(handler)
 
 
 class CommandServer(CommandDispatcher):
@@ -294,61 +305,13 @@ class CommandServer(CommandDispatcher):
             return await list_handlers(runtime, timeout)
         return await list_entities(runtime, self._everyone(), kind, limit, timeout)
 
-    @command
-    async def entity(self, /, **values: Any) -> Any:
-        """Read or change stored entities."""
-        from clusterkit.node.commands.entity import run_entity  # noqa: PLC0415 - large
-
-        runtime, tool = self._runtime, self._operator("entity", values.get("user"))
-        return await run_entity(runtime, self.node.store, tool, values)
-
-    @command
-    async def posts(self, /, **values: Any) -> dict[str, Any]:
-        """List posts, or retry or drop some."""
-        from clusterkit.node.commands.posts import PostsCommand  # noqa: PLC0415
-
-        tool = self._operator("posts", values.get("user"))
-        return await PostsCommand(self.node, self._runtime, tool, values).run()
-
-    @command
-    async def reminders(self, /, **values: Any) -> dict[str, Any]:
-        """List reminders, or drop those of a kind that is gone."""
-        from clusterkit.node.commands.reminders import RemindersCommand  # noqa: PLC0415
-
-        tool = self._operator("reminders", values.get("user"))
-        return await RemindersCommand(self.node, self._runtime, tool, values).run()
-
-    @command
-    async def tasks(self, /, **values: Any) -> dict[str, Any]:
-        """List durable tasks, or retry or cancel some."""
-        from clusterkit.node.commands.tasks import TasksCommand  # noqa: PLC0415
-
-        tool = self._operator("tasks", values.get("user"))
-        return await TasksCommand(self.node, self._runtime, tool, values).run()
-
-    @command
-    async def limits(self, /, **values: Any) -> dict[str, Any]:
-        """List the limits that are in use, or show one."""
-        from clusterkit.node.commands.limits import LimitsCommand  # noqa: PLC0415
-
-        tool = self._operator("limits")
-        return await LimitsCommand(self.node, self._runtime, tool, values).run()
-
-    @command
-    async def jobs(self, /, **values: Any) -> dict[str, Any]:
-        """List jobs, or run or reset one."""
-        from clusterkit.node.commands.jobs import JobsCommand  # noqa: PLC0415
-
-        tool = self._operator("jobs", values.get("user"))
-        return await JobsCommand(self.node, self._runtime, tool, values).run()
-
-    @command
-    async def locks(self, /, **values: Any) -> dict[str, Any]:
-        """List the locks that are in use."""
-        from clusterkit.node.commands.locks import LocksCommand  # noqa: PLC0415
-
-        tool = self._operator("locks")
-        return await LocksCommand(self.node, self._runtime, tool, values).run()
+    entity = _optional_command("entity")
+    posts = _optional_command("posts")
+    reminders = _optional_command("reminders")
+    tasks = _optional_command("tasks")
+    limits = _optional_command("limits")
+    jobs = _optional_command("jobs")
+    locks = _optional_command("locks")
 
     @command
     async def find(self, key: str, n: int | None = None) -> list[dict[str, Any]]:
@@ -373,7 +336,7 @@ class CommandServer(CommandDispatcher):
         actor, node = parse_target(self.node.kernel, target)
         if actor == NODE and event in QUERIES:
             raise Forbidden(f"only members may call {event}; use `top` or `trace`")
-        if actor == NODE and event == EVENT:  # it would arrive as a member's
+        if actor == NODE and event == INSPECT:  # it would arrive as a member's
             raise Forbidden(f"only members may call {event}; use `show` or `entity`")
         runtime, tools = self._runtime, self._runtime.for_tools
         args, timeout = await typed_arguments(
@@ -477,11 +440,8 @@ class CommandServer(CommandDispatcher):
     @command
     async def show(self, target: str, timeout: float) -> Any:
         """Return the report of an actor or entity; see `inspection.show`."""
-        runtime, tool = self._runtime, self._operator("show")
-        actor, node = parse_target(self.node.kernel, target)
-        return await ask(
-            runtime, "show", actor, requester=tool, node=node, timeout=timeout
-        )
+        values = {"target": target, "timeout": timeout}
+        return await by_need.commands.run("show", self, values)
 
     @property
     def _runtime(self) -> Runtime:
@@ -490,15 +450,6 @@ class CommandServer(CommandDispatcher):
     @property
     def _ring(self) -> HashRing:
         return self.node.ring
-
-    def _operator(self, name: str, user: object = None) -> Requester:
-        """Return the tool that has sent a command; refuse the client of a program."""
-        requester = Requester.of(self._runtime, self.caller)
-        if requester.role != "tool":
-            raise Forbidden(f"only a tool may use the command `{name}`, not a client")
-        if type(user) is str:
-            requester.metadata[USER] = user[:_MAX_USER]
-        return requester
 
     def _is_me(self, id: str | None) -> bool:
         return id in (None, self.node.name)

@@ -1,20 +1,25 @@
-"""Reads the counters of all actors of a node, and chooses those that a report shows."""
+"""Reads the counters of all actors of a node, and chooses the actors and tasks of a report."""
 
 from __future__ import annotations
 
 from dataclasses import replace
 from heapq import nlargest
 from itertools import chain, islice, zip_longest
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from clusterkit.cluster.reserved_names import OWN
-from clusterkit.node.overview.snapshot import ActorRow, Crash
+from clusterkit.node.overview.snapshot import ActorRow, Crash, TaskRow
+from clusterkit.runtime.faults import text_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
     from clusterkit.entities.kind import EntityStatistics
+    from clusterkit.runtime.registry import Registry
     from clusterkit.runtime.runtime import Runtime
+
+MAX_KEY: Final = 100
+"""Characters of a task's key that are shown."""
 
 
 class ActorCounts:
@@ -131,3 +136,23 @@ def first_rows(ranked: Iterable[ActorRow], most: int) -> tuple[ActorRow, ...]:
     for crash, row in sorted(crashes, key=lambda pair: pair[0].age)[most // 4 :]:
         rows[row.name] = replace(row, crash=replace(crash, traceback=""))
     return tuple(rows[name] for name in sorted(rows))
+
+
+def oldest_tasks(registry: Registry, most: int) -> tuple[TaskRow, ...]:
+    """Return up to `most` tasks, the oldest first."""
+    running = (
+        (process.name, task)
+        for process, tasks in registry.tasks.items()
+        if tasks.runs
+        for task in tasks.statistics()
+    )
+    return tuple(
+        TaskRow(
+            actor=actor,
+            name=task.name,
+            key=text_of(task.key, MAX_KEY),
+            attempt=task.attempt,
+            age=task.age,
+        )
+        for actor, task in nlargest(most, running, key=lambda pair: pair[1].age)
+    )

@@ -20,8 +20,7 @@ from clusterkit.node.overview.member_rows import AWAY, member_row
 from clusterkit.node.overview.queries import MAX_INTERVAL
 from clusterkit.node.overview.reporter import MAX_ROWS
 from clusterkit.node.overview.serialization import MAX_ITEMS, from_plain
-from clusterkit.node.overview.snapshot import Snapshot
-from clusterkit.node.overview.trace_rows import TraceBatch
+from clusterkit.node.overview.snapshot import Snapshot, TraceBatch
 from clusterkit.runtime.faults import text_of
 
 if TYPE_CHECKING:

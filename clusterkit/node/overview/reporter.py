@@ -7,21 +7,20 @@ from math import inf
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from clusterkit.actors.middleware import Middleware
-from clusterkit.node.overview.actor_rows import ActorCounts, first_rows
+from clusterkit.node.overview.actor_rows import ActorCounts, first_rows, oldest_tasks
 from clusterkit.node.overview.event_log import latest_events
 from clusterkit.node.overview.keepalive import Keepalive
 from clusterkit.node.overview.serialization import MAX_ITEMS
 from clusterkit.node.overview.snapshot import LinkRow, NodeReport, Traffic
-from clusterkit.node.overview.tasks import oldest_tasks
 from clusterkit.runtime.process.crash_history import group_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Container, Iterator
 
     from clusterkit.actors.middleware import Message
-    from clusterkit.entities.host import EntityHost
+    from clusterkit.node.optional_parts import OptionalParts
     from clusterkit.node.overview.event_log import EventLog
-    from clusterkit.node.overview.kind_rows import KindMeter
+    from clusterkit.optional.kind_rows import KindMeter
     from clusterkit.runtime.runtime import Runtime
 
 K = TypeVar("K")
@@ -46,7 +45,7 @@ class Reporter:
 
     Args:
         runtime: The node's.
-        entities: Its entities; None if it hosts none.
+        optional: Its optional parts.
         events: Its latest events.
         lag: Returns the lag of its event loop.
     """
@@ -54,12 +53,12 @@ class Reporter:
     def __init__(
         self,
         runtime: Runtime,
-        entities: EntityHost | None,
+        optional: OptionalParts,
         events: EventLog,
         lag: Callable[[], float],
     ) -> None:
         self._runtime = runtime
-        self._entities = entities
+        self._optional = optional
         self._events = events
         self._lag = lag
         self._memory = Keepalive(runtime, lambda stack: stack.callback(self._forget))
@@ -114,9 +113,7 @@ class Reporter:
     def _read(self, period: float) -> NodeReport:
         """Return a report whose actors and links are in the order of their interest."""
         runtime = self._runtime
-        counts = ActorCounts(
-            runtime, self._entities.statistics() if self._entities else ()
-        )
+        counts = ActorCounts(runtime, self._optional.statistics())
         rates = _rates(self._handled, counts.handled, period)
         actors = counts.ranked(rates, self._times.means(counts.handled), MAX_ROWS)
         links = self._links(period)
@@ -124,7 +121,7 @@ class Reporter:
         self._handled = counts.handled
         streamed, self._streamed = self._streamed, runtime.inbound.streams.messages
         refused, self._refused = self._refused, runtime.drop_counts.busy["overload"]
-        kinds = self._kind_meter()
+        kinds = self._kinds = self._kinds or self._optional.meter()
         return NodeReport(
             period=period,
             loop_lag=self._lag(),
@@ -153,14 +150,6 @@ class Reporter:
             limits=kinds.limits() if kinds else (),
             overload_rate=(self._refused - refused) / period if period else 0.0,
         )
-
-    def _kind_meter(self) -> KindMeter | None:
-        """Return the meter of the durable kinds. Only their hosts import its code."""
-        if self._kinds is None and self._entities and self._entities.durables:
-            from clusterkit.node.overview.kind_rows import KindMeter  # noqa: PLC0415
-
-            self._kinds = KindMeter(self._entities.durables)
-        return self._kinds
 
     def _links(self, period: float) -> list[LinkRow]:
         links = self._runtime.kernel.links()

@@ -15,7 +15,7 @@ from clusterkit.actors.secrecy import is_secret
 from clusterkit.cluster.reserved_names import OWN
 from clusterkit.errors import Rejected
 from clusterkit.node.overview.keepalive import Keepalive
-from clusterkit.node.overview.trace_rows import TraceBatch, TracedMessage
+from clusterkit.node.overview.snapshot import TraceBatch, TracedMessage
 from clusterkit.runtime.crash_barrier import is_crash
 from clusterkit.runtime.faults import describe, is_an_answer, text_of
 from clusterkit.runtime.middleware.outcome import when_settled

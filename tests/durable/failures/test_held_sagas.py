@@ -59,7 +59,7 @@ class Jobs(Release):
 
     @property
     def room(self):
-        return self.node._features.entities.durables.room
+        return self.node._optional.entities.durables.room
 
 
 @pytest.mark.long
@@ -79,7 +79,7 @@ async def test_it_shows_its_cause_and_at_last_waits_for_a_retry(sim, caplog):
     await jobs.live(90 * DAY)
     assert 10 <= kills <= 13
     assert (jobs.ends, (await jobs.listed())["k"]["step"]["next_try"]) == ({}, None)
-    assert jobs.node._features.entities.durables.task_recoveries["job"].stuck_count[0]
+    assert jobs.node._optional.entities.durables.task_recoveries["job"].stuck_count[0]
     await jobs.tasks("retry", of="job/k")
     await trio.sleep(1)
     assert jobs.ends == {"k": "done"}

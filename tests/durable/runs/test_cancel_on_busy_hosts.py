@@ -108,7 +108,7 @@ async def test_a_request_ends_a_step_that_waits_for_admission(sim, monkeypatch):
             await run.update("note", scene.seen.append, error.type)
 
     def take_unless_credit(gate, cost, *rest):
-        costs = scene.node._features.entities.kinds["job"].costs
+        costs = scene.node._optional.entities.kinds["job"].costs
         is_credit = cost is costs.get(("step", "parent", "act"))
         return None if is_credit else take(gate, cost, *rest)
 

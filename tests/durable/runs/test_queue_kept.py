@@ -14,7 +14,7 @@ import trio
 from clusterkit import DurableEntity, Rejected, StepFailed, call, cast, saga
 from clusterkit.entities.durable.posts.post import NO_NEXT_TRY
 from clusterkit.entities.failures import HELD, MAX_TRIES
-from clusterkit.node.commands.tasks import TasksCommand
+from clusterkit.optional.commands.tasks import TasksCommand
 from tests.durable.kept_stores import execute, killed_after, main, until_rows
 from tests.inspection.repairs import TOOL, posts
 from tests.store.nodes import node_with

@@ -100,7 +100,7 @@ async def test_a_release_counts_once_and_spares_the_attempts_of_other_hosts(stor
         await node.entity(Oven, KEY).call(Oven.order, KEY, "taken")
         await node.store.database().transact(lambda t: t.execute(taken))
         await together(
-            *(node._features.entities.drain.release_attempts() for _ in "12")
+            *(node._optional.entities.drain.release_attempts() for _ in "12")
         )
         found = await records(node)
         assert found == [(KEY, KEY, "running", 0), (KEY, "taken", "running", 1)]

@@ -46,10 +46,10 @@ async def test_only_a_run_that_does_not_move_is_stuck(sim, caplog):
     assert warnings(caplog) == [
         {"job": "hangs", "seconds": "60", "at": line_of(hangs, 1), "remedy": remedy}
     ]
-    assert node._jobs.stuck() == {"hangs"}
+    assert node._optional.jobs.stuck() == {"hangs"}
     job.cancel()
     await trio.sleep(1)
-    assert not node._jobs.stuck()
+    assert not node._optional.jobs.stuck()
 
 
 @scenario

@@ -7,17 +7,17 @@ from typing import Any, Final
 
 from clusterkit.errors import ConfigError
 from clusterkit.locks.jobs.repairs import change_job, list_jobs, show_job
-from clusterkit.node.commands.listing import (
-    ListingCommand,
-    cursor_in,
-    prefix_in,
-)
 from clusterkit.node.commands.paging import (
     cursor,
     limit_in,
     page_of,
 )
 from clusterkit.node.lock_and_job_methods import locks_of
+from clusterkit.optional.commands.listing import (
+    ListingCommand,
+    cursor_in,
+    prefix_in,
+)
 from clusterkit.runtime.redaction import redact_error
 from clusterkit.store.rows import check_text
 

@@ -16,14 +16,14 @@ from clusterkit.errors import ConfigError, NoSuchActor
 from clusterkit.inspection.known_kind import require_known_kind
 from clusterkit.locks.schedule import as_text
 from clusterkit.node.commands.entities import list_entities
-from clusterkit.node.commands.listing import (
-    ListingCommand,
-    cursor_in,
-)
 from clusterkit.node.commands.paging import (
     cursor,
     entities_in,
     limit_in,
+)
+from clusterkit.optional.commands.listing import (
+    ListingCommand,
+    cursor_in,
 )
 
 if TYPE_CHECKING:

@@ -5,16 +5,16 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from clusterkit.errors import ConfigError
-from clusterkit.inspection.request import Forbidden
-from clusterkit.node.commands.listing import (
-    ListingCommand,
-    cursor_in,
-    prefix_in,
-)
+from clusterkit.node.commands.dispatcher import Forbidden
 from clusterkit.node.commands.paging import (
     cursor,
     limit_in,
     page_of,
+)
+from clusterkit.optional.commands.listing import (
+    ListingCommand,
+    cursor_in,
+    prefix_in,
 )
 from clusterkit.runtime.redaction import redact
 from clusterkit.store.limits import usage

@@ -28,8 +28,7 @@ import trio
 
 from clusterkit.cluster.readiness import ENDING, STATUS
 from clusterkit.cluster.services.announcements import GONE
-from clusterkit.core.key_placement import DIGEST_BYTES, Host, Placement
-from clusterkit.entities.kind import MAX_KINDS
+from clusterkit.core.key_placement import DIGEST_BYTES, MAX_KINDS, Host, Placement
 from clusterkit.events import HostsChanged
 from clusterkit.names import NodeInfo
 from clusterkit.runtime.send.durable_calls import DurableKinds

@@ -6,17 +6,17 @@ from dataclasses import asdict
 from typing import Any
 
 from clusterkit.locks.listing import lock_page
-from clusterkit.node.commands.listing import (
-    ListingCommand,
-    cursor_in,
-    prefix_in,
-)
 from clusterkit.node.commands.paging import (
     cursor,
     limit_in,
     page_of,
 )
 from clusterkit.node.commands.specs.listings import MAX_CLAIMS
+from clusterkit.optional.commands.listing import (
+    ListingCommand,
+    cursor_in,
+    prefix_in,
+)
 
 
 class LocksCommand(ListingCommand):

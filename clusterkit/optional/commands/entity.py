@@ -6,9 +6,9 @@ from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.errors import ConfigError
 from clusterkit.inspection.sender import ask
-from clusterkit.node.commands import entity_bulk
-from clusterkit.node.commands.listing import prefix_in
 from clusterkit.node.commands.paging import limit_in
+from clusterkit.optional.commands import entity_bulk
+from clusterkit.optional.commands.listing import prefix_in
 from clusterkit.store.pages import read_kinds
 
 if TYPE_CHECKING:

@@ -11,9 +11,6 @@ from clusterkit.entities.durable.posts.post import SET_ASIDE
 from clusterkit.entities.durable.posts.post_poller import send_wake_ups
 from clusterkit.errors import ConfigError
 from clusterkit.inspection.known_kind import require_known_kind
-from clusterkit.node.commands.listing import (
-    ListingCommand,
-)
 from clusterkit.node.commands.paging import (
     MAX_ID,
     entities_in,
@@ -22,6 +19,9 @@ from clusterkit.node.commands.paging import (
     page_of,
 )
 from clusterkit.node.multi_call import gather
+from clusterkit.optional.commands.listing import (
+    ListingCommand,
+)
 from clusterkit.runtime.redaction import redact_error
 
 if TYPE_CHECKING:

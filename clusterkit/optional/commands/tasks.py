@@ -25,17 +25,17 @@ from clusterkit.inspection.tasks.repair import (
     repair_tasks,
     select_named,
 )
-from clusterkit.node.commands.listing import (
-    ListingCommand,
-    bad_after,
-    cursor_in,
-)
 from clusterkit.node.commands.paging import (
     MAX_ID,
     cursor,
     entities_in,
     limit_in,
     number_in,
+)
+from clusterkit.optional.commands.listing import (
+    ListingCommand,
+    bad_after,
+    cursor_in,
 )
 from clusterkit.runtime.redaction import redact
 from clusterkit.store.rows import check_text

@@ -1,0 +1,148 @@
+"""`OptionalParts`: the interface between a node and its store, locks, jobs and entities.
+
+The core calls it at four occasions: the start, the drain, commands and statistics. This class
+is what a node without those parts has, so its steps do nothing. `optional/parts.py` has the
+subclass for the other nodes, and `by_need.py` imports it.
+"""
+
+from __future__ import annotations
+
+from functools import cached_property
+from typing import TYPE_CHECKING
+
+from clusterkit.actors.server import GenServer
+from clusterkit.actors.stream_handlers import stream
+from clusterkit.node import by_need
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    import trio
+
+    from clusterkit.actors.stream import Stream
+    from clusterkit.cluster.ring.gossip_ring import GossipRing
+    from clusterkit.entities.host import EntityHost
+    from clusterkit.entities.kind import EntityStatistics, Kind
+    from clusterkit.locks.claim_registry import Locks
+    from clusterkit.locks.jobs.registry import Jobs
+    from clusterkit.node.service_assembly import Features
+    from clusterkit.optional.kind_rows import KindMeter
+    from clusterkit.runtime.runtime import Runtime
+    from clusterkit.store.database import Database
+    from clusterkit.store.store import Store
+
+
+class OptionalParts:
+    """The optional parts of a node that has none. The steps are in the order of their calls.
+
+    Attributes:
+        database: The connections to the node's store; None if it has none.
+        entities: The host of its entities; None if it hosts none.
+        kinds: The kinds that it hosts, by name.
+    """
+
+    database: Database | None = None
+    entities: EntityHost | None = None
+
+    def __init__(self, runtime: Runtime) -> None:
+        self._runtime = runtime
+        self.kinds: Mapping[str, Kind] = {}
+
+    # Start.
+
+    async def open(self) -> None:
+        """Open the store, before the node binds its port."""
+
+    def attach(self, features: Features, gossip: GossipRing) -> None:
+        """Build the parts on those of the core."""
+        self._features = features
+
+    async def run(self, nursery: trio.Nursery) -> None:
+        """Start what has to run before any actor."""
+
+    async def start(self) -> None:
+        """Start to host entities."""
+
+    def announce(self) -> None:
+        """Tell the members which store this node uses, before it is ready."""
+
+    def begin(self) -> None:
+        """Begin to look for other hosts, now that the node is ready."""
+
+    def follow_ring(self) -> None:
+        """Take note that the members of the ring have changed."""
+
+    # Drain.
+
+    def limit_holds(self, began: float) -> None:
+        """Count the grace of the entities' tasks from a time; `-inf` ends it."""
+
+    def release_attempts(self) -> None:
+        """Prepare the stored tasks for a kill, since the node will wait for them."""
+
+    def stop_jobs(self) -> bool:
+        """Begin no more runs; return whether there are `jobs` to finish."""
+        return False
+
+    async def until_released(self, began: float, timeout: float) -> bool:
+        """Wait for the entities that tasks hold here; return whether there were any."""
+        return False
+
+    async def hand_over(self, deadline: float) -> None:
+        """Move the entities to other hosts."""
+
+    async def finish(self, deadline: float) -> None:
+        """End the last entities, after the actors have stopped."""
+
+    async def drain(self) -> None:
+        """End the locks, and wait for the last writes."""
+
+    async def aclose(self) -> None:
+        """Close the store. That is also called after a start that has failed."""
+
+    # Commands, and the node's methods. Without a store these three refuse all work.
+
+    @cached_property
+    def store(self) -> Store:
+        """The node's store."""
+        codec, thread = self._runtime.kernel.codec, self._runtime.thread
+        return by_need.store.Store(self.database, codec, thread.require)
+
+    @cached_property
+    def locks(self) -> Locks:
+        """The node's locks and semaphores."""
+        return by_need.claims.Locks(self.store, self._runtime.name)
+
+    @cached_property
+    def jobs(self) -> Jobs:
+        """The node's jobs."""
+        parts = self.store, self.locks, self._runtime.config.stuck_after
+        return by_need.jobs.Jobs(*parts, lambda: self._features.readiness.is_online)
+
+    # Statistics.
+
+    def is_cut_off(self) -> bool:
+        """Return whether the node leaves entities to others, since it lacks its store."""
+        return False
+
+    def statistics(self) -> tuple[EntityStatistics, ...]:
+        """Return a snapshot of each kind."""
+        return ()
+
+    def meter(self) -> KindMeter | None:
+        """Return a new meter of the durable kinds, for the overview; None without any."""
+
+
+class FeedServer(GenServer):
+    """The actor `_feeds`, to which each process that watches this node opens one stream."""
+
+    _lingers = False  # the node's shutdown does not wait for its open streams
+
+    def __init__(self, optional: OptionalParts) -> None:
+        self._optional = optional
+
+    @stream
+    async def follow(self, connection: Stream) -> None:
+        """Read requests and send updates (`wire.feeds`), until the other end leaves."""
+        runtime, entities = self._clusterkit_process.runtime, self._optional.entities
+        await by_need.feeds.serve(runtime, entities, self.caller.origin, connection)
