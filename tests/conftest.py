@@ -46,6 +46,17 @@ settings.load_profile(PROFILE)
 UNIT = Path(__file__).parent / "unit"
 FIRST_CASES = pytest.StashKey()
 
+LONGEST = [
+    "tests/integration/test_guides.py",
+    "tests/durable/releases/test_release_schedules.py",
+    "tests/durable/test_rules.py",
+    "tests/durable/test_upgrade.py",
+    "tests/transactions/test_refunds.py",
+    "tests/durable/batches/test_batch_schedules.py",
+    "tests/store/test_query_plans.py",
+]
+"""Files that take minutes in the full run. Those that wait stand between those that compute."""
+
 
 def pytest_addoption(parser):
     group = parser.getgroup("clusterkit")
@@ -105,12 +116,14 @@ def _is_first(item, run):
 def pytest_collection_modifyitems(config, items):
     """Skip the tests that are marked as long or full, unless they are asked for.
 
-    Workers begin with the files that have long tests, so that all end at the same time.
+    Workers begin with the longest files, and go on with the others that have long tests,
+    so that all end at the same time.
     """
     long = [item for item in items if item.get_closest_marker("long")]
     if hasattr(config, "workerinput"):
-        slow_files = {item.path for item in long}
-        items.sort(key=lambda item: item.path not in slow_files)
+        places = {item.path: len(LONGEST) for item in long}
+        places |= {config.rootpath / file: n for n, file in enumerate(LONGEST)}
+        items.sort(key=lambda item: places.get(item.path, len(LONGEST) + 1))
     for item in long:
         if item.get_closest_marker("full") and not FULL:
             item.add_marker(pytest.mark.skip(reason="set CLUSTERKIT_TEST_FULL=1"))

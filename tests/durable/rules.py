@@ -67,6 +67,8 @@ from .bank_world import Schedule, play
 from .spikes import Spike
 from .world import CLIENTS
 
+_intact_runs = {}
+
 
 @dataclass(frozen=True)
 class Rule:
@@ -95,6 +97,14 @@ class Rule:
         """Return the promises that a seed breaks, and its story."""
         audit, story = play(self.schedule(seed))
         return audit.violations, story
+
+    def play_intact(self, seed):
+        """Play with all rules on. Rules with the same schedule share one run."""
+        key = (type(self), self.faults, self.mix, repr(self.options), seed)
+        if key not in _intact_runs:
+            violations, story = self.play(seed)
+            _intact_runs[key] = violations, story if violations else ""
+        return _intact_runs[key]
 
     def is_missed(self, seed):
         """Return whether a seed breaks one of the promises without the rule."""

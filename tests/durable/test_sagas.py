@@ -41,5 +41,5 @@ def test_each_rule_can_be_switched_off():
 @pytest.mark.full
 @pytest.mark.parametrize("name", RULES)
 def test_no_promise_breaks_with_the_rule(name, sim_seed):
-    violations, story = RULES[name].play(sim_seed)
+    violations, story = RULES[name].play_intact(sim_seed)
     assert not violations, story

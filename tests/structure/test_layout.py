@@ -7,6 +7,9 @@ from pathlib import Path
 
 import pytest
 
+from tests.conftest import LONGEST
+from tests.kinds.plugin import IN_EVERY_RUN, IN_THE_LONG_RUN
+
 TOP = Path(__file__).parents[2]
 PACKAGE = TOP / "clusterkit"
 
@@ -79,6 +82,11 @@ def test_the_table_of_tests_has_every_folder():
     cells = " ".join(re.findall(r"^\| (`tests/.*?) \|", page, re.MULTILINE))
     folders = {file.relative_to(TOP).parts[1] for file in TOP.glob("tests/*/**/*.py")}
     assert set(re.findall(r"`tests/(\w+)`", cells)) == folders
+
+
+def test_each_file_that_the_run_treats_apart_exists():
+    listed = [*LONGEST, *(f"tests/{file}" for file in IN_EVERY_RUN + IN_THE_LONG_RUN)]
+    assert [file for file in listed if not any(TOP.glob(file))] == []
 
 
 def test_every_file_that_a_text_names_with_its_folder_exists():

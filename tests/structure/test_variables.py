@@ -56,12 +56,19 @@ def test_the_full_run_leaves_out_only_what_has_passed_at_its_full_size(tmp_path)
         subprocess.run(command, cwd=tmp_path, env=environ, check=True)
         return {name.split("::")[1] for name in json.loads(file.read_text())}
 
-    (tmp_path / "test_grows.py").write_text("def test_grows(few_seeds=0): pass")
+    (tmp_path / "test_grows.py").write_text(
+        "from hypothesis import given, strategies\n"
+        "@given(strategies.none())\n"
+        "def test_grows(x): pass\n"
+        "def test_beside(): pass"
+    )
+    (tmp_path / "test_all_grow.py").write_text("few_seeds = 1\ndef test_any(): pass")
     (tmp_path / "test_stays.py").write_text(
         "import os, pytest\n"
         "def test_passes(): pass\n"
         "def test_skips(): os.getenv('CI') or pytest.skip()"
     )
     file = tmp_path / ".pytest_cache/v/clusterkit/passed"
-    assert passed() == {"test_grows", "test_passes"}
-    assert passed(f"--except-passed={file}", CI="1") == {"test_grows", "test_skips"}
+    assert passed() == {"test_grows", "test_beside", "test_any", "test_passes"}
+    again = passed(f"--except-passed={file}", CI="1")
+    assert again == {"test_grows", "test_any", "test_skips"}

@@ -27,7 +27,7 @@ def test_work_outlasts_a_bad_release(sim_seed, number):
 @pytest.mark.long
 @pytest.mark.parametrize("name", some_full(NAMES, *NAMES[1:]))
 def test_the_promises_hold_only_with_the_rule(name):
-    violations, story = RULES[name].play(0)
+    violations, story = RULES[name].play_intact(0)
     assert not violations, story
     assert any(RULES[name].is_missed(seed) for seed in range(SEEDS))
 
