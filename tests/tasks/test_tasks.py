@@ -184,7 +184,7 @@ async def test_a_task_that_ignores_cancel_crashes_its_actor(handler, caplog):
         await trio.sleep(10)
         assert (log, restarts(node)) == (["terminate TimeoutError"], 1)
     error = logged(caplog, "actor_crashed")[0]["error"]
-    assert re.search(r"work still runs 2\.5 s after .* at .*test_tasks\.py", error)
+    assert re.search(r"work still runs 2\.5 s after .* at .*workers\.py", error)
 
 
 # Turns.

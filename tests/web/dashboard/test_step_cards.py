@@ -18,7 +18,7 @@ async def test_a_stuck_task_has_its_error_file_and_line(sim):
     for key in ({}, {"key": "k"}):
         text = " ".join((await Page(saga.node).cards(entities="order", **key)).values())
         assert "NameError: typo, at " in text
-        assert "test_stuck_tasks.py:" in text
+        assert "saga_parts.py:" in text
 
 
 @simulated(seeds=[0])
