@@ -1,10 +1,6 @@
 """The forms of `tasks` that take several requests: groups, and changes of many tasks.
 
-`dispatch.py` chooses the form, and whether a few tasks are listed below their groups.
-`pages.py` reads the pages. `bulk_change.py` retries or cancels many tasks: it asks
-first, waits for a silent host, and reports what is left.
-
-The options are in `node/commands/specs/listings.py`, the columns in `cli/output/tasks.py`,
-and the progress bar in `cli/output/progress_line.py`. `inspection/tasks/groups.py`
-decides what forms a group, and how many tasks are counted.
+Lists are read a page at a time, so no request holds the node. A retry or cancel of many
+tasks lists them first, and then names them to the node in batches. So it leaves alone a
+task that a hook starts in reaction.
 """

@@ -1,15 +1,8 @@
 """Lists, groups and repairs durable tasks, and reads their results.
 
-`listing.py` reads and filters open tasks. It has the states and fields of tasks and
-steps, and bounds the steps, also of a timeline. `outcomes.py` reads ended tasks, and
-`live.py` asks the hosts for running steps. `optional/commands/tasks.py` adds `no_host`.
+Lists come from the store, so they include tasks that no host runs. A try is not stored,
+so only a task's host can say what it does at this moment.
 
-`groups.py` decides which tasks form a group: it masks ids in errors, and says when a step
-is slow. It also orders the groups, and bounds the sample of waiting and ended tasks.
-`repair.py` sends and logs retries and cancels in batches, and leaves out a diverged saga.
-`dashboard_groups.py` and `timeline.py` answer the dashboard, and `values.py` adds the
-arguments and results that may be shown.
-
-`results.py` repeats the request of `ActorRef.result`, raises its timeout, and bounds how
-many a caller has open. `entities/durable/tasks/result_waits.py` holds it on the host.
+Nothing is stored for a *group*: its id is a digest of what its tasks share. Stored values
+have their secrets in clear, so a result is shown only if its type is known.
 """
