@@ -173,7 +173,6 @@ def convert(
 ) -> None:
     """Replace the lines of a docstring with reStructuredText."""
     docstring = ATTRIBUTES.sub("", "\n".join(lines) + "\n")
-    docstring = docstring.partition("\nModules:\n")[0]  # a package's private files
     if is_given(name, thing):
         docstring = ARGUMENTS.sub("", docstring)
     if inspect.isclass(thing) and issubclass(thing, ClusterError):
