@@ -325,17 +325,22 @@ class NodeInfo:
 
     @classmethod
     def parse(cls, text: str) -> NodeInfo:
-        """Parse `id@host:port`.
+        """Parse `id@host:port`, `id host:port` or `id host port`.
 
         Args:
-            text: As `str(node)` writes it; an IPv6 host is written in brackets.
+            text: The node. An IPv6 host is written in brackets before `:port`.
 
         Raises:
             ConfigError: A part is missing or not valid.
         """
         name, at, address = text.partition("@")
-        if not at:
-            raise ConfigError(f"{text!r} is not id@host:port")
+        match [] if at else text.split():
+            case [name, host, digits] if digits.isdigit():
+                address = f"[{host.strip('[]')}]:{digits}"
+            case [name, address]:
+                pass
+            case _ if not at:
+                raise ConfigError(f"{text!r} is not id@host:port")
         host, port = Address.parse(address)
         return cls(check_name(name, "node id"), host, port)
 

@@ -232,8 +232,8 @@ _OWN: Final = (
     Row(
         name="meet",
         kind=TEXTS,
-        help="Nodes to meet, each as `id@host:port`; the node tries until it reaches "
-        "them. `create_cluster` calls them `seeds`.",
+        help="Nodes to meet, each as `id@host:port` or `id host port`; the node tries "
+        "until it reaches them. `create_cluster` calls them `seeds`.",
         default=(),
         word=Kind.ADDRESS,
         check=_addresses,

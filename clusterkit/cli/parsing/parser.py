@@ -10,7 +10,7 @@ from __future__ import annotations
 import argparse
 import re
 import textwrap
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import astuple, replace
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
@@ -258,19 +258,21 @@ def _parse(
     if command is not None and command.view is View.OWNERS:
         hint += f"\n{command.details}"  # users take `find` for a search
     about_options = hint if command is None or not program else f"{hint}\n{_SEE}"
-    parser = _Parser(hint, about_options, _missing_hint(command, words))
+    parser = _Parser(hint, about_options)
     for option in (*common, *own):
         parser.add(option)
     for argument in arguments:
         parser.add_positional(argument)
+    with _hinting(hint):
+        spelled = _spell_nodes(words, (*common, *own), arguments)
     # Options may stand between arguments: `minsert a h 1 -f b h 2`.
-    parsed, extra = parser.parse_known_intermixed_args(list(words))
+    parsed, extra = parser.parse_known_intermixed_args(spelled)
     parser.refuse(extra, words[:end])
     found = vars(parsed)
     with _hinting(about_options):
         options = {o.name: _option_value(o, found, o.default) for o in common}
     with _hinting(hint):
-        _check_whole_address(arguments, found, _missing_hint(command, words))
+        _check_whole_address(arguments, found)
         values = _given(arguments, [o for o in own if not o.for_view], found)
         if command is not None and command.view is View.ENTITY:
             _join_conditions(values)
@@ -299,21 +301,42 @@ def _hinting(hint: str) -> Iterator[None]:
         raise
 
 
-def _missing_hint(command: Command | None, words: Sequence[str]) -> str:
-    """Return a hint if the user wrote a node in one word, as `id@host:port`.
+def _spell_nodes(
+    words: Sequence[str], options: Iterable[Option], arguments: Iterable[Argument]
+) -> list[str]:
+    """Return the words with each node, however it was typed, as the table has it.
 
-    "" if that is not the mistake.
+    That is one word for an option, and three words for arguments.
+
+    Raises:
+        UsageError: An argument has the `@` of a node, but is none.
     """
-    if command is None or Kind.HOST not in {a.kind for a in command.arguments}:
-        return ""
-    try:
-        name, host, port = astuple(NodeInfo.parse("@".join(words)))
-    except ConfigError:
-        return ""
-    return (
-        "; write the id, the host and the port as separate words: "
-        f"{command.name} {name} {host} {port}"
-    )
+    kinds = {flag: option.kind for option in options for flag in option.flags}
+    apart = any(argument.kind in (Kind.HOST, Kind.TRIPLE) for argument in arguments)
+    spelled, rest = [""], list(words)
+    while rest:
+        kind, (node, size) = kinds.get(spelled[-1]), _first_node(rest)
+        if node and kind is Kind.ADDRESS:
+            spelled.append(str(node))
+        elif node and kind is None and apart:
+            spelled += map(str, astuple(node))
+        else:
+            if apart and "@" in rest[0] and "-" not in (rest[0][0], spelled[-1][:1]):
+                read(Kind.ADDRESS, rest[0])
+            spelled.append(rest[0])
+            size = 1
+        del rest[:size]
+    return spelled[1:]
+
+
+def _first_node(words: Sequence[str]) -> tuple[NodeInfo | None, int]:
+    """Return the node that the words begin with, if any, and its number of words."""
+    for size, word in enumerate(words[:3], 1):
+        if word.startswith("-"):
+            break
+        with suppress(ConfigError):
+            return NodeInfo.parse(" ".join(words[:size])), size
+    return None, 0
 
 
 def _given(
@@ -335,23 +358,20 @@ def _given(
     return values
 
 
-def _check_whole_address(
-    arguments: Iterable[Argument], found: dict[str, Any], hint: str
-) -> None:
+def _check_whole_address(arguments: Iterable[Argument], found: dict[str, Any]) -> None:
     """Check that a host and a port are given together, or are both looked up.
 
     Args:
         arguments: The arguments of the command.
         found: The words that argparse has found for them.
-        hint: The hint for a node that was written in one word; "" if none was.
 
     Raises:
-        UsageError: Only the host is given, or a node in one word.
+        UsageError: Only the host is given.
     """
     parts = [a for a in arguments if a.looked_up and a.kind is not Kind.TRIPLE]
     missing = [a.shown for a in parts if found[f"argument {a.name}"] is None]
-    if missing and (hint or len(missing) < len(parts)):
-        raise UsageError(f"missing {', '.join(missing)}{hint}")
+    if 0 < len(missing) < len(parts):
+        raise UsageError(f"missing {', '.join(missing)}")
 
 
 def _option_value(option: Option, found: dict[str, Any], default: Any) -> Any:
@@ -436,14 +456,12 @@ class _Parser(argparse.ArgumentParser):
     Args:
         hint: The hint for an error.
         about_options: The hint for an error about an option.
-        missing_hint: Added to the error for missing arguments.
     """
 
-    def __init__(self, hint: str, about_options: str, missing_hint: str) -> None:
+    def __init__(self, hint: str, about_options: str) -> None:
         super().__init__(prog=PROGRAM, add_help=False, allow_abbrev=False)
         self._hint = hint
         self._about_options = about_options
-        self._missing_hint = missing_hint
         self._flags: list[str] = []
 
     def add(self, option: Option) -> None:
@@ -481,9 +499,7 @@ class _Parser(argparse.ArgumentParser):
         valueless = _NO_VALUE.fullmatch(message)
         if valueless is not None:
             raise UsageError(f"{valueless[1]} needs a value", self._about_options)
-        missing = message.removeprefix("the following arguments are required:")
-        if missing != message:
-            message = f"missing{missing}{self._missing_hint}"
+        message = message.replace("the following arguments are required:", "missing")
         raise UsageError(message, self._hint)
 
 

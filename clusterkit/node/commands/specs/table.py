@@ -177,7 +177,8 @@ RING_CHANGES: Final = (
         help="Unite the node's ring with the ring of another node.",
         example=("meet bar 127.0.0.1 7023", "ok"),
         arguments=(MEMBER, _HOST, _PORT),
-        details="The united ring has all members of both. " + _OTHER_ADDRESS,
+        details="The united ring has all members of both. Each command that takes an "
+        "id, a host and a port also takes them as `id@host:port`. " + _OTHER_ADDRESS,
         changes="both rings",
         view=View.DONE,
         timed=True,

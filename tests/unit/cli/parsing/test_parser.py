@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import shlex
+
 import pytest
 
 from clusterkit.cli.errors import UsageError
 from clusterkit.cli.parsing.parser import parse, parse_line
+from clusterkit.names import NodeInfo
 
 
 def values(line):
@@ -215,19 +218,52 @@ def test_an_error_in_a_common_option_points_to_help(line):
 
 
 @pytest.mark.parametrize(
-    ("line", "meant"),
+    ("typed", "host"),
     [
-        ("meet bar@127.0.0.1:7023", "meet bar 127.0.0.1 7023"),
-        ("meet bar 127.0.0.1:7023", "meet bar 127.0.0.1 7023"),
-        ("insert bar [::1]:7023", "insert bar ::1 7023"),
-        ("remove bar@example.org:7023", "remove bar example.org 7023"),
+        ("bar@127.0.0.1:7023", "127.0.0.1"),
+        ("bar 127.0.0.1:7023", "127.0.0.1"),
+        ("bar example.org 7023", "example.org"),
+        ("' bar  example.org\t7023 '", "example.org"),
+        ("bar@[::1]:7023", "::1"),
+        ("bar [::1]:7023", "::1"),
+        ("bar [::1] 7023", "::1"),
+        ("bar fe80::1:80 7023", "fe80::1:80"),
     ],
 )
-def test_a_node_written_as_one_word_gets_the_correct_form(line, meant):
-    assert complaint(line).startswith("missing ")
-    assert complaint(line).endswith(
-        f"; write the id, the host and the port as separate words: {meant}"
-    )
+def test_each_command_takes_each_form_of_a_node(typed, host):
+    def values(line):
+        return parse(shlex.split(line.format(typed))).values
+
+    node = {"id": "bar", "host": host, "port": 7023}
+    assert parse_line(["meet", *shlex.split(typed)]).values == node
+    assert values("remove -f {} -p 7022") == node | {"force": True}
+    assert values("insert -w 64 {}") == node | {"weight": 64}
+    triple = [*node.values()]
+    assert values("mremove a {0} b {0}") == {"nodes": [["a"], triple, ["b"], triple]}
+    seed = str(NodeInfo(**node))
+    expected = {"name": "foo", "meet": [seed, seed]}
+    assert values("run --meet {0} --meet {0} foo") == expected
+    assert values("run foo --meet {0} --meet {0}") == expected
+
+
+def test_other_words_that_look_like_a_node_stay_as_they_are():
+    assert "x@y:1" in options("meet -a x@y:1 bar@h:2").values()
+    assert parse(["call", "a", "b", "x@y:1", "c", "7"]).words == ("x@y:1", "c", "7")
+    assert "secret" not in complaint("meet bar h 1 --cooky top@secret")
+
+
+@pytest.mark.parametrize(
+    ("line", "error"),
+    [
+        ("meet bar@h", "'h' is not host:port"),
+        ("meet bar@::1:7023", "write an IPv6 host in brackets"),
+        ("meet bar@h:70000", "port 70000 is not a whole number"),
+        ("meet bar h:1 2", "too many words: 2"),
+        ("run foo --meet bar h", "too many words: h"),
+    ],
+)
+def test_a_node_that_is_not_whole_is_refused(line, error):
+    assert error in complaint(line)
 
 
 def test_an_ipv6_host_is_not_mistaken_for_host_and_port():
