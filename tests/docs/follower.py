@@ -10,7 +10,8 @@ stands in a comment that is not shown: `<!-- test: stop bar -->` presses Ctrl-C
 where bar runs, `<!-- test: kill uvicorn -->` sends SIGKILL, and
 `<!-- test: status 1 -->` expects the next block to fail so.
 `<!-- test: eventually -->` repeats the command before the next `text` block
-until it prints that.
+until it prints that. After `<!-- test: background baz -->` the next command
+goes on in a terminal of its own, as the node baz.
 """
 
 from __future__ import annotations
@@ -60,6 +61,7 @@ class Follower:
         self._ended: list[Terminal] = []
         self._status = 0
         self._repeats = False
+        self._background = ""
         self._command = ""
         self._last: Terminal | None = None
 
@@ -105,6 +107,9 @@ class Follower:
         if node:
             terminal = self._running[node[1]] = self._open(command)
             terminal.wait_for(f"ready {node[1]}@")
+        elif self._background:
+            self._running[self._background] = self._open(command)
+            self._background = ""
         elif command.startswith("uvicorn "):
             terminal = self._running["uvicorn"] = self._open(command)
             terminal.wait_for("Uvicorn running on")
@@ -145,6 +150,8 @@ class Follower:
             self._status = int(word)
         elif verb == "eventually":
             self._repeats = True
+        elif verb == "background":
+            self._background = word
         elif verb == "kill":
             self._running.pop(word).close()
         else:

@@ -1,4 +1,4 @@
-"""The tutorial and the programs of the README work in an empty folder, as typed."""
+"""The tutorial, the page on plain actors and the README work in an empty folder."""
 
 from __future__ import annotations
 
@@ -28,13 +28,14 @@ STEPS = [
 
 
 @pytest.fixture
-def reader(tmp_path):
+def reader(tmp_path, request):
     """A newcomer in an empty folder, who has installed what these tests have."""
     environment = clean_environment()
     environment["PATH"] = f"{Path(sys.executable).parent}:{environment['PATH']}"
     environment["PYTHONPATH"] = str(ROOT)
     # The plugins of our own tests are not installed there.
     environment["PYTEST_DISABLE_PLUGIN_AUTOLOAD"] = "1"
+    environment |= getattr(request, "param", {})
     with closing(Follower(Checkout(tmp_path, environment), tmp_path)) as follower:
         yield follower
 
@@ -62,6 +63,14 @@ def test_the_order_of_the_readme_survives_its_crash(tmp_path):
 def test_the_nodes_of_the_readme_meet(reader):
     _, rest = README.read_text(encoding="utf-8").split("## A GenServer")
     reader.follow(rest.split("## Install")[0])
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(
+    "reader", [{"PYTEST_PLUGINS": "pytest_trio.plugin"}], indirect=True
+)
+def test_plain_actors_run_in_three_processes_and_a_test(reader):
+    reader.follow((ROOT / "docs/how-to/plain-actors.md").read_text(encoding="utf-8"))
 
 
 @pytest.mark.timeout(360)
