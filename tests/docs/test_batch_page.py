@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import importlib
 import os
+import shutil
 import signal
 import socket
 import subprocess
@@ -23,9 +24,15 @@ from tests.waiting import eventually
 from tests.web.dashboard.chromium import PROGRAM, chromium
 
 from .checkouts import ROOT
-from .pages import blocks
+from .pages import LINK, blocks
 
-SAVED = [b for b in blocks(ROOT / "docs" / "how-to" / "batches.md") if b.saved_as]
+PAGE = ROOT / "docs" / "how-to" / "batches.md"
+SAVED = [block for block in blocks(PAGE) if block.saved_as]
+LINKED = [
+    PAGE.parent / link
+    for link in LINK.findall(PAGE.read_text("utf-8"))
+    if link.startswith("../examples/")
+]
 
 
 @pytest.fixture
@@ -33,6 +40,8 @@ def folder(tmp_path, monkeypatch):
     """The current folder, with the files of the page."""
     for block in SAVED:
         (tmp_path / block.saved_as).write_text(block.text)
+    for file in LINKED:
+        shutil.copy(file, tmp_path)
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("PYTHONPATH", str(ROOT))
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
@@ -45,8 +54,8 @@ def example(folder, monkeypatch, own_names):
     """The page's test module, for the names that it imports."""
     monkeypatch.syspath_prepend(folder)
     yield importlib.import_module("test_batches")
-    for block in SAVED:
-        sys.modules.pop(block.saved_as.removesuffix(".py"), None)
+    for file in folder.glob("*.py"):
+        sys.modules.pop(file.stem, None)
 
 
 def output_of(*words):

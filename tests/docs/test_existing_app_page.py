@@ -16,6 +16,7 @@ from .checkouts import ROOT, run_python
 from .pages import blocks
 
 PAGE = ROOT / "docs" / "how-to" / "sqlalchemy-and-django.md"
+REFERENCE = ROOT / "docs" / "reference" / "transactions.md"
 SHOP = ROOT / "docs" / "examples" / "web" / "shop"
 
 pytestmark = pytest.mark.long
@@ -73,7 +74,11 @@ def project(tmp_path, postgres, database):
         "HOST": address["host"][0],
         "PORT": address["port"][0],
     }
-    files = {block.saved_as: block.text for block in blocks(PAGE) if block.saved_as}
+    files = {
+        block.saved_as: block.text
+        for block in (*blocks(PAGE), *blocks(REFERENCE))
+        if block.saved_as
+    }
     files["settings.py"] = (
         f"INSTALLED_APPS = ['club']\nDATABASES = { ({'default': default}) }"
     )

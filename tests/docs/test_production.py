@@ -14,6 +14,7 @@ import pytest
 import trio
 
 from clusterkit.errors import Stale
+from tests.integration.guide_pages import replaced
 from tests.store.nodes import node_with
 from tests.store.pgbouncer import PgBouncer
 from tests.store.postgres import PORT, Postgres, replicated
@@ -78,8 +79,12 @@ def mode(path):
 @pytest.mark.parametrize(
     ("written", "saved", "other"),
     [
-        ("*.ck_", ["", "&schema=shop"], "&prefix=shop_"),
-        ("shop.shop_", ["&schema=shop&prefix=shop_"], "&prefix=shop_"),
+        ({}, ["", "&schema=shop"], "&prefix=shop_"),
+        (
+            {'"*.': '"shop.', "///app": "///app?prefix=shop_"},
+            ["&schema=shop&prefix=shop_"],
+            "&prefix=shop_",
+        ),
     ],
     ids=["as it is", "one schema and prefix"],
 )
@@ -87,7 +92,7 @@ async def test_postgres_is_restored(postgres, tmp_path, written, saved, other):
     name = postgres.fresh_name()
     postgres.execute(f"create database {name}")
     postgres.execute("create schema shop; create table shop.shop_orders ()", name)
-    backup = PG_BACKUP.replace("*.ck_", written).replace(" app\n", f" {name}\n")
+    backup = replaced(PG_BACKUP, written).replace(" app\n", f" {name}\n")
     restore = PG_RESTORE.replace(" app\n", f" {name}\n")
     *urls, other = [postgres.url(name) + query for query in (*saved, other)]
     for url in (*urls, other):

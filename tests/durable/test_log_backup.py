@@ -1,19 +1,17 @@
 """The manual's backup of PostgreSQL brings back logs, also into a store that has changed."""
 
-import re
 import subprocess
-from pathlib import Path
 
 import pytest
 
 from clusterkit import create_cluster
 from tests.cli.chats import Chat, texts
+from tests.store.backups import documented_pattern
 
 
 @pytest.mark.long
 async def test_the_documented_backup_restores_a_log(postgres):
-    page = Path(__file__).parents[2] / "docs" / "how-to" / "store.md"
-    [pattern] = re.findall(r"pg_dump .*--table '\*(.*)'", page.read_text("utf-8"))
+    pattern = documented_pattern()
     schema = postgres.fresh_name()
     url = f"{postgres.url()}&schema={schema}"
 

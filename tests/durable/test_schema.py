@@ -2,7 +2,6 @@
 
 import re
 import subprocess
-from pathlib import Path
 
 import pytest
 
@@ -22,6 +21,7 @@ from clusterkit.store.dialect import (
 from clusterkit.store.location import parse_location
 from clusterkit.store.schema import script
 from tests.durable.tables import LATER, LOGGED, commit, opened
+from tests.store.backups import documented_pattern
 from tests.store.nodes import node_with, together
 
 
@@ -92,11 +92,8 @@ async def test_an_administrator_adds_the_tables_for_a_user_without_the_right(pos
 
 @pytest.mark.long
 async def test_the_documented_backup_has_all_tables(postgres):
-    page = Path(__file__).parents[2] / "docs" / "how-to" / "store.md"
-    [pattern] = re.findall(
-        r"pg_dump .*--table '\*(.*)'", page.read_text(encoding="utf-8")
-    )
-    assert re.findall(r"\w+(?=[|)])", pattern) == [
+    pattern = documented_pattern()
+    assert re.findall(r"ck_(\w+)", pattern) == [
         *TABLES,
         *DURABLE_TABLES,
         *TASK_TABLES,

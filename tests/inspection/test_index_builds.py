@@ -38,6 +38,7 @@ from tests.inspection.indexed_stores import (
     quick,  # noqa: F401 - a fixture
     run,
 )
+from tests.store.backups import documented_pattern
 from tests.store.nodes import node_with
 from tests.waiting import until
 
@@ -198,8 +199,7 @@ async def test_the_view_of_postgresql_reads_one_key_by_the_primary_key(postgres)
 async def test_the_documented_backup_restores_in_place_and_into_a_new_database(
     postgres,
 ):
-    page = Path(__file__).parents[2] / "docs" / "how-to" / "store.md"
-    [pattern] = re.findall(r"pg_dump .*--table '\*(.*)'", page.read_text("utf-8"))
+    pattern = documented_pattern()
     name = postgres.fresh_name()
     async with node_with(f"{postgres.url()}&schema={name}", entities=[Order]) as node:
         await place(node)

@@ -6,6 +6,7 @@ import shlex
 
 import pytest
 
+from clusterkit import load_settings
 from clusterkit.cli.errors import UsageError
 from clusterkit.cli.parsing.parser import parse, parse_line
 from clusterkit.names import NodeInfo
@@ -422,3 +423,9 @@ def test_the_address_of_a_member_may_be_left_out():
 def test_a_host_without_a_port_is_incomplete():
     assert complaint("remove bar example.org") == "missing <port>"
     assert complaint("update bar example.org") == "missing <port>"
+
+
+def test_the_setting_takes_each_form_of_a_node(monkeypatch):
+    monkeypatch.setenv("CLUSTERKIT_MEET", "a@h:1, b h:2, c ::1 3")
+    seeds = load_settings(name="foo")["meet"]
+    assert [*map(str, seeds)] == ["a@h:1", "b@h:2", "c@[::1]:3"]
