@@ -214,11 +214,12 @@ class _Report:
                 await self._read_tasks()
 
     async def _read_tasks(self) -> None:
-        request = self._request
+        request, database = self._request, self._request.store.database()
         with_runs = partial(steps_of, runs_of(request, request.key))
-        for name, rows_of in ("steps", with_runs), ("outcomes", outcomes_of):
+        kept = partial(outcomes_of, database.sweep_clock.surely_past())
+        for name, rows_of in ("steps", with_runs), ("outcomes", kept):
             read = partial(rows_of, request.kind_name, request.key, self._error)
-            self._add(name, await request.store.database().read_in_background(read))
+            self._add(name, await database.read_in_background(read))
 
     async def _read_causes(self) -> None:
         """Add why the entity is stuck, from the operations that the dashboard asks for."""

@@ -20,7 +20,7 @@ from __future__ import annotations
 
 import logging
 import time
-from functools import partial
+from functools import cached_property, partial
 from math import inf
 from typing import TYPE_CHECKING, Any, Final, TypeVar, get_args
 
@@ -30,6 +30,7 @@ from clusterkit.core.backoff import Backoff
 from clusterkit.core.latencies import Histogram
 from clusterkit.errors import StoreDown, StoreError, StoreReadOnly
 from clusterkit.stalls import AwakeTimeout
+from clusterkit.store.clock_guard import ClockGuard
 from clusterkit.store.engine import READS, Attempt, Mode, ReadOnly, Unavailable
 from clusterkit.store.schema import prepare
 from clusterkit.store.time_limit import TimeLimit
@@ -122,6 +123,11 @@ class Database:
     def __repr__(self) -> str:
         state = "closed" if self.is_closed else "down" if self.is_down else "open"
         return f"<Database {self.location} {state}>"
+
+    @cached_property
+    def sweep_clock(self) -> ClockGuard:
+        """The clock by which the sweep removes outcomes. Operators see them until then."""
+        return ClockGuard(self)
 
     async def transact(
         self, work: Callable[[Transaction], R], *, timeout: float | None = None

@@ -245,6 +245,10 @@ create table ck_wait (
   primary key (kind, key, task, step, name, holder)
 ){strict}"""
 
+HAS_EXPIRED: Final = "(expires + 0 <= :past and expires + 0 <= {wall})"
+"""The condition for an outcome that no read returns. The store's clock may be ahead, so
+`ClockGuard.surely_past` has to agree. `+ 0` keeps the index on `expires` out of the plan."""
+
 HAS_FAILED: Final = "outcome = 'failed'"
 """The condition for the outcomes that `tasks --failed` lists."""
 

@@ -19,7 +19,6 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 import trio
 
 from clusterkit.errors import StoreError
-from clusterkit.store.clock_guard import ClockGuard
 from clusterkit.store.compare_and_set import KEPT_US
 from clusterkit.store.schema import EXPIRING, OUTCOMES, may_write
 from clusterkit.structured_logging import log
@@ -148,7 +147,7 @@ _GARBAGE: Final = (
 
 async def sweep_hourly(database: Database) -> None:
     """Sweep until cancelled, first at a random time within the hour."""
-    clock = ClockGuard(database)
+    clock = database.sweep_clock
     await trio.sleep(database.rng.uniform(60.0, INTERVAL))
     while True:
         try:

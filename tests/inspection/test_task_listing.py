@@ -1,6 +1,7 @@
 """What operators see of given rows of tasks, steps and outcomes."""
 
 from contextlib import closing
+from functools import partial
 from itertools import product
 
 import pytest
@@ -315,7 +316,7 @@ def test_a_page_has_the_matching_rows_after_any_cursor(store):
         for select, only_failed in (
             (listing.select, False),
             (listing.select, True),
-            (outcomes.select_failed, True),
+            (partial(outcomes.select_failed, 1), True),
         ):
             page = select(which._replace(only_failed=only_failed), last, 3, str, store)
             assert places(page) == expected, (which, last)
@@ -331,16 +332,16 @@ def test_failing_tasks_count_once_and_up_to_a_bound(store):
 def test_a_store_without_the_tables_has_nothing(store):
     for table in "task", "task_outcome":
         store.execute(f"drop table ck_{table}")
-    assert listed(store) == outcomes.select_failed(EVERY, START, 9, str, store) == []
+    assert listed(store) == outcomes.select_failed(1, EVERY, START, 9, str, store) == []
     assert listing.steps_of({}, "order", "k", str, store) == ([], 0)
-    assert outcomes.outcomes_of("order", "k", str, store) == ([], 0)
+    assert outcomes.outcomes_of(1, "order", "k", str, store) == ([], 0)
 
 
 def test_the_fields_of_an_outcome(store):
     steps = [["pay", "done", "step", SECOND, 2 * SECOND, {"at": "a.py:7"}]]
     error = {"error_type": "OSError", "error_message": "gone"}
     add_outcome(store, 1, steps, task_key=Parent("cart/c", 4, URL).key, **error)
-    [outcome] = outcomes.select_failed(EVERY, START, 9, str.upper, store)
+    [outcome] = outcomes.select_failed(1, EVERY, START, 9, str.upper, store)
     assert outcome == {
         "kind": "order",
         "key": "k",
@@ -354,10 +355,10 @@ def test_the_fields_of_an_outcome(store):
     }
     step = BARE_STEP | {"verb": "step", "state": "done", "began": second(1)}
     step |= {"seconds": 2, "at": "a.py:7"}
-    found = outcomes.outcomes_of("order", "k", str.upper, store)
+    found = outcomes.outcomes_of(1, "order", "k", str.upper, store)
     assert found == ([outcome | {"steps": [step]}], 1)
     step |= {"start": 1, "end": 3, "failed_at": []}
-    found = outcomes.ended_timeline(ENTITY, None, str.upper, store)
+    found = outcomes.ended_timeline(1, ENTITY, None, str.upper, store)
     assert found == outcome | {"steps": [step], "more": False}
     assert LiveTasks({("order", "k", 1): trying("pay")}, []).apply(outcome) == outcome
 
@@ -366,7 +367,7 @@ def test_an_entity_shows_failed_outcomes_and_then_the_latest(store):
     for id_ in range(1, 23):
         add_outcome(store, id_, at=id_, outcome="failed" if id_ == 1 else "done")
     add_outcome(store, 23, expires=0)
-    found, count = outcomes.outcomes_of("order", "k", str, store)
+    found, count = outcomes.outcomes_of(1, "order", "k", str, store)
     assert ([each["id"] for each in found], count) == ([1, *range(22, 3, -1)], 22)
 
 
@@ -374,7 +375,9 @@ def test_the_timeline_of_an_ended_child_may_lack_steps_if_it_has_fifty(store):
     parents = {count: Parent("cart/c", 4, f"part {count}") for count in (49, 50)}
     for count, parent in parents.items():
         add_outcome(store, count, [["a", *DONE.header]] * count, task_key=parent.key)
-    found = [outcomes.ended_timeline(ENTITY, p, str, store) for p in parents.values()]
+    found = [
+        outcomes.ended_timeline(1, ENTITY, p, str, store) for p in parents.values()
+    ]
     assert [(each["id"], each["more"]) for each in found] == [(49, False), (50, True)]
 
 

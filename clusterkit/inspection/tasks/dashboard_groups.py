@@ -89,11 +89,11 @@ async def _page(
     which = TaskFilter(
         kind, None, None, source == lists.FAILING, source == lists.ACTIVE
     )
-    read = select_failed if source == lists.ENDED else select
+    database = request.store.database()
+    ended = partial(select_failed, database.sweep_clock.surely_past())
+    read = ended if source == lists.ENDED else select
     work = partial(read, which, last, lists.PAGE, request.show_error)
-    tasks = await with_live(
-        request, await request.store.database().read_in_background(work)
-    )
+    tasks = await with_live(request, await database.read_in_background(work))
     following = (
         [tasks[-1]["key"], tasks[-1]["id"]] if len(tasks) == lists.PAGE else None
     )

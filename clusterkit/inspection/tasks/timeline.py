@@ -43,15 +43,16 @@ async def timeline(
             which = which._replace(parent=shown.key.partition(HIDDEN)[0])
         case _:
             raise BadArguments("the id of a task or its parent is needed")
-    work = partial(
-        _read, which, shown, runs_of(request, request.key), request.show_error
-    )
-    if found := await request.store.database().read_in_background(work):
+    database, runs = request.store.database(), runs_of(request, request.key)
+    past = database.sweep_clock.surely_past()
+    work = partial(_read, past, which, shown, runs, request.show_error)
+    if found := await database.read_in_background(work):
         await add_values(request, found, found.pop("names", []), last)
     return found
 
 
 def _read(
+    past: int,
     which: TaskFilter,
     parent: Parent | None,
     runs: dict[int, LiveRun],
@@ -59,6 +60,6 @@ def _read(
     transaction: Transaction,
 ) -> dict[str, Any] | None:
     task = timeline_of(which, parent, runs, show_error, transaction)
-    task = task or ended_timeline(which, parent, show_error, transaction)
+    task = task or ended_timeline(past, which, parent, show_error, transaction)
     [(now,)] = transaction.execute("select {wall}")
     return task and task | {"now": now / SECOND}

@@ -96,9 +96,8 @@ class TasksCommand(ListingCommand):
         else:
             found, last = await self._select(_start_in(values), limit + 1), ("", "", 0)
         if which.only_failed and not found[limit:]:
-            ended = await self.read(
-                select_failed, which, last, limit + 1, self._show_error
-            )
+            failed = partial(select_failed, self.database.sweep_clock.surely_past())
+            ended = await self.read(failed, which, last, limit + 1, self._show_error)
         page, after = found[:limit] + ended[:limit], None
         keys, refused = await self.sift((t["kind"], t["key"]) for t in page)
         if found[limit:] or ended[limit:]:

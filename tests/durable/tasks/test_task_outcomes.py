@@ -131,13 +131,13 @@ async def finish(node, key, *plan):
 
 
 async def shown(node, key):
-    read = partial(outcomes_of, "job", key, str)
+    read = partial(outcomes_of, 1 << 62, "job", key, str)
     found, _ = await node.store.database().read_in_background(read)
     return [(o["outcome"], o["error"], [s["name"] for s in o["steps"]]) for o in found]
 
 
 async def failed_keys(node):
-    read = partial(select_failed, TaskFilter(None, None), ("", "", 0), 10, str)
+    read = partial(select_failed, 1 << 62, TaskFilter(None, None), ("", "", 0), 10, str)
     return [o["key"] for o in await node.store.database().read_in_background(read)]
 
 
