@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import logging
 from functools import wraps
-from typing import TYPE_CHECKING, Any, ClassVar, Concatenate, Final, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar, Concatenate, ParamSpec, TypeVar
 
 from clusterkit.actors.handlers import CallHandler
 from clusterkit.actors.metadata import received
@@ -16,6 +16,7 @@ from clusterkit.actors.middleware import Message
 from clusterkit.actors.server import GenServer
 from clusterkit.cluster.reserved_names import COMMAND, INSPECT
 from clusterkit.errors import CallTimeout, ClusterError, Rejected
+from clusterkit.node.commands.specs.listings import LISTINGS
 from clusterkit.node.commands.specs.table import COMMANDS
 from clusterkit.runtime.drop_counts import MAX_TEXT
 from clusterkit.runtime.faults import text_of
@@ -33,9 +34,6 @@ P = ParamSpec("P")
 R = TypeVar("R")
 
 logger = logging.getLogger("clusterkit.cluster")
-
-_LISTS: Final = ("posts", "reminders", "tasks", "jobs")
-"""Commands that change something only with another action than `list`."""
 
 
 # Not in a module that `import clusterkit` loads. Of two classes with one code the earlier
@@ -155,7 +153,7 @@ class CommandDispatcher(GenServer):
 
         Of `call` and `cast` the log has the actor and the handler.
         """
-        only_lists = name in _LISTS and values.get("action") in (None, "list")
+        only_lists = name in LISTINGS and values.get("action") in (None, "list")
         if only_lists or name == "entity" or not COMMANDS[name].changes:
             return  # the owner of an entity logs its changes
         has_target = "target" in values

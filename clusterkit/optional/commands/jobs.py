@@ -12,6 +12,7 @@ from clusterkit.node.commands.paging import (
     limit_in,
     page_of,
 )
+from clusterkit.node.commands.specs.listings import JOBS
 from clusterkit.node.lock_and_job_methods import locks_of
 from clusterkit.optional.commands.listing import (
     ListingCommand,
@@ -29,7 +30,7 @@ _LOGGED: Final = {"run": "job_made_due", "reset": "job_reset"}
 class JobsCommand(ListingCommand):
     """One `jobs` command."""
 
-    name, changes = "jobs", tuple(_LOGGED)
+    spec = JOBS
 
     async def run(self) -> dict[str, Any]:
         """Return the jobs, each with the members that have it.

@@ -11,6 +11,7 @@ from clusterkit.node.commands.paging import (
     limit_in,
     page_of,
 )
+from clusterkit.node.commands.specs.listings import LIMITS
 from clusterkit.optional.commands.listing import (
     ListingCommand,
     cursor_in,
@@ -28,7 +29,7 @@ if TYPE_CHECKING:
 class LimitsCommand(ListingCommand):
     """One `limits` command."""
 
-    name = "limits"
+    spec = LIMITS
 
     def inspected(self) -> str:
         """A step is shown to those who may list its task."""

@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Mapping
 
     from clusterkit.inspection.requester import Requester
+    from clusterkit.node.commands.specs.command import Command
     from clusterkit.node.node import ClusterNode
     from clusterkit.runtime.runtime import Runtime
     from clusterkit.store.engine import Transaction
@@ -39,8 +40,7 @@ class ListingCommand:
     """One request of a listing. A subclass has `run`, which returns what `--json` prints.
 
     Attributes:
-        name: The command's name.
-        changes: Its actions that change rows.
+        spec: The command's row of the table.
         requester: Who asks, for middleware and the log.
         values: The command's arguments and options.
 
@@ -48,8 +48,7 @@ class ListingCommand:
         ConfigError: The node has no store, or the action is unknown.
     """
 
-    name: ClassVar[str]
-    changes: ClassVar[tuple[str, ...]] = ()
+    spec: ClassVar[Command]
 
     def __init__(
         self,
@@ -61,8 +60,9 @@ class ListingCommand:
         self.node, self.runtime, self.database = node, runtime, node.store.database()
         self.requester, self.values = requester, values
         self.action = action = values.get("action") or "list"
-        if self.changes and action not in ("list", *self.changes):
-            changes = " or ".join(self.changes)
+        words = [w for w, each in self.spec.actions.items() if not each.only_reads]
+        if words and action not in ("list", *words):
+            changes = " or ".join(words)
             raise ConfigError(f"expected list, {changes}, not {action!r:.100}")
 
     async def read(self, query: Callable[[*Args, Transaction], R], *args: *Args) -> R:
@@ -83,7 +83,8 @@ class ListingCommand:
 
     def inspected(self) -> str:
         """Return what middleware sees after `inspect:`."""
-        return self.name if self.action == "list" else f"{self.action}_{self.name}"
+        name = self.spec.name
+        return name if self.action == "list" else f"{self.action}_{name}"
 
     async def require(self, kind: str, keys: Collection[str]) -> None:
         """Raise `Rejected` if middleware refuses the kind or one of the keys."""

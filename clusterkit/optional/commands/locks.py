@@ -11,7 +11,7 @@ from clusterkit.node.commands.paging import (
     limit_in,
     page_of,
 )
-from clusterkit.node.commands.specs.listings import MAX_CLAIMS
+from clusterkit.node.commands.specs.listings import LOCKS, MAX_CLAIMS
 from clusterkit.optional.commands.listing import (
     ListingCommand,
     cursor_in,
@@ -22,7 +22,7 @@ from clusterkit.optional.commands.listing import (
 class LocksCommand(ListingCommand):
     """One `locks` command."""
 
-    name = "locks"
+    spec = LOCKS
 
     async def run(self) -> dict[str, Any]:
         """Return the locks, with the numbers of waiters that the members tell."""

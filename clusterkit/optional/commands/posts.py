@@ -18,6 +18,7 @@ from clusterkit.node.commands.paging import (
     number_in,
     page_of,
 )
+from clusterkit.node.commands.specs.listings import POSTS
 from clusterkit.node.multi_call import gather
 from clusterkit.optional.commands.listing import (
     ListingCommand,
@@ -37,7 +38,7 @@ _LOGGED: Final = {"retry": "post_retried", "drop": "post_dropped"}
 class PostsCommand(ListingCommand):
     """One `posts` command."""
 
-    name, changes = "posts", tuple(_LOGGED)
+    spec = POSTS
 
     async def run(self) -> dict[str, Any]:
         """Return the result.

@@ -21,6 +21,7 @@ from clusterkit.node.commands.paging import (
     entities_in,
     limit_in,
 )
+from clusterkit.node.commands.specs.listings import REMINDERS
 from clusterkit.optional.commands.listing import (
     ListingCommand,
     cursor_in,
@@ -38,7 +39,7 @@ STEP: Final = 1000
 class RemindersCommand(ListingCommand):
     """One `reminders` command."""
 
-    name, changes = "reminders", ("retry", "drop")
+    spec = REMINDERS
 
     def __init__(self, *args: Any) -> None:
         super().__init__(*args)

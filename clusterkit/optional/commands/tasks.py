@@ -32,6 +32,7 @@ from clusterkit.node.commands.paging import (
     limit_in,
     number_in,
 )
+from clusterkit.node.commands.specs.listings import TASKS
 from clusterkit.optional.commands.listing import (
     ListingCommand,
     bad_after,
@@ -48,7 +49,7 @@ if TYPE_CHECKING:
 class TasksCommand(ListingCommand):
     """One `tasks` command."""
 
-    name, changes = "tasks", ("retry", "cancel")
+    spec = TASKS
 
     def __init__(self, *args: Any) -> None:
         super().__init__(*args)

@@ -354,4 +354,4 @@ LOCKS: Final = _listing(
     "Of the waiters it names the first of each node, and asks the members for their number.",
 )
 
-LISTINGS: Final = POSTS, REMINDERS, TASKS, LIMITS, JOBS, LOCKS
+LISTINGS: Final = {c.name: c for c in (POSTS, REMINDERS, TASKS, LIMITS, JOBS, LOCKS)}

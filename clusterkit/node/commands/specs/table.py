@@ -568,7 +568,7 @@ OPERATIONS: Final = (
     ),
     SHOW,
     ENTITY,
-    *LISTINGS,
+    *LISTINGS.values(),
 )
 
 
