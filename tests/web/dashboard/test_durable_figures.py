@@ -10,9 +10,10 @@ import trio
 from clusterkit import DurableEntity, GenServer, aio, call, cast, feed, stream, task
 from clusterkit.entities.failures import LAST_REMINDER_TRY, MAX_TRIES
 from clusterkit.errors import Rejected
-from clusterkit.node.overview import figures, kind_rows
+from clusterkit.node.overview import figures
 from clusterkit.node.overview.overview import overview_of
 from clusterkit.node.overview.reporter import Reporter
+from clusterkit.optional import kind_rows
 from clusterkit.testing import simulated
 from clusterkit.web.dashboard.renderer import compiled_templates
 from tests.inspection.guards import Guard
