@@ -67,7 +67,7 @@ from clusterkit.actors.subscription import (
     Update as Update,
 )
 from clusterkit.actors.supervisor import Supervisor as Supervisor
-from clusterkit.actors.tasks.methods import saga as saga, task as task
+from clusterkit.actors.tasks.decorators import saga as saga, task as task
 from clusterkit.actors.tasks.run import TaskRun as TaskRun
 from clusterkit.client.client import ClusterClient as ClusterClient
 from clusterkit.client.creation import create_client as create_client

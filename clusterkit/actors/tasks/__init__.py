@@ -8,11 +8,10 @@
 
 from __future__ import annotations
 
+from clusterkit.actors.tasks.decorators import saga as saga, task as task
 from clusterkit.actors.tasks.methods import (
     BoundTask as BoundTask,
     KeyedTask as KeyedTask,
     TaskMethod as TaskMethod,
     TaskStatistics as TaskStatistics,
-    saga as saga,
-    task as task,
 )

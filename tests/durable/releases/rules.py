@@ -11,7 +11,7 @@ from __future__ import annotations
 import sys
 from math import inf
 
-from clusterkit.actors.tasks import methods
+from clusterkit.actors.tasks import decorators
 from clusterkit.entities import failures
 from clusterkit.entities.durable.limits.step_slot import StepSlot
 from clusterkit.entities.durable.posts import delivery
@@ -60,7 +60,7 @@ def work(way, flaw="", place="ship", **fields):
 
 def marks(*, gives_up):
     """Return a patch after which all durable tasks give up, or none."""
-    return wraps(methods, "TaskSpec")(
+    return wraps(decorators, "TaskSpec")(
         lambda make, *args, **fields: make(*args, **fields | {"gives_up": gives_up})
     )
 

@@ -6,8 +6,10 @@ from math import inf
 import pytest
 
 from clusterkit import RetryAfter
-from clusterkit.entities.durable.tasks.steps.retry_times import requested_retry
-from clusterkit.entities.durable.tasks.steps.time_arguments import checked_expiry
+from clusterkit.entities.durable.tasks.steps.time_arguments import (
+    checked_expiry,
+    requested_retry,
+)
 from clusterkit.errors import ConfigError
 
 NOW = 50_000_000

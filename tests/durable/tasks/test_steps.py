@@ -16,7 +16,7 @@ from clusterkit.entities.durable.tasks.steps import (
     quota as step_quota,
 )
 from clusterkit.entities.durable.tasks.steps.step_try import current_work
-from clusterkit.entities.durable.tasks.stored_errors import MAX_LINE
+from clusterkit.entities.durable.tasks.task_result import MAX_LINE
 from clusterkit.errors import ConfigError, DecodeError, TaskGaveUp
 from clusterkit.store.database import Database
 from clusterkit.store.tasks.step_rows import (

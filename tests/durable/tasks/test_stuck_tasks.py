@@ -16,7 +16,7 @@ from clusterkit.actors.callables import result_of
 from clusterkit.cli.output.tasks import step_error
 from clusterkit.entities import failures
 from clusterkit.entities.durable.tasks import stuck_count
-from clusterkit.entities.durable.tasks.stored_errors import MAX_LINE, stored_line
+from clusterkit.entities.durable.tasks.task_result import MAX_LINE, stored_line
 from clusterkit.entities.failures import full_pause
 from clusterkit.errors import ConfigError, Rejected, StepFailed
 from clusterkit.inspection.tasks.listing import TaskFilter, select

@@ -73,7 +73,7 @@ def _report_restart(
 def _follow(method: Any, server: object, run: Run, /, *args: Any, **kwargs: Any) -> Any:
     """Call the method of a task; that of a durable one under its check for divergence."""
     coroutine, runner = method(server, run, *args, **kwargs), runner_of(run)
-    return runner.divergence.follow(runner, coroutine) if runner else coroutine
+    return runner.divergence.follow(coroutine, runner.request) if runner else coroutine
 
 
 async def _raise(_: object, __: object, error: Exception) -> None:

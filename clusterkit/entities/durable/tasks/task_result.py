@@ -1,15 +1,18 @@
-"""`Result`: how a public task has ended, in the form that is stored and sent."""
+"""`Result`: how a public task has ended, in the form that is stored and sent.
+
+The error of any task or step is cut to the same lengths.
+"""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from clusterkit.actors.secrecy import is_secret
+from clusterkit.actors.time_limits import raising_line
 from clusterkit.entities.durable.encoded_answer import encode_error, error_in
-from clusterkit.entities.durable.tasks.stored_errors import stored_error
 from clusterkit.errors import DecodeError, Rejected, StepFailed, rebuilt
 from clusterkit.runtime.crash_barrier import leaves
-from clusterkit.runtime.faults import ungrouped
+from clusterkit.runtime.faults import text_of, ungrouped
 from clusterkit.wire.state.result import result_codec
 
 if TYPE_CHECKING:
@@ -17,6 +20,14 @@ if TYPE_CHECKING:
     from clusterkit.entities.durable.activation import DurableActivation
     from clusterkit.runtime.process.tasks.run import Run
     from clusterkit.runtime.runtime import Runtime
+
+MAX_TYPE: Final = 100
+MAX_MESSAGE: Final = 500
+"""The characters that are stored of an error's class and text. They count towards the
+`HEADER_BYTES` of a step's row."""
+
+MAX_LINE: Final = 200
+"""The characters that are stored of an error's file and line, from their end."""
 
 
 class Result(NamedTuple):
@@ -81,3 +92,14 @@ def failure_of(
         sent = rebuilt(type(error), (), {"code": error.code}) if hides else error
         data = encode_error(runtime, runtime.here, sent)
     return Result("failed", *stored_error(error, is_secret=hides), data)
+
+
+def stored_line(error: BaseException) -> str | None:
+    """Return the file and line of an error, for the note `at`."""
+    return (line := raising_line(error)) and text_of(line[-MAX_LINE:])
+
+
+def stored_error(error: BaseException, *, is_secret: bool) -> tuple[str, str]:
+    """Return the class and the text of an error. A secret one has no text."""
+    message = "" if is_secret else text_of(error, MAX_MESSAGE)
+    return text_of(type(error).__name__, MAX_TYPE), message

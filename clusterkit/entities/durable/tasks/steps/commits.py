@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Final
 
@@ -26,49 +27,54 @@ class StepCommits:
     """Queues the turns of a run, and knows whether its entity is still the current one.
 
     Attributes:
+        tasks: The tasks of its entity.
+        record: The record of its task, which has the stored steps.
+        run: The run of that task.
         new_event: Makes an event for `begin_turn`, which the task's own loop can await.
+        ask: Runs a function of trio for the task, whatever its loop.
     """
 
     def __init__(self, tasks: DurableTasks, record: TaskRecord, run: Run) -> None:
-        self._tasks = tasks
-        self._record = record
-        self._run = run
+        self.tasks = tasks
+        self.record = record
+        self.run = run
         self._runtime = tasks.activation.runtime
         self._loop = tasks.server._clusterkit_runner  # noqa: SLF001
         self.new_event: Callable[[], Event] = self._loop.new_event
+        self.ask = partial(self._loop.ask, tasks.server)
         self._commits: dict[Event, None] = {}
         self._is_refused = False  # whether `begin_turn` has found the task ended
         self._confirmed_at = -inf  # when the last confirmed turn began
         self._current_until = -inf  # until when that turn can stand for a check
 
     def __repr__(self) -> str:
-        return f"<StepCommits of {self._record.label} awaited={len(self._commits)}>"
+        return f"<StepCommits of {self.record.label} awaited={len(self._commits)}>"
 
     @property
     def is_alive(self) -> bool:
         """Whether the run has neither ended nor been cancelled."""
-        return not self._run.is_cancelled and self._run.outcome is None
+        return not self.run.is_cancelled and self.run.outcome is None
 
     def require_alive(self) -> None:
         """Raise `NoTurn` if the task is over."""
         # Not `record.is_running`: the turn that has cancelled the task may yet be undone.
         if not self.is_alive or self._is_refused:
-            raise self._run.no_turn()
+            raise self.run.no_turn()
 
     def begin_turn(self, settled: Event) -> Turn | None:
         """Begin a turn, and set an event after its commit; None if the task is over."""
 
         def settle(error: NotSaved | None) -> None:
             if error is not None:  # the entity restarts
-                self._run.cut()
+                self.run.cut()
             self._confirmed_at = began
             settled.set()
 
-        if self._run not in self._tasks.records_of_runs or not self._record.is_running:
+        if self.run not in self.tasks.records_of_runs or not self.record.is_running:
             self._is_refused = True
             settled.set()
             return None
-        turn, began = self._tasks.begin_turn(self._run.name), self._runtime.now()
+        turn, began = self.tasks.begin_turn(self.run.name), self._runtime.now()
         turn.observe(settle)
         return turn
 
@@ -80,7 +86,7 @@ class StepCommits:
                 change(turn)
                 turn.activation.end(turn)
 
-        self._tasks.activation.queue_callback(run_turn, self._run.name)
+        self.tasks.activation.queue_callback(run_turn, self.run.name)
 
     async def commit(self, change: Callable[[Turn], None]) -> None:
         """Call a function in a turn, and wait for its commit. A cancellation leaves it queued."""
@@ -96,7 +102,7 @@ class StepCommits:
         A commit compares the revision, too. But no later turn may be unconfirmed, since it
         may have cancelled the task, or changed what the step sees.
         """
-        activation = self._tasks.activation
+        activation = self.tasks.activation
         return (
             self._runtime.now() <= self._current_until
             and self.is_alive

@@ -29,7 +29,7 @@ class StepQuota:
     """Admits the steps of one run. Each run meets the refusal anew, so it takes the same path.
 
     Args:
-        ask: See `StepWaits`.
+        ask: See `StepCommits`.
 
     Attributes:
         was_refused: Whether the run has got a refusal, which opens the reserve.

@@ -8,12 +8,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
 
-import trio
-
 from clusterkit.entities.durable.tasks.steps.arguments import Snapshot
 
 if TYPE_CHECKING:
-    from clusterkit.entities.durable.tasks.steps.runner import StepRunner
+    from clusterkit.entities.durable.tasks.steps.commits import StepCommits
+    from clusterkit.entities.durable.tasks.steps.replay import Replay
+    from clusterkit.entities.durable.tasks.waits.step_waits import StepWaits
+    from clusterkit.store.tasks.step_rows import Step
 
 MAX_RESTARTS: Final = 100
 """Each restart passes all steps so far, so their cost is quadratic."""
@@ -21,7 +22,7 @@ MAX_RESTARTS: Final = 100
 MAX_REPEATED: Final = 0.1
 """The most seconds that a restart may take to come back to where the saga is."""
 
-_MOMENT: Final = 1e-6
+MOMENT: Final = 1e-6
 """Virtual time passes only when all tasks wait. So a cancellation arrives within this."""
 
 
@@ -40,9 +41,8 @@ class SimulatedRestarts:
         self.last: str | None = None
         self.is_due = False
         self.timeouts: set[str] = set()
-        self._arguments: dict[
-            str, tuple[Snapshot, Any]
-        ] = {}  # until a run repeats them
+        # Each is kept until a run repeats it.
+        self._arguments: dict[str, tuple[Snapshot, Any]] = {}
         self.begin()
 
     def __repr__(self) -> str:
@@ -55,19 +55,22 @@ class SimulatedRestarts:
         self._saved = 0.0  # the seconds of the run that its stored steps save the next
         self._saved_before: dict[str, float] = {}  # each unfinished step
 
-    def enter(self, runner: StepRunner, name: str) -> None:
+    def enter(self, name: str, *, is_finished: bool) -> None:
         """Note that a verb begins."""
-        if name not in runner.record.steps:
+        if not is_finished:
             self._saved_before[name] = self._saved
         elif name == self.last:
             self.last = None
 
-    def repeats(self, runner: StepRunner, name: str, arguments: Any) -> bool:
-        """Return whether a step gets what it got before the restart, also in mutable objects."""
+    def repeats(self, name: str, step: Step | None, arguments: Any) -> bool:
+        """Return whether a step gets what it got before the restart, also in mutable objects.
+
+        `step` is None unless it is finished.
+        """
         if not self.left:
             return True
         self._snapshot.add(arguments)
-        if (step := runner.record.steps.get(name)) is None:
+        if step is None:
             self._arguments[name] = self._snapshot, arguments
         elif name in self._arguments:
             now, (then, earlier) = self._snapshot, self._arguments[name]
@@ -77,24 +80,25 @@ class SimulatedRestarts:
             del self._arguments[name]
         return True
 
-    async def after(self, runner: StepRunner, name: str) -> None:
-        """End the run, if it has just finished this step and would lose nothing."""
+    def is_next(
+        self, name: str, commits: StepCommits, waits: StepWaits, replay: Replay
+    ) -> bool:
+        """Note that a verb returns; return whether it is new, and a restart would lose nothing."""
         if (before := self._saved_before.pop(name, None)) is None:
-            return
-        run, now, server = runner.run, runner.runtime.now(), runner.tasks.server
-        self._saved = max(self._saved, before + now - runner.waits.open[name])
-        stored = self.timeouts & runner.record.open_steps.keys()
-        if (
-            self.left
-            and runner.waits.open.keys() - stored == {name}
+            return False
+        run, now = commits.run, commits.tasks.activation.runtime.now()
+        self._saved = max(self._saved, before + now - waits.open[name])
+        stored = self.timeouts & commits.record.open_steps.keys()
+        return (
+            self.left > 0
+            and waits.open.keys() - stored == {name}
             and now - run.began - self._saved <= MAX_REPEATED
-            and self.last not in runner.replay.unreached  # or it may never get further
-            and runner.commits.is_alive
-            and not runner.cancelled.unstored
-            and not (run.turns or runner.waits.is_entity_leaving)
-            and runner.volatile.loss() is None
-        ):
-            self.left, self.last, self.is_due = self.left - 1, name, True
-            run.cut()
-            await server._clusterkit_runner.ask(server, trio.sleep, _MOMENT)  # noqa: SLF001
-            raise run.no_turn()
+            and self.last not in replay.unreached  # or it may never get further
+            and commits.is_alive
+            and not (run.turns or waits.is_entity_leaving)
+            and waits.volatile.loss() is None
+        )
+
+    def count(self, name: str) -> None:
+        """Note that the run is cut after this step."""
+        self.left, self.last, self.is_due = self.left - 1, name, True

@@ -16,7 +16,9 @@ from clusterkit.store.tasks.step_rows import FAILED
 from clusterkit.text.tasks import retry_hint
 
 if TYPE_CHECKING:
-    from clusterkit.entities.durable.tasks.steps.runner import StepRunner
+    from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
+    from clusterkit.entities.durable.tasks.steps.commits import StepCommits
+    from clusterkit.entities.durable.tasks.task_record import TaskRecord
     from clusterkit.store.tasks.step_rows import Step
 
 STUCK_TRIES: Final = 10
@@ -24,14 +26,26 @@ STUCK_TRIES: Final = 10
 
 
 def report_step(
-    runner: StepRunner, name: str, step: Step, error: BaseException | None
+    commits: StepCommits, name: str, step: Step, error: BaseException | None
 ) -> None:
     """Report that a step's row is committed; `error` is that of the try before it."""
-    _count(runner, name, step, has_failed=error is not None)
-    if error is None or not (step.is_open or step.status == FAILED):
-        return
+    tasks, record = commits.tasks, commits.record
+    counts, task = tasks.recovery.step_counts, record.spec.name
+    if not step.is_open:
+        counts["step_ends_total", task, step.status] += 1
+    elif error is not None:
+        counts["step_retries_total", task] += 1
+        if name in record.steps or step.is_held or step.tries >= STUCK_TRIES:
+            counts["step_stuck_retries_total", task] += 1
+    if error is not None and (step.is_open or step.status == FAILED):
+        _log_failure(tasks, record, name, step, error)
+
+
+def _log_failure(
+    tasks: DurableTasks, record: TaskRecord, name: str, step: Step, error: BaseException
+) -> None:
     event, level, remedy = "step_failed", logging.WARNING, None
-    if name in runner.record.steps and step.is_open:
+    if name in record.steps and step.is_open:
         event, level = "step_unreadable", logging.ERROR
         remedy = "the task waits for a release whose annotation fits the stored result"
         if step.verb == "child":
@@ -40,23 +54,23 @@ def report_step(
         event, level = "step_unstorable", logging.ERROR
         remedy = (
             "the step has acted; correct its result or annotation, then run it again "
-            f"with {retry_hint(runner.tasks.activation.name)}"
+            f"with {retry_hint(tasks.activation.name)}"
         )
     elif step.is_held:
         event, level = "step_held", logging.ERROR
-        remedy = f"remove the cause, then {retry_hint(runner.tasks.activation.name)}"
+        remedy = f"remove the cause, then {retry_hint(tasks.activation.name)}"
     elif step.is_open:
         event = "step_retried"
         if isinstance(error, NoSuchEntity):
             remedy = "the step waits until that entity exists; create it, or catch this and raise Rejected"
-    runner.tasks.report_task(
+    tasks.report_task(
         event,
-        runner.record,
+        record,
         step.error_type,
         level=level,
         step=name,
         # Secrets may hide the error's text, which names this id.
-        message_id=step_message_id(runner, name) if step.is_held else None,
+        message_id=step_message_id(tasks, record, name) if step.is_held else None,
         tries=step.tries,
         error=error_line(step.error_type, step.error_message),
         at=raising_line(error),
@@ -65,29 +79,18 @@ def report_step(
 
 
 def report_changes(
-    runner: StepRunner, name: str, error: Rejected, copy: object
+    tasks: DurableTasks, record: TaskRecord, name: str, error: Rejected, copy: object
 ) -> None:
     """Warn if the stored copy of a rejection, which the task gets, has other types."""
     if isinstance(copy, Rejected) and (changed := changed_attributes(error, copy)):
-        runner.tasks.recovery.report(
+        tasks.recovery.report(
             "rejection_changed",
             type(error).__name__,
-            entity=runner.tasks.activation.name,
-            task=runner.record.label,
+            entity=tasks.activation.name,
+            task=record.label,
             step=name,
             error=type(error).__name__,
             attributes=", ".join(changed),
             remedy="the task gets these with other types; register() their classes, or "
             "use plain data",
         )
-
-
-def _count(runner: StepRunner, name: str, step: Step, *, has_failed: bool) -> None:
-    counts, task = runner.tasks.recovery.step_counts, runner.record.spec.name
-    if not step.is_open:
-        counts["step_ends_total", task, step.status] += 1
-    elif has_failed:
-        counts["step_retries_total", task] += 1
-        is_unreadable = name in runner.record.steps
-        if is_unreadable or step.is_held or step.tries >= STUCK_TRIES:
-            counts["step_stuck_retries_total", task] += 1

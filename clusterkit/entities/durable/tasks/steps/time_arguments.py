@@ -4,12 +4,16 @@ from __future__ import annotations
 
 from datetime import datetime
 from math import inf
-from typing import Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from clusterkit.clock import SECOND
 from clusterkit.entities.reminders.arguments import checked_moment
-from clusterkit.errors import ConfigError
+from clusterkit.errors import ConfigError, RetryAfter
 from clusterkit.names import to_seconds
 from clusterkit.store.tasks.step_rows import NEVER
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
 
 
 class Expiry(NamedTuple):
@@ -26,6 +30,9 @@ class Expiry(NamedTuple):
 
 NO_EXPIRY: Final = Expiry(NEVER)
 
+SHORTEST_PAUSE: Final = SECOND // 10
+"""The least pause after a `RetryAfter`, so that a time that has passed makes no busy loop."""
+
 
 def checked_expiry(when: object, what: str) -> Expiry:
     """Return a duration or a datetime as an `Expiry`. A duration below 0 has passed."""
@@ -39,3 +46,17 @@ def checked_expiry(when: object, what: str) -> Expiry:
             f"not {when!r:.100}"
         )
     return Expiry(round(min(max(seconds, 0) * 1_000_000, NEVER)))
+
+
+def requested_retry(errors: Iterable[BaseException], now: int) -> int:
+    """Return the latest time that a `RetryAfter` names; 0 without one."""
+    times = [
+        checked_expiry(error.when, "RetryAfter.when").deadline(now)
+        for error in errors
+        if isinstance(error, RetryAfter)
+    ]
+    if not all(times):
+        raise ConfigError(
+            "RetryAfter.when must be finite; raise Rejected to end the tries"
+        )
+    return max(now + SHORTEST_PAUSE, *times) if times else 0

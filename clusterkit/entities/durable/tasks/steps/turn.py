@@ -15,7 +15,7 @@ from clusterkit.runtime.process.tasks.turn import TaskTurn
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
-    from clusterkit.entities.durable.tasks.steps.runner import StepRunner
+    from clusterkit.entities.durable.tasks.steps.commits import StepCommits
     from clusterkit.entities.durable.tasks.waits.conditions import Reservation
     from clusterkit.entities.durable.turn import Turn
 
@@ -33,18 +33,18 @@ class StepTurn(TaskTurn):
 
     def __init__(
         self,
-        runner: StepRunner,
+        commits: StepCommits,
         conclude: Callable[[Turn, bytes | BaseException | None], None],
         reservation: Reservation | None,
     ) -> None:
-        super().__init__(runner.run)
-        self._runner = runner
+        super().__init__(commits.run)
+        self._commits = commits
         self._conclude = conclude
         self._reservation = reservation
         self._outcome: bytes | BaseException | None = None
         self._has_outcome = False
         self._is_gated = True
-        self._settled = runner.commits.new_event()
+        self._settled = commits.new_event()
 
     async def call(self, function: Callable[[], Awaitable[bytes | None]]) -> None:
         """Run the function in the turn, and wait until the store confirms that."""
@@ -61,9 +61,9 @@ class StepTurn(TaskTurn):
         finally:
             current_turn.set(None)
             await self.__aexit__(None, None, None)
-        await self._runner.commits.wait_for(self._settled)
+        await self._commits.wait_for(self._settled)
         if self._is_gated:
-            self._runner.commits.note_current()
+            self._commits.note_current()
 
     def _queue(self) -> None:
         if self._reservation is None:
@@ -74,7 +74,7 @@ class StepTurn(TaskTurn):
 
     async def run_block(self) -> None:
         """Let the function run, and queue its turn for the commit."""
-        if (turn := self._runner.commits.begin_turn(self._settled)) is None:
+        if (turn := self._commits.begin_turn(self._settled)) is None:
             self.refuse()
             return
         self._turn = turn
