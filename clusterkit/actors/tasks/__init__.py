@@ -1,9 +1,8 @@
-"""Tasks as users write them.
+"""Tasks as users write them: `@task`, `@saga`, and the `TaskRun` that the method gets.
 
-`run_keys.py` makes the keys of queued runs.
-`methods.py` has `@task` and `@saga`, their defaults, and a task's `start` and `cancel`.
-`run.py` is `TaskRun`: the signatures and defaults of `step`, `until` and the other verbs.
-`entities/durable/tasks/steps/` carries them out.
+This package has their signatures, defaults and documentation, and runs nothing.
+`runtime/process/tasks/` runs the tasks of any actor, and `entities/durable/tasks/` adds
+records and steps. A decorator checks its method and options when the class is defined.
 """
 
 from __future__ import annotations

@@ -6,12 +6,8 @@
     finishes the step       ◄─── OUTCOME ───     ends the task
 
 Posts take effect once, and in their order. So a cancel never overtakes its start.
+The open step and the start are one commit, so a later run of the parent starts no second child.
 
-`child_step.py` is `run.child` in the parent: it checks the arguments, and passes a request
-to end on. `outbox.py` writes the three posts, and cancels the children of a task that is cut
-or has ended. `entities/durable/tasks/lifecycle.py` has the levels of a cancel. `inbox.py`
-handles the posts, refuses a start whose task is no longer public, and logs `child_cut`.
-Their tries are in `entities/failures.py`. `last_wait.py` holds a hook back until the
-children that compensate have ended. `erasure.py` tells the other side when a key is erased,
-and cleans its outcomes. `steps/quota.py` bounds the children.
+A parent that is cut or has ended cancels its open children; one that is stuck cancels none.
+`entities/durable/tasks/lifecycle.py` has the levels of a cancel.
 """

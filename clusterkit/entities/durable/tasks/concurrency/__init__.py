@@ -1,14 +1,19 @@
-"""Makes concurrent steps end in the same way at each start of their task.
+"""Makes concurrent steps end in the same way in each run of their task.
 
-`step_order.py` returns outcomes in their stored order, and `deadline_order.py` lets a
-deadline that has passed win. `cancelled_steps.py` keeps a step cancelled once its task
-has gone on without it, and says when a later start that does not cancel it has diverged.
-It chooses the level for a child that is given up, and lets later steps wait for its end.
-`expired_timers.py` repeats a timeout around several steps, and `delayed_steps.py` a timer
-that cancels nothing, as of `asyncio.wait` or `shield`.
+A *branch* is a task of trio or asyncio that the method has started, as `gather` does. In the
+first run, real durations decide which branch or timer comes first. In a later run, stored
+steps return at once and timers begin anew, so the other side could win. The first run therefore
+leaves a note in a step's row, and later runs wait until they can repeat it.
 
-`running_tries.py` says how long a compensation or a hook waits for the tries under way,
-and when it logs `step_left_running`. A compensation also waits for the steps that
-`gather` has left in the line of a limit, or with a child that compensates
-(`queued_steps.py`).
+    note        the first run                            a later run
+    order       finished this step as the n-th           returns outcomes in that order
+    cancelled   cancelled this step, and went on         waits for that cancellation
+    expired     began it after a timeout had expired     begins no new step before it expires
+    after       began it on a timer, beside a slow step  holds the slow step's outcome back
+
+A deploy may remove the step or the timer that a note refers to. So no run waits for one without
+a bound.
+
+A compensation must not act before the step that it undoes. So after a failure, a new step waits
+for the tries that other branches have under way.
 """

@@ -1,8 +1,16 @@
 """`DelayedSteps`: lets a timer that cancels nothing win its race again.
 
-After `asyncio.wait(timeout=)` or around `shield`, the task begins a step while the slow one
-goes on. At a later start, the slow one would return before the timer ends. So a step that
-begins some time after the last outcome gets the note `after`, and later outcomes wait for it.
+    slow = asyncio.create_task(run.step("deliver", deliver))
+    done, _ = await asyncio.wait([slow], timeout=2)
+    if not done:
+        await run.step("apologize", apologize)
+
+If `deliver` takes 5 seconds, the first run apologizes. In a later run, the stored `deliver`
+would return before the timer fires. So `apologize` gets the note `after`, and the later run
+holds `deliver` back until it has reached `apologize`. A timeout around `shield` is alike.
+
+A step is *delayed* if it begins beside an open verb, more than `DELAY` after any verb has begun
+or returned. Its cause is then probably a timer.
 """
 
 from __future__ import annotations
@@ -28,10 +36,10 @@ LONGEST_WAIT: Final = 600.0
 
 
 class DelayedSteps:
-    """The steps of a task that something other than a step has set off.
+    """The delayed steps of this run, and those that earlier runs have stored.
 
     Attributes:
-        after: For each that is new in this run, how many steps had finished before it.
+        after: For each new delayed step, how many steps had finished before it.
         last_event: When a verb last began or returned.
     """
 
@@ -44,11 +52,13 @@ class DelayedSteps:
         self.last_event = inf
         steps = self._record.all_steps().items()
         stored = ((s.notes["after"], name) for name, s in steps if "after" in s.notes)
+        # The stored delayed steps that the run has not reached. The next one is last.
         self._expected = sorted(stored, reverse=True)
-        self._reached: trio.Event | None = None  # while the last of those is awaited
-        self._timers: set[object] = set()  # at the last step that began alone
-        self._offset = 0.0  # from stored times to this run's, at the newest of those
-        self._saved: dict[str, float] = {}  # for that step, the seconds gained since
+        self._reached: trio.Event | None = None  # set when the run reaches the next one
+        # These three describe the last stored step that began with no other verb open.
+        self._timers: set[object] = set()  # the timers that were pending then
+        self._offset = 0.0  # this run's time minus stored time, at the newest timer
+        self._saved: dict[str, float] = {}  # the seconds that replay has saved since
 
     def __repr__(self) -> str:
         return f"<DelayedSteps expected={len(self._expected)}>"
@@ -65,7 +75,10 @@ class DelayedSteps:
             self._count_saved(name)
 
     def _count_saved(self, name: str) -> None:
-        """Note how much time the stored steps before this one have saved each timer."""
+        """Note how many seconds the replay has saved since the newest pending timer was set.
+
+        That timer fires so much later, counted from this step, than it did in the first run.
+        """
         if (step := self._record.steps.get(name)) is not None:
             earlier, self._timers = (
                 self._timers,
@@ -77,10 +90,10 @@ class DelayedSteps:
             self._saved = {name: max(self._offset - offset, 0)}
 
     async def wait(self, name: str) -> None:
-        """Keep an outcome back while a timer may lead to a step that began before it.
+        """Hold an outcome back until the run reaches the delayed steps that began before it.
 
-        It waits no longer than it once took, together with the steps before it under the same
-        timers. So it trips no timeout of its own.
+        It waits only if a timer is pending. It waits no longer than its step once took, plus the
+        seconds of `_count_saved`. So a timeout that the step has once met does not expire now.
         """
         step = self._record.steps[name]
         took = step.took / SECOND + self._saved.get(name, 0)

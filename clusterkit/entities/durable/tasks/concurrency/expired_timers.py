@@ -1,8 +1,20 @@
 """`ExpiredTimers`: lets a timeout around several steps expire at the same place again.
 
-Stored steps return at once, so a later start has time left where the first had none. It would
-begin a step that the timeout has ruled out, perhaps after the compensation. So the
-first step after such a timer gets the note `expired`.
+    with trio.move_on_after(5) as scope:
+        await run.step("pack", pack)              # takes 4 seconds
+        with trio.move_on_after(2):
+            await run.step("express", express)    # hangs
+        await run.step("post", post)
+    if scope.cancelled_caught:
+        await run.step("refund", refund)
+
+In the first run, the outer timeout expires during `express`, and the saga refunds. In a later
+run, `pack` returns at once. So the inner timeout expires first, and the saga would post an order
+that it has refunded. To prevent that, `refund` gets the note `expired`, with the number of steps
+that had returned. At that number, a later run holds the new step `post` back until the outer
+timeout has expired.
+
+A timer *spans* a step if that step has returned while the timer was pending.
 """
 
 from __future__ import annotations
@@ -22,12 +34,13 @@ RECHECK: Final = 1.0
 
 
 class ExpiredTimers:
-    """The timers of a saga that have fired after a step returned in their time.
+    """The timers of a saga that span a step, and have fired.
 
     Attributes:
         returned: How many finished steps have returned in this run.
-        has_expired: Whether such a timer has fired that no step has noted yet.
-        notes: For each new step after one, `returned` and the age of the run in seconds.
+        has_expired: Whether such a timer has fired, and no step has the note for it yet.
+        notes: The note of each new step that follows such a timer: `returned`, and the run's age
+            in seconds. A later run waits no longer than that age.
     """
 
     def __init__(
@@ -54,13 +67,13 @@ class ExpiredTimers:
         self._fired_at = self.returned
 
     def note_return(self) -> None:
-        """Count a finished step. Of concurrent ones, only the last looks for scopes."""
+        """Count a step that returns. If no other verb is open, note the scopes that span it."""
         self.returned += 1
         if len(self._waits.open) == 1 and self._waits.volatile.is_in_timed_scope():
             self._scopes = set(self._waits.volatile.pending_timers())
 
     async def admit(self, name: str) -> None:
-        """Keep a new step back where a timer has expired at an earlier start."""
+        """Hold a new step back where an earlier run had a timeout; or note one of this run."""
         self._expected.pop(name, None)
         if self._scopes and not self._waits.open:
             fired = {scope for scope in self._scopes if scope.cancelled_caught}
@@ -81,6 +94,7 @@ class ExpiredTimers:
                 self.notes[name] = [self.returned, age]
 
     def _is_due(self, waited: float, *, is_own: bool) -> bool:
+        """Return whether a new step must wait for a timer; `is_own` if it is in no branch."""
         notes = self._expected.values()
         if not any(count == self.returned and waited <= age for count, age in notes):
             return False
@@ -88,8 +102,11 @@ class ExpiredTimers:
             one in self._scopes if isinstance(one, trio.CancelScope) else one.spans_step
             for one in self._waits.volatile.pending_timers()
         )
-        # A lone branch that a timer has just set off has overtaken the outer timer.
+        # The method waits for any timer that spans a step. So does a branch, if a timer has
+        # just fired and no other verb is open: that is `post` above, when `asyncio.wait_for`
+        # runs the outer block as a branch.
         if is_own or (self._fired_at == self.returned and not self._waits.open):
             return any(spans)
-        # A branch may be outside of that timeout, and must not trip one of its own.
+        # Any other branch may be outside of the timeout. A timer that spans no step may be
+        # its own, and would fire during the wait. So it waits only if all timers span a step.
         return next(spans, False) and all(spans)

@@ -1,6 +1,8 @@
 """`RunningTries`: lets a compensation and the hook wait for the tries that are under way.
 
-`asyncio.gather` raises the first failure, and leaves its other branches running.
+`asyncio.gather` raises the first failure, and leaves its other branches running. Say `flight`
+fails while `hotel` is in a try. The step `cancel hotel` must not run before that try has ended.
+So each failure adds a *barrier*, and a step that begins later waits for the tries before it.
 """
 
 from __future__ import annotations
@@ -36,7 +38,7 @@ class RunningTries:
 
     @property
     def barrier(self) -> trio.Event | None:
-        """The event for the end of all tries before the last barrier, while one runs."""
+        """The event that is set when all tries before the last barrier have ended; None if they have."""
         return self._barriers[-1][1] if self._barriers else None
 
     def add_barrier(self) -> None:

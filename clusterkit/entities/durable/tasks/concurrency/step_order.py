@@ -1,7 +1,11 @@
 """`StepOrder`: returns the outcomes of concurrent steps in the order in which they were stored.
 
-Each start of a task then sees the same winner of a race. After each outcome, the loop makes
-some passes, in which the task reacts: it ends a `wait`, cancels a branch, or begins a step.
+Say two branches race `email` against `sms`, and `sms` finishes first. In a later run both are
+stored, and `email` would win because its branch starts first. So their rows have the note
+`order`, and `email` waits in a queue until `sms` has returned.
+
+After each outcome, the loop makes some passes, in which the task reacts: it ends a `wait`,
+cancels a branch, or begins a step. An outcome with the note `follows` needs no such passes.
 Only steps that the run has reached are in the queue, so a removed one holds up no other.
 """
 
@@ -23,8 +27,8 @@ PASSES: Final = 24
 """Passes of the loop between two outcomes. Each nested `gather` or task group needs 2 or 3."""
 
 BURST: Final = 4
-"""Rows of a commit after which its further outcomes get one pass each. That keeps a wide
-`gather` cheap."""
+"""Once a commit has so many rows, its further outcomes get one pass each instead of `PASSES`.
+That keeps a wide `gather` cheap."""
 
 SLICE: Final = 250
 """Stored steps after which a task that skips them lets other tasks run."""
@@ -57,16 +61,19 @@ class StepOrder:
         return f"<StepOrder of {self._record.label} queued={len(self.queued)}>"
 
     def count_behind(self, names: Container[str]) -> int:
-        """Return how many verbs wait behind the first, if that is one of these."""
+        """Return how many verbs wait behind the first in the queue; 0 unless it is in `names`."""
         return len(self.queued) - 1 if self._heap and self._heap[0][2] in names else 0
 
     def noted(self, name: str, step: Step, rows: int) -> Step:
-        """Return a finished step with its order; its commit has some `rows` before it."""
+        """Return a step with the note `order`, unless it is open or has run alone.
+
+        `rows` is the number of rows that its commit already has.
+        """
         is_newest = name == self._newest
         if (is_newest and self._is_alone) or step.is_open or "order" in step.notes:
             return step
         order = len(self._record.steps)
-        # The task has reacted to the outcome before it, if that has led to this step.
+        # If the previous outcome has led to this step, the task has already reacted to it.
         follows = is_newest and order - 1 == self._last != self._last_of_burst
         if rows >= BURST:
             follows, self._last_of_burst = True, order
@@ -75,7 +82,8 @@ class StepOrder:
     async def enter(self, name: str, *, is_delayed: bool) -> None:
         """Hold an unfinished step back until no stored outcome can cancel its branch.
 
-        One that `is_delayed` waits, too: `task.cancel()` before it takes a moment to arrive.
+        A step that `is_delayed` waits, too. The task may have called `task.cancel()` on another
+        branch just before, and that needs some passes to arrive.
         """
         self._newest = name
         self._is_alone = (

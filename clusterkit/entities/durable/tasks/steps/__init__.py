@@ -1,27 +1,63 @@
-"""The steps of a durable task.
+"""The steps of a durable task, and how a later run replays them.
 
-`runner.py` carries out `step`, `update`, `until` and `sleep`. It checks and applies a
-step's `tries`, `timeout` and `limit`, and refuses a step inside another. It holds a retry
-back for the threads of the last try.
-`time_arguments.py` checks the times of `sleep` and `until`. `step_try.py` gives a try its
-`message_id`, and `turn.py` runs an update or a condition. `commits.py` checks the
-revision before a try, and awaits the commit after it. `cancel_request.py` says which verbs
-fail once a saga is asked to end, and when its outcome is `cancelled`.
+**The model.** Python cannot store a coroutine. So a saga that loses its host, moves or is
+parked begins again at its first line. Each such start is a *run*. All that a run inherits are
+the saga's arguments, the state of its entity, and one row for each stored step.
 
-`outcomes.py` stores what `entities/failures.py` decides after a failed try, and
-`retry_times.py` reads `RetryAfter`. `stored_steps.py` loads and writes the rows.
-`quota.py` bounds a task's steps and children, and has the reserve of a full task.
-`telemetry.py` logs steps that are retried, failed, held, unreadable or unstorable, and
-`rejection_changed`; it says from which try the metrics count a step as stuck.
-`function.py` notes the function's name for `entity check`.
+    @saga
+    async def checkout(self, run: TaskRun) -> None:
+        await run.step("reserve", reserve)
+        await run.step("charge", charge)
+        await run.sleep("cool off", 3600)
+        await run.step("ship", ship)
 
-`replay.py` follows a run through the stored steps, and refuses a name that is used twice.
-`divergence.py` notices a later start that does not repeat them, and logs `task_diverged`.
-It also keeps a step under `finally` from beginning after a `NameError`. `arguments.py`
-copies a step's arguments, and says which of their values are compared. `numbered_steps.py`
-compares arguments that include the number of their step. In a test,
-`simulated_restarts.py` starts a saga again after each step.
+Each *verb* (`step`, `update`, `until`, `sleep`, `child`) looks its name up in those rows:
 
-The fields of a step's row and the length of its name are in `store/tasks/step_rows.py`.
-`wire/state/result.py` encodes results, and bounds the bytes of a step and of a task.
+- No row: the step is new, so the verb does its work.
+- An *open* row has a deadline, the failed tries so far, or a child. The verb goes on from there.
+- A *finished* row has a result or an error. The verb returns or raises it, and calls nothing.
+
+There is no separate mode for a replay. A run passes the finished steps, rebuilds its local
+variables on the way, and works from the first step that is not finished. The code between the
+steps runs each time, so it must take the time, random values and each decision from a step.
+
+**One timeline.** Host A dies at a bad moment, and host B parks the saga.
+
+    run 1, host A   reserve    calls the function; commits the row
+                    charge     calls the function; A dies before the commit
+    run 2, host B   reserve    returns the stored result
+                    charge     has no row: calls the function again; commits the row
+                    cool off   commits an open row with its deadline
+                               the entity goes idle: the saga is parked, and leaves memory
+    run 3, host B   reserve    returns the stored result      (an alarm has woken the saga)
+                    charge     returns the stored result
+                    cool off   finds its deadline passed; commits the finished row
+                    ship       calls the function; commits the row
+                               the hook runs, and its commit deletes the record and the rows
+
+The payment service sees `charge` twice, with the same `message_id`, and can drop the second.
+
+**The invariants.**
+
+1. The saga sees an outcome only after its commit, and always as decoded from the row. So the
+   first run gets the same value or error as each later one.
+2. A run never calls the function of a step whose row it has as finished. Another host may have
+   written such a row, so before a try of `step` the store must confirm that the entity is
+   unchanged. A commit just before the try counts as that check.
+3. A try that is cut before its commit leaves no outcome, so the function of a `step` can act
+   more than once. All its tries have one `message_id`. An `update` takes effect once, because
+   one commit has both its change and its row.
+4. The name identifies a step; its position does not. So a deploy may add or remove steps, and a
+   name that a run uses twice raises `ConfigError`.
+5. A race keeps its winner. Stored steps return at once, which changes all timing. So their rows
+   carry notes on the order of events, and `concurrency/` makes a later run follow them.
+6. A saga that skips a stored step, or gives it other arguments, has *diverged*. It becomes stuck,
+   because going on could repeat an effect. Since a deploy may change the path on purpose, a
+   node compares only the steps that it has stored itself; `divergence.py` has the exceptions.
+7. A result that this release cannot decode makes its step wait for another release. An error
+   would make the saga compensate, only because of a bad deploy.
+
+A simulation starts a saga again after its steps, so that an ordinary test shows code that
+cannot be replayed. `runner.py` has the path of one verb, and `store/tasks/step_rows.py` the
+format of a row.
 """

@@ -1,13 +1,11 @@
-"""Tasks that wait, in memory or in the store.
+"""Tasks that wait for a deadline, a retry, a condition or a child, in memory or in the store.
 
-In memory, `step_waits.py` blocks a step until its deadline or its next try, or leaves it
-to the next host. It also says how long a task must have waited before it can be parked.
-`timers.py` finds the waits that are due. `conditions.py` checks those of `run.until`
-after a change, and says which errors of a condition count as false. `earlier_posts.py`
-makes a deadline wait for the posts that were written before it.
+A wait begins in memory. If the entity goes idle while a task only waits, the task is *parked*:
+its run ends, and an alarm in the store stands for its first deadline.
 
-`parking.py` decides whether a task of an idle entity is parked in the store, for how long
-at most, and which turns wake it. It keeps a large batch in memory. So does a lock, a
-timer or a change in `run.turn()`: `volatile_state.py` finds those, and logs
-`task_not_parked`. `alarms.py` wakes the parked tasks that are due.
+- A deadline is a stored time of the store's clock, so a new run does not extend it.
+- A task is not parked while a new run would lose something: a lock, a timer of the loop, or
+  a change in a bare `run.turn()`.
+- The commit that may meet a condition also unparks the task, so a death loses no wake-up.
+- While a task awaits a condition or a child, a deadline waits for the posts written before it.
 """
