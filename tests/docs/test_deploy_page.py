@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from clusterkit import DurableEntity, call, create_client
-from tests.cli.conftest import home  # noqa: F401 - a fixture
+from tests.cli.conftest import home, run  # noqa: F401 - fixtures
 from tests.integration.guide_pages import block, replaced
 
 SHOP = """
