@@ -30,6 +30,7 @@ from clusterkit.inspection.request import InspectionRequest, logger
 from clusterkit.inspection.requester import Requester
 from clusterkit.introspection import signature_of
 from clusterkit.names import check_name, entity_name
+from clusterkit.node import by_need
 from clusterkit.node.commands.dispatcher import Forbidden
 from clusterkit.node.commands.entity_queries import runs_here
 from clusterkit.runtime.crash_barrier import is_crash
@@ -138,6 +139,11 @@ class Receiver:
         _check_name(request, operation)
         if "/" in request.name:
             await _require_destination(request, operation, self._members)
+        if request.host is None and not request.store.is_configured:
+            # This node has not imported what operations build on. In two portions
+            # that holds the loop for half as long.
+            by_need.load("parts")
+            await trio.lowlevel.checkpoint()
         with request.around():
             function = operation.function()
             try:
