@@ -18,6 +18,7 @@ import pytest
 import trio
 from trio.to_thread import run_sync
 
+from clusterkit import __version__
 from tests.docs.pages import blocks
 from tests.waiting import until
 
@@ -26,21 +27,29 @@ from .hosts import ROOT, Hosts, environment, until_hosted_by
 ANSWERS = int(os.environ.get("CLUSTERKIT_TEST_UPGRADE") or 1000)
 """Stored answers that the store has at the start."""
 
-pytestmark = [
-    pytest.mark.full,
-    pytest.mark.timeout(1500),
-]
+pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
+
+RELEASES = OLD, NEW = "0.4.0", __version__
+FORMAT = "reference/store-format.md"
 
 HOSTS = ("one", "two")
 CALLERS = {"first": "client", "web": "node", "last": "client"}
+TALLY = "accounts:Tally"
 PROBES = [str(number) for number in range(12)]
-INDEXES = {"ck_log_number", "ck_post_sql_id", "ck_task_parked", "ck_reminder_alarm"}
 
 FILL = f"""
 insert into ck_answer select 'account', 'idle' || n, 'k' || n,
   (extract(epoch from now()) + 86400) * 1e6, ''::bytea
 from generate_series(1, {ANSWERS}) as n"""
 IN_FLIGHT = "select 1 from ck_task where name = 'checkout/steps'"
+SCHEMA = """
+select indexdef from pg_indexes where schemaname = 'public'
+union all select definition from pg_views where schemaname = 'public'
+union all select concat_ws(' ', table_name, column_name, data_type)
+from information_schema.columns where table_schema = 'public'
+union all select concat_ws(' ', tablename, has_table_privilege('app', tablename, right_))
+from pg_tables, unnest('{select, insert, update, delete}'::text[]) as right_
+where schemaname = 'public' order by 1"""
 UNFINISHED = """
 select key from ck_post union all select key from ck_task
 union all select key from ck_reminder where every <> -1
@@ -52,6 +61,38 @@ def block_with(page, words):
     return text
 
 
+class Store:
+    """A database that its owner has set up with a release, for the user `app`."""
+
+    def __init__(self, postgres, folder, package):
+        postgres.execute(f"create database {(database := postgres.fresh_name())}")
+        self.url = postgres.url(database, "app")
+        self.query = partial(postgres.execute, database=database)
+        self._folder = folder
+        self._variables = {
+            "STORE": postgres.url(database),
+            "PATH": f"{postgres.programs}:{os.environ['PATH']}",
+        }
+        create = 'cluster-cli store sql | psql --set ON_ERROR_STOP=1 "$STORE"'
+        self.run_as_owner(create, package)
+        self.query("create table sales (line text)")
+        if not self.query("select 1 from pg_roles where rolname = 'app'"):
+            self.query("create role app login")
+        self.query("revoke create on schema public from public")
+        rights = "select, insert, update, delete"
+        self.query(f"grant {rights} on all tables in schema public to app")
+
+    def run_as_owner(self, script, package):
+        cli = f'cluster-cli() {{ {sys.executable} -m clusterkit "$@"; }}'
+        subprocess.run(
+            ["bash", "-e", "-o", "pipefail", "-c", f"{cli}\n{script}"],
+            cwd=self._folder,
+            env=environment(package) | self._variables,
+            stdout=subprocess.DEVNULL,
+            check=True,
+        )
+
+
 class Deployment:
     """Two hosts, two clients and a web process that is a node."""
 
@@ -61,9 +102,14 @@ class Deployment:
         self.cli_package = None
         self._callers, self._reported = {}, 0
 
+    def lines(self, file):
+        return (self.folder / file).read_text().split("\n")[:-1]
+
     def records(self, name):
-        lines = (self.folder / f"{name}.jsonl").read_text().split("\n")[:-1]
-        return [json.loads(line) for line in lines]
+        return [json.loads(line) for line in self.lines(f"{name}.jsonl")]
+
+    def casts(self):
+        return [r["casts"] for r in self.records("requests") if "casts" in r]
 
     async def cli(self, *words, at="one"):
         port = self.hosts.addresses[at].rpartition(":")[2]
@@ -95,18 +141,21 @@ class Deployment:
         assert process.returncode == 0, (self.folder / f"{name}.log").read_text()
 
     async def go_on(self):
-        """Wait until each worker of each caller has ended some more requests."""
+        """Wait until each worker of each caller has ended some more requests.
+
+        Together those are all that a caller makes.
+        """
         workers = [f"{name}.{n}" for name in self._callers for n in range(3)]
         known = len(self.records("ends"))
         with trio.fail_after(120):
             while True:
                 ends = Counter(end["worker"] for end in self.records("ends")[known:])
-                if all(ends[worker] >= 8 for worker in workers):
+                if all(ends[worker] >= 3 for worker in workers):
                     return
                 for name, process in self._callers.items():
                     log = self.folder / f"{name}.log"
                     assert process.poll() is None, log.read_text()
-                await trio.sleep(0.3)
+                await trio.sleep(0.1)
 
     async def restart(self, names, package, code="old", entity="accounts:Account"):
         for name in names:
@@ -117,34 +166,44 @@ class Deployment:
                 [other] = set(HOSTS) - {name}
                 await until(partial(self.query, IN_FLIGHT), 120)
                 await self.hosts.end(name)
-                await self.hosts.start(name, entity, package=package)
-                with trio.fail_after(120):
-                    while (name, "up") not in [
-                        (link["node"], link["state"])
-                        for link in await self.cli("links", at=other)
-                    ]:
-                        await trio.sleep(0.1)
+                await until_hosted_by(self.client, "account", PROBES, [other])
+                await self.hosts.start(name, entity, TALLY, package=package)
+                await until_hosted_by(self.client, "account", PROBES, HOSTS)
             await self.go_on()
 
     def report(self, phase):
         ends = self.records("ends")[self._reported :]
         self._reported += len(ends)
-        longest = max(end["seconds"] for end in ends)
-        print(f"{phase}: {len(ends)} requests; the longest took {longest:.1f} s")  # noqa: T201
+        end = max(ends, key=lambda end: end["seconds"])
+        longest = f"the longest, {end['action']}, took {end['seconds']:.1f} s"
+        print(f"{phase}: {len(ends)} requests; {longest}")  # noqa: T201
+
+    async def leave_failing_post(self, release):
+        """Let a post fail until a host of that release has tried it, too."""
+        key = f"for {release}"
+        await self.client.call("account/0", "trip", key, release)
+        with (self.folder / "requests.jsonl").open("a") as file:
+            file.write(json.dumps({"lines": [(key, key)]}) + "\n")
+        failed = f"select 1 from ck_post where key = '{key}' and error like 'OSError%'"
+        await until(partial(self.query, failed), 120)
 
     async def until_new_work_has_ended(self):
         with trio.fail_after(120):
             while True:
                 posts = (await self.cli("posts", "--limit", "1000"))["posts"]
-                tasks = (await self.cli("tasks", "--limit", "1000"))["tasks"]
+                tasks = (await self.cli("tasks", "list", "--limit", "1000"))["tasks"]
                 names = {post["handler"] for post in posts} | {t["name"] for t in tasks}
-                if names.isdisjoint({"export", "pack"}):
+                if names.isdisjoint({"file", "book"}):
                     return
 
-    async def audit(self):
-        """Check that each request has had each of its effects once."""
-        for name in CALLERS:
-            await self.end_caller(name)
+    async def audit(self, covered):
+        """Check that each request has had each of its effects once.
+
+        A cast may be lost, unless it is among those that the law of casts has `covered`.
+        """
+        async with trio.open_nursery() as nursery:
+            for name in CALLERS:
+                nursery.start_soon(self.end_caller, name)
         for key in PROBES[:4]:
             await self.client.call(f"account/{key}", "tick", False)
         with trio.fail_after(120):
@@ -172,90 +231,84 @@ class Deployment:
         assert len(logs) == len(books)
         for key, rows in logs:
             assert [json.loads(row)["state"] for row in rows] == books[key]["journal"]
+        handled = Counter(self.lines("casts"))
+        assert Counter(covered) <= handled <= Counter(self.casts())
+        assert covered
+        tries = {f"for {a} {b}" for a in RELEASES for b in RELEASES}
+        assert tries <= {*self.lines("tries")}
         repeats = sum("repeats" in request for request in requests)
         figures = f"{len(requests)} requests, {repeats} repeats, {len(sales)} sagas"
         print(f"{figures}, {found.total()} effects")  # noqa: T201
         assert {"answer" in r for r in requests if "sells" in r} == {True, False}
         for log in self.folder.glob("*.log"):
-            assert not re.search(r"host_too_old|_not_kept|limits_wait", log.read_text())
+            assert not re.search(r"host_too_old|_not_kept", log.read_text())
         assert repeats
+        assert books["desk"]["journal"]
+        assert any(line.endswith("refunded") for _, line in found)
 
 
-@pytest.mark.parametrize("user", ["postgres", "app"], ids=["owner", "no_ddl"])
 async def test_no_call_fails_and_each_takes_effect_once(
-    tmp_path, postgres, release_without_sagas, monkeypatch, user
+    tmp_path, postgres, release_without_holds, monkeypatch
 ):
-    old = release_without_sagas
-    postgres.execute(f"create database {(database := postgres.fresh_name())}")
-    query = partial(postgres.execute, database=database)
+    old = release_without_holds
     shutil.copytree(Path(__file__).with_name("upgrade"), tmp_path, dirs_exist_ok=True)
-    for name in ("requests", "ends"):
-        (tmp_path / f"{name}.jsonl").touch()
-    monkeypatch.setenv("DATABASE", postgres.url(database, user))
+    for name in ("requests.jsonl", "ends.jsonl", "tries"):
+        (tmp_path / name).touch()
+    store = Store(postgres, tmp_path, old)
+    assert store.query(SCHEMA) == Store(postgres, tmp_path, ROOT).query(SCHEMA)
+    store.query(FILL)
+    store.query(block_with(FORMAT, "exists ck_once").replace("USER", "app"))
+    monkeypatch.setenv("DATABASE", store.url)
 
-    async def as_owner(script, package):
-        cli = f'cluster-cli() {{ {sys.executable} -m clusterkit "$@"; }}'
-        variables = {
-            "STORE": postgres.url(database),
-            "PATH": f"{postgres.programs}:{os.environ['PATH']}",
-        }
-        await trio.run_process(
-            ["bash", "-e", "-o", "pipefail", "-c", f"{cli}\n{script}"],
-            cwd=tmp_path,
-            env=environment(package) | variables,
-            capture_stdout=True,
-        )
-
-    await as_owner('cluster-cli store sql | psql --set ON_ERROR_STOP=1 "$STORE"', old)
-    query("create table sales (line text)")
-    query(FILL)
-    if user == "app":
-        query("drop role if exists app; create role app login")
-        query("revoke create on schema public from public")
-        query(
-            "grant select, insert, update, delete on all tables in schema public to app"
-        )
-        query(
-            block_with("reference/store-format.md", "exists ck_once").replace(
-                "USER", user
-            )
-        )
-
-    with Hosts(tmp_path, os.environ["DATABASE"]) as hosts, ExitStack() as stack:
+    with Hosts(tmp_path, store.url) as hosts, ExitStack() as stack:
         for name in HOSTS:
-            await hosts.start(name, "accounts:Account", package=old)
+            await hosts.start(name, "accounts:Account", TALLY, package=old)
         async with hosts.client() as client:
             await until_hosted_by(client, "account", PROBES, HOSTS)
             for key in PROBES[:4]:
                 await client.call(f"account/{key}", "tick", True)
-            team = Deployment(tmp_path, hosts, client, query, stack)
+            team = Deployment(tmp_path, hosts, client, store.query, stack)
             for name in CALLERS:
                 team.start_caller(name, old)
             await team.go_on()
             team.report("the earlier release")
 
             team.cli_package = ROOT
-            if user == "app":
-                commands = block_with("how-to/upgrade.md", "store sql")
-                await as_owner(re.sub(r"(?m)^\$ ", "", commands), ROOT)
-                await team.go_on()
-                team.report("the owner's SQL")
-            mixed = ["first", "one", "web", "two", "last"]
-            await team.restart(mixed, ROOT)
+            await team.restart(["first"], ROOT)
+            await team.leave_failing_post(NEW)
+            await team.restart(["one"], ROOT)
+            await team.cli("tasks", "list", at="two")
+            await team.restart(["web", "two", "last"], ROOT)
             team.report("the upgrade")
+            earlier_casts = len(team.casts())
 
             await team.restart(HOSTS, ROOT, entity="new_accounts:Account")
-            await team.restart(CALLERS, ROOT, "new")
-            valid = "select indexrelid::regclass::text from pg_index where indisvalid"
-            await until(lambda: {name for (name,) in query(valid)} >= INDEXES, 120)
+            await team.restart(["web"], ROOT, "new")
             team.report("the new features")
 
-            await team.restart(CALLERS, ROOT)
+            await team.restart(["web"], ROOT)
             await team.until_new_work_has_ended()
             await team.restart(HOSTS, ROOT, entity="accounts:RolledBack")
             team.report("the old code")
-            await team.restart(mixed, old, entity="accounts:RolledBack")
+            covered = team.casts()[earlier_casts:]
+
+            await team.restart(["first"], old)
+            await team.leave_failing_post(OLD)
+            rest = ["one", "web", "two", "last"]
+            await team.restart(rest, old, entity="accounts:RolledBack")
             team.cli_package = old
-            await team.cli("links")
+            await until(lambda: f"for {OLD} {OLD}" in team.lines("tries"), 120)
+            await team.cli("posts", "retry", "--of", "account")  # ends their pauses
             team.report("the rollback")
-            await team.audit()
+            await team.audit(covered)
+
+
+def test_the_owner_brings_an_older_store_up_to_date(
+    tmp_path, postgres, release_without_sagas
+):
+    store = Store(postgres, tmp_path, release_without_sagas)
+    present = Store(postgres, tmp_path, ROOT).query(SCHEMA)
+    assert store.query(SCHEMA) != present
+    commands = block_with(FORMAT, "upgrade.sql")
+    store.run_as_owner(re.sub(r"(?m)^\$ ", "", commands), ROOT)
+    assert store.query(SCHEMA) == present

@@ -3,14 +3,29 @@
 import asyncio  # noqa: TID251 - the application runs on it
 import os
 from dataclasses import dataclass, field
+from pathlib import Path
 from uuid import UUID, uuid4
 
 from pydantic import BaseModel, Field
 from sqlalchemy import create_engine, text
 
-from clusterkit import Log, Reminder, TaskRun, aio, call, feed, register, task
+from clusterkit import (
+    Limit,
+    Log,
+    Reminder,
+    TaskRun,
+    __version__,
+    aio,
+    call,
+    cast,
+    feed,
+    register,
+    saga,
+    task,
+)
 
 KEYS = [*map(str, range(12)), *(str(UUID(int=number)) for number in range(12))]
+TILL = Limit("till", concurrency=2)
 
 engine = create_engine(os.environ["DATABASE"].replace(":", "+psycopg:", 1))
 exactly_once = aio.ExactlyOnce(engine)
@@ -24,6 +39,17 @@ class Order:
 def sell(db, line: str) -> str:
     db.execute(text("insert into sales values (:line)"), {"line": line})
     return line
+
+
+def append(file: str, line: str) -> None:
+    with Path(file).open("a") as out:
+        out.write(f"{line}\n")
+
+
+class Tally(aio.Entity, kind="tally"):
+    @cast
+    def add(self, text: str) -> None:
+        append("casts", text)
 
 
 @register
@@ -70,6 +96,19 @@ class Account(aio.DurableEntity[Books], kind="account"):
         return self.write(text)
 
     @call
+    async def trip(self, key: str, release: str) -> None:
+        await self.node.entity(Account, key).post(Account.stumble, key, release)
+
+    @call
+    def stumble(self, text: str, release: str = "") -> None:
+        """Fail until this has been tried before, by that release if one is given."""
+        has_tried = f"{text} {release}" in Path("tries").read_text()
+        append("tries", f"{text} {__version__}")
+        if not has_tried:
+            raise OSError("not yet")
+        self.write(text)
+
+    @call
     async def plan(self, text: str) -> int:
         await self.remind(text, after=1.5)
         return self.write(text)
@@ -110,15 +149,23 @@ class Account(aio.DurableEntity[Books], kind="account"):
         await self.checkout[order.text].start(order.text)
         return self.write(order.text)
 
-    @task(durable=True)
+    @saga
     async def checkout(self, run: TaskRun, line: str) -> None:
-        await self.sell_and_ship(run, line)
-
-    async def sell_and_ship(self, run: TaskRun, line: str) -> None:
         sold = await run.step("sell", self.sell, line)
         await run.update("sold", self.write, f"{sold} sold")
-        await run.sleep("wait", 10)
+        await run.sleep("wait", 5)
         await run.update("shipped", self.write, f"{sold} shipped")
+
+    @saga(public=True)
+    async def export(self, run: TaskRun, line: str, to: str) -> int:
+        await run.step("sell", self.sell, line, limit=TILL)
+        account = self.node.entity(Account, to)
+        return await run.child("pack", account, Account.pack, line)
+
+    @saga(public=True)
+    async def pack(self, run: TaskRun, line: str) -> int:
+        await run.sleep("wait", 0.3)
+        return await run.update("packed", self.write, line)
 
     async def sell(self, line: str) -> str:
         return await exactly_once(self.message_id, sell, line)

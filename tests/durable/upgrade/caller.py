@@ -12,10 +12,10 @@ import random
 import signal
 import sys
 from itertools import count
-from pathlib import Path
+from pathlib import Path, PurePosixPath
 from uuid import UUID, uuid4
 
-from accounts import KEYS, Account, Note, Order, engine
+from accounts import KEYS, Account, Note, Order, Tally, engine
 
 from clusterkit import aio, blocking
 
@@ -85,26 +85,60 @@ async def order(node, key, text):
     record(REQUESTS, sells=text, lines=lines)
 
 
-async def use_new_feature(node, key, text):
-    import new_accounts as new
-
-    exporter = node.entity(new.Account, text)
-    await exporter.post(new.Account.export, text, key)
-    answer = await exporter.within(100).result(new.Account.export)
+async def export(node, key, text):
+    exporter = node.entity(Account, text)
+    await exporter.post(Account.export, text, key)
+    answer = await exporter.within(100).result(Account.export)
     record(REQUESTS, sells=text, answer=answer, lines=[(key, text)])
 
 
+async def stumble(node, key, text):
+    await node.entity(Account, key).post(Account.stumble, text)
+    record(REQUESTS, lines=[(key, text)])
+
+
+async def cast(node, key, text):
+    await node.entity(Tally, key).cast(Tally.add, text)
+    record(REQUESTS, casts=text, lines=[])
+
+
+async def queue(node, _key, text):
+    import new_accounts as new
+
+    desk, paths = node.entity(new.Account, "desk"), [f"{text}a", f"{text}b"]
+    runs = [await desk.post(new.Account.file, PurePosixPath(p)) for p in paths]
+    answers = [await desk.within(100).result(new.Account.file, key=r) for r in runs]
+    assert answers == sorted(answers)
+    for path, answer in zip(paths, answers, strict=True):
+        record(REQUESTS, sells=path, answer=answer, lines=[("desk", path)])
+
+
+async def compensate(node, _key, text):
+    import new_accounts as new
+
+    hotel = node.entity(new.Account, text)
+    await hotel.post(new.Account.book, text)
+    while not (await hotel.call(Account.books))["journal"]:
+        await asyncio.sleep(0.05)
+    await hotel.call(new.Account.withdraw)
+    record(REQUESTS, lines=[(text, f"{text} {w}") for w in ("booked", "refunded")])
+
+
 async def work(node, number, stop):
-    actions = [use_old_feature] * 4 + [repeat, call_without_key, order]
-    actions += [use_new_feature] * (CODE == "new")
+    """Take the actions in turn, so that a round of the workers has each of them."""
+    actions = [use_old_feature, order, cast, use_old_feature, export, repeat]
+    actions += [use_old_feature, stumble, call_without_key]
+    if CODE == "new":
+        actions = [queue, compensate, order]
     loop = asyncio.get_running_loop()
     for serial in count():
-        action, began = random.choice(actions) if serial else actions[0], loop.time()
+        action, began = actions[(3 * number + serial) % len(actions)], loop.time()
         await action(node, random.choice(KEYS), f"{RUN}.{number}.{serial}")
-        record("ends.jsonl", worker=f"{NAME}.{number}", seconds=loop.time() - began)
+        took = {"action": action.__name__, "seconds": loop.time() - began}
+        record("ends.jsonl", worker=f"{NAME}.{number}", **took)
         if stop.is_set():
             return
-        await asyncio.sleep(0.2)
+        await asyncio.sleep(0.4)
 
 
 async def watch(node, key, stop):
