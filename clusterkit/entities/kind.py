@@ -106,7 +106,7 @@ class Kind:
         self.dumper = Dumper()
         self.costs: dict[object, Cost] = {}
         self.reads: dict[str, int] = {}
-        self.writes: Counter[object] = Counter()
+        self.writes: Counter[str | None] = Counter()
         idle = to_seconds(self.cls.idle)
         self.idle = idle or (inf if self.has_value and not has_store else IDLE)
         self.placeholder = GenServer()

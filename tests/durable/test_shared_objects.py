@@ -184,6 +184,23 @@ async def test_a_real_node_searches_few_turns(sim, monkeypatch):
     assert len(searches) == len([1, 2, 4, 8, 10, 16, 20])
 
 
+class Listening(Mailbox):
+    def init(self):
+        @self.on_call("clear")
+        async def clear():
+            self.state.folders.clear()
+
+
+@once
+async def test_handlers_of_instances_share_one_sample(sim, monkeypatch):
+    node, searches = await sim.start("a", entities=[Listening], store=STORE), []
+    node._runtime.copies = False
+    monkeypatch.setattr(dispatch, "sharing", searches.append)
+    for key in range(7):
+        await node.call(f"mailbox/{key}", "clear")
+    assert len(searches) == 2 * len([1, 2, 4])  # after `init`, and after the call
+
+
 def test_a_large_table_neither_prolongs_the_search_nor_hides_other_constants():
     class Holder:
         table = [[] for _ in range(5000)]

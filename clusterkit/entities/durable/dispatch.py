@@ -219,7 +219,7 @@ def _keep(turn: Turn, handler: Handler | None, value: Any) -> None:
         raise not_awaited(handler.event, value)
     if turn.is_call:
         keep_answer(turn, value)
-    keep_value(turn, handler)
+    keep_value(turn, handler.event if handler else None)
 
 
 def keep_answer(turn: Turn, value: Any) -> None:
@@ -236,7 +236,7 @@ def keep_answer(turn: Turn, value: Any) -> None:
         raise Refusal(error) from None
 
 
-def keep_value(turn: Turn, handler: Handler | None = None) -> None:
+def keep_value(turn: Turn, event: str | None = None) -> None:
     """Encode the state at the end of a turn; the next undo goes back to it.
 
     Raises:
@@ -251,7 +251,7 @@ def keep_value(turn: Turn, handler: Handler | None = None) -> None:
         refuse_shared(activation)
     else:
         writes = activation.kind.writes
-        n = writes[handler] = writes[handler] + 1
+        n = writes[event] = writes[event] + 1
         if not (n % SAMPLE and n & (n - 1)) and (remedy := sharing(activation)):
             _warn(activation, "state_shares_object", remedy=remedy)
     if state.lost:
