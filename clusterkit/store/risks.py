@@ -25,8 +25,11 @@ logger = logging.getLogger("clusterkit.store")
 CHECK_AGAIN: Final = 60.0
 """Seconds between two checks for a standby, which may connect at any time."""
 
+# Backups and logical replication stream the log, too. The latter has a `datname`. The name
+# tells a backup, since a user without rights does not see `state`.
 _IS_ASYNCHRONOUS: Final = (
-    "exists (select from pg_stat_replication) and "
+    "exists (select from pg_stat_activity where pid in (select pid from pg_stat_replication) "
+    "and datname is null and application_name not in ('pg_basebackup', 'pg_receivewal')) and "
     "(current_setting('synchronous_standby_names') = '' or "
     "current_setting('synchronous_commit') = 'local')"
 )

@@ -55,6 +55,29 @@ async def test_an_asynchronous_standby(postgres_server, monkeypatch, caplog):
 
 
 @pytest.mark.long
+@pytest.mark.parametrize(
+    ("replication", "name", "count"),
+    [
+        ("true", "walreceiver", 1),
+        ("true", "pg_basebackup", 0),
+        ("true", "pg_receivewal", 0),
+        ("database", "Debezium Streaming", 0),
+    ],
+)
+async def test_a_backup_or_a_logical_reader_is_no_standby(
+    postgres_server, caplog, replication, name, count
+):
+    import psycopg
+
+    server, senders = postgres_server, "select from pg_stat_replication"
+    with psycopg.connect(server.url(), replication=replication, application_name=name):
+        server.wait_for(senders)
+        async with node_with(server.fresh_url()):
+            assert len(logged(caplog, "standby_asynchronous")) == count
+    server.wait_for(f"select where not exists ({senders})")
+
+
+@pytest.mark.long
 async def test_a_copy_of_a_file_is_another_store_and_a_link_is_not(tmp_path, caplog):
     first, link, copy = (tmp_path / name for name in ("a.db", "link.db", "copy.db"))
     async with node_with(str(first)):
