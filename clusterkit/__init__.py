@@ -21,8 +21,8 @@ and `core` are modules of their own. The names below run on trio. Programs and a
 asyncio use `clusterkit.aio`, and programs without a loop `clusterkit.blocking`.
 
 clusterkit has two halves. The core is the actors, the links between nodes, the ring and
-the command server. The options are entities, the store, locks, inspection and feeds. A
-program can use the core alone.
+the command server. The optional parts are entities, the store, locks, inspection and feeds.
+A program can use the core alone.
 """
 
 # docs/explanation/architecture.md lists the layers, and follows a message through them.
