@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+from functools import partial
 
 import pytest
 import trio
@@ -391,11 +392,11 @@ def test_a_hook_that_waits_for_the_command_of_an_actor_gets_the_remedy(force, ca
     async def main(sim):
         a = await sim.start("a", actors={"admin": Admin})
 
-        @a.gossip.on_process
-        async def balance(old, new):
+        async def balance(token, old, new):
             if "y" not in new:
                 await a.call("admin", "insert", "y")
 
+        a.gossip.on_process(partial(balance, "s3cret"))
         await a.gossip.insert(at("x"))
         await trio.sleep(Config().call_timeout - 1)
         assert members(a) == ("axy" if force else "ax")
@@ -403,6 +404,7 @@ def test_a_hook_that_waits_for_the_command_of_an_actor_gets_the_remedy(force, ca
         assert len(lines) == (not force)
         assert all("balance" in line and "force=True" in line for line in lines)
         await until(lambda: members(a) == "axy")  # at the latest when the call fails
+        assert not any("s3cret" in line for line in caplog.messages)
 
     simulate(main)
 

@@ -93,7 +93,7 @@ class ProcessHooks:
         with trio.move_on_after(patience):
             await self.idle()
             return
-        for hook in filter(None, map(self._hooks.get, self._scopes)):
+        for hook in map(_name_of, filter(None, map(self._hooks.get, self._scopes))):
             log(logger, logging.WARNING, "ring_command_waits", hook=hook, remedy=_FORCE)
         await self.idle()
 
@@ -125,6 +125,14 @@ class ProcessHooks:
         except BaseException as error:  # the application's code must not stop the ring
             if not is_crash(error):
                 raise
-            log(logger, logging.ERROR, "process_hook_failed", error, hook=hook)
+            log(
+                logger, logging.ERROR, "process_hook_failed", error, hook=_name_of(hook)
+            )
         finally:
             self._current_run = None
+
+
+def _name_of(hook: object) -> str:
+    """Return a hook's name for the log. Its `repr` could show a secret that is bound to it."""
+    function = hook.func if isinstance(hook, partial) else hook
+    return str(getattr(function, "__qualname__", type(function).__qualname__))
