@@ -234,3 +234,19 @@ async def test_a_skip_waits_for_the_last_portion(sim):
     await sim.skip(3600)
     assert len(times) == MANY
     assert max(times) < MANY / PORTION * TICK + TICK
+
+
+@once
+async def test_the_host_learns_that_a_step_has_outlasted_its_portion(sim):
+    late = []
+
+    async def slow() -> None:
+        await trio.sleep(1)
+
+    async def script(order, run):
+        await run.step("slow", slow)
+        late.extend(run.steps.tasks.activation.host.admission.portion.late)
+
+    await Saga(script).start(sim)
+    await trio.sleep(2)
+    assert len(late) == 1
