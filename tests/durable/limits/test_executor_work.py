@@ -14,7 +14,7 @@ import uvloop
 from starlette.concurrency import run_in_threadpool
 
 from clusterkit import Config, Limit, RetryAfter, StepFailed, aio, create_cluster
-from clusterkit.entities.durable.tasks.waits.step_waits import StepWaits
+from clusterkit.entities.durable.tasks.steps.runner import StepRunner
 from tests.durable.tasks.sagas import Saga
 
 pytestmark = pytest.mark.long
@@ -252,7 +252,9 @@ def test_a_retry_waits_for_the_thread_of_the_last_try(
             await reach(lambda: saga.ends)
 
     saga, flag, runs = Saga(script, library, is_saga=True), tmp_path / "flag", []
-    waits, stay = [], StepWaits.stay
-    monkeypatch.setattr(StepWaits, "stay", lambda *a: waits.append(a) or stay(*a))
+    waits, wait = [], StepRunner._wait_for_threads
+    monkeypatch.setattr(
+        StepRunner, "_wait_for_threads", lambda *a: waits.append(a) or wait(*a)
+    )
     anyio.run(main, backend=library)
     assert [run.result for run in saga.ends] == [False]

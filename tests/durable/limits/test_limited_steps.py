@@ -9,7 +9,7 @@ from functools import partial
 import pytest
 import trio
 
-from clusterkit import GenServer, Limit, RetryAfter, call, task
+from clusterkit import GenServer, Limit, RetryAfter, StepFailed, call, task
 from clusterkit.entities.durable.limits import broker
 from clusterkit.entities.durable.tasks import stuck
 from clusterkit.entities.durable.tasks.waits import parking
@@ -613,3 +613,38 @@ async def test_a_retry_waits_a_minute_for_a_thread(sim, caplog, limit, lasts, re
     await saga.end()
     assert round(times[1] - times[0]) == retry
     assert bool(events(caplog, "step_left_running")) == (lasts > retry)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("limit", [None, Limit("two", concurrency=2)])
+@pytest.mark.parametrize("cause", ["cancel", "tries", "deploy"])
+@once
+async def test_a_compensation_and_the_next_host_wait_for_a_thread(sim, limit, cause):
+    async def script(_, run):
+        async def act() -> None:
+            is_over.append(work.done())
+            if len(is_over) == 1:
+                run.steps.threads["s"].add(work)
+                await trio.sleep_forever()
+
+        tries = 1 if cause == "tries" else None
+        try:
+            await run.step("s", act, timeout=1, tries=tries, limit=limit)
+        except StepFailed:
+            await run.step("undo", act)
+
+    saga = Saga(script, is_saga=True, compensates=cause != "deploy", grace=30)
+    work, is_over = Future(), []
+    await saga.start(sim)
+    await trio.sleep(2)
+    async with trio.open_nursery() as nursery:
+        if cause == "cancel":
+            await saga.call("cancel")
+        elif cause == "deploy":
+            await sim.start("b", entities=[saga.cls], store=STORE, seeds=["a@a:7022"])
+            await trio.sleep(3)
+            nursery.start_soon(sim.stop, "a")
+        await trio.sleep(20)
+        work.set_result(None)
+    await saga.end()
+    assert is_over == [False, True]
