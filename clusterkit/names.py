@@ -33,6 +33,9 @@ MAX_KEY = 128
 MAX_ACTOR_NAME = MAX_NAME + 1 + MAX_KEY
 """Characters of the longest name that an actor can have, that of an entity."""
 
+TABLE_PREFIX = "ck_"
+"""The default beginning of the names of a store's tables."""
+
 OWNER = "*"
 """Stands for the node of an entity: whichever owns its key at the time."""
 

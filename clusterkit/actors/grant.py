@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from contextvars import ContextVar
+from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.errors import LockLost
 
 if TYPE_CHECKING:
+    from concurrent.futures import Future
     from datetime import datetime
 
     from clusterkit.locks.jobs.time_limit import Probe, RunWatchdog
@@ -17,6 +19,11 @@ TTL: Final = 30.0
 
 TIMEOUT: Final = 60.0
 """Default seconds to wait for a grant."""
+
+job_futures: Final[ContextVar[set[Future[Any]] | None]] = ContextVar(
+    "job", default=None
+)
+"""In the code of a run: what it has given to an executor of asyncio, and may still run."""
 
 
 class Grant:

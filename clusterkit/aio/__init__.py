@@ -31,3 +31,6 @@ from clusterkit.aio.exactly_once import ExactlyOnce as ExactlyOnce
 from clusterkit.aio.from_trio import run as run
 from clusterkit.aio.node import AioNode as AioNode
 from clusterkit.aio.transaction import using as using
+from clusterkit.node import by_need as _by_need
+
+_by_need.offer_modules(__name__)

@@ -18,11 +18,9 @@ from typing import TYPE_CHECKING, Any, Concatenate, Final, ParamSpec, TypeVar, o
 import trio
 
 from clusterkit.actors.turn import current_turn
-from clusterkit.entities.durable import once_ids
-from clusterkit.entities.durable.tasks.steps.step_try import StepTry, current_try
 from clusterkit.errors import ConfigError
 from clusterkit.names import Duration, to_seconds
-from clusterkit.store.rows import check_text
+from clusterkit.node import by_need
 from clusterkit.transactions.once_table import OnceTable, is_inside_once, take_permit
 from clusterkit.transactions.sources import AppTransaction, source_of
 from clusterkit.wire.state.result import result_codec
@@ -31,12 +29,12 @@ from clusterkit.wire.values.registration import register_annotations
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Coroutine
 
+    from clusterkit.entities.durable.tasks.steps.step_try import StepTry
     from clusterkit.transactions.once_table import Work
 
 P = ParamSpec("P")
 R = TypeVar("R")
 
-MAX_ID: Final = 500
 MAX_KEEP: Final = timedelta(days=36_500).total_seconds()
 
 MAX_OVERTIME: Final = 30.0
@@ -150,11 +148,13 @@ class ExactlyOnce:
             result or error. An async function then has 30 seconds left.
         """
         _check_call(function)
-        key = _checked_key(key)
+        once_ids = by_need.once_ids
+        key = once_ids.checked_key(key)
         register_annotations(function)
         codec = result_codec(function, is_secret=False)
 
-        use = _Use(key, step := current_try(), is_blocking=self._source.is_blocking)
+        step = by_need.step_try.current_try()
+        use = _Use(key, step, is_blocking=self._source.is_blocking)
 
         async def work(transaction: AppTransaction) -> bytes:
             await use.begin(transaction)
@@ -293,13 +293,6 @@ class _Use:
             self._limit.reschedule(asyncio.get_running_loop().time() + MAX_OVERTIME)
 
 
-def _checked_key(key: str) -> str:
-    key = check_text(key, "the id for ExactlyOnce", MAX_ID)
-    if not key:
-        raise ConfigError("the id for ExactlyOnce is empty; pass self.message_id")
-    return key
-
-
 def _check_call(function: object) -> None:
     if trio.lowlevel.in_trio_task():
         raise ConfigError(
@@ -314,7 +307,8 @@ def _check_call(function: object) -> None:
 
 
 async def _confirm(turn: Any) -> None:
-    runtime, wait = turn.activation.runtime, partial(once_ids.confirm_turn, turn)
+    runtime = turn.activation.runtime
+    wait = partial(by_need.once_ids.confirm_turn, turn)
     if runtime.binding and runtime.binding.loop is asyncio.get_running_loop():
         await runtime.binding.run_on_trio(wait)
     else:  # a handler on trio has used `aio.run`

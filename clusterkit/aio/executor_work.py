@@ -16,8 +16,9 @@ from functools import partial
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
-from clusterkit.entities.durable.limits.thread_work import run_as, try_futures
-from clusterkit.locks.jobs.time_limit import job_futures
+from clusterkit.actors.grant import job_futures
+from clusterkit.actors.tasks.methods import current_run
+from clusterkit.node import by_need
 from clusterkit.runtime.django_connections import releasing
 from clusterkit.runtime.patches import end_patches, patch
 
@@ -53,9 +54,9 @@ def _run_in_executor(
     """Call that method of a loop, and note the work for the current try or job."""
     if executor is None:  # another executor may keep a cursor open between two calls
         func = releasing(func)
-    if (futures := try_futures(job_futures.get())) is None:
+    if (futures := _futures(job_futures.get())) is None:
         return run_in_executor(executor, func, *args)
-    future: Future[Any] = Future()
+    future, run_as = Future[Any](), by_need.thread_work.run_as
     if executor is None:  # the loop hides its own, which has threads
         awaited = run_in_executor(None, partial(run_as, future, func), *args)
     else:  # a process could not get the future
@@ -72,13 +73,22 @@ async def _run_in_worker(
     """Do the same for anyio, whose shield does not stop a cancellation of asyncio."""
     func = releasing(func)
     of_job = None if options.get("abandon_on_cancel") else job_futures.get()
-    if (futures := try_futures(of_job)) is None:
+    if (futures := _futures(of_job)) is None:
         return await run_sync(func, *args, **options)
     futures.add(future := Future[Any]())
     try:
-        return await run_sync(partial(run_as, future, func), *args, **options)
+        noted = partial(by_need.thread_work.run_as, future, func)
+        return await run_sync(noted, *args, **options)
     finally:
         _end_wait(future, futures)
+
+
+def _futures(of_job: set[Future[Any]] | None) -> set[Future[Any]] | None:
+    """Return the work of the current try, or else of the job. A plain task has no tries."""
+    run: Any = current_run.get()
+    if run is None or not run.spec.durable:
+        return of_job
+    return by_need.thread_work.try_futures(of_job)
 
 
 def _end_wait(future: Future[Any], futures: set[Future[Any]]) -> None:

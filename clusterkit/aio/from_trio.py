@@ -17,11 +17,11 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn, ParamSpec, TypeVar
 
 import trio
 
+from clusterkit.actors.grant import job_futures
 from clusterkit.aio.executor_work import executors_watched
 from clusterkit.bridge.loop_on_demand import simulated_loop
 from clusterkit.bridge.thread import current
 from clusterkit.errors import ClusterError
-from clusterkit.locks.jobs.time_limit import job_futures
 from clusterkit.runtime.django_connections import has_pool
 from clusterkit.runtime.process.handler_code import waiting_task
 

@@ -18,11 +18,11 @@ from functools import partial, wraps
 from inspect import isawaitable
 from typing import TYPE_CHECKING, Any
 
-from clusterkit.actors.grant import TTL, Grant, JobRun, lease_of, locate
+from clusterkit.actors.grant import Grant, JobRun, lease_of, locate
 from clusterkit.aio.bridge import Bridge
 from clusterkit.aio.from_trio import on_loop
 from clusterkit.aio.lock_owner import LockOwner
-from clusterkit.bridge.locks import ClaimHandle, JobFacade, LocksFacade, cancel_job
+from clusterkit.bridge.locks import ClaimHandle, JobFacade, cancel_job
 from clusterkit.bridge.requests import RunAsync, RunSync
 from clusterkit.errors import NodeDown
 from clusterkit.locks.jobs.registry import check_task
@@ -33,14 +33,12 @@ from clusterkit.runtime.process.tasks.lock import TaskLock
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
-    from datetime import time, timedelta, tzinfo
 
     from clusterkit.aio.callback_queue import CallbackQueue
     from clusterkit.locks.claim import Claim
     from clusterkit.locks.lease import Lease
     from clusterkit.locks.status import LockStatus
     from clusterkit.locks.terms import LockOptions
-    from clusterkit.names import Duration
 
 
 class AioLock:
@@ -104,51 +102,31 @@ class AioJob(JobFacade[Bridge]):
     """This node's handle for a job; see `Job`."""
 
 
-class AioCoordination(LocksFacade[AioLock]):
-    """The methods of `AioNode` for locks, semaphores and jobs."""
+async def start_job(
+    bridge: Bridge,
+    name: str,
+    task: Callable[[JobRun], Awaitable[object]],
+    **options: Any,
+) -> AioJob:
+    """Take part in a job; see `AioNode.once`."""
+    check_task(task)
+    callbacks = bridge.callbacks()
 
-    _bridge: Bridge
-    _lock_class: Callable[[Any, LockOptions], AioLock] = AioLock
+    @wraps(task, updated=())  # so `on_instance_end` finds its actor
+    async def guarded(run: JobRun) -> object:
+        with _guard(lease_of(run), bridge.callbacks()) as limit:
+            async with limit:
+                result: object = task(run)
+                if isawaitable(result):
+                    call_soon = asyncio.get_running_loop().call_soon_threadsafe
+                    # Lets the job's watchdog report where a stuck task waits.
+                    locate(run, coroutine_probe(result, call_soon))
+                    return await result
+                return result
 
-    async def once(
-        self,
-        name: str,
-        task: Callable[[JobRun], Awaitable[object]],
-        *,
-        every: str | time | float | timedelta | None = None,
-        zone: str | tzinfo | None = None,
-        ttl: Duration = TTL,
-        attempts: int = 3,
-        time_limit: Duration | None = None,
-    ) -> AioJob:
-        """Take part in a job, whose task runs in this loop; see `ClusterNode.once`."""
-        check_task(task)
-        bridge, callbacks = self._bridge, self._bridge.callbacks()
-
-        @wraps(task, updated=())  # so `on_instance_end` finds its actor
-        async def guarded(run: JobRun) -> object:
-            with _guard(lease_of(run), bridge.callbacks()) as limit:
-                async with limit:
-                    result: object = task(run)
-                    if isawaitable(result):
-                        call_soon = asyncio.get_running_loop().call_soon_threadsafe
-                        # Lets the job's watchdog report where a stuck task waits.
-                        locate(run, coroutine_probe(result, call_soon))
-                        return await result
-                    return result
-
-        start = partial(
-            bridge.node.once,
-            name,
-            on_loop(callbacks.loop, guarded),
-            every=every,
-            zone=zone,
-            ttl=ttl,
-            attempts=attempts,
-            time_limit=time_limit,
-        )
-        job = await bridge.execute(RunSync(start), undo=cancel_job)
-        return AioJob(bridge, lambda _: job)
+    start = partial(bridge.node.once, name, on_loop(callbacks.loop, guarded), **options)
+    job = await bridge.execute(RunSync(start), undo=cancel_job)
+    return AioJob(bridge, lambda _: job)
 
 
 @contextmanager

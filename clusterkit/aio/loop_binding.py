@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import trio
 
+from clusterkit.actors.grant import job_futures
 from clusterkit.aio.client import AioClient
 from clusterkit.aio.node import AioNode
 from clusterkit.aio.same_thread_bridge import (
@@ -22,7 +23,6 @@ from clusterkit.bridge.copies import Copier
 from clusterkit.bridge.requests import RunAsync
 from clusterkit.bridge.thread import NodeThread
 from clusterkit.client.client import ClusterClient
-from clusterkit.locks.jobs.time_limit import job_futures
 from clusterkit.node.messaging import check_event
 from clusterkit.trio_internals import DONE
 
@@ -60,10 +60,8 @@ class LoopBinding:
     def enter_actor(self) -> None:
         """Mark the current context as an actor's, whose local messages are not copied."""
         in_actor.set(self.bridge.thread.runtime)
-        if (
-            job_futures.get() is not None
-        ):  # a job that has started it does not wait for it
-            job_futures.set(None)
+        if job_futures.get() is not None:
+            job_futures.set(None)  # a job that has started it does not wait for it
 
     async def run_on_trio(
         self, function: Callable[..., Awaitable[R]], /, *args: Any

@@ -6,30 +6,36 @@ import asyncio
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, overload
 
+from clusterkit.actors.grant import TTL
 from clusterkit.actors.server import GenServer
 from clusterkit.aio import facades
 from clusterkit.aio.bridge import Bridge
-from clusterkit.aio.locks import AioCoordination
 from clusterkit.aio.messaging import AioMessaging
 from clusterkit.aio.signals import signals_to
-from clusterkit.aio.store import AioStore
 from clusterkit.blocking.bridge import Bridge as BlockingBridge
 from clusterkit.blocking.node import BlockingNode
-from clusterkit.bridge.facades import NodeFacade
+from clusterkit.bridge.facades import LocksFacade, NodeFacade
 from clusterkit.bridge.foreground import Foreground
 from clusterkit.bridge.requests import RunAsync
+from clusterkit.node import by_need
 from clusterkit.node.node import ClusterNode
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Awaitable, Callable
+    from datetime import time, timedelta, tzinfo
 
+    from clusterkit.actors.grant import JobRun
     from clusterkit.actors.ref import ActorRef
+    from clusterkit.aio.locks import AioJob, AioLock
+    from clusterkit.aio.store import AioStore
+    from clusterkit.locks.terms import LockOptions
+    from clusterkit.names import Duration
 
 P = ParamSpec("P")
 S = TypeVar("S", bound=GenServer)
 
 
-class AioNode(AioMessaging[ClusterNode], NodeFacade[Bridge], AioCoordination):
+class AioNode(AioMessaging[ClusterNode], NodeFacade[Bridge], LocksFacade["AioLock"]):
     """A running node, for asyncio; `clusterkit.aio.create_cluster` yields it.
 
     It has the methods and properties of `ClusterNode`. Every method is awaited except
@@ -56,7 +62,6 @@ class AioNode(AioMessaging[ClusterNode], NodeFacade[Bridge], AioCoordination):
         services: Services that members offer, and those that this node needs.
         masters: Which members are masters.
         channels: Publish and subscribe among the members.
-        store: Values and tables that outlive the nodes.
         cookies: The cookies of this node.
         discovery: Addresses that this node has found.
     """
@@ -69,8 +74,33 @@ class AioNode(AioMessaging[ClusterNode], NodeFacade[Bridge], AioCoordination):
         self.services = facades.AioServices(bridge, lambda node: node.services)
         self.masters = facades.AioMasters(bridge, lambda node: node.masters)
         self.channels = facades.AioChannels(bridge, lambda node: node.channels)
-        self.store = AioStore(bridge, lambda node: node.store)
         self.discovery = facades.AioDiscovery(bridge, lambda node: node.discovery)
+
+    @cached_property
+    def store(self) -> AioStore:
+        """Values and tables that outlive the nodes."""
+        return by_need.aio_store.AioStore(self._bridge, lambda node: node.store)
+
+    def _new_lock(self, options: LockOptions) -> AioLock:
+        return by_need.aio_locks.AioLock(self._bridge, options)
+
+    async def once(
+        self,
+        name: str,
+        task: Callable[[JobRun], Awaitable[object]],
+        *,
+        every: str | time | float | timedelta | None = None,
+        zone: str | tzinfo | None = None,
+        ttl: Duration = TTL,
+        attempts: int = 3,
+        time_limit: Duration | None = None,
+    ) -> AioJob:
+        """Take part in a job, whose task runs in this loop; see `ClusterNode.once`."""
+        start = partial(by_need.aio_locks.start_job, self._bridge, name, task)
+        schedule = {"every": every, "zone": zone}
+        return await start(
+            ttl=ttl, attempts=attempts, time_limit=time_limit, **schedule
+        )
 
     @overload
     async def start(self, name: str | None, server: S, /) -> ActorRef[S]: ...

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar, cast
 
-from clusterkit.store.location import PREFIX
+from clusterkit.names import TABLE_PREFIX
+from clusterkit.node import by_need
 from clusterkit.transactions.drivers import execute_async
-from clusterkit.transactions.post_insert import PostInsert, PostSource, receiver_name
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -14,6 +14,7 @@ if TYPE_CHECKING:
 
     from clusterkit.actors.durable import DurableEntity
     from clusterkit.actors.handlers import Postable
+    from clusterkit.transactions.post_insert import PostSource
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -25,7 +26,7 @@ def using(
     db: object,
     /,
     *,
-    prefix: str = PREFIX,
+    prefix: str = TABLE_PREFIX,
     schema: str | None = None,
     metadata: Mapping[str, str] | None = None,
 ) -> AioTransaction:
@@ -51,7 +52,8 @@ def using(
         ConfigError: `db` is anything else, or the prefix or schema is not valid.
         EncodeError: The metadata is not text, or is too large.
     """
-    return AioTransaction(PostSource(db, prefix, schema, metadata, is_async=True))
+    source = by_need.post_insert.PostSource(db, prefix, schema, metadata, is_async=True)
+    return AioTransaction(source)
 
 
 class AioTransaction:
@@ -76,7 +78,8 @@ class AioTransactionRef(Generic[D_co]):
     """A reference to a durable entity that posts in the transaction of an application."""
 
     def __init__(self, source: PostSource, cls: type[D_co], key: object) -> None:
-        self._source, self._cls, self._name = source, cls, receiver_name(cls, key)
+        self._source, self._cls = source, cls
+        self._name = by_need.post_insert.receiver_name(cls, key)
 
     def __repr__(self) -> str:
         return f"<AioTransactionRef {self._name}>"
@@ -121,7 +124,7 @@ class AioTransactionRef(Generic[D_co]):
         Cancellation:
             As for any statement of the driver; roll the transaction back.
         """
-        source = self._source
-        insert = PostInsert(source, self._cls, self._name, handler, args, kwargs)
+        source, make = self._source, by_need.post_insert.PostInsert
+        insert = make(source, self._cls, self._name, handler, args, kwargs)
         await execute_async(source.db, insert)
         return cast("R", insert.run_key)

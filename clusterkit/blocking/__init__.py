@@ -34,3 +34,6 @@ from clusterkit.blocking.subscription import (
     BlockingSubscription as BlockingSubscription,
 )
 from clusterkit.blocking.transaction import using as using
+from clusterkit.node import by_need as _by_need
+
+_by_need.offer_modules(__name__)

@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
-from clusterkit.actors.grant import TTL, Grant, JobRun, locate
+from clusterkit.actors.grant import Grant, JobRun, locate
 from clusterkit.blocking.bridge import Bridge
 from clusterkit.blocking.facades import in_thread
-from clusterkit.bridge.locks import ClaimHandle, JobFacade, LocksFacade, cancel_job
+from clusterkit.bridge.locks import ClaimHandle, JobFacade, cancel_job
 from clusterkit.bridge.requests import RunAsync, RunSync
 from clusterkit.errors import ConfigError, NodeDown
 from clusterkit.locks.jobs.registry import check_task
@@ -27,13 +27,11 @@ from clusterkit.node.lock_and_job_methods import locks_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
-    from datetime import time, timedelta, tzinfo
     from types import FrameType
 
     from clusterkit.locks.claim import Claim
     from clusterkit.locks.status import LockStatus
     from clusterkit.locks.terms import LockOptions
-    from clusterkit.names import Duration
 
 _NOT_PLAIN: Final = (
     "the task of this job is async, but runs in a thread; give a plain function, or use "
@@ -144,58 +142,31 @@ class BlockingJob(JobFacade[Bridge]):
     """This node's handle for a job; see `Job`."""
 
 
-class BlockingCoordination(LocksFacade[BlockingLock]):
-    """The methods of `BlockingNode` for locks, semaphores and jobs."""
+def start_job(
+    bridge: Bridge, name: str, task: Callable[[JobRun], object], **options: Any
+) -> BlockingJob:
+    """Take part in a job; see `BlockingNode.once`."""
+    check_task(task)
+    if iscoroutinefunction(task):
+        raise ConfigError(_NOT_PLAIN)
 
-    _bridge: Bridge
-    _lock_class: Callable[[Any, LockOptions], BlockingLock] = BlockingLock
-
-    def once(
-        self,
-        name: str,
-        task: Callable[[JobRun], object],
-        *,
-        every: str | time | float | timedelta | None = None,
-        zone: str | tzinfo | None = None,
-        ttl: Duration = TTL,
-        attempts: int = 3,
-        time_limit: Duration | None = None,
-    ) -> BlockingJob:
-        """Take part in a job, whose task runs in a thread; see `ClusterNode.once`.
-
-        The task is a plain function. Where an async one would be cancelled,
-        `JobRun.check` raises `LockLost`. The thread keeps the job until the task returns,
-        even after its `time_limit`. `sys.exit` ends only the attempt; 0 is a success.
-        """
-        check_task(task)
-        if iscoroutinefunction(task):
+    @wraps(task, updated=())  # so `on_instance_end` finds its actor
+    def checked(run: JobRun) -> object:
+        locate(run, thread_probe())
+        run.check()
+        try:
+            result = task(run)
+        except SystemExit as end:  # it would end each node that tries the run
+            if end.code:
+                raise RuntimeError(f"the task ran sys.exit({end.code!r})") from end
+            return None
+        if iscoroutine(result):
+            result.close()
             raise ConfigError(_NOT_PLAIN)
+        return result
 
-        @wraps(task, updated=())  # so `on_instance_end` finds its actor
-        def checked(run: JobRun) -> object:
-            locate(run, thread_probe())
-            run.check()
-            try:
-                result = task(run)
-            except SystemExit as end:  # it would end each node that tries the run
-                if end.code:
-                    raise RuntimeError(f"the task ran sys.exit({end.code!r})") from end
-                return None
-            if iscoroutine(result):
-                result.close()
-                raise ConfigError(_NOT_PLAIN)
-            return result
-
-        bridge = Bridge(self._bridge.thread)  # the job stays with this process
-        start = partial(
-            bridge.node.once,
-            name,
-            in_thread(checked, trio.CapacityLimiter(1)),  # hooks share only 40 threads
-            every=every,
-            zone=zone,
-            ttl=ttl,
-            attempts=attempts,
-            time_limit=time_limit,
-        )
-        job = bridge.execute(RunSync(start), undo=cancel_job)
-        return BlockingJob(bridge, lambda _: job)
+    bridge = Bridge(bridge.thread)  # the job stays with this process
+    limiter = trio.CapacityLimiter(1)  # hooks share only 40 threads
+    start = partial(bridge.node.once, name, in_thread(checked, limiter), **options)
+    job = bridge.execute(RunSync(start), undo=cancel_job)
+    return BlockingJob(bridge, lambda _: job)

@@ -2,26 +2,33 @@
 
 from __future__ import annotations
 
-import time
-from functools import partial
+from functools import cached_property, partial
+from time import sleep
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, overload
 
+from clusterkit.actors.grant import TTL
 from clusterkit.actors.server import GenServer
 from clusterkit.blocking import facades
 from clusterkit.blocking.bridge import Bridge
-from clusterkit.blocking.locks import BlockingCoordination
 from clusterkit.blocking.messaging import BlockingMessaging
 from clusterkit.blocking.ref import BlockingRef
 from clusterkit.blocking.setups import decorated, includes_start, sets_up, undoes
-from clusterkit.blocking.store import BlockingStore
-from clusterkit.bridge.facades import NodeFacade
+from clusterkit.bridge.facades import LocksFacade, NodeFacade
 from clusterkit.bridge.foreground import Foreground, handling_signals
 from clusterkit.bridge.requests import RunAsync
+from clusterkit.node import by_need
 from clusterkit.node.messaging import runtime_of
 from clusterkit.node.node import ClusterNode
 
 if TYPE_CHECKING:
     from collections.abc import Callable
+    from datetime import time, timedelta, tzinfo
+
+    from clusterkit.actors.grant import JobRun
+    from clusterkit.blocking.locks import BlockingJob, BlockingLock
+    from clusterkit.blocking.store import BlockingStore
+    from clusterkit.locks.terms import LockOptions
+    from clusterkit.names import Duration
 
 
 P = ParamSpec("P")
@@ -38,7 +45,7 @@ S = TypeVar("S", bound=GenServer)
 )
 @decorated(meet=includes_start)
 class BlockingNode(
-    BlockingMessaging[ClusterNode], NodeFacade[Bridge], BlockingCoordination
+    BlockingMessaging[ClusterNode], NodeFacade[Bridge], LocksFacade["BlockingLock"]
 ):
     """A running node, for any thread; `clusterkit.blocking.create_cluster` yields it.
 
@@ -66,7 +73,6 @@ class BlockingNode(
         services: Services that members offer, and those that this node needs.
         masters: Which members are masters.
         channels: Publish and subscribe among the members.
-        store: Values and tables that outlive the nodes.
         cookies: The cookies of this node.
         discovery: Addresses that this node has found.
     """
@@ -79,8 +85,36 @@ class BlockingNode(
         self.services = facades.BlockingServices(bridge, lambda node: node.services)
         self.masters = facades.BlockingMasters(bridge, lambda node: node.masters)
         self.channels = facades.BlockingChannels(bridge, lambda node: node.channels)
-        self.store = BlockingStore(bridge, lambda node: node.store)
         self.discovery = facades.BlockingDiscovery(bridge, lambda node: node.discovery)
+
+    @cached_property
+    def store(self) -> BlockingStore:
+        """Values and tables that outlive the nodes."""
+        return by_need.blocking_store.BlockingStore(self._bridge, lambda at: at.store)
+
+    def _new_lock(self, options: LockOptions) -> BlockingLock:
+        return by_need.blocking_locks.BlockingLock(self._bridge, options)
+
+    def once(
+        self,
+        name: str,
+        task: Callable[[JobRun], object],
+        *,
+        every: str | time | float | timedelta | None = None,
+        zone: str | tzinfo | None = None,
+        ttl: Duration = TTL,
+        attempts: int = 3,
+        time_limit: Duration | None = None,
+    ) -> BlockingJob:
+        """Take part in a job, whose task runs in a thread; see `ClusterNode.once`.
+
+        The task is a plain function. Where an async one would be cancelled,
+        `JobRun.check` raises `LockLost`. The thread keeps the job until the task returns,
+        even after its `time_limit`. `sys.exit` ends only the attempt; 0 is a success.
+        """
+        start = partial(by_need.blocking_locks.start_job, self._bridge, name, task)
+        schedule = {"every": every, "zone": zone}
+        return start(ttl=ttl, attempts=attempts, time_limit=time_limit, **schedule)
 
     @overload
     def start(self, name: str | None, server: S, /) -> BlockingRef[S]: ...
@@ -133,7 +167,7 @@ class BlockingNode(
         foreground = Foreground(self._bridge.thread)
         with handling_signals(foreground.on_signal):
             self._bridge.execute(foreground.over)
-            time.sleep(foreground.time_to_linger())
+            sleep(foreground.time_to_linger())
         foreground.check()
 
 

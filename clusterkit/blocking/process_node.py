@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast
 
 from clusterkit.blocking.client import BlockingClient
 from clusterkit.blocking.lazy_bridge import LazyBridge
-from clusterkit.blocking.locks import BlockingJob
 from clusterkit.blocking.node import BlockingNode
 from clusterkit.blocking.setups import reusable
 from clusterkit.bridge.creation import make_thread
@@ -19,6 +18,7 @@ from clusterkit.client.creation import create_client
 from clusterkit.cluster.ring.seeds import checked_seeds
 from clusterkit.errors import ConfigError
 from clusterkit.introspection import signature_of
+from clusterkit.node import by_need
 from clusterkit.node.creation import create_cluster
 from clusterkit.node.placeholders import differs_by_process
 
@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from contextlib import AbstractAsyncContextManager
 
     from clusterkit.blocking.bridge import Bridge
+    from clusterkit.blocking.locks import BlockingJob
     from clusterkit.names import NodeInfo
     from clusterkit.node.messaging import Messaging
 
@@ -114,7 +115,8 @@ def _in_each_process(once: M) -> M:
             former.result.cancel()
         call = partial(once, node, name, *args, **options)
         setup = bridge.setups.add(key, call, call(), _is_active)
-        return BlockingJob(bridge, lambda _: setup.result._target)  # noqa: SLF001
+        job = by_need.blocking_locks.BlockingJob
+        return job(bridge, lambda _: setup.result._target)  # noqa: SLF001
 
     return cast("M", kept)
 

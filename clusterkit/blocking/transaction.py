@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar, cast
 
-from clusterkit.store.location import PREFIX
+from clusterkit.names import TABLE_PREFIX
+from clusterkit.node import by_need
 from clusterkit.transactions.drivers import execute
-from clusterkit.transactions.post_insert import PostInsert, PostSource, receiver_name
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -14,6 +14,7 @@ if TYPE_CHECKING:
 
     from clusterkit.actors.durable import DurableEntity
     from clusterkit.actors.handlers import Postable
+    from clusterkit.transactions.post_insert import PostSource
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -25,7 +26,7 @@ def using(
     db: object,
     /,
     *,
-    prefix: str = PREFIX,
+    prefix: str = TABLE_PREFIX,
     schema: str | None = None,
     metadata: Mapping[str, str] | None = None,
 ) -> BlockingTransaction:
@@ -38,7 +39,10 @@ def using(
     `db` is a `Session`, `scoped_session` or `Connection` of SQLAlchemy, a connection of
     Django, or a connection of psycopg, psycopg2 or sqlite3.
     """
-    return BlockingTransaction(PostSource(db, prefix, schema, metadata, is_async=False))
+    source = by_need.post_insert.PostSource(
+        db, prefix, schema, metadata, is_async=False
+    )
+    return BlockingTransaction(source)
 
 
 class BlockingTransaction:
@@ -59,7 +63,8 @@ class BlockingTransactionRef(Generic[D_co]):
     """A reference to a durable entity that posts in the transaction of an application."""
 
     def __init__(self, source: PostSource, cls: type[D_co], key: object) -> None:
-        self._source, self._cls, self._name = source, cls, receiver_name(cls, key)
+        self._source, self._cls = source, cls
+        self._name = by_need.post_insert.receiver_name(cls, key)
 
     def __repr__(self) -> str:
         return f"<BlockingTransactionRef {self._name}>"
@@ -72,7 +77,7 @@ class BlockingTransactionRef(Generic[D_co]):
         **kwargs: P.kwargs,
     ) -> R:
         """Insert a message in the transaction; see `AioTransactionRef.post`."""
-        source = self._source
-        insert = PostInsert(source, self._cls, self._name, handler, args, kwargs)
+        source, make = self._source, by_need.post_insert.PostInsert
+        insert = make(source, self._cls, self._name, handler, args, kwargs)
         execute(source.db, insert)
         return cast("R", insert.run_key)

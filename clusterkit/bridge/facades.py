@@ -8,8 +8,9 @@ take a hook.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
+from clusterkit.actors.grant import TIMEOUT, TTL
 from clusterkit.bridge.forwarding import B_co, Facade, forwarded, forwarded_in_context
 from clusterkit.client.channels import ClientChannels
 from clusterkit.client.client import ClusterClient
@@ -22,6 +23,7 @@ from clusterkit.cluster.services.masters import Masters
 from clusterkit.cluster.services.services import Services
 from clusterkit.cluster.state.node_state import NodeState
 from clusterkit.net.kernel import Kernel
+from clusterkit.node import by_need
 from clusterkit.node.messaging import Messaging
 from clusterkit.node.node import ClusterNode
 
@@ -31,9 +33,11 @@ if TYPE_CHECKING:
     from clusterkit.cluster.readiness import Phase
     from clusterkit.core import HashRing, VectorClock
     from clusterkit.core.election import Epoch
-    from clusterkit.names import NodeInfo
+    from clusterkit.locks.terms import LockOptions
+    from clusterkit.names import Duration, NodeInfo
 
 M = TypeVar("M", bound=Messaging)
+L = TypeVar("L")
 
 
 class MessagingFacade(Facade[B_co, M]):
@@ -64,6 +68,48 @@ class ClientFacade(MessagingFacade[B_co, ClusterClient]):
     def connected_to(self) -> str | None:
         """The name of the connected node; None while there is none."""
         return self._target.connected_to
+
+
+class LocksFacade(Generic[L]):
+    """The methods of a node that return locks. A subclass makes them."""
+
+    def _new_lock(self, options: LockOptions) -> L:
+        raise NotImplementedError
+
+    def lock(
+        self,
+        name: str,
+        *,
+        ttl: Duration = TTL,
+        shared: bool = False,
+        reentrant: bool = False,
+        timeout: Duration = TIMEOUT,
+    ) -> L:
+        """Return a lock, for `async with` on asyncio and `with` in a thread.
+
+        See `ClusterNode.lock`; `AioLock` and `BlockingLock` say how a lost lease ends the
+        block.
+        """
+        options = by_need.terms.lock_options(
+            name, ttl, timeout, shared=shared, reentrant=reentrant
+        )
+        return self._new_lock(options)
+
+    def semaphore(
+        self,
+        name: str,
+        *,
+        size: int,
+        previous_size: int | None = None,
+        ttl: Duration = TTL,
+        reentrant: bool = False,
+        timeout: Duration = TIMEOUT,
+    ) -> L:
+        """Return a semaphore, used as a lock is; see `ClusterNode.semaphore`."""
+        options = by_need.terms.semaphore_options(
+            name, size, previous_size, ttl, timeout, reentrant=reentrant
+        )
+        return self._new_lock(options)
 
 
 class NodeFacade(MessagingFacade[B_co, ClusterNode]):

@@ -2,23 +2,16 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import TYPE_CHECKING
 
-from clusterkit.actors.grant import TIMEOUT, TTL
 from clusterkit.bridge.forwarding import B_co, Facade, forwarded
 from clusterkit.locks.jobs.registry import Job
-from clusterkit.locks.terms import lock_options, semaphore_options
 from clusterkit.node.lock_and_job_methods import locks_of
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from clusterkit.locks.claim import Claim
     from clusterkit.locks.terms import LockOptions
-    from clusterkit.names import Duration
     from clusterkit.node.node import ClusterNode
-
-L = TypeVar("L")
 
 
 class ClaimHandle:
@@ -50,46 +43,6 @@ class ClaimHandle:
         if self._claim is not None:
             self._locks.release(self._claim, self._caller)
             self._claim = None
-
-
-class LocksFacade(Generic[L]):
-    """The methods of a node that return locks. A subclass names their class."""
-
-    _bridge: Any
-    _lock_class: Callable[[Any, LockOptions], L]
-
-    def lock(
-        self,
-        name: str,
-        *,
-        ttl: Duration = TTL,
-        shared: bool = False,
-        reentrant: bool = False,
-        timeout: Duration = TIMEOUT,
-    ) -> L:
-        """Return a lock, for `async with` on asyncio and `with` in a thread.
-
-        See `ClusterNode.lock`; `AioLock` and `BlockingLock` say how a lost lease ends the
-        block.
-        """
-        options = lock_options(name, ttl, timeout, shared=shared, reentrant=reentrant)
-        return self._lock_class(self._bridge, options)
-
-    def semaphore(
-        self,
-        name: str,
-        *,
-        size: int,
-        previous_size: int | None = None,
-        ttl: Duration = TTL,
-        reentrant: bool = False,
-        timeout: Duration = TIMEOUT,
-    ) -> L:
-        """Return a semaphore, used as a lock is; see `ClusterNode.semaphore`."""
-        options = semaphore_options(
-            name, size, previous_size, ttl, timeout, reentrant=reentrant
-        )
-        return self._lock_class(self._bridge, options)
 
 
 class JobFacade(Facade[B_co, Job]):

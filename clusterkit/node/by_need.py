@@ -1,28 +1,42 @@
-"""The one place where the core imports the optional parts, each at its first use.
+"""The one place where the core, `aio` and `blocking` import the optional parts, by need.
 
 `by_need.search` imports the module with that name in `_MODULES`. A node with a store or
-entities imports `parts` at its start, and with it the code that they need to run. Any other
-node imports a module only for a feed, or for a method or a command of an optional part.
+entities imports `parts` at its start, and then calls `load_ahead`. Any other node imports a
+module only for a feed, or for a method or a command of an optional part.
 """
 
 from __future__ import annotations
 
+import sys
 from importlib import import_module
 from typing import TYPE_CHECKING, Final
 
 _MODULES: Final = {
+    "aio_locks": "aio.locks",
+    "aio_store": "aio.store",
+    "blocking_locks": "blocking.locks",
+    "blocking_store": "blocking.store",
     "claims": "locks.claim_registry",
     "commands": "optional.commands.dispatch",
     "deletion": "inspection.deletion",
+    "dialect": "store.dialect",
     "feeds": "feeds.subscriber_connection",
+    "groups": "inspection.tasks.groups",
     "jobs": "locks.jobs.registry",
+    "location": "store.location",
     "log_read": "inspection.logs.read",
+    "once_ids": "entities.durable.once_ids",
     "parts": "optional.parts",
+    "post_insert": "transactions.post_insert",
     "query": "inspection.query",
     "receiver": "inspection.receiver",
     "results": "inspection.tasks.results",
     "search": "inspection.search",
+    "step_try": "entities.durable.tasks.steps.step_try",
     "store": "store.store",
+    "terms": "locks.terms",
+    "thread_work": "entities.durable.limits.thread_work",
+    "timers": "aio.tasks",
 }
 
 
@@ -30,21 +44,44 @@ def load(name: str) -> object:
     """Import a module, unless that has happened, and return it."""
     if name not in _MODULES:
         raise AttributeError(name)
-    return import_module(f"clusterkit.{_MODULES[name]}")
+    module = globals()[name] = import_module(f"clusterkit.{_MODULES[name]}")
+    return module
 
 
+def load_ahead() -> None:
+    """Import each module whose package the process uses, before its node is busy."""
+    for name, path in _MODULES.items():
+        if f"clusterkit.{path.partition('.')[0]}" in sys.modules:
+            load(name)
+
+
+def offer_modules(package: str) -> None:
+    """Let a package load these modules as its attributes, as in `aio.store.AioTable`."""
+
+    def find(name: str) -> object:
+        if (key := f"{package.partition('.')[2]}_{name}") in _MODULES:
+            return load(key)
+        raise AttributeError(f"module {package!r} has no attribute {name!r}")
+
+    vars(sys.modules[package])["__getattr__"] = find
+
+
+# These names are for other modules; pyproject.toml tells that to ruff and mypy.
 if TYPE_CHECKING:
+    from clusterkit.aio import locks as aio_locks, store as aio_store, tasks as timers
+    from clusterkit.blocking import locks as blocking_locks, store as blocking_store
+    from clusterkit.entities.durable import once_ids
+    from clusterkit.entities.durable.limits import thread_work
+    from clusterkit.entities.durable.tasks.steps import step_try
     from clusterkit.feeds import subscriber_connection as feeds
     from clusterkit.inspection import deletion, query, receiver, search
     from clusterkit.inspection.logs import read as log_read
-    from clusterkit.inspection.tasks import results
-    from clusterkit.locks import claim_registry as claims
+    from clusterkit.inspection.tasks import groups, results
+    from clusterkit.locks import claim_registry as claims, terms
     from clusterkit.locks.jobs import registry as jobs
     from clusterkit.optional import parts
     from clusterkit.optional.commands import dispatch as commands
-    from clusterkit.store import store
-
-    __all__ = ["claims", "commands", "deletion", "feeds", "jobs", "load", "log_read"]
-    __all__ += ["parts", "query", "receiver", "results", "search", "store"]
+    from clusterkit.store import dialect, location, store
+    from clusterkit.transactions import post_insert
 else:
     __getattr__ = load

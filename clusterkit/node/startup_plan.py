@@ -105,6 +105,7 @@ async def planned(
     factors = options.checked_factors(rfactor, pfactor)
     advertised = options.checked_advertise(bind, advertise)
     credentials = options.checked_tls(tls, (advertised or bind).host)
+    hosts_none = entities in (None, {}, [], ())
     plan = Plan(
         name=filled_name(name, "node name", platform.rng),
         bind=bind,
@@ -118,7 +119,7 @@ async def planned(
         leaves=options.leaves(on_exit, state),
         config=options.checked_config(config),
         platform=encrypted(platform, credentials),
-        entities={} if entities is None else by_need.parts.checked_entities(entities),
+        entities={} if hosts_none else by_need.parts.checked_entities(entities),
         middleware=checked_middleware(middleware),
         sources=placed(sources, host),
     )

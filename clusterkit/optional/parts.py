@@ -9,6 +9,7 @@ import clusterkit.inspection.receiver
 import clusterkit.optional.commands.dispatch  # noqa: F401
 from clusterkit.entities.host import EntityHost
 from clusterkit.entities.kind import checked_entities, require_store
+from clusterkit.node import by_need
 from clusterkit.node.optional_parts import OptionalParts
 from clusterkit.store.database import Database
 from clusterkit.store.engine import real_engine
@@ -37,6 +38,7 @@ class StoreAndEntities(OptionalParts):
         super().__init__(runtime)
         self._plan = plan
         self._ending = ending
+        by_need.load_ahead()
 
     async def open(self) -> None:
         """Open the store, before the node binds its port."""

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from clusterkit.actors.entity import Entity
-from clusterkit.entities.kind import checked_entities
 from clusterkit.errors import ConfigError
+from clusterkit.node import by_need
 from clusterkit.settings.factories import (
     Factory,
     classes_of,
@@ -57,10 +57,10 @@ def kinds_of(name: str, place: str, found: Any) -> dict[str, EntityFactory]:
     """
     given = _factories(found, place) if is_function(found) else [found]
     if name == place:
-        return checked_entities(given)
+        return by_need.parts.checked_entities(given)
     if len(given) == 1:
-        return checked_entities({name: given[0]})
-    kinds = checked_entities(given)
+        return by_need.parts.checked_entities({name: given[0]})
+    kinds = by_need.parts.checked_entities(given)
     if name not in kinds:
         raise ConfigError(
             f"the factory gives the kinds {', '.join(kinds)}; name one of them, or none"

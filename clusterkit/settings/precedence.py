@@ -12,12 +12,12 @@ from typing import TYPE_CHECKING, Any
 
 from clusterkit.cluster.cookies.lookup import COOKIE_VARIABLE
 from clusterkit.errors import ConfigError
+from clusterkit.node import by_need
 from clusterkit.settings.environment import AUTH_VARIABLE, OPERATOR_VARIABLE, variables
 from clusterkit.settings.suggestions import shown, unknown, unknown_key, ways
 from clusterkit.settings.table import CONFIG, FILE_VARIABLE, ROWS
 from clusterkit.settings.value_type import LOCATION, PATH, quoted
 from clusterkit.settings.values import Setting, Settings
-from clusterkit.store.location import parse_location
 from clusterkit.text.paths import typed_path
 from clusterkit.text.quotes import unquoted
 
@@ -119,7 +119,7 @@ def _of_file(file: TomlFile, wrong: list[str]) -> Iterator[tuple[Row, Any, str]]
 def _placed(row: Row, value: Any, folder: Path) -> Any:
     """Return the value of a key; a relative path starts at the folder of the file."""
     if row.kind is LOCATION:
-        return parse_location(value, folder)
+        return by_need.location.parse_location(value, folder)
     if row.kind is not PATH or not isinstance(value, str):
         return value
     path = typed_path(value, folder)

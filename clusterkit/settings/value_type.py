@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.errors import ConfigError
 from clusterkit.frozen import frozen
-from clusterkit.store.location import parse_location
+from clusterkit.node import by_need
 from clusterkit.text.paths import full_path
 from clusterkit.text.quotes import unquoted
 
@@ -140,9 +140,13 @@ def quoted(value: object) -> str:
     return f"{value!r:.100}"
 
 
+def _location(value: object) -> object:
+    return by_need.location.parse_location(value)
+
+
 TEXT: Final = ValueType("text", str, _text)
 PATH: Final = ValueType("path", str, _path)
-LOCATION: Final = ValueType("path or URL", str, parse_location)
+LOCATION: Final = ValueType("path or URL", str, _location)
 WHOLE: Final = ValueType("whole number", _read_whole, _whole)
 NUMBER: Final = ValueType("number", _read_number, _number)
 SWITCH: Final = ValueType("true or false", _read_switch, _switch)

@@ -18,12 +18,9 @@ from urllib.parse import unquote
 
 from clusterkit.errors import ConfigError
 from clusterkit.frozen import frozen
-from clusterkit.names import is_place
+from clusterkit.names import TABLE_PREFIX, is_place
 from clusterkit.text.paths import full_path, typed_path
 from clusterkit.text.quotes import unquoted
-
-PREFIX: Final = "ck_"
-"""The default beginning of the names of all tables."""
 
 _FORMS: Final = "the path of a SQLite file, or postgresql://user:password@host/database"
 _ESCAPES: Final = (
@@ -59,7 +56,7 @@ class StoreLocation:
     engine: Literal["sqlite", "postgresql"]
     target: str = field(repr=False)
     shown: str
-    prefix: str = PREFIX
+    prefix: str = TABLE_PREFIX
     schema: str = ""
     password_function: str = ""
 
@@ -89,7 +86,7 @@ def parse_location(given: object, folder: str | Path = "") -> StoreLocation:
     # A variable may stand for a whole URL, but a `$` inside of a URL is no variable.
     url = _URL.fullmatch(text) or _URL.fullmatch(typed_path(text))
     if url is None:
-        return _file(typed, folder, PREFIX, is_url=False)
+        return _file(typed, folder, TABLE_PREFIX, is_url=False)
     scheme = url[1].lower()
     if scheme in {"postgres", "postgresql"}:
         return _server(url[2])
@@ -126,7 +123,7 @@ def _file(
             "create it empty"
         )
     path = full_path(placed)
-    shown = path if prefix == PREFIX else f"sqlite:///{path}?prefix={prefix}"
+    shown = path if prefix == TABLE_PREFIX else f"sqlite:///{path}?prefix={prefix}"
     return StoreLocation("sqlite", path, shown, prefix)
 
 
@@ -136,7 +133,7 @@ def _file_url(rest: str, folder: str | Path) -> StoreLocation:
     options = _options(query)
     if options.keys() - {"prefix"}:
         raise ConfigError("store has an unknown parameter; SQLite takes only ?prefix=")
-    prefix = _identifier(options, "prefix", PREFIX)
+    prefix = _identifier(options, "prefix", TABLE_PREFIX)
     return _file(unquote(path.removeprefix("/")), folder, prefix, is_url=True)
 
 
@@ -158,7 +155,7 @@ def _server(rest: str) -> StoreLocation:
         "postgresql",
         f"postgresql://{base}{_query(passed)}",
         f"postgresql://{user}{server['place']}{_query(shown)}",
-        _identifier(options, "prefix", PREFIX),
+        _identifier(options, "prefix", TABLE_PREFIX),
         _identifier(options, "schema", ""),
         function,
     )

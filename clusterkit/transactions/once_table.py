@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.clock import now
 from clusterkit.errors import ConfigError
-from clusterkit.store.dialect import Dialect
+from clusterkit.node import by_need
 from clusterkit.structured_logging import log
 from clusterkit.transactions import postgres_guard
 from clusterkit.transactions.drivers import (
@@ -173,7 +173,8 @@ class OnceTable:
 
     async def _create(self) -> None:
         async with self._source.begin() as transaction:
-            statements = [*map(Dialect(transaction.engine, "ck_").render, _CREATE)]
+            dialect = by_need.dialect.Dialect(transaction.engine, "ck_")
+            statements = [*map(dialect.render, _CREATE)]
             if transaction.engine == "postgresql":
                 await postgres_guard.refuse_leaked_settings(transaction)
                 # `if not exists` fails in a race.

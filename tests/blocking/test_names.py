@@ -150,6 +150,8 @@ def test_both_fronts_have_the_same_classes():
 def test_both_fronts_have_the_same_methods(name):
     ours, theirs = AIO[name], BLOCKING[name]
     public = [{n for n in dir(cls) if n[0] != "_"} for cls in (ours, theirs)]
+    assert ("store" in public[0]) == ("store" in public[1])
+    public = [names - {"store"} for names in public]  # a cached property
     assert public[0] - {"blocking"} == offered(ours) == offered(theirs) == public[1]
     for event, method in methods(ours).items():
         twin = methods(theirs)[event]

@@ -15,7 +15,7 @@ from clusterkit.cli.output.listings import (
     state_of,
 )
 from clusterkit.cli.output.tables import NOTHING, Style, time_cell
-from clusterkit.inspection.tasks.groups import ACTIVE, ENDED, FAILING, list_of
+from clusterkit.node import by_need
 from clusterkit.text.tasks import current_step
 from clusterkit.text.units import age, long_age
 
@@ -60,13 +60,13 @@ def _groups(data: Row, style: Style) -> str:
 
 
 def _next_commands(groups: Sequence[Row], filters: str) -> str:
-    lists = {list_of(group["group"]) for group in groups}
+    lists = {by_need.groups.list_of(group["group"]) for group in groups}
     applies = {
         f"tasks --group ID{filters}": True,
-        f"tasks retry --group ID{filters}": FAILING in lists,
-        "show ENTITY": ACTIVE in lists,
+        f"tasks retry --group ID{filters}": by_need.groups.FAILING in lists,
+        "show ENTITY": by_need.groups.ACTIVE in lists,
         "entity end ENTITY": any(group["slow"] for group in groups),
-        f"tasks cancel --group ID{filters}": lists != {ENDED},
+        f"tasks cancel --group ID{filters}": lists != {by_need.groups.ENDED},
     }
     return "next: " + ", ".join(f"`{name}`" for name in applies if applies[name])
 

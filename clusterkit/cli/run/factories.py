@@ -24,9 +24,8 @@ import trio
 
 from clusterkit.actors.runner import ON_TRIO, class_of
 from clusterkit.cli.run.actors import check_actor, labelled_error
-from clusterkit.entities.kind import checked_entities
 from clusterkit.errors import ConfigError
-from clusterkit.node import early_signals
+from clusterkit.node import by_need, early_signals
 from clusterkit.runtime.crash_barrier import collapsed_groups
 from clusterkit.settings.factories import (
     Factory,
@@ -262,5 +261,5 @@ def _entity_factory(found: Factory, given: Any) -> Any:
             f"the factory has given {part!r:.100}, but each key needs a {name} of its "
             f"own; give partial({name}, …)"
         )
-    checked_entities({name: part})
+    by_need.parts.checked_entities({name: part})
     return part

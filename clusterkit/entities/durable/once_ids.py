@@ -8,14 +8,25 @@ from typing import TYPE_CHECKING, Final
 from clusterkit.clock import SECOND
 from clusterkit.entities.durable.tasks.steps.step_try import current_try
 from clusterkit.errors import ConfigError
+from clusterkit.store.rows import check_text
 
 if TYPE_CHECKING:
     from clusterkit.entities.durable.intents import Intent
     from clusterkit.entities.durable.tasks.steps.step_try import StepTry
     from clusterkit.entities.durable.turn import Turn
 
+MAX_ID: Final = 500
+
 _POST_ID: Final = re.compile(r"post-\d+-(?P<posted>[0-9a-f]+)")
 """What `Post.message_id` returns."""
+
+
+def checked_key(key: str) -> str:
+    """Return an id as plain text; raise `ConfigError` if the table cannot keep it."""
+    key = check_text(key, "the id for ExactlyOnce", MAX_ID)
+    if not key:
+        raise ConfigError("the id for ExactlyOnce is empty; pass self.message_id")
+    return key
 
 
 def check_id(key: str, turn: Turn | None, keep: float) -> set[str]:

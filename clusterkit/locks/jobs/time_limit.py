@@ -11,7 +11,6 @@ import logging
 import threading
 import time
 from contextlib import contextmanager, suppress
-from contextvars import ContextVar
 from queue import Empty, SimpleQueue
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
@@ -31,7 +30,6 @@ from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
-    from concurrent.futures import Future
 
     from clusterkit.locks.terms import LockOptions
     from clusterkit.store.database import Database
@@ -43,11 +41,6 @@ SAMPLES: Final = 4
 
 ANSWER_WITHIN: Final = 0.01
 """Seconds that a probe blocks the node to wait for asyncio, on a Python without the GIL."""
-
-job_futures: Final[ContextVar[set[Future[Any]] | None]] = ContextVar(
-    "job", default=None
-)
-"""In the code of a run: what it has given to an executor of asyncio, and may still run."""
 
 
 class Wait(NamedTuple):
