@@ -87,22 +87,29 @@ def test_a_cast_stops_waiting_when_its_receiver_is_found_dead(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-def test_a_choke_of_a_dead_member_delays_no_cast(sim_seed):
+def test_the_full_mailbox_of_a_dead_member_delays_and_refuses_no_cast(sim_seed):
     class Small(Collector):
         mailbox = 4
 
     async def main(sim):
-        a, _, c = await form(sim, "abc", actors={"items": Small})
+        a, _, c = await form(sim, "abc", config=FEW, actors={"items": Small})
         c.pause("items")
         for i in range(5):
             await a.cast("items@c", "add", i)
         await until(lambda: a.kernel.peers["c"].choked, 5)
-        await sim.crash("c")
-        await until(lambda: a.members.state("c") == "dead", 30)
-        began = trio.current_time()
-        with pytest.raises(MailboxFull):
-            await a.cast("items@c", "add", 5)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(a.cast, "items@c", "add", 5)  # it waits for room
+            await sim.crash("c")
+            await until(lambda: a.members.state("c") == "dead", 30)
+            began = trio.current_time()
+        for i in range(6, 15):
+            await a.cast("items@c", "add", i)
+        with pytest.raises(MailboxFull):  # the outbox bounds them
+            await a.cast("items@c", "add", 15)
         assert trio.current_time() == began
+        c = await sim.restart("c")
+        await trio.sleep(10)
+        assert await c.call("items", "all") == [*range(5, 15)]
 
     simulate(main, seed=sim_seed)
 
