@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
 
+import trio
+
 from clusterkit.core import HashRing
 from clusterkit.core.key_placement import Host, Placement
 from clusterkit.errors import ProtocolError, RingError
@@ -26,6 +28,7 @@ if TYPE_CHECKING:
     from clusterkit.events import Event
     from clusterkit.names import Address
     from clusterkit.net.kernel import Kernel
+    from clusterkit.net.link import Link
     from clusterkit.runtime.send.durable_calls import DurableCalls
     from clusterkit.runtime.send.entity_router import Router
 
@@ -211,8 +214,19 @@ class View:
         link = self._kernel.peers.get(name)
         if link is None or link.connection is None:
             self._former.remove(name)
-            if link is not None:
+            if link is not None and link.messages_to_deliver():
+                self._kernel.declare_dead(name)  # calls fail now, and casts wait
+                self._kernel.spawn(self._drop_unless_back, link, link.reconnects)
+            elif link is not None:
                 self._kernel.drop(link, "not a member")
+
+    async def _drop_unless_back(self, link: Link, reconnects: int) -> None:
+        """Keep casts for the node's next run, for as long as a member would."""
+        await trio.sleep(self._kernel.config.drain_timeout)
+        if link.reconnects != reconnects:
+            self._former.add(link.name)  # the next list says whether it is a member
+        elif link.name not in self._states and not link.gone:
+            self._kernel.drop(link, "not a member")
 
     def _publish_changes(self, before: dict[str, str]) -> None:
         for name, state in self._states.items():

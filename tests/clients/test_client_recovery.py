@@ -7,11 +7,11 @@ import trio
 
 from clusterkit import Config
 from clusterkit.errors import NodeDown, NodeUnknown
-from clusterkit.events import MemberBack, MemberDown
+from clusterkit.events import MemberBack, MemberDown, Undelivered
 from clusterkit.testing.sim import simulate
 from tests.entities.carts import Cart, cart, key_at
 from tests.marks import some_long
-from tests.sim.rings import form, listening, until
+from tests.sim.rings import at, form, listening, until
 
 from .counters import Counter, client_of
 
@@ -215,5 +215,34 @@ def test_a_node_reaches_a_member_that_was_dead_and_is_no_neighbour(sim_seed):
         await sim.restart(far)
         await until(lambda: first.members.state(far) == "alive", 30)
         assert await first.call(f"counter@{far}", "where") == far
+
+    simulate(main, seed=sim_seed)
+
+
+@pytest.mark.parametrize("is_back", [True, False])
+def test_casts_wait_drain_timeout_for_a_node_without_a_state_file(sim_seed, is_back):
+    async def main(sim):
+        await hosts(sim, "ac", disk=False)
+        async with (
+            client_of(sim, "a") as client,
+            listening(client, Undelivered) as lost,
+            trio.open_nursery() as nursery,
+        ):
+            await client.cast("counter@c", "add_later", 0)
+            await client.call("counter@c", "where")
+            nursery.start_soon(sim.stop, "c")
+            while "c" in client.ring:
+                await client.cast("counter@c", "add_later", 1)
+                await trio.sleep(0.002)
+            await trio.sleep(3)
+            await sim.start("d", seeds=[at("a")])  # the members change once more
+            await trio.sleep(3)
+            assert not lost
+            if is_back:
+                await sim.restart("c")
+            await trio.sleep(Config().drain_timeout)
+            if is_back:
+                assert await client.call("counter@c", "add", 0) > 0
+            assert bool(lost) != is_back
 
     simulate(main, seed=sim_seed)
