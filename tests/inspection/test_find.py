@@ -278,6 +278,7 @@ class Noted(Order, version=2):
 async def test_a_host_warns_once_if_find_misses_migrated_rows(
     sim, caplog, monkeypatch, cls, at_start
 ):
+    caplog.clear()  # of the seed before
     monkeypatch.setattr(versions, "OLDER_SAMPLE", at_start)
     await place(await host(sim), 2)
     await sim.stop("a")
