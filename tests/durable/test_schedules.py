@@ -41,6 +41,12 @@ def test_the_audit_allows_the_pause_after_two_sides_collide_over_a_post():
 
 
 @pytest.mark.full
+def test_a_deploy_in_a_spike_uses_up_no_attempt():
+    violations, _, story = workshop_world.play(workshop_world.Schedule.draw(17068041))
+    assert not violations, story
+
+
+@pytest.mark.full
 def test_the_audit_knows_that_no_read_stores_the_init_of_a_deleted_key(sim_seed):
     mix = {"close": 3, "read": 3, "refuse": 1, "report": 1, "browse": 1}
     options = {"faults": ("crash",), "accounts": 6, "has_init": True, "seconds": 4}

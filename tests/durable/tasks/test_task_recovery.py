@@ -1,6 +1,7 @@
 """What it costs a host to find and to hand on its tasks, and what it tells of that."""
 
 from itertools import pairwise
+from random import Random
 
 import pytest
 import trio
@@ -8,6 +9,7 @@ import trio
 from clusterkit.entities.durable.tasks.recovery import attempt_release, task_recovery
 from clusterkit.entities.durable.tasks.stuck_count import StuckCount
 from clusterkit.errors import DecodeError, StoreError
+from clusterkit.testing import simulated
 from tests.durable.tasks.sagas import DAY, Saga, events, once
 from tests.durable.tasks.scripted_hosts import LONG, World
 from tests.waiting import eventually
@@ -165,3 +167,32 @@ async def test_a_record_without_arguments_fails_its_task(sim, data):
     [run] = await eventually(lambda: world.hooks)
     assert type(run.error) is DecodeError
     assert str(run.error) == "the record of the task work holds no arguments"
+
+
+@pytest.mark.long
+@simulated(seeds=range(8))
+async def test_no_commit_counts_an_attempt_that_a_shutdown_has_released(sim):
+    async def script(_, run):
+        await run.step("first", work, rng.uniform(0, 2))
+        await run.step("second", work, LONG)
+
+    async def work(seconds: float) -> None:
+        await trio.sleep(seconds)
+
+    async def begin(key):
+        await trio.sleep(rng.uniform(0, 2))
+        await saga.call("begin", key=key)
+
+    rng, saga = Random(sim.seed), Saga(script, attempts=1, grace=60)
+    await saga.start(sim)
+    await trio.sleep(3)  # by now its second step keeps the host in its grace
+    saga.store.latency(0.01, spread=0.5)
+    async with trio.open_nursery() as nursery:
+        for key in "abcde":
+            nursery.start_soon(begin, key)
+        await trio.sleep(rng.uniform(1.5, 3))
+        nursery.start_soon(sim.stop, "a")
+        await trio.sleep(rng.uniform(2, 5))
+        await sim.crash("a")
+        nursery.cancel_scope.cancel()
+    assert set(saga.store.execute("select unfinished from ck_task")) == {(0,)}

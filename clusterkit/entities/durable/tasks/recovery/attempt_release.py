@@ -4,6 +4,9 @@ An attempt that is released does not count against the task's limit. Each entity
 release its own with its last commit. But there may be no time to stop all entities, or
 the process manager may kill the host during the grace period. So the host does it for
 all of them, in a few statements.
+
+A commit writes a whole record, and could count the attempt again. So each commit that begins
+later stores its attempts as released, and the statements follow the one that is under way.
 """
 
 from __future__ import annotations
@@ -23,7 +26,8 @@ from clusterkit.store.statements import execute_for
 from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
-    from clusterkit.entities.host import EntityHost
+    from clusterkit.entities.durable.host import DurableHost
+    from clusterkit.entities.durable.output_gate import CommitGroup, OutputGate
     from clusterkit.store.engine import Row, Transaction
 
 logger = logging.getLogger("clusterkit.entities")
@@ -52,17 +56,40 @@ returning kind, key, id""",
 }
 
 
-async def release_attempts(host: EntityHost) -> None:
-    """Record that the running attempts end with a shutdown, and not with a crash."""
+async def release_attempts(durables: DurableHost) -> None:
+    """Record that the open attempts end with a shutdown, and not with a crash."""
+    durables.counts_attempts = False
+    runtime = durables.host.runtime
+    every = [t for t in runtime.registry.tasks.values() if isinstance(t, DurableTasks)]
+    committing = {
+        tasks: (gate, gate.sent)
+        for tasks in every
+        if (gate := tasks.activation.gate).sent is not None and gate.sent.needs_commit
+    }
+    if committing:
+        runtime.spawn(_release_after_commit, durables, committing)
+    await _release_committed(durables, every)
+
+
+async def _release_after_commit(
+    durables: DurableHost,
+    committing: dict[DurableTasks, tuple[OutputGate, CommitGroup]],
+) -> None:
+    for gate, group in committing.values():
+        while gate.sent is group:
+            await gate.changed()
+    await _release_committed(durables, [*committing])
+
+
+async def _release_committed(durables: DurableHost, every: list[DurableTasks]) -> None:
     running = [
         (
             (tasks.activation.kind.name, tasks.activation.key, record.id),
             record,
             status,
         )
-        for tasks in host.runtime.registry.tasks.values()
-        if isinstance(tasks, DurableTasks)
-        for record in tasks.records_of_runs.values()
+        for tasks in every
+        for record in tasks.records
         if record.spec.durable
         and (status := record.committed) is not None
         and status.is_open
@@ -71,13 +98,14 @@ async def release_attempts(host: EntityHost) -> None:
         batch = running[start : start + BATCH]
         given = [(*row, p.attempt, p.unfinished) for row, _, p in batch]
         try:
-            done = await host.store.database().transact(partial(_release, given))
+            done = await durables.tables.database.transact(partial(_release, given))
         except StoreError as error:
             fields = {"n": len(running) - start, "error": describe(error)}
             log(logger, logging.WARNING, "attempts_not_refunded", **fields)
             return
         for row, record, status in batch:
-            if row in done and record.committed is status:
+            # An attempt without a run stays open here, so that it begins or is withdrawn.
+            if row in done and record.committed is status and record.run is not None:
                 record.committed = transition(
                     status, Event.RELEASE, record.spec.attempts
                 )
