@@ -145,7 +145,7 @@ class View:
         self._kernel = kernel
         self._given = {node.id for node in given}
         self._advertised: dict[str, Address] = {}  # of the given nodes, as seen last
-        self._former: set[str] = set()  # no members any more, but still connected
+        self._former: dict[Link, None] = {}  # to nodes that are no members any more
         self._notify = notify
         self._states: dict[str, str] = {}
 
@@ -189,15 +189,16 @@ class View:
                 self._hint(node)
             else:
                 kernel.set_address(node)
-        self._former.update(node.id for node in old.nodes())
-        self._former -= self._states.keys() | self._given
-        for name in sorted(self._former):
-            self._forget(name)
         for name in tuple(kernel.peers):
             if name in self.absent:
                 kernel.declare_dead(name)
             elif name in self._states or name in old:
                 kernel.declare_alive(name)
+        for node in old.nodes():
+            if node.id not in self._states and node.id not in self._given:
+                self._forget(node.id)
+        for link in self._former:
+            self._check_former(link)
 
     def _hint(self, node: NodeInfo) -> None:
         """Note where a given node is; after a move, dial it there first."""
@@ -209,24 +210,33 @@ class View:
         kernel.hint(node)
 
     def _forget(self, name: str) -> None:
-        """Forget a node that is no member any more, unless it is connected."""
+        """Forget a node that is no member any more, and watch its link."""
         self._kernel.forget_address(name)
         link = self._kernel.peers.get(name)
-        if link is None or link.connection is None:
-            self._former.remove(name)
-            if link is not None and link.messages_to_deliver():
-                self._kernel.declare_dead(name)  # calls fail now, and casts wait
-                self._kernel.spawn(self._drop_unless_back, link, link.reconnects)
-            elif link is not None:
-                self._kernel.drop(link, "not a member")
+        if link is not None and link not in self._former:
+            self._former[link] = None
+            self._kernel.spawn(self._watch_former, link)
 
-    async def _drop_unless_back(self, link: Link, reconnects: int) -> None:
-        """Keep casts for the node's next run, for as long as a member would."""
-        await trio.sleep(self._kernel.config.drain_timeout)
-        if link.reconnects != reconnects:
-            self._former.add(link.name)  # the next list says whether it is a member
-        elif link.name not in self._states and not link.gone:
-            self._kernel.drop(link, "not a member")
+    async def _watch_former(self, link: Link) -> None:
+        """Give the node's next run `drain_timeout` to take the casts, as a member does."""
+        while self._is_former(link):
+            was_away, reconnects = link.connection is None, link.reconnects
+            await trio.sleep(self._kernel.config.drain_timeout)
+            has_waited = was_away and link.reconnects == reconnects
+            self._check_former(link, has_waited=has_waited)
+        del self._former[link]
+
+    def _is_former(self, link: Link) -> bool:
+        return not link.gone and link.name not in self._states
+
+    def _check_former(self, link: Link, *, has_waited: bool = False) -> None:
+        """Drop a former member's link, unless it is connected or its casts may still wait."""
+        if self._is_former(link) and link.connection is None:
+            if has_waited or not link.messages_to_deliver():
+                self._kernel.forget_address(link.name)
+                self._kernel.drop(link, "not a member")
+            else:
+                self._kernel.declare_dead(link.name)  # calls fail now, and casts wait
 
     def _publish_changes(self, before: dict[str, str]) -> None:
         for name, state in self._states.items():

@@ -246,3 +246,30 @@ def test_casts_wait_drain_timeout_for_a_node_without_a_state_file(sim_seed, is_b
             assert bool(lost) != is_back
 
     simulate(main, seed=sim_seed)
+
+
+def test_no_cast_waits_for_ever_for_a_former_member(sim_seed):
+    async def main(sim):
+        await hosts(sim, "ac", disk=False)
+        async with (
+            client_of(sim, "a") as client,
+            listening(client, Undelivered) as lost,
+            trio.open_nursery() as nursery,
+        ):
+            await client.call("counter@c", "where")
+            nursery.start_soon(sim.stop, "c")
+            while "c" in client.ring:
+                await client.cast("counter@c", "add_later", 1)
+                await trio.sleep(0.002)
+            await trio.sleep(0.1)
+            with trio.fail_after(0.01), pytest.raises(NodeDown):
+                await client.call("counter@c", "where")
+            await sim.start("c", actors={"counter": Counter})  # it joins no ring
+            link = client._runtime.kernel.peers["c"]
+            await until(lambda: link.connection and not link.messages_to_deliver(), 4)
+            await trio.sleep(sim_seed % 2 * Config().drain_timeout)
+            await sim.stop("c")
+            await client.cast("counter@c", "add_later", 1)
+            await until(lambda: lost, 3 * Config().drain_timeout)
+
+    simulate(main, seed=sim_seed)
