@@ -6,7 +6,8 @@ the process manager may kill the host during the grace period. So the host does 
 all of them, in a few statements.
 
 A commit writes a whole record, and could count the attempt again. So each commit that begins
-later stores its attempts as released, and the statements follow the one that is under way.
+later stores its attempts as released. The statements run again after the commit that is under
+way, as one of the node's last writes.
 """
 
 from __future__ import annotations
@@ -61,27 +62,28 @@ async def release_attempts(durables: DurableHost) -> None:
     durables.counts_attempts = False
     runtime = durables.host.runtime
     every = [t for t in runtime.registry.tasks.values() if isinstance(t, DurableTasks)]
-    committing = {
-        tasks: (gate, gate.sent)
-        for tasks in every
-        if (gate := tasks.activation.gate).sent is not None and gate.sent.needs_commit
-    }
-    if committing:
-        runtime.spawn(_release_after_commit, durables, committing)
+    gates = [tasks.activation.gate for tasks in every]
+    sent = {gate: gate.sent for gate in gates if gate.sent and gate.sent.needs_commit}
+    try:
+        await _release_committed(durables, every)
+    finally:  # also if the caller has no more time
+        durables.tables.database.spawn_awaited(_release_rest, durables, every, sent)
+
+
+async def _release_rest(
+    durables: DurableHost,
+    every: list[DurableTasks],
+    sent: dict[OutputGate, CommitGroup],
+) -> None:
+    """Wait for the commit that was under way, and release what is still open."""
+    for gate, group in sent.items():
+        while gate.sent is group:
+            await gate.changed()
     await _release_committed(durables, every)
 
 
-async def _release_after_commit(
-    durables: DurableHost,
-    committing: dict[DurableTasks, tuple[OutputGate, CommitGroup]],
-) -> None:
-    for gate, group in committing.values():
-        while gate.sent is group:
-            await gate.changed()
-    await _release_committed(durables, [*committing])
-
-
 async def _release_committed(durables: DurableHost, every: list[DurableTasks]) -> None:
+    """Release the attempts that the last commits of these tasks have left open."""
     running = [
         (
             (tasks.activation.kind.name, tasks.activation.key, record.id),
