@@ -309,7 +309,7 @@ def _spell_nodes(
     That is one word for an option, and three words for arguments.
 
     Raises:
-        UsageError: An argument has the `@` of a node, but is none.
+        UsageError: An argument looks like the address of a node, but is none.
     """
     kinds = {flag: option.kind for option in options for flag in option.flags}
     apart = any(argument.kind in (Kind.HOST, Kind.TRIPLE) for argument in arguments)
@@ -321,7 +321,8 @@ def _spell_nodes(
         elif node and kind is None and apart:
             spelled += map(str, astuple(node))
         else:
-            if apart and "@" in rest[0] and "-" not in (rest[0][0], spelled[-1][:1]):
+            is_address = "@" in rest[0] or (len(rest) == 1 and rest[0].count(":") == 1)
+            if apart and is_address and "-" not in (rest[0][0], spelled[-1][:1]):
                 read(Kind.ADDRESS, rest[0])
             spelled.append(rest[0])
             size = 1

@@ -257,6 +257,7 @@ def test_other_words_that_look_like_a_node_stay_as_they_are():
     ("line", "error"),
     [
         ("meet bar@h", "'h' is not host:port"),
+        ("meet -p 1 h:7023", "id@host:port"),
         ("meet bar@::1:7023", "write an IPv6 host in brackets"),
         ("meet bar@h:70000", "port 70000 is not a whole number"),
         ("meet bar h:1 2", "too many words: 2"),
