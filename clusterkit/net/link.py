@@ -35,8 +35,8 @@ it has received. If the ids match, the other end *resumes* after that number.
     sends 5, and the cast as 6    ────────────►   delivers 5 and 6
 
 The actors notice only a delay. If the outage lasts for `down_after`, the peer counts as
-*down*: its calls fail and its monitors fire. Casts stay queued, and the link dials on. Only
-a link that is *given up* or closed drops them.
+*down*: its calls fail and its monitors fire. Casts stay queued, and the link dials on. The
+outage drops them only if the link is *given up* or closed.
 
 **The invariants.**
 

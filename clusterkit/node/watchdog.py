@@ -57,7 +57,7 @@ THREADS: Final = {
 }
 COLLECTION: Final = {
     "cause": "garbage collection",
-    "remedy": "keep fewer objects, or call gc.freeze() after the start",
+    "remedy": "keep fewer objects; outside of cluster-cli run, also call gc.freeze() after the start",
 }
 CROWD: Final = {
     "cause": "many handlers, hooks or tasks in a row",

@@ -87,7 +87,7 @@ def test_a_cast_stops_waiting_when_its_receiver_is_found_dead(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-def test_the_full_mailbox_of_a_dead_member_delays_and_refuses_no_cast(sim_seed):
+def test_the_full_mailbox_of_a_dead_member_holds_no_sender_up(sim_seed):
     class Small(Collector):
         mailbox = 4
 
