@@ -52,9 +52,9 @@ class Grace:
         now = self._runtime.now()
         self._began = began = min(self._began, now)
         self._optional.limit_holds(began)
+        self._optional.release_attempts()
         runs = [run for tasks in self._awaited() for run in tasks.in_grace(began)]
         if runs:
-            self._optional.release_attempts()
             left = began + max(run.spec.grace for run in runs) - now
             remedy = "a second signal ends the node at once"
             fields = {"n": len(runs), "seconds": f"{left:g}", "remedy": remedy}

@@ -78,7 +78,7 @@ class OptionalParts:
         """Count the grace of the entities' tasks from a time; `-inf` ends it."""
 
     def release_attempts(self) -> None:
-        """Prepare the stored tasks for a kill, since the node will wait for them."""
+        """Prepare the stored tasks for a kill during the shutdown."""
 
     def stop_jobs(self) -> bool:
         """Begin no more runs; return whether there are `jobs` to finish."""

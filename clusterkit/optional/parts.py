@@ -97,7 +97,7 @@ class StoreAndEntities(OptionalParts):
             self.entities.holds.limit(began)
 
     def release_attempts(self) -> None:
-        """Prepare the stored tasks for a kill, since the node will wait for them."""
+        """Prepare the stored tasks for a kill during the shutdown."""
         if self.entities is not None:
             self._runtime.spawn(self.entities.drain.release_attempts)
 

@@ -124,9 +124,9 @@ def task(  # noqa: D417 - it takes the options of a saga only to refuse them
     - The task's own `run.turn()` crashes the entity, or the hook of a task without steps does.
       In a saga, neither crashes it.
 
-    A shutdown uses up none for the tasks that ran when it began, even if the host is killed
-    during the grace. The exception is a store that is down then; the host logs
-    `attempts_not_refunded`.
+    A shutdown uses up none, even if the host is killed during the grace. The host tells the
+    store so at once, and again after the commit that is under way. If the store is down
+    then, the attempts count, and the host logs `attempts_not_refunded`.
 
     The host logs `task_restarted` for each attempt after the first, with a `reason`; as a
     warning after a death or a crash. After two consecutive failures, an attempt waits for a

@@ -169,6 +169,42 @@ async def test_a_record_without_arguments_fails_its_task(sim, data):
     assert str(run.error) == "the record of the task work holds no arguments"
 
 
+@once
+async def test_a_shutdown_releases_attempts_before_it_waits_for_anything(sim):
+    async def script(_, run):
+        await run.sleep("pause", LONG)
+
+    saga = Saga(script, attempts=1, grace=60)
+    await saga.start(sim)
+    await trio.sleep(1)
+    other = await sim.start("b", seeds=[saga.node.address])
+    await sim.converged()
+    sim.partition([other.name], ["a"])  # so a waits for b to acknowledge its end
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(sim.stop, "a")
+        await trio.sleep(0.1)
+        assert saga.store.execute("select unfinished from ck_task") == [(0,)]
+
+
+@once
+async def test_a_death_before_the_method_began_leaves_it_its_only_attempt(sim):
+    world = await World(sim, attempts=1).start()
+    world.store.latency(0.5)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(world.do, ("start", "n", 100))
+        while not world.records():
+            await trio.sleep(0.01)
+        nursery.cancel_scope.cancel()
+    world.store.latency(0)
+    await world.kill_and_restart()
+    await eventually(lambda: world.begun)
+    await trio.sleep(1)
+    await sim.stop("a")
+    await sim.restart("a")
+    await trio.sleep(101)
+    assert world.outcomes() == ["done"]
+
+
 @pytest.mark.long
 @simulated(seeds=range(8))
 async def test_no_commit_counts_an_attempt_that_a_shutdown_has_released(sim):

@@ -65,7 +65,8 @@ async def release_attempts(durables: DurableHost) -> None:
     gates = [tasks.activation.gate for tasks in every]
     sent = {gate: gate.sent for gate in gates if gate.sent and gate.sent.needs_commit}
     try:
-        await _release_committed(durables, every)
+        async with durables.release_lock:
+            await _release_committed(durables, every)
     finally:  # also if the caller has no more time
         durables.tables.database.spawn_awaited(_release_rest, durables, every, sent)
 
@@ -79,7 +80,8 @@ async def _release_rest(
     for gate, group in sent.items():
         while gate.sent is group:
             await gate.changed()
-    await _release_committed(durables, every)
+    async with durables.release_lock:
+        await _release_committed(durables, every)
 
 
 async def _release_committed(durables: DurableHost, every: list[DurableTasks]) -> None:
