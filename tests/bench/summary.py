@@ -31,7 +31,7 @@ import service
 from peers import LOCAL, PEERS, REMOTE
 from processes import ROOT, Failed, result_of
 from run import Run, machine, progress
-from table import ROWS, SUBJECT, Row, limit, mark_of, number, times, with_range
+from table import ROWS, SUBJECT, Row, limit, mark_of, times, with_range
 
 LEAST_RUNS = 3
 SERVICE_ROUNDS, ROUTE_ROUNDS = 9, 3
@@ -67,8 +67,8 @@ PARTS = {
 
 HEADLINE = """\
 An asyncio client sends a 1 kB order to 10,000 entities in another process, and gets it back. With 64 calls in flight on two cores,
-it makes {dict[rate]} signed calls a second with dicts, and {pydantic[rate]} with pydantic models. A call with models takes {pydantic[clusterkit]} µs of CPU in
-both processes together; aiohttp with JSON takes {pydantic[aiohttp]} µs. Within a node Erlang is ahead: the workloads of Savina and Skynet take
+a signed call takes {dict[clusterkit]} µs of CPU in both processes together. With pydantic models it takes {pydantic[clusterkit]} µs,
+and aiohttp with JSON takes {pydantic[aiohttp]} µs. Within a node Erlang is ahead: the workloads of Savina and Skynet take
 {least:.0f} to {most:.0f} times Erlang's CPU time"""
 
 WAYS = {
@@ -123,10 +123,10 @@ class Summary:
         """Print a row, from each run's value by column and each run's ratio."""
         if row.must is not None:
             self.marks[f"{self.section}: {row.title}"] = mark
-        middle = {name: number(median(runs)) for name, runs in values.items()}
-        self.figures.setdefault(row.key, middle)
+        shown = {name: with_range(runs) for name, runs in values.items()}
+        self.figures.setdefault(row.key, shown)
         self.ratios.setdefault(row.key, median(ratios) if ratios else None)
-        cells = [with_range(values[name]) if name in values else "" for name in COLUMNS]
+        cells = [shown.get(name, "") for name in COLUMNS]
         ratio = f"{with_range(ratios)} x {row.versus}" if ratios else ""
         verdict = VERDICTS.get(mark, "yes")
         goal = "" if row.must is None else f"{limit(row, row.must)}: {verdict}"
@@ -158,7 +158,6 @@ class Summary:
     def service(self, row, runs, variant):
         names = {variant: SUBJECT, f"{variant}+uvloop": "on uvloop"}
         values = {names.get(name, name): middles(runs, name, "cpu") for name in runs[0]}
-        values["rate"] = middles(runs, variant, "per_second")
         ratios, mark = [], ""
         if peers := values.keys() & service.NEEDS.keys() - {"floor"}:
             row = replace(row, versus=min(peers, key=lambda p: median(values[p])))
