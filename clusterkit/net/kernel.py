@@ -414,6 +414,12 @@ class Kernel:
                     nursery.start_soon(link.drain)
                 for client in list(self.clients):
                     nursery.start_soon(client.drain)
+            # A handshake may have ended meanwhile. Without a Bye, its peer would not know
+            # which of its casts have arrived.
+            while late := [*filter(_awaits_bye, self.peers.values())]:
+                async with trio.open_nursery() as nursery:
+                    for link in late:
+                        nursery.start_soon(link.drain)
 
     def all_peers(self) -> Iterator[Peer]:
         """Yield every peer, links first."""
@@ -510,3 +516,8 @@ class Kernel:
             except StreamBroken:
                 return  # closed by `stop_accepting`
             self.spawn(self.acceptor.accept, stream, host)
+
+
+def _awaits_bye(link: Link) -> bool:
+    connection = link.connection
+    return connection is not None and connection.ended is None

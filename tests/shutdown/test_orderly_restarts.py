@@ -19,11 +19,11 @@ from clusterkit import (
     create_client,
 )
 from clusterkit.errors import NodeDown
-from clusterkit.events import RingChanged
-from clusterkit.runtime.receive.inbound import Inbound
+from clusterkit.events import LinkDown, RingChanged
 from clusterkit.runtime.receive.restart_casts import RESTART_TIME
 from clusterkit.testing import simulated
 from clusterkit.testing.sim import simulate
+from tests.sim.rings import listening
 from tests.waiting import eventually
 
 once = simulated(seeds=[0])
@@ -342,17 +342,34 @@ async def test_init_reaches_the_members_of_the_state_file(sim):
     assert await eventually(lambda: seen) == ["back"]
 
 
-@once
-async def test_a_sender_that_holds_no_casts_does_not_delay_the_end(sim, monkeypatch):
-    for method in ("_on_choke", "_on_refused"):  # much as release 0.3.0 does
-        monkeypatch.setattr(Inbound, method, lambda *_: None)
-    a, b = await pair(sim, {"sink": sink([])}, disk=True)
-    sim.network.everywhere(delay=0.01)
-    b.drain()
-    with trio.fail_after(1):
-        while a.kernel.is_connected("b"):
-            await a.cast("sink@b", "put", 1)
-            await trio.sleep(0.002)
+@pytest.mark.long
+@pytest.mark.parametrize("disk", [False, True])
+@simulated(seeds=[*range(8), 63])
+async def test_a_connection_that_breaks_during_a_shutdown_costs_no_cast(sim, disk):
+    seen = []
+
+    class Last(sink(seen)):
+        async def terminate(self, reason):  # so the drain waits for the distant node
+            await self.node.cast("sink@far", "put", 0)
+
+    rng = sim.generator("cut")
+    a, _ = await pair(sim, {"sink": Last}, disk=disk)
+    await sim.start("far", actors={"sink": sink([])}, seeds=[a.address])
+    await sim.converged()
+    sim.delay("a", "b", rng.choice([0.01, 0.03]))
+    sim.delay("b", "far", 0.1)
+    async with listening(a, LinkDown) as downs, trio.open_nursery() as nursery:
+        nursery.start_soon(sim.stop, "b")
+        await trio.sleep(rng.uniform(0, 0.3))
+        sim.cut("a", "b")
+        for item in range(100):
+            await a.cast("sink@b", "put", item)
+            await trio.sleep(0.005)
+        await trio.sleep(1)
+    assert "closed" not in {down.reason for down in downs}  # each session had a Bye
+    await sim.restart("b")
+    await eventually(lambda: len(seen) >= 100)
+    assert seen == [*range(100)]
 
 
 @each_exit
