@@ -35,6 +35,7 @@ class ClientPeer(Peer):
 
     def __init__(self, name: str, kernel: Kernel) -> None:
         super().__init__(name, kernel.config, kernel.assembly)
+        self._has_reported = False
         self._kernel = kernel
 
     def attach(self, stream: Stream, session: Session) -> None:
@@ -64,6 +65,15 @@ class ClientPeer(Peer):
                 return
             await trio.sleep(self._config.ack_delay)
 
+    def report_returned(self) -> None:
+        """Report the returned casts that the client has not acknowledged, unless that is done."""
+        if self._has_reported:
+            return
+        self._has_reported = True
+        unacked = *self.conversations.outgoing.unfinished(), *self.outbox
+        returned = FailedRecords(entry for entry in unacked if entry.kind == REFUSED)
+        self.handle_failed(returned, self._kernel.observer)
+
     def _deliver(self, records: list[Record], size: int) -> None:
         # The client takes a call that the Bye does not acknowledge as not sent.
         if self.connection is not None and not self.connection.has_left:
@@ -77,8 +87,6 @@ class ClientPeer(Peer):
         if connection.error is not None:
             self._kernel.refusals.reject(connection.error.reason, self.name, None)
         self.conversations.assembly.clear()
-        unacked = *self.conversations.outgoing.unfinished(), *self.outbox
-        returned = FailedRecords(entry for entry in unacked if entry.kind == REFUSED)
-        self.handle_failed(returned, self._kernel.observer)
+        self.report_returned()
         self._kernel.observer.peer_down(self, reason)
         self.wake_senders()

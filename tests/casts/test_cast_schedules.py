@@ -183,3 +183,8 @@ def test_each_cast_is_handled_dropped_or_undelivered(number, sim_seed):
             assert unseen >= 0
 
     simulate(main, seed=100 * sim_seed + number)
+
+
+@pytest.mark.long
+def test_a_node_out_of_time_reports_the_casts_that_it_has_not_returned_to_a_client():
+    test_each_cast_is_handled_dropped_or_undelivered(3, 84004)
