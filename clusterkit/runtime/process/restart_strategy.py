@@ -61,6 +61,7 @@ class Children:
         self.members: OrderedDict[SupervisedProcess, int] = OrderedDict()
         self.are_ending = False
         self._have_ended = False
+        self._turns: trio.Event | None = None  # set when `hurry` has asked all
         self._ends_at = inf
         self._numbers = count()
         self._strategy = server.strategy
@@ -189,6 +190,8 @@ class Children:
                 time to end, and is cancelled after it.
         """
         self._begin_ending()
+        if self._turns is not None and not restarts:  # they also wait for casts
+            await self._turns.wait()
         latest_first = list(reversed(self.members))
         for group in [latest_first] if self._together else zip(latest_first):
             for child in group:
@@ -204,14 +207,18 @@ class Children:
 
         The supervisor has the first turn, for the messages that may still need them.
         """
-        with trio.move_on_at(halfway_to(until)):
-            while not self.are_ending:
-                await self._settled.park()
-        self._begin_ending()
-        if self._together:
-            for child in self.members:
-                child.request_stop()
-        await stop_in_turn(list(reversed(self.members)), until)
+        self._turns = turns = trio.Event()
+        try:
+            with trio.move_on_at(halfway_to(until)):
+                while not self.are_ending:
+                    await self._settled.park()
+            self._begin_ending()
+            if self._together:
+                for child in self.members:
+                    child.request_stop()
+            await stop_in_turn(list(reversed(self.members)), until)
+        finally:
+            turns.set()
 
     def limit(self, until: float) -> None:
         """Cancel the children that are ending for good, if they still run at a time."""
