@@ -313,13 +313,13 @@ class Kernel:
         """Return the link to a node that is connected or whose address is known.
 
         Raises:
-            NodeUnknown: There is neither a link nor an address.
+            NodeUnknown: There is no address, and no link or only a vacant one.
             NodeDown: This node has shut down.
         """
         if self.ended:
             raise NodeDown("this node has ended", "not sent")
         link = self.peers.get(name)
-        if link is not None:
+        if link is not None and not link.is_vacant:
             return link
         # A node that has dialled this one leaves a hint, which outlasts its link.
         addresses = self.addresses.candidates(name)
@@ -329,8 +329,9 @@ class Kernel:
             raise NodeUnknown(
                 f"no address is known for node {name!r}; check its name, or meet it"
             )
-        link = self.link_to(name)
-        link.address = addresses[0]
+        if link is None:
+            link = self.link_to(name)
+            link.address = addresses[0]
         return link
 
     async def connect(self, address: NodeInfo | str) -> Link:

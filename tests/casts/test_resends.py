@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 import pytest
 import trio
 
@@ -15,7 +17,7 @@ from clusterkit.errors import (
     NoSuchActor,
 )
 
-from .scenes import once, restart, sink, two_nodes, until
+from .scenes import once, relay, restart, restarts, sink, two_nodes, until
 
 
 def caller(sim, outcomes):
@@ -172,3 +174,126 @@ async def test_a_node_that_has_just_started_waits_for_its_ring(sim):
     await until(lambda: done)
     with pytest.raises(NodeUnknown):
         await c.call("sink@nowhere", "ask")
+
+
+async def after_b_has_left(sim, done):
+    a, _ = await two_nodes(sim, {"relay": relay("sink@b")}, {"sink": sink(done)})
+    await sim.stop("b")
+    await until(lambda: "b" not in a.kernel.peers)
+    for n in range(3):
+        await a.cast("relay", "put", n)
+    await until(lambda: [link.outbox for link in a.kernel.links()] == [3], within=1)
+    return a
+
+
+@once
+async def test_a_handlers_casts_for_a_node_that_has_left_wait_in_an_outbox(sim):
+    a = await after_b_has_left(sim, done := [])
+    with pytest.raises(NodeUnknown):
+        await a.cast("sink@b", "put", "of other code")
+    await trio.sleep(25)
+    await sim.restart("b")
+    await until(lambda: len(done) == 3)
+    await a.cast("sink@b", "put", 3)
+    await until(lambda: len(done) == 4)
+    assert (done, restarts(a)) == ([0, 1, 2, 3], 0)
+
+
+@once
+async def test_they_are_undelivered_after_30_s(sim):
+    a, began = await after_b_has_left(sim, []), sim.now
+    await until(lambda: a.statistics().undelivered == {"b": 3})
+    assert 30 <= sim.now - began < 35
+    assert (a.kernel.links(), restarts(a)) == ((), 0)
+
+
+@once
+async def test_they_do_not_delay_the_shutdown_of_their_sender(sim):
+    a, began = await after_b_has_left(sim, []), sim.now
+    await sim.stop("a")
+    assert sim.now - began < 1
+    assert a.statistics().undelivered == {"b": 3}
+
+
+@pytest.mark.parametrize("returns", [True, False])
+@once
+async def test_casts_that_a_leaving_node_has_returned_are_kept_as_long(sim, returns):
+    a, _ = await two_nodes(sim, {}, {"sink": sink(done := [], 0.3)})
+    for n in range(60):
+        await a.cast("sink@b", "put", n)
+    await restart(sim, "b", away=25) if returns else await sim.stop("b")
+    began = sim.now
+    await until(lambda: 59 in done or a.statistics().undelivered)
+    assert not a.statistics().undelivered if returns else 25 < sim.now - began < 35
+
+
+def asker(base, done):
+    """Return an actor that can do without the answer of a sink on b."""
+
+    class Asker(base):
+        @cast
+        async def put(self, n):
+            with suppress(ClusterError):
+                await self.node.call("sink@b", "ask", timeout=30)
+            await trio.sleep(0.1)
+            done.append(n)
+
+    return Asker
+
+
+@once
+async def test_a_moving_entity_of_an_ending_host_waits_for_no_restart(sim):
+    a, _ = await two_nodes(sim, {}, {"sink": sink([])}, disk=True)
+    options = {"seeds": [a.address], "entities": {"asker": asker(Entity, done := [])}}
+    c = await sim.start("c", **options)
+    await sim.start("d", **options)
+    await until(lambda: len(a._runtime.router.placement.hosts) == 2)
+    await c.call("sink@b", "ask")
+    await sim.stop("b")
+    key = next(k for k in "0123456789" if a.owner(k, kind="asker").id == "c")
+    await a.cast(f"asker/{key}", "put", 0)
+    await trio.sleep(1)
+    assert not done
+    await sim.stop("c")
+    assert done == [0]
+
+
+@pytest.mark.parametrize("sender", ["a", "c"])
+@once
+async def test_a_call_to_a_node_that_is_away_costs_a_shutdown_no_backlog(sim, sender):
+    a, _ = await two_nodes(sim, {"asker": asker(GenServer, done := [])})
+    await sim.start("c", seeds=[a.address])
+    await sim.converged()
+    await sim.stop("b")
+    for n in range(40):
+        await sim.nodes[sender].cast("asker@a", "put", n)
+    await trio.sleep(1)
+    await sim.stop("a")
+    assert done == list(range(40))
+
+
+@pytest.mark.parametrize("disk", [True, False])
+@once
+async def test_a_handlers_cast_waits_for_the_restart_of_the_only_host(sim, disk):
+    kinds = {"sink": type("Sinks", (sink(done := []), Entity), {})}
+    actors = {"relay": relay("sink/1", size=2), "first": relay("relay")}
+    a = await sim.start("a", actors=actors)
+    await sim.start("b", seeds=[a.address], entities=kinds, disk=disk)
+    await a.call("sink/1", "ask")
+    await sim.stop("b")
+    for n in range(6):
+        await a.cast("first", "put", n)
+    with pytest.raises(NodeDown):
+        await a.cast("sink/1", "put", "of other code")
+    await trio.sleep(10)
+    await sim.restart("b")
+    await until(lambda: len(done) == 6)
+    assert (done, restarts(a)) == (list(range(6)), 0)
+
+
+@once
+async def test_the_restart_of_another_node_does_not_prolong_the_wait_for_a_host(sim):
+    a, _ = await two_nodes(sim, {"relay": relay("sink/1")}, disk=True)
+    await sim.stop("b")
+    await a.cast("relay", "put", 0)
+    await until(lambda: restarts(a), within=6)
