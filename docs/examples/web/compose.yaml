@@ -31,7 +31,7 @@ x-host: &host
     interval: 5s
     timeout: 3s
     start_period: 30s
-  # A host finishes its answers: their grace of 120 s, plus drain_timeout and a margin.
+  # A host finishes its answers: their grace of 120 s, plus twice drain_timeout.
   stop_grace_period: 140s
 
 services:
