@@ -1,0 +1,173 @@
+"""Entities that no host can take come under the law of casts, and keep their values."""
+
+from __future__ import annotations
+
+import pytest
+import trio
+
+from clusterkit import Entity, GenServer, call, cast, later
+
+from .scenes import once, relay, sink, until
+
+
+def meter(seconds=0.0, *, concurrent=False, to=None):
+    class Meter(Entity):
+        readings = ()
+
+        def dump(self):
+            return self.readings
+
+        def load(self, value):
+            self.readings = tuple(value)
+
+        @cast(concurrent=concurrent)
+        async def put(self, n):
+            await trio.sleep(seconds)
+            self.readings += (n,)
+            if to:
+                await self.node.cast(to, "put", n)
+
+        @cast(concurrent=concurrent)
+        async def hang(self):
+            await trio.sleep_forever()
+
+        @call
+        async def read(self):
+            return self.readings
+
+    return Meter
+
+
+async def start_hosts(sim, names, kind, **options):
+    web = await sim.start("web", disk=True)
+    options = {"entities": {"meter": kind}, "store": "db", "disk": True, **options}
+    for name in names:
+        await sim.start(name, seeds=[web.address], **options)
+    await sim.converged()
+    await trio.sleep(2)
+    return web
+
+
+async def restart_together(sim, names, gap=0.01):
+    async with trio.open_nursery() as nursery:
+        for name in names:
+            nursery.start_soon(sim.stop, name)
+            await trio.sleep(gap)
+    await trio.sleep(1)
+    for name in names:
+        await sim.restart(name)
+
+
+async def readings_of(web, keys):
+    return [
+        n for key in keys for n in await web.call(f"meter/{key}", "read", timeout=60)
+    ]
+
+
+@pytest.mark.parametrize("gap", [0.0, 0.01, 0.3])
+@once
+async def test_hosts_that_end_together_lose_no_cast_and_no_change(sim, gap):
+    web = await start_hosts(sim, "abc", meter(0.05))
+    for n in range(240):
+        await web.cast(f"meter/{n % 12}", "put", n)
+    await trio.sleep(0.25)
+    await restart_together(sim, "abc", gap)
+    await trio.sleep(10)
+    assert sorted(await readings_of(web, range(12))) == list(range(240))
+
+
+@pytest.mark.parametrize("concurrent", [False, 2])
+@once
+async def test_the_only_host_returns_what_it_has_no_time_for(sim, concurrent):
+    web = await start_hosts(sim, "a", meter(0.5, concurrent=concurrent))
+    for n in range(50):
+        await web.cast("meter/k", "put", n)
+    await trio.sleep(0.25)
+    await restart_together(sim, "a")
+    await trio.sleep(30)
+    assert sorted(await readings_of(web, "k")) == list(range(50))
+
+
+@once
+async def test_a_local_backlog_that_is_too_long_costs_no_handled_change(sim):
+    web = await start_hosts(sim, "a", meter(0.1))
+    a = sim.nodes["a"]
+    for n in range(300):
+        await a.cast("meter/k", "put", n)
+    await restart_together(sim, "a")
+    lost = a.statistics().dropped["actor_ended"]
+    assert await readings_of(web, "k") == list(range(300 - lost))
+
+
+@once
+async def test_entities_finish_before_the_actors_that_they_cast_to(sim):
+    actors = {"sink": sink(done := []), "relay": relay("meter/k")}
+    web = await start_hosts(sim, "a", meter(0.2, to="sink"), actors=actors)
+    for n in range(30):
+        await web.cast("relay@a", "put", n)
+    await trio.sleep(0.01)
+    await sim.stop("a")
+    assert done == list(range(30))
+
+
+@once
+async def test_a_terminate_may_cast_to_an_entity_of_the_only_host(sim):
+    class Closer(GenServer):
+        async def terminate(self, _):
+            await self.node.cast("meter/k", "put", 1)
+
+    web = await start_hosts(sim, "a", meter(1), actors={"closer": Closer})
+    await restart_together(sim, "a")
+    assert await readings_of(web, "k") == [1]
+
+
+@once
+async def test_an_entity_gets_the_timer_for_an_answer_that_it_has_promised(sim):
+    class Slow(meter()):
+        @call
+        async def ask(self):
+            self.send_after(0.1, self.caller)
+            return later()
+
+        async def handle_info(self, caller):
+            caller.reply(None)
+
+    class Asker(GenServer):
+        @cast
+        async def put(self, n):
+            await self.node.call("meter/k", "ask", timeout=1)
+            done.append(n)
+
+    done = []
+    web = await start_hosts(sim, "a", Slow, actors={"asker": Asker})
+    for n in range(20):
+        await web.cast("asker@a", "put", n)
+    await trio.sleep(0.01)
+    await sim.stop("a")
+    assert done == list(range(20))
+
+
+@pytest.mark.parametrize("names", ["a", "ab"])
+@pytest.mark.parametrize("concurrent", [False, True])
+@once
+async def test_an_entity_that_hangs_delays_no_terminate_and_no_save(
+    sim, names, concurrent
+):
+    class Closer(GenServer):
+        async def terminate(self, _):
+            ended.append(sim.now)
+
+    ended = []
+    kind = meter(concurrent=concurrent)
+    web = await start_hosts(sim, names, kind, actors={"closer": Closer})
+    hanging, other, *_ = (k for k in range(99) if web.owner(f"meter/{k}").id == "a")
+    await web.cast(f"meter/{hanging}", "hang")
+    await web.cast(f"meter/{hanging}", "put", 0)
+    await web.cast(f"meter/{other}", "put", 1)
+    await trio.sleep(0.01)
+    began = sim.now
+    await restart_together(sim, "a")
+    await until(lambda: ended)
+    assert ended[0] - began < 10
+    await trio.sleep(2)
+    assert await readings_of(web, [hanging, other]) == [0, 1]

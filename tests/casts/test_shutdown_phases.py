@@ -1,0 +1,253 @@
+"""An ending node finishes the work that fits, gives back the rest, and stops in time."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+import pytest
+import trio
+
+from clusterkit import GenServer, Supervisor, call, cast
+from clusterkit.errors import ClusterError
+
+from .scenes import once, relay, restart, sink, two_nodes, until
+
+
+def closer(done, seconds=0.0, *, to=None, base=GenServer):
+    """Return an actor whose `terminate` takes some time, and may then cast its name."""
+
+    class Closer(base):
+        async def terminate(self, _):
+            await trio.sleep(seconds)
+            if to:
+                await self.node.cast(to, "put", self.name)
+            done.append(trio.current_time())
+
+    return Closer
+
+
+def supervising(actors):
+    class Parent(Supervisor):
+        async def init(self):
+            for name, actor in actors.items():
+                await self.start_child(name, actor)
+
+    return Parent
+
+
+@pytest.mark.parametrize("disk", [True, False])
+@pytest.mark.parametrize(("count", "seconds"), [(3, 1.2), (70, 0.1), (2, 4.0)])
+@once
+async def test_a_node_that_never_returns_finishes_a_backlog_that_fits(
+    sim, disk, count, seconds
+):
+    a, _ = await two_nodes(sim, {}, {"sink": sink(done := [], seconds)}, disk=disk)
+    for n in range(count):
+        await a.cast("sink@b", "put", n)
+    await trio.sleep(0.01)
+    await sim.stop("b")
+    assert done == list(range(count))
+
+
+@pytest.mark.parametrize("disk", [True, False])
+@pytest.mark.parametrize("seconds", [0.3, 2.4, 3.7])
+@once
+async def test_the_last_cast_of_a_long_backlog_reaches_the_next_stage(
+    sim, disk, seconds
+):
+    class Mailer(GenServer):
+        @cast
+        async def put(self, n):
+            await trio.sleep(seconds)
+            await self.node.cast("sink", "put", n)
+
+    actors = {"sink": sink(done := []), "mailer": Mailer}
+    a, _ = await two_nodes(sim, {}, actors, disk=disk)
+    count = int(12 / seconds) + 1
+    for n in range(count):
+        await a.cast("mailer@b", "put", n)
+    await trio.sleep(0.01)
+    await restart(sim, "b")
+    await until(lambda: len(done) == count)
+    assert done == list(range(count))
+
+
+@pytest.mark.parametrize("disk", [True, False])
+@once
+async def test_a_backlog_that_can_go_back_does_not_become_a_local_one(sim, disk):
+    actors = {"sink": sink(done := [], 0.1, size=10), "relay": relay("sink")}
+    a, _ = await two_nodes(sim, {}, actors, disk=disk)
+    for n in range(150):
+        await a.cast("relay@b", "put", n)
+    await trio.sleep(0.5)
+    await restart(sim, "b")
+    await until(lambda: len(done) == 150)
+    assert done == list(range(150))
+
+
+@once
+async def test_a_slow_local_backlog_does_not_starve_another_actor(sim):
+    actors = {"slow": sink([], 1), "sink": sink(done := [], 0.1)}
+    a, b = await two_nodes(sim, {}, actors)
+    for n in range(30):
+        await b.cast("slow", "put", n)
+        await a.cast("sink@b", "put", n)
+    await trio.sleep(0.01)
+    await sim.stop("b")
+    assert done == list(range(30))
+
+
+@once
+async def test_a_crash_returns_the_casts_of_peers(sim):
+    class Fragile(sink(done := [], 0.1)):
+        @cast
+        async def crash(self):
+            await trio.sleep(0.5)
+            raise ValueError
+
+    a, _ = await two_nodes(sim, {}, {"sink": Fragile}, disk=True)
+    await a.cast("sink@b", "crash")
+    for n in range(5):
+        await a.cast("sink@b", "put", n)
+    await trio.sleep(0.1)
+    await restart(sim, "b")
+    await until(lambda: len(done) == 5)
+    assert done == list(range(5))
+
+
+@pytest.mark.parametrize("order", [1, -1])
+@once
+async def test_the_casts_of_answered_calls_are_handled(sim, order):
+    class Shop(GenServer):
+        @call
+        async def buy(self, n):
+            await trio.sleep(0.1)
+            await self.node.cast("sink", "put", n)
+
+    async def buy(n):
+        await a.call("shop@b", "buy", n, timeout=20)
+
+    actors = [("sink", sink(done := [])), ("shop", Shop)][::order]
+    a, _ = await two_nodes(sim, {}, dict(actors), disk=True)
+    async with trio.open_nursery() as nursery:
+        for n in range(70):
+            nursery.start_soon(buy, n)
+        await trio.sleep(0.05)
+        await sim.stop("b")
+    assert sorted(done) == list(range(70))
+
+
+@once
+async def test_steady_calls_and_local_casts_do_not_keep_a_node(sim):
+    async def load(send):
+        with suppress(ClusterError):
+            while True:
+                await send()
+                await trio.sleep(0.05)
+
+    class Busy(sink([], 0.2, concurrent=True)):
+        @call
+        async def ask(self):
+            await trio.sleep(0.1)
+
+    a, b = await two_nodes(sim, {}, {"sink": Busy}, disk=True)
+    async with trio.open_nursery() as nursery:
+        for _ in range(3):
+            nursery.start_soon(load, lambda: a.call("sink@b", "ask"))
+        nursery.start_soon(load, lambda: b.cast("sink", "put", 0))
+        await trio.sleep(1)
+        began = sim.now
+        await sim.stop("b")
+        assert sim.now - began < 2
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.parametrize("supervised", [False, True])
+@pytest.mark.parametrize("concurrent", [False, True])
+@once
+async def test_a_quick_terminate_runs_in_time_beside_a_handler_that_hangs(
+    sim, supervised, concurrent
+):
+    ended, hanging = [], sink([], 1000, concurrent=concurrent)
+    inner = {"hanging": closer(ended, base=hanging), "last": closer(ended)}
+    if supervised:
+        inner = {"parent": closer(ended, base=supervising(inner))}
+    a = await sim.start("a", actors={"first": closer(ended), **inner})
+    await a.cast("hanging", "put", 0)
+    began = trio.current_time()
+    await sim.stop("a")
+    assert len(ended) == 2 + supervised + (concurrent or supervised)
+    assert max(ended) - began < 10
+    assert trio.current_time() - began <= 15
+    assert a.statistics().dropped == {"actor_ended": 1}
+
+
+@once
+async def test_a_slow_cast_leaves_a_terminate_its_time(sim):
+    actors = {"sink": sink(done := [], 6), "closer": closer(ended := [], 6)}
+    a = await sim.start("a", actors=actors)
+    await a.cast("sink", "put", 0)
+    await sim.stop("a")
+    assert (done, len(ended)) == ([0], 1)
+
+
+@pytest.mark.parametrize("timeout", [0.5, 3, 10])
+@once
+async def test_a_given_timeout_covers_both_phases(sim, timeout):
+    actors = {
+        "quick": closer(ended := []),
+        "slow": closer([], 99),
+        "sink": sink([], 99),
+    }
+    a = await sim.start("a", actors=actors)
+    await a.cast("sink", "put", 0)
+    began = sim.now
+    await a.shutdown(timeout=timeout)
+    assert ended
+    assert sim.now - began <= timeout
+
+
+@pytest.mark.parametrize("supervised", [False, True])
+@pytest.mark.parametrize(("count", "seconds"), [(70, 0.08), (5, 1.0), (300, 0.0)])
+@once
+async def test_the_casts_of_many_terminates_are_handled(
+    sim, supervised, count, seconds
+):
+    devices = {f"device{n}": closer([], seconds, to="sink") for n in range(count)}
+    actors = {"sink": sink(done := [], 0.6, concurrent=True), **devices}
+    await sim.start("a", actors={"top": supervising(actors)} if supervised else actors)
+    await sim.stop("a")
+    assert sorted(done) == sorted(devices)
+
+
+@pytest.mark.parametrize("supervised", [False, True])
+@once
+async def test_a_cast_from_terminate_arrives_through_a_relay(sim, supervised):
+    class Slow(GenServer):
+        @cast
+        async def put(self, n):
+            await trio.sleep(1)
+            await self.node.cast("sink", "put", n)
+
+    actors = {"relay": Slow, "sink": sink(done := []), "closer": closer([], to="relay")}
+    await sim.start("a", actors={"top": supervising(actors)} if supervised else actors)
+    await sim.stop("a")
+    assert done == ["closer"]
+
+
+@once
+async def test_a_slow_terminate_gets_an_answer_behind_held_casts(sim):
+    class Polite(GenServer):
+        async def terminate(self, _):
+            await self.node.cast("echo@a", "put", "bye")
+            await until(lambda: "bye" in heard)
+            heard.append("done")
+
+    actors = {"ear": sink(heard := []), "slow": sink([], 0.5), "polite": Polite}
+    a, b = await two_nodes(sim, {"echo": relay("ear@b")}, actors, disk=True)
+    await b.cast("slow", "put", 0)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(sim.stop, "b")
+        await trio.sleep(0.2)
+        await a.cast("ear@b", "put", "held")
+    assert heard == ["held", "bye", "done"]
