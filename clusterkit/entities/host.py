@@ -46,8 +46,10 @@ if TYPE_CHECKING:
     from clusterkit.cluster.ring.gossip_ring import GossipRing
     from clusterkit.cluster.services.host_directory import HostDirectory
     from clusterkit.entities.durable.host import DurableHost
+    from clusterkit.entities.entity_process import EntityProcess
     from clusterkit.entities.kind import EntityFactory, EntityStatistics
     from clusterkit.net.peer import Peer
+    from clusterkit.runtime.process.timers import Timer
     from clusterkit.runtime.runtime import Runtime
     from clusterkit.store.store import Store
 
@@ -75,6 +77,8 @@ class EntityHost:
         hibernation: Starts the tasks of the entities, and ends those of idle ones.
         admission: Lets work begin in portions.
         holds: Delays the move of an entity while its background tasks run.
+        departing: The entities whose move waits for concurrent handlers. Each has a timer,
+            after which it waits only for casts.
         waiting: The entities that have no room to start.
         reminders: The reminders of its entities.
         durables: The `DurableHost`, which has the tables, posts and tasks of its durable
@@ -110,6 +114,7 @@ class EntityHost:
         self.forwarding = Forwarding()
         self.admission = Admission(runtime)
         self.holds = Holds()
+        self.departing: dict[EntityProcess, Timer] = {}
         self.waiting = WaitingList(self)
         self.reminders = Reminders(self)
         self.durables = _durables_of(self)

@@ -3,7 +3,8 @@
 A host that has the key answers `wait`, stops the entity, and gives it to the asking host.
 A host without the key answers with its forwarding addresses; see `Forwarding`. The key is
 new if no host has it. A host that answers `held` keeps the key while the entity's tasks
-run, and gets the entity's messages meanwhile; see `holds`.
+run, and gets the entity's messages meanwhile; see `holds`. If it only waits for concurrent
+handlers, it gets the calls and refuses the casts.
 """
 
 from __future__ import annotations
@@ -83,7 +84,7 @@ class Lookup:
             if self._again_at.get(node, now) > now:
                 return self._again_at[node]
             request = BatchItem(self._activation.name, self._activation.mailbox.wake)
-            # Both ask for the key. Only a `seek` may be answered with `held`.
+            # Both ask for the key. Only a `seek` lets it stay for its tasks.
             event = "seek" if self._activation.kind.has_tasks else "take"
             self._asked[node] = self._host.batches.send(node, event, request)
         return now + POLL_INTERVAL

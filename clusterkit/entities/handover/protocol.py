@@ -3,7 +3,7 @@
 `take` asks a host for keys, and `give` brings them. A value travels only in a `give`, and
 its sender keeps it until that is acknowledged. So a lost answer loses no value.
 
-`seek` is like `take`, but may be answered with `held`. A host sends it for a kind with tasks.
+`seek` is like `take`, but lets the key stay for its tasks. A host sends it for a kind with tasks.
 
 An entity's *value* is what its `dump` returns. A *forwarding address* names a host that
 recently got a key or asked for it.
@@ -20,7 +20,8 @@ WAIT: Final = "wait"
 """Answer to a `take`, `seek` or `give`: not now, try again."""
 
 HELD: Final = "held"
-"""Answer to a `seek`: the key stays while its tasks run, so send its messages here."""
+"""Answer to a `take` or `seek`: the key stays while its concurrent handlers or tasks run,
+so send its messages here."""
 
 MAX_KEYS: Final = 500
 MAX_BYTES: Final = 1024 * 1024

@@ -1,6 +1,6 @@
 """The handover of one key: its value and its casts go to the next host.
 
-Calls are not forwarded. Their callers get `Moved` and send them to the next host, after the
+Calls are not forwarded. Their callers get `Moved` and send them to the next host, after their
 earlier casts have arrived there. Casts are forwarded, because no sender waits for them.
 They stay in the mailbox until a host that owns the key accepts them. So they do not travel
 in circles, and they do not overload that host.
@@ -37,6 +37,7 @@ async def hand_over(activation: Activation, node: str) -> bool:
     save, has_value = activation.last_save, _has_value(activation)
     if not has_value:
         _release_key(activation)
+        _redirect_calls(activation, node)
     size = sum(map(len, activation.values)) + len((save and save.data) or b"")
     items, casts = _take_casts(activation, activation.host.batches.room(node) - size)
     if not (has_value or casts):
@@ -59,7 +60,6 @@ async def hand_over(activation: Activation, node: str) -> bool:
         activation.host.forwarding.add(activation.name, node)
         activation.values, activation.last_save = (), None
         _release_key(activation)
-        _redirect_first_calls(activation, node)
         activation.release_senders()  # lets paused senders go on
     else:
         _recover(activation, node, request.answer, items)
@@ -67,13 +67,20 @@ async def hand_over(activation: Activation, node: str) -> bool:
     return False
 
 
-def _redirect_first_calls(activation: Activation, node: str) -> None:
-    """Redirect the calls that are ahead of all casts in the mailbox.
+def _redirect_calls(activation: Activation, node: str) -> None:
+    """Redirect the calls that follow no cast of their sender in the mailbox.
 
-    They cannot wait until no cast is left: while another host holds the key for its tasks,
-    new casts keep arriving here.
+    They cannot wait until no cast is left: while another host holds the key, new casts
+    keep arriving here, and its handlers may wait for one of these calls.
     """
-    later = activation.mailbox.take_from_oldest_cast()
+    senders: set[str] = set()
+
+    def stays(item: Item) -> bool:
+        if item[0][m.KIND] == m.CAST:
+            senders.add(item[1].name)
+        return item[1].name in senders
+
+    later = activation.mailbox.take(stays)
     activation.refuse_calls(Moved(node))
     activation.mailbox.put_back(later)
 
