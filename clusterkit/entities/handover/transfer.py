@@ -5,6 +5,8 @@ earlier casts have arrived there. Casts are forwarded, because no sender waits f
 They stay in the mailbox until a host that owns the key accepts them. So they do not travel
 in circles, and they do not overload that host.
 
+Timers do not travel. So an entity that had one is started there, and its `init` sets them.
+
 An entity's *value* is what its `dump` returns. Its *last save* is a value that the
 store has not taken yet. Both travel in a `give`, the call that brings keys to a host.
 """
@@ -17,9 +19,10 @@ from typing import TYPE_CHECKING, Any
 import trio
 
 from clusterkit.actors.metadata import metadata_of
-from clusterkit.entities.handover.batches import RETRY, BatchItem, NoAnswer
+from clusterkit.entities.handover.batches import RETRY, TIMEOUT, BatchItem, NoAnswer
 from clusterkit.entities.handover.protocol import MAX_KEYS, OK, Transfer
-from clusterkit.errors import EncodeError, MessageTooLarge, Moved
+from clusterkit.errors import ClusterError, EncodeError, MessageTooLarge, Moved
+from clusterkit.runtime.send.entity_router import LOCATE, has_not_run
 from clusterkit.wire import messages as m
 from clusterkit.wire.values.stream_values import encode_value
 
@@ -42,7 +45,10 @@ async def hand_over(activation: Activation, node: str) -> bool:
     items, casts = _take_casts(activation, activation.host.batches.room(node) - size)
     if not (has_value or casts):
         activation.refuse_calls(Moved(node))
-        return True
+        if not activation.must_start:
+            return True
+        await _start_at(activation, node)
+        return False
     unsaved = None if save is None else save.for_transfer()
     transfer = Transfer(activation.name, [*activation.values], casts, unsaved)
     size += sum(map(len, casts))
@@ -58,6 +64,7 @@ async def hand_over(activation: Activation, node: str) -> bool:
         if activation.mailbox.choked:  # senders were paused, and will send more casts
             activation.host.last_misrouted_at = activation.runtime.now()
         activation.host.forwarding.add(activation.name, node)
+        activation.must_start &= not (activation.values or casts)  # these start it
         activation.values, activation.last_save = (), None
         _release_key(activation)
         activation.release_senders()  # lets paused senders go on
@@ -65,6 +72,24 @@ async def hand_over(activation: Activation, node: str) -> bool:
         _recover(activation, node, request.answer, items)
         await trio.sleep(RETRY)
     return False
+
+
+async def _start_at(activation: Activation, node: str) -> None:
+    """Try once to start an entity at a node, by a call that every release answers.
+
+    The activation stays meanwhile, so a drain waits for it. A start that fails is not repeated.
+    """
+    try:
+        async with activation.host.batches.starts:
+            await activation.runtime.call(
+                node, activation.name, LOCATE, (), {}, TIMEOUT
+            )
+    except ClusterError as error:
+        if has_not_run(error):
+            activation.next_owner = None
+            await trio.sleep(RETRY)
+            return
+    activation.must_start = False
 
 
 def _redirect_calls(activation: Activation, node: str) -> None:
