@@ -5,6 +5,7 @@ from __future__ import annotations
 import enum
 from contextvars import ContextVar
 from functools import partial
+from math import inf
 
 import pytest
 import trio
@@ -158,6 +159,50 @@ async def test_a_failed_start_fails_all_that_wait(sim, body, error):
 
     await each(range(5), ask)
     assert counts(a).active == 0
+
+
+def failing(times, own_casts=0):
+    """Return a class whose first starts fail, and the times of its starts."""
+    starts = []
+
+    class Failing(Cart):
+        mailbox = 100
+
+        async def init(self):
+            starts.append(trio.current_time())
+            await trio.sleep(0.01)
+            for _ in range(own_casts):
+                await self.ref.cast(Cart.put, -1)
+            assert len(starts) > times
+
+    return Failing, starts
+
+
+@pytest.mark.parametrize("times", [1, 12])
+@once
+async def test_a_failed_start_costs_one_cast(sim, times):
+    cls, starts = failing(times)
+    web, a = await hosts(sim, "a", cls)
+    for n in range(20):
+        await cart(web).cast(Cart.put, n)
+    await until(lambda: counts(a).started)
+    assert await cart(web).call(Cart.get) == list(range(times, 20))
+    assert a._runtime.drop_counts.dropped["actor_ended"] == times
+    assert (starts[-1] - starts[0] > 2) == (times == 12)
+
+
+@pytest.mark.parametrize(("casts", "own_casts"), [(1, 1), (1, 2), (300, 0)])
+@once
+async def test_starts_that_always_fail_end_and_block_no_sender(sim, casts, own_casts):
+    cls, starts = failing(inf, own_casts)
+    web, a = await hosts(sim, "a", cls)
+    with trio.fail_after(5):
+        for n in range(casts):
+            await cart(web).cast(Cart.put, n)
+    dropped = a._runtime.drop_counts.dropped
+    await until(lambda: starts and not counts(a).active)
+    assert dropped["actor_ended"] == casts + own_casts * len(starts)
+    assert len(starts) < 50
 
 
 @once
