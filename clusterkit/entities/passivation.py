@@ -93,9 +93,12 @@ async def _sweep_once(kind: Kind) -> None:
 
 
 def _is_idle(activation: Activation, now: float) -> bool:
+    """Return whether its idle time is over. No watcher would start it again for a timer."""
+    feeds = activation.timers and activation.runtime.feeds
     return (
         update_usage(activation, now)
         and now - activation.used_at >= activation.kind.idle
+        and not (feeds and feeds.watches(activation.name))
     )
 
 

@@ -46,6 +46,7 @@ class FeedSource:
 
     __slots__ = (
         "_callback",
+        "_has_exited",
         "_is_pausing",
         "_shows_initial_state",
         "_woke_at",
@@ -68,6 +69,7 @@ class FeedSource:
         # Whether callbacks are put off, as during the `RESTART_PAUSE`.
         self._is_pausing = False
         self._shows_initial_state = False  # whether that is all the watchers have
+        self._has_exited = False  # whether the last run has ended with its value
         self._woke_at = -inf  # when a callback last had to start the actor
 
     def __repr__(self) -> str:
@@ -142,6 +144,7 @@ class FeedSource:
         # Ending a watch removes its names, which must not request another callback.
         was_pausing, self._is_pausing = self._is_pausing, True
         if isinstance(error, Moved):
+            self._has_exited = False  # it may return with a value
             self._end_epochs()
         for topic in self.topics.values():
             for cursor in list(topic.waiting):
@@ -171,7 +174,11 @@ class FeedSource:
         self.process = self._callback = None
         if is_clean:
             self.held.release_last_turn(process)
-        is_idle = is_clean and reason == "idle"
+        if reason != "gone":
+            self._has_exited = reason in ("normal", "idle")
+        # A watcher that resumes has to start an entity whose timers have ended.
+        is_ticker = process.timers and not self.host.watches(self.name)
+        is_idle = is_clean and reason == "idle" and not is_ticker
         row = process.stored_row() if isinstance(process, Activation) else None
         if is_idle and (self._shows_initial_state or row is not None):
             self.row = row
@@ -182,6 +189,17 @@ class FeedSource:
             self._is_pausing = True
             time = -inf if reason == "moved" else self._woke_at + RESTART_PAUSE
             self.host.runtime.spawn(self._request_callback_at, time)
+
+    def end_if_unwatched(self) -> None:
+        """End an entity that ran again only for watchers after its `exit`, once they are gone.
+
+        Without an idle time it would stay for ever, to keep a value that nobody has used.
+        """
+        entity = self.process
+        if self._has_exited and isinstance(entity, Activation) and entity.is_idle():
+            is_unused = entity.kind.idle == inf and entity.handled <= entity.counted
+            if is_unused and not self.host.watches(self.name):
+                entity.close("idle")
 
 
 def _has_ended_cleanly(process: Process, reason: str) -> bool:

@@ -225,12 +225,13 @@ class FeedHost:
                 source.refuse(moved.with_traceback(None))
 
     async def _sweep(self) -> None:
-        """Drop old events, and feeds without a recent watch; until cancelled."""
+        """Drop old events, and what only former watches need; until cancelled."""
         age = self.runtime.config.feed_age
         while True:
             await trio.sleep(max(age / SWEEPS, MIN_INTERVAL))
             self.budget.sweep()
             for index, source in enumerate(list(self.sources.values()), 1):
+                source.end_if_unwatched()
                 before = self.runtime.now() - age
                 for topic in list(source.topics.values()):
                     if not (topic.cursors or topic.has_work or topic.left_at > before):

@@ -23,6 +23,7 @@ from clusterkit.wire.feeds import (
 from clusterkit.wire.values.stream_values import encode_value
 from tests.clients.counters import client_of
 from tests.entities.carts import counts, hosts, key_at
+from tests.sim.rings import until
 
 from .boards import STORE, Durable, Named, Plain, board, line_to, seen
 
@@ -56,6 +57,63 @@ async def test_watchers_do_not_keep_an_entity_awake(sim, cls):
         await ref.call(cls.say, "two")
         assert await seen(updates) == [["one"], "two"]
         assert (await line.read())[0].epoch != epoch
+
+
+def ticking(cls):
+    class Ticker(cls, kind="cart"):
+        def init(self):
+            self.send_after(4, "tick")
+
+        def handle_info(self, message):
+            self.lines.publish(message)
+            self.init()
+
+    return Ticker
+
+
+@both
+@once
+async def test_watchers_keep_an_entity_with_a_timer_awake(sim, cls):
+    node, ref = await board(sim, ticking(cls))
+    async with ref.subscribe(cls.lines) as updates:
+        assert await seen(updates, 21) == [[], *["tick"] * 5]
+        assert counts(node).started == 1
+    await until(lambda: not counts(node).active)
+
+
+@both
+@once
+async def test_a_watcher_that_resumes_starts_an_entity_that_had_a_timer(sim, cls):
+    node, ref = await board(sim, ticking(cls))
+    async with ref.subscribe(cls.lines) as updates:
+        position = (await anext(updates)).id
+    await until(lambda: not counts(node).active, 15)
+    async with ref.subscribe(cls.lines, since=position) as updates:
+        assert await seen(updates, 5) == [[], "tick"]
+
+
+@pytest.mark.parametrize("who", [None, "ann"])
+@pytest.mark.parametrize("is_used_again", [False, True])
+@once
+async def test_an_entity_that_has_exited_ends_with_its_watchers(
+    sim, who, is_used_again
+):
+    class Match(Plain, kind="cart"):
+        idle = None
+
+        async def confirm(self):
+            pass
+
+    node = await sim.start("a", entities=[Match], config=Config(feed_age=4))
+    ref = node.entity(Match, "k")
+    async with ref.subscribe(Match.lines, who=who) as updates:
+        await ref.call(Match.pay, "last", 0, "exit")
+        assert await seen(updates, 3) == [[], "last", []]
+        if is_used_again:
+            await ref.call(Match.say, "again")
+        assert (counts(node).active, counts(node).started) == (1, 2)
+    await until(lambda: not node._runtime.feeds.sources)
+    assert counts(node).active == is_used_again
 
 
 @once
