@@ -1,0 +1,254 @@
+"""What a move does for concurrent handlers and timers, and what a removal does for values."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from functools import partial
+from itertools import count, islice
+from math import inf
+
+import pytest
+import trio
+
+from clusterkit import Config, DurableEntity, GenServer, call, cast
+from clusterkit.errors import ActorDown
+from clusterkit.testing import simulated
+from tests.sim.rings import until
+
+from .carts import Cart, Streaming, cart, counts, each, hosts, key_at
+
+once = simulated(seeds=[0])
+ways = pytest.mark.parametrize("way", ["offline", "leave", "shutdown", "remove"])
+
+
+async def empty(sim, way):
+    """Make the host `a` hand over its keys."""
+    if way == "offline":
+        sim.nodes["a"].set_online(False)
+    elif way == "leave":
+        await sim.nodes["a"].gossip.leave()
+    elif way == "remove":
+        await sim.nodes["web"].gossip.remove("a")
+    else:
+        await sim.stop("a")
+
+
+class Busy(Streaming):
+    @cast(concurrent=True)
+    async def put_slowly(self, item, seconds):
+        await trio.sleep(seconds)
+        self.items.append(item)
+
+    @call(concurrent=True)
+    async def ask_back(self):
+        await trio.sleep(0.3)
+        return await self.node.call("relay@web", "relay", self.ref)
+
+    @call
+    async def finish(self):
+        self.exit()
+
+
+async def busy_cart(sim, **options):
+    """Return `web`, a cart with the item 0 on `a`, and the list of its ends."""
+    ends = []
+    web, *_ = await hosts(sim, "ab", partial(Busy, ends), **options)
+    ref = cart(web, key_at(web, "a"))
+    await ref.call(Cart.add, 0)
+    return web, ref, ends
+
+
+@pytest.mark.parametrize(("seconds", "took"), [(1, 2.5), (4, 4), (inf, 7.5)])
+@once
+async def test_a_move_waits_longer_for_casts_than_for_streams(sim, seconds, took):
+    _, ref, ends = await busy_cart(sim)
+    async with ref.stream(Streaming.watch) as items:
+        await ref.cast(Busy.put_slowly, 1, seconds)
+        await ref.call(Cart.get)
+        began = sim.now
+        await empty(sim, "offline")
+        await until(lambda: ends)
+        assert sim.now - began == pytest.approx(took, abs=0.2)
+        with pytest.raises(ActorDown, match="moved"):
+            await items.result()
+    assert await ref.call(Cart.get) == ([0] if seconds == inf else [0, 1])
+
+
+class Relay(GenServer):
+    @call(concurrent=True)
+    async def relay(self, ref):
+        return await ref.call(Cart.get)
+
+
+@pytest.mark.parametrize("store", [None, "app.db"])
+@ways
+@once
+async def test_a_moving_entity_answers_the_callback_of_its_handler(sim, way, store):
+    web, ref, ends = await busy_cart(sim, store=store)
+    await web.start("relay", Relay)
+    other = cart(sim.nodes["b"], key_at(web, "a"))
+
+    async def ask():
+        assert await ref.call(Busy.ask_back) == [0]
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(ask)
+        await trio.sleep(0.05)
+        nursery.start_soon(empty, sim, way)
+        await trio.sleep(0.15)
+        await other.cast(Cart.put, 1)  # waits at the next host, ahead of the callback
+    await until(lambda: ends)
+    assert await other.call(Cart.get) == [0, 1]
+
+
+@once
+async def test_steady_calls_do_not_keep_an_entity_from_moving(sim):
+    web, ref, ends = await busy_cart(sim)
+    await web.start("relay", Relay)
+
+    async def keep_calling(*message):
+        while not ends:
+            await ref.call(*message)
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(keep_calling, Busy.ask_back)
+        nursery.start_soon(keep_calling, Cart.add, 1, 0.01)
+        await trio.sleep(0.1)
+        nursery.start_soon(keep_calling, Busy.ask_back)
+        await trio.sleep(0.1)
+        await empty(sim, "offline")
+        await until(lambda: ends, 1)
+
+
+@pytest.mark.parametrize("is_pinned", [False, True])
+@once
+async def test_no_call_to_a_moving_entity_overtakes_its_senders_cast(sim, is_pinned):
+    web, a, _ = await hosts(sim, "ab", Busy)
+    key = key_at(web, "a")
+    await cart(web, key).cast(Busy.put_slowly, 1, 1)
+    await cart(web, key).call(Cart.get)
+    sim.delay("a", "web", 0.2 * is_pinned)  # so the cast still goes to the old host
+    sim.delay("b", "web", 0.2 * is_pinned)
+    a.set_online(False)
+    await trio.sleep(0.1)
+    await cart(web, key).cast(Busy.put_slowly, 2, 0)  # it begins on the next host
+    assert await cart(web, key).call(Cart.where) == "b"
+
+
+@once
+async def test_an_exit_during_a_move_ends_the_value(sim):
+    _, ref, ends = await busy_cart(sim)
+    await ref.cast(Busy.put_slowly, 1, 1)
+    await ref.call(Cart.get)
+    await empty(sim, "offline")
+    await trio.sleep(0.2)
+    await ref.call(Busy.finish)
+    await until(lambda: ends)
+    assert await ref.call(Cart.get) == []
+
+
+class Ticking:
+    """Has a timer unless its key is `quiet`."""
+
+    def init(self):
+        if not self.key.startswith("quiet"):
+            self.handle_info(None)
+
+    def handle_info(self, message):
+        self.send_after(0.5, None)
+
+    @call
+    async def wait(self, seconds=0):
+        await trio.sleep(seconds)
+
+
+@dataclass
+class Nothing:
+    n: int = 0
+
+
+class TickingCart(Ticking, Cart):
+    pass
+
+
+class TickingDurable(Ticking, DurableEntity[Nothing]):
+    pass
+
+
+@pytest.mark.parametrize(
+    ("cls", "store"),
+    [(TickingCart, None), (TickingCart, "app.db"), (TickingDurable, "app.db")],
+)
+@ways
+@once
+async def test_only_entities_with_timers_start_on_their_next_host(sim, way, cls, store):
+    config = Config(inbound_calls=8)
+    web, a, b = await hosts(sim, "ab", cls, store=store, config=config)
+    keys = []
+    for name in ("k", "quiet"):
+        all_keys = (f"{name}{n}" for n in count())
+        keys += islice((k for k in all_keys if web.owner(k, kind="cart").id == "a"), 12)
+    await each(keys, lambda key: web.ref(cls, "cart", key=key).call(Ticking.wait), 2)
+    await empty(sim, way)
+    await until(lambda: counts(b).started == 12)
+    await until(lambda: way == "shutdown" or not counts(a).active)
+    assert (counts(b).active, counts(b).started) == (12, 12)
+
+
+@once
+async def test_a_timer_that_fires_behind_the_last_handler_counts(sim):
+    web, a, b = await hosts(sim, "ab", TickingCart)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(cart(web, key_at(web, "a")).call, Ticking.wait, 1)
+        await until(lambda: counts(a).started)
+        a.set_online(False)
+    await until(lambda: counts(b).started)
+
+
+@once
+async def test_a_start_that_fails_on_the_next_host_is_not_repeated(sim):
+    class Picky(TickingCart):
+        def init(self):
+            assert self.node.name == "a"
+            super().init()
+
+    web, a, b = await hosts(sim, "ab", Picky)
+    await cart(web, key_at(web, "a")).call(Ticking.wait)
+    a.set_online(False)
+    await until(lambda: not counts(a).active)
+    assert (counts(b).active, counts(b).crashed) == (0, 1)
+
+
+@pytest.mark.parametrize("removed", ["b", "bc"])
+@once
+async def test_a_removed_host_hands_over_its_values_and_then_hosts_alone(sim, removed):
+    web, _, b, _ = await hosts(sim, "abc")
+    keys = [f"k{n}" for n in range(30)]
+    await each(keys, lambda key: cart(web, key).call(Cart.add, key))
+    assert await web.gossip.mremove(iter(removed))
+    found = await each(keys, lambda key: cart(web, key).call(Cart.get))
+    assert found == {key: [key] for key in keys}
+    assert await cart(b).within(1).call(Cart.where) == "b"
+
+
+@pytest.mark.long_cases
+@pytest.mark.parametrize(("noticed", "seconds"), [(True, 0.5), (False, 10)])
+@once
+async def test_a_host_that_cannot_be_reached_is_removed_too(sim, noticed, seconds):
+    web, *_ = await hosts(sim, "ab")
+    sim.partition({"a"})
+    if noticed:
+        await until(lambda: not web.gossip.reachability.reaches("a"))
+    with trio.fail_after(seconds):
+        assert await web.gossip.remove("a")
+
+
+@pytest.mark.long
+@once
+async def test_a_host_takes_keys_again_if_its_removal_is_cancelled(sim):
+    web, *_ = await hosts(sim, "ab")
+    key = key_at(web, "a")
+    with trio.move_on_after(0.1):
+        await web.gossip.remove("a")
+    assert await cart(web, key).call(Cart.where) == "b"
+    await until(lambda: web.owner(key, kind="cart").id == "a", 20)
