@@ -11,9 +11,11 @@ import logging
 from contextlib import suppress
 from math import inf, isfinite
 from typing import TYPE_CHECKING, Any, Final
+from weakref import WeakMethod
 
 import trio
 
+from clusterkit.cluster.services.services import calling_actors
 from clusterkit.core.election import (
     MAX_COUNTER,
     MAX_REQUIRED,
@@ -28,6 +30,7 @@ from clusterkit.core.election import (
 from clusterkit.errors import ClusterError, ConfigError, NodeDown
 from clusterkit.events import Demotion, MasterDown, MasterUp, Promotion
 from clusterkit.names import Duration, check_timeout
+from clusterkit.runtime.process.process import give_up_hooks
 from clusterkit.structured_logging import LogThrottle, log
 
 if TYPE_CHECKING:
@@ -95,7 +98,9 @@ class Masters:
         self._pause: trio.CancelScope | None = None
         self._disagreeing = LogThrottle(runtime.now, silence=60.0)
         self._changed: Callable[[], None] = lambda: None
+        self._stands_for: list[str] = []  # the actors behind the last `stand`
         announcements.follow(KEY, self._follow)
+        give_up_hooks.setdefault(runtime, []).append(WeakMethod(self._on_give_up))
 
     def __repr__(self) -> str:
         return f"<Masters {list(self._masters)} of {self.required}>"
@@ -171,7 +176,8 @@ class Masters:
     ) -> None:
         """Become a candidate, or change this candidate's settings.
 
-        A node that is not a candidate only sees who is a master.
+        A node that is not a candidate only sees who is a master. If an actor has made
+        the last call, the node retires when that actor or its supervisor is given up.
 
         Args:
             weight: The candidate with the greatest weight is chosen first; at a tie,
@@ -207,6 +213,11 @@ class Masters:
             self._stop_waiting()
         self._set_pause(None)
         self._announce(own)
+        self._stands_for = calling_actors(self._runtime)
+
+    def _on_give_up(self, actor: str) -> None:
+        if actor in self._stands_for:
+            self.retire()
 
     def retire(self) -> None:
         """Stop being a candidate, and a master."""

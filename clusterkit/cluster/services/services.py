@@ -10,7 +10,7 @@ from __future__ import annotations
 import logging
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
-from weakref import WeakValueDictionary
+from weakref import WeakMethod, WeakValueDictionary
 
 import trio
 
@@ -24,7 +24,9 @@ from clusterkit.events import (
     ServiceUp,
 )
 from clusterkit.names import check_name, is_name
+from clusterkit.runtime.process.handler_code import owning_actor
 from clusterkit.runtime.process.instance_end import on_instance_end
+from clusterkit.runtime.process.process import give_up_hooks
 from clusterkit.structured_logging import log
 from clusterkit.wire.values.stream_values import decode_value
 
@@ -87,7 +89,9 @@ class Services:
         )
         self._was_ready = self._ended = False
         self._waiting = trio.lowlevel.ParkingLot()
+        self._offered_by: dict[str, list[str]] = {}  # see `calling_actors`
         announcements.follow(PREFIX, self._follow)
+        give_up_hooks.setdefault(runtime, []).append(WeakMethod(self._on_give_up))
 
     def __repr__(self) -> str:
         return f"<Services needed={list(self._hooks)} missing={list(self.missing)}>"
@@ -96,6 +100,8 @@ class Services:
 
     def advertise(self, name: str, info: object = None) -> None:
         """Offer a service, or change the info of one that is offered.
+
+        The offer of an actor ends if that actor or its supervisor is given up.
 
         Args:
             name: The service's name: up to 100 characters of `A-Za-z0-9_.-`.
@@ -109,6 +115,7 @@ class Services:
         """
         self._runtime.thread.require()
         self._announcements.announce(PREFIX + checked(name), [info, self._incarnation])
+        self._offered_by[name] = calling_actors(self._runtime)
 
     def update(self, name: str, info: object) -> None:
         """Change the info of a service that this node offers.
@@ -123,7 +130,8 @@ class Services:
         """
         if self._runtime.name not in self._providers.get(checked(name), {}):
             raise ConfigError(f"this node does not advertise {name!r}")
-        self.advertise(name, info)
+        self._runtime.thread.require()
+        self._announcements.announce(PREFIX + name, [info, self._incarnation])
 
     def withdraw(self, name: str) -> bool:
         """Stop offering a service; return whether it was offered.
@@ -135,7 +143,12 @@ class Services:
             ConfigError: The name is not valid.
         """
         self._runtime.thread.require()
-        return self._announcements.withdraw(PREFIX + checked(name))
+        self._offered_by.pop(checked(name), None)
+        return self._announcements.withdraw(PREFIX + name)
+
+    def _on_give_up(self, actor: str) -> None:
+        for name in [n for n, actors in self._offered_by.items() if actor in actors]:
+            self.withdraw(name)
 
     # Need services.
 
@@ -336,6 +349,17 @@ class Services:
             else:
                 log(logger, logging.INFO, "services_ready")
                 self._runtime.notify(ServicesReady())
+
+
+def calling_actors(runtime: Runtime) -> list[str]:
+    """Return the actor whose code is running, if any, and all supervisors above it."""
+    # A shortcut runs the plain handler of a waiting actor in the task of its caller.
+    inline = (p for p in runtime.registry if p.awaits_message and p.current)
+    process, names = next(inline, None) or owning_actor(runtime), []
+    while process is not None:
+        names.append(process.name)
+        process = runtime.registry.get(process.supervisor)
+    return names
 
 
 def checked(name: object) -> str:
