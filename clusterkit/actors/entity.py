@@ -102,11 +102,14 @@ class Entity(GenServer):
     another node has saved its key.
 
     If `load` or `init` raises, the calls that wait get `RemoteFault`, and the value is kept
-    for the next message. The casts that wait are dropped and counted. If the entity cannot
-    start because the store is down, they wait for the store instead.
+    for the next message. The oldest cast is dropped and counted, unless the store is down.
+    After ten failures in a row it tries once a second, or drops all casts if they pile up.
 
-    A move waits for the current handler. Streams, concurrent handlers and answers promised
+    A move waits for the current handler. Streams, concurrent calls and answers promised
     with `later()` get a quarter of `drain_timeout`, and then end with `ActorDown`.
+    Concurrent casts get three quarters. While such calls or casts run, handlers that are
+    not concurrent still answer, unless the class has a task with a `grace`. An entity
+    with a timer starts on its next host at once.
 
     If a kind has no host, a call raises `NodeDown` after its timeout. The `init` of an actor
     in `actors=` cannot call an entity, because the node has not met its cluster yet.
