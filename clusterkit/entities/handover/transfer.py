@@ -1,9 +1,11 @@
 """The handover of one key: its value and its casts go to the next host.
 
-Calls are not forwarded. Their callers get `Moved` and send them to the next host, after the
+Calls are not forwarded. Their callers get `Moved` and send them to the next host, after their
 earlier casts have arrived there. Casts are forwarded, because no sender waits for them.
 They stay in the mailbox until a host that owns the key accepts them. So they do not travel
 in circles, and they do not overload that host.
+
+Timers do not travel. So an entity that had one is started there, and its `init` sets them.
 
 An entity's *value* is what its `dump` returns. Its *last save* is a value that the
 store has not taken yet. Both travel in a `give`, the call that brings keys to a host.
@@ -17,9 +19,10 @@ from typing import TYPE_CHECKING, Any
 import trio
 
 from clusterkit.actors.metadata import metadata_of
-from clusterkit.entities.handover.batches import RETRY, BatchItem, NoAnswer
+from clusterkit.entities.handover.batches import RETRY, TIMEOUT, BatchItem, NoAnswer
 from clusterkit.entities.handover.protocol import MAX_KEYS, OK, Transfer
-from clusterkit.errors import EncodeError, MessageTooLarge, Moved
+from clusterkit.errors import ClusterError, EncodeError, MessageTooLarge, Moved
+from clusterkit.runtime.send.entity_router import LOCATE, has_not_run
 from clusterkit.wire import messages as m
 from clusterkit.wire.values.stream_values import encode_value
 
@@ -37,11 +40,15 @@ async def hand_over(activation: Activation, node: str) -> bool:
     save, has_value = activation.last_save, _has_value(activation)
     if not has_value:
         _release_key(activation)
+        _redirect_calls(activation, node)
     size = sum(map(len, activation.values)) + len((save and save.data) or b"")
     items, casts = _take_casts(activation, activation.host.batches.room(node) - size)
     if not (has_value or casts):
         activation.refuse_calls(Moved(node))
-        return True
+        if not activation.must_start:
+            return True
+        await _start_at(activation, node)
+        return False
     unsaved = None if save is None else save.for_transfer()
     transfer = Transfer(activation.name, [*activation.values], casts, unsaved)
     size += sum(map(len, casts))
@@ -57,9 +64,9 @@ async def hand_over(activation: Activation, node: str) -> bool:
         if activation.mailbox.choked:  # senders were paused, and will send more casts
             activation.host.last_misrouted_at = activation.runtime.now()
         activation.host.forwarding.add(activation.name, node)
+        activation.must_start &= not (activation.values or casts)  # these start it
         activation.values, activation.last_save = (), None
         _release_key(activation)
-        _redirect_first_calls(activation, node)
         activation.release_senders()  # lets paused senders go on
     else:
         _recover(activation, node, request.answer, items)
@@ -67,13 +74,38 @@ async def hand_over(activation: Activation, node: str) -> bool:
     return False
 
 
-def _redirect_first_calls(activation: Activation, node: str) -> None:
-    """Redirect the calls that are ahead of all casts in the mailbox.
+async def _start_at(activation: Activation, node: str) -> None:
+    """Try once to start an entity at a node, by a call that every release answers.
 
-    They cannot wait until no cast is left: while another host holds the key for its tasks,
-    new casts keep arriving here.
+    The activation stays meanwhile, so a drain waits for it. A start that fails is not repeated.
     """
-    later = activation.mailbox.take_from_oldest_cast()
+    try:
+        async with activation.host.batches.starts:
+            await activation.runtime.call(
+                node, activation.name, LOCATE, (), {}, TIMEOUT
+            )
+    except ClusterError as error:
+        if has_not_run(error):
+            activation.next_owner = None
+            await trio.sleep(RETRY)
+            return
+    activation.must_start = False
+
+
+def _redirect_calls(activation: Activation, node: str) -> None:
+    """Redirect the calls that follow no cast of their sender in the mailbox.
+
+    They cannot wait until no cast is left: while another host holds the key, new casts
+    keep arriving here, and its handlers may wait for one of these calls.
+    """
+    senders: set[str] = set()
+
+    def stays(item: Item) -> bool:
+        if item[0][m.KIND] == m.CAST:
+            senders.add(item[1].name)
+        return item[1].name in senders
+
+    later = activation.mailbox.take(stays)
     activation.refuse_calls(Moved(node))
     activation.mailbox.put_back(later)
 
