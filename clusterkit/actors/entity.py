@@ -108,8 +108,8 @@ class Entity(GenServer):
     A move waits for the current handler. Streams, concurrent calls and answers promised
     with `later()` get a quarter of `drain_timeout`, and then end with `ActorDown`.
     Concurrent casts get three quarters. While such calls or casts run, handlers that are
-    not concurrent still answer, unless the class has a task with a `grace`. An entity
-    with a timer starts on its next host at once.
+    not concurrent still answer, unless the class has a task. An entity with a timer
+    starts on its next host at once.
 
     If a kind has no host, a call raises `NodeDown` after its timeout. The `init` of an actor
     in `actors=` cannot call an entity, because the node has not met its cluster yet.

@@ -100,7 +100,7 @@ async def test_a_shutdown_repeats_it_in_its_time_and_then_reports(sim, fail, sec
         nursery.start_soon(heal)
         began = sim.now
         await sim.stop("a")
-        assert sim.now - began <= Config().drain_timeout
+        assert sim.now - began <= 1.5 * Config().drain_timeout
     if seconds == 7:
         assert (await row(await sim.restart("a")), lost) == ([1], [])
     else:

@@ -10,7 +10,7 @@ from math import inf
 import pytest
 import trio
 
-from clusterkit import Config, DurableEntity, GenServer, call, cast
+from clusterkit import Config, DurableEntity, GenServer, call, cast, later
 from clusterkit.errors import ActorDown
 from clusterkit.testing import simulated
 from tests.sim.rings import until
@@ -45,6 +45,14 @@ class Busy(Streaming):
         return await self.node.call("relay@web", "relay", self.ref)
 
     @call
+    async def answer_later(self):
+        self.send_after(1, self.caller)
+        return later()
+
+    async def handle_info(self, caller):
+        caller.reply("later")
+
+    @call
     async def finish(self):
         self.exit()
 
@@ -56,6 +64,16 @@ async def busy_cart(sim, **options):
     ref = cart(web, key_at(web, "a"))
     await ref.call(Cart.add, 0)
     return web, ref, ends
+
+
+@once
+async def test_a_promise_that_is_made_during_a_move_gets_its_time(sim):
+    _, ref, _ = await busy_cart(sim)
+    await ref.cast(Busy.put_slowly, 1, 4)
+    await ref.call(Cart.get)
+    await empty(sim, "offline")
+    await trio.sleep(3.5)
+    assert await ref.call(Busy.answer_later) == "later"
 
 
 @pytest.mark.parametrize(("seconds", "took"), [(1, 2.5), (4, 4), (inf, 7.5)])

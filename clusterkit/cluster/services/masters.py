@@ -11,7 +11,6 @@ import logging
 from contextlib import suppress
 from math import inf, isfinite
 from typing import TYPE_CHECKING, Any, Final
-from weakref import WeakMethod
 
 import trio
 
@@ -30,7 +29,6 @@ from clusterkit.core.election import (
 from clusterkit.errors import ClusterError, ConfigError, NodeDown
 from clusterkit.events import Demotion, MasterDown, MasterUp, Promotion
 from clusterkit.names import Duration, check_timeout
-from clusterkit.runtime.process.process import give_up_hooks
 from clusterkit.structured_logging import LogThrottle, log
 
 if TYPE_CHECKING:
@@ -100,7 +98,7 @@ class Masters:
         self._changed: Callable[[], None] = lambda: None
         self._stands_for: list[str] = []  # the actors behind the last `stand`
         announcements.follow(KEY, self._follow)
-        give_up_hooks.setdefault(runtime, []).append(WeakMethod(self._on_give_up))
+        runtime.on_give_up.append(self._on_give_up)
 
     def __repr__(self) -> str:
         return f"<Masters {list(self._masters)} of {self.required}>"

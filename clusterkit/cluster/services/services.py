@@ -10,7 +10,7 @@ from __future__ import annotations
 import logging
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
-from weakref import WeakMethod, WeakValueDictionary
+from weakref import WeakValueDictionary
 
 import trio
 
@@ -26,7 +26,6 @@ from clusterkit.events import (
 from clusterkit.names import check_name, is_name
 from clusterkit.runtime.process.handler_code import owning_actor
 from clusterkit.runtime.process.instance_end import on_instance_end
-from clusterkit.runtime.process.process import give_up_hooks
 from clusterkit.structured_logging import log
 from clusterkit.wire.values.stream_values import decode_value
 
@@ -91,7 +90,7 @@ class Services:
         self._waiting = trio.lowlevel.ParkingLot()
         self._offered_by: dict[str, list[str]] = {}  # see `calling_actors`
         announcements.follow(PREFIX, self._follow)
-        give_up_hooks.setdefault(runtime, []).append(WeakMethod(self._on_give_up))
+        runtime.on_give_up.append(self._on_give_up)
 
     def __repr__(self) -> str:
         return f"<Services needed={list(self._hooks)} missing={list(self.missing)}>"

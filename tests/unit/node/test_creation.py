@@ -47,12 +47,12 @@ async def test_the_error_names_an_address_in_use():
 @pytest.mark.parametrize("error", [KeyboardInterrupt, RuntimeError])
 @virtual
 async def test_an_interrupted_shutdown_still_closes_the_kernel(error):
-    async def interrupted(*, timeout):
+    async def interrupted(_timeout):
         raise error
 
     with pytest.raises(error):
         async with alone() as node:
-            node.shutdown = interrupted
+            node._shut_down = interrupted
     assert node.kernel.ended
 
 

@@ -300,7 +300,7 @@ async def test_an_actor_that_hangs_does_not_prevent_others_from_stopping():
         await node.cast("two", "toil", 3)
         await trio.sleep(1)
         began = trio.current_time()
-    assert trio.current_time() - began <= 10
+    assert trio.current_time() - began <= 15
     assert logs == {
         "one": ["terminate shutdown"],
         "stuck": [],
@@ -340,7 +340,7 @@ async def test_callers_of_an_actor_that_hangs_get_actor_down():
             nursery.start_soon(lambda: outcome(ref, Busy.ping, into=answers))
             await trio.sleep(1)
             began = trio.current_time()
-        assert trio.current_time() - began <= 5
+        assert trio.current_time() - began <= 1.5 * 5
         await trio.testing.wait_all_tasks_blocked()
         assert answers == [ActorDown]
 

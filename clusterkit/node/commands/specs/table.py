@@ -257,9 +257,10 @@ RING_CHANGES: Final = (
         example=("remove bar", "ok"),
         arguments=(MEMBER, _KNOWN_HOST, _KNOWN_PORT),
         options=(_FORCE_OUT,),
-        details="The removed node is notified and is then alone in its ring. To take "
-        "out the connected node, use `leave`. A node that reaches no majority of "
-        "the members warns. " + _OTHER_ADDRESS,
+        details="The removed node is notified and is then alone in its ring. A host that "
+        "can be reached first hands over its entities. To take out the connected "
+        "node, use `leave`. A node that reaches no majority of the members warns. "
+        + _OTHER_ADDRESS,
         changes="the ring",
         unchanged="{id} was not a member",
         view=View.DONE,
