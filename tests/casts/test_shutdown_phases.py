@@ -99,7 +99,9 @@ async def test_a_slow_local_backlog_does_not_starve_another_actor(sim):
 
 @once
 async def test_a_crash_returns_the_casts_of_peers(sim):
-    class Fragile(sink(done := [], 0.1)):
+    done = []
+
+    class Fragile(sink(done, 0.1)):
         @cast
         async def crash(self):
             await trio.sleep(0.5)
@@ -208,6 +210,7 @@ async def test_a_given_timeout_covers_both_phases(sim, timeout):
 
 
 @pytest.mark.parametrize("supervised", [False, True])
+@pytest.mark.long
 @pytest.mark.parametrize(("count", "seconds"), [(70, 0.08), (5, 1.0), (300, 0.0)])
 @once
 async def test_the_casts_of_many_terminates_are_handled(
