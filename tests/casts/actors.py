@@ -11,16 +11,10 @@ import clusterkit
 from clusterkit import aio, call, cast, later, stream
 from clusterkit.errors import CallTimeout
 from tests.casts.ledger import Life, Sender
-from tests.casts.programs import DESK, ECHO
+from tests.casts.programs import BEAT, DESK, ECHO, ECHO_TIME, SPIN, numbered
 
 CALL_TIMEOUT = 120.0
 """Longer than all the work in front of any call."""
-
-SPIN = 0.25
-"""Seconds for one round of an endless loop."""
-
-ECHO_TIME = 0.2
-"""Seconds until an echo answers: a shutdown can begin meanwhile."""
 
 TOLERANT = (1000, 1.0)
 """The intensity of an actor whose program crashes it at will."""
@@ -35,17 +29,18 @@ class Recorded:
 
     ledger = label = None
 
-    def begin_life(self):
+    def begin_life(self, copy=0):
         run = self.ledger.run_of(self.node.name)
-        self.life = Life(self.label, run, self.ledger.now())
+        self.life = Life(self.label, run, self.ledger.now(), copy=copy)
         self.ledger.lives.append(self.life)
 
     def sender(self, code, cause=None):
         return Sender(self.label, self.life.run, code, self.life, cause)
 
     async def send(self, sender, to, event, *args, size=0, laps=0):
-        address = self.ledger.program.address(to)
-        with self.ledger.casting(sender, to, event, size, laps) as made:
+        program, turn = self.ledger.program, sender.cause.turn if sender.cause else 0
+        address = program.address(to, program.copy_for(to, turn))
+        with self.ledger.casting(sender, to, event, size, laps, turn) as made:
             await self.node.cast(address, event, made.number, bytes(size), *args)
         return made
 
@@ -90,9 +85,11 @@ class Worker(Recorded):
     """The methods of all workers; `worker_class` marks the handlers."""
 
     spec = sleep = None
+    value = ()
 
     async def init(self):
-        self.begin_life()
+        name = self.name if self.spec.node else self.key
+        self.begin_life(int(name.partition("-")[2] or 0))
         spec, life = self.spec, self.life
         self.ledger.tell(spec.name, "runs init on", life.run.node)
         lives = [one for one in self.ledger.lives if one.actor == spec.name]
@@ -105,9 +102,14 @@ class Worker(Recorded):
             self.send_after(0.1, "spin")
         if spec.timer:
             self.send_after(0.0001, "tick")  # after the other actors, before the ring
+        if spec.beats:
+            self.send_after(BEAT, "beat")
 
     async def handle_info(self, message):
-        if message == "spin":
+        if message == "beat":
+            self.life.beaten = self.ledger.now()
+            self.send_after(BEAT, "beat")
+        elif message == "spin":
             if not self.ledger.is_over:
                 await self.send(self.sender("timer"), self.spec.name, "spin")
         elif message != "tick":
@@ -140,6 +142,21 @@ class Worker(Recorded):
             if nth in spec.exits:
                 ledger.tell(spec.name, "exits")
                 self.exit()
+            self.value += (f"cast {number}",)
+
+    async def order(self, number):
+        this = self.ledger.calls[number]
+        this.life = self.life
+        await self.sleep(self.spec.seconds)
+        for to in self.spec.to:
+            await self.send(self.sender("call", this), to, "put")
+        self.value += (f"order {number}",)
+
+    def read(self):
+        return list(self.value)
+
+    def take(self, value):
+        self.value = tuple(value)
 
     async def time_out(self):
         try:
@@ -171,18 +188,24 @@ class Worker(Recorded):
             return
         ledger.tell(self.label, "runs terminate")
         self.life.farewell, sender = "begun", self.sender("terminate")
+        if self.spec.closing:
+            await self.sleep(self.spec.closing)
         if self.spec.farewell == ECHO:
             echo = ledger.program.echo_for(node)
             asked = await self.send(sender, echo, "bounce", f"{DESK}@{node}")
-            while asked.error is None and not self.is_answered(asked):
+            while not asked.error and not self.is_answered(asked):
                 await self.sleep(0.1)
         else:
             await self.send(sender, self.spec.farewell, "put")
-        self.life.farewell = "done"
+        self.life.farewell, self.life.closed = "done", ledger.now()
 
     def is_answered(self, asked):
         casts = self.ledger.casts.values()
         return any(one.sender.cause is asked and one.outcome == "done" for one in casts)
+
+
+def show(entity):
+    return entity.read()
 
 
 def worker_class(spec, ledger):
@@ -196,7 +219,10 @@ def worker_class(spec, ledger):
         "put": cast(concurrent=spec.concurrent)(Worker.put),
         "spin": cast(Worker.spin),
         "ask": call(Worker.ask),
+        "order": call(Worker.order),
     }
+    if spec.has_value:
+        body |= {"dump": Worker.read, "load": Worker.take, "show": call(show)}
     if any(s.does == "stream" and s.to == spec.name for s in ledger.program.sources):
         body["watch"] = stream(Worker.watch)
     if spec.farewell:
@@ -221,7 +247,8 @@ def options_of(node, ledger):
     for spec in program.actors:
         if spec.node == node:
             group = children if spec.supervised else actors
-            group[spec.name] = worker_class(spec, ledger)
+            names = (numbered(spec.name, copy) for copy in range(spec.copies))
+            group |= dict.fromkeys(names, worker_class(spec, ledger))
 
     class Parent(clusterkit.Supervisor):
         strategy = program.strategy
@@ -233,4 +260,7 @@ def options_of(node, ledger):
     if children:
         actors["parent"] = Parent
     kinds = {s.name: worker_class(s, ledger) for s in program.actors if not s.node}
-    return {"actors": actors} | ({"entities": kinds} if kinds else {})
+    if not kinds or node not in program.hosts:
+        return {"actors": actors}
+    store = {"store": "db"} if program.store else {}
+    return {"actors": actors, "entities": kinds, **store}

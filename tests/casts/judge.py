@@ -7,8 +7,14 @@ from math import inf
 from typing import NamedTuple
 
 from clusterkit import Config
-from tests.casts.excuses import CRASH, MAX_POISON, Excuses, line_of
+from tests.casts.excuses import MAX_POISON, excuse_for, has_crashed
+from tests.casts.history import DRAIN, History
+from tests.casts.programs import ECHO
+from tests.casts.refusals import may_be_refused, may_fail
 from tests.promises import STRICT, Promise
+
+QUICK = 0.5
+"""Seconds that all `terminate`s of a node may take together, and still be quick."""
 
 
 class Breach(NamedTuple):
@@ -25,25 +31,25 @@ class Breach(NamedTuple):
 
 def judge(ledger):
     """Return the first breach of each promise."""
-    excuses = Excuses(ledger)
+    history = History(ledger)
     checks = [check for check, promise in CHECKS.items() if promise or STRICT]
-    found = ((check.__name__, next(check(ledger, excuses), None)) for check in checks)
+    found = ((check.__name__, next(check(ledger, history), None)) for check in checks)
     return [Breach(name, text) for name, text in found if text]
 
 
-def begun_at_most_once(ledger, _excuses):
+def begun_at_most_once(ledger, _history):
     """Delivery: an accepted cast is begun at most once, and a refused one never."""
     for cast in ledger.casts.values():
-        if cast.times > (cast.error is None):
-            yield f"{cast} began {cast.times} times, and its sender got {cast.error!r}"
+        if cast.times > (not cast.error):
+            yield f"{cast} began {cast.times} times, and its sender got {cast.error or None}"
 
 
-def begun_in_order(ledger, excuses):
+def begun_in_order(ledger, history):
     """Delivery: casts begin in their sender's order. Entities: while the owner stays."""
     lines = defaultdict(list)
     for cast in ledger.casts.values():
         if cast.times:
-            lines[line_of(cast)].append(cast)
+            lines[history.line_of(cast)].append(cast)
     for line in lines.values():
         spec = ledger.program.actor(line[0].to)
         # Concurrent handlers that start together take their first steps in any order.
@@ -59,64 +65,66 @@ def begun_in_order(ledger, excuses):
                     continue
                 if is_loose and second.begun == first.begun:
                     continue
-                if not excuses.has_moved(first.to, first.tried, first.begun):
+                if not history.has_moved(first.to, first.tried, first.begun):
                     yield f"#{second.number} overtook {first}"
 
 
-def no_deadlock(ledger, _excuses):
+def no_deadlock(ledger, _history):
     """Backpressure: a cycle of waits does not block, so all work ends after the events."""
     if ledger.stuck:
         yield f"{ledger.stuck[0]} waits for ever"
 
 
-def nobody_given_up(ledger, _excuses):
+def nobody_given_up(ledger, _history):
     """Delivery: neither kept casts nor another's short outage end an actor for good."""
     for event, fields in ledger.logged:
         if event == "actor_gave_up" and fields.get("reason") != "it was being stopped":
             yield f"{fields.get('actor')} was given up after {fields.get('error')}"
 
 
-def no_refusal(ledger, excuses):
+def no_refusal(ledger, history):
     """Backpressure: under the policy `wait`, a living receiver refuses no cast."""
     for cast in ledger.casts.values():
-        if cast.error and not excuses.for_refusal(cast):
+        if cast.error and not may_be_refused(history, cast):
             waited = cast.refused - cast.tried
-            yield f"{cast} got {type(cast.error).__name__} after {waited:.2f} s"
+            yield f"{cast} got {cast.error} after {waited:.2f} s"
 
 
-def calls_are_answered(ledger, excuses):
+def calls_are_answered(ledger, history):
     """Delivery: a cast's handler waits out a full or restarting callee.
 
     And a crash by a kept cast fails no queued call.
     """
     for call in ledger.calls:
-        if call.error and not excuses.for_failed_call(call):
-            yield f"the call from {call.sender.name} to {call.to} got {call.error!r}"
+        if call.error and not may_fail(history, call):
+            yield f"the call from {call.sender.name} to {call.to} got {call.error}"
 
 
-def handled_to_its_end(ledger, excuses):
+def handled_to_its_end(ledger, history):
     """Delivery: an accepted cast is handled to its end, but for the law's exceptions."""
-    lost = [c for c in ledger.casts.values() if c.is_lost and not excuses.for_loss(c)]
+    lost = [
+        c for c in ledger.casts.values() if c.is_lost and not excuse_for(history, c)
+    ]
     if lost:
         fate = lost[0].outcome or ("stuck" if lost[0].times else "never begun")
         yield f"{len(lost)} lost without an excuse; {lost[0]} was {fate}"
 
 
-def losses_are_counted(ledger, excuses):
+def losses_are_counted(ledger, history):
     """Delivery: each loss is counted, or logged as a crash."""
     crashed = {f.get("actor") for event, f in ledger.logged if event == "actor_crashed"}
     lost = 0
     for cast in ledger.casts.values():
-        excuse = cast.is_lost and excuses.for_loss(cast)
-        if excuse == CRASH and cast.to not in crashed:
+        if not has_crashed(history, cast):
+            lost += cast.is_lost
+        elif cast.to not in crashed:
             yield f"no log line has the crash of {cast}"
-        lost += bool(excuse) and excuse != CRASH
     counted = sum(run.counted for run in ledger.runs)
     if counted < lost:
         yield f"{lost} casts were lost, and {counted} counted"
 
 
-def loops_end_with_their_instance(ledger, _excuses):
+def loops_end_with_their_instance(ledger, _history):
     """Delivery: casts to oneself that `init` or a timer began end with the instance."""
     for cast in ledger.casts.values():
         is_kept = cast.event == "spin" and ledger.program.actor(cast.to).keep
@@ -124,28 +132,58 @@ def loops_end_with_their_instance(ledger, _excuses):
             yield f"{cast} reached the next instance, which has its own loop"
 
 
-def poison_is_limited(ledger, excuses):
+def poison_is_limited(ledger, history):
     """Delivery: after 20 crashes in a row, the other kept casts are dropped."""
     for spec in ledger.program.actors:
         # The first crash is not by a kept cast.
-        if (crashes := excuses.crashes_in_a_row(spec.name)) > MAX_POISON + 1:
+        if (crashes := history.crashes_in_a_row(spec.name)) > MAX_POISON + 1:
             yield f"{spec.name} crashed {crashes} times in a row"
 
 
-def terminate_finishes(ledger, excuses):
+def terminate_finishes(_ledger, history):
     """Shutdown: each actor runs `terminate`, which can still get an answer by cast."""
-    has_faults = any(spec.has_faults for spec in ledger.program.actors)
-    last = {(life.actor, life.run): life for life in ledger.lives}
-    for (name, run), life in last.items():
-        spec = ledger.program.actor(name)
-        is_due = spec and spec.farewell and run.ended < inf and life.crashed == inf
-        # An actor that is between two instances has no `terminate` to run.
-        is_due = is_due and (life.farewell or not has_faults)
-        if is_due and life.farewell != "done" and not excuses.overran(run):
-            yield f"terminate of {name} was {'cut' if life.farewell else 'left out'}"
+    for life in history.skipped_terminates():
+        if not history.overran(life.run):
+            yield f"terminate of {life.actor} was {'cut' if life.farewell else 'left out'}"
 
 
-def mailboxes_are_bounded(ledger, _excuses):
+def quick_terminate_is_in_time(ledger, history):
+    """Shutdown: other actors' work, even endless, does not delay a quick `terminate`."""
+    skipped, program = set(history.skipped_terminates()), ledger.program
+    for life in ledger.lives:
+        spec, run = program.actor(life.actor), life.run
+        if life in skipped or inf > life.closed > run.ending + DRAIN:
+            here = [other for other in program.actors if other.node == run.node]
+            is_quick = sum(other.copies * other.closing for other in here) <= QUICK
+            is_quick = is_quick and all(other.farewell != ECHO for other in here)
+            is_idle = not any(cast.to == spec.name for cast in history.casts)
+            if is_quick and is_idle:
+                yield f"terminate of {life.actor} ended at {life.closed - run.ending:.2f} s"
+
+
+def shutdowns_end_in_time(ledger, _history):
+    """Shutdown: both phases take one and a half `drain_timeout`, last writes a quarter."""
+    most = DRAIN * (1.5 + 0.25 * ledger.program.store) + 0.1
+    for run in ledger.runs if ledger.is_simulated else ():
+        if run.ended < inf and run.ended - run.ending > most:
+            yield f"{run.node} took {run.ended - run.ending:.2f} s to end"
+
+
+def values_are_kept(_ledger, history):
+    """Shutdown: an entity keeps its value if there is a store or another host."""
+    for change, made in history.lost_changes():
+        if not any(map(history.overran, history.runs_of(made.to))):
+            yield f"{made.to} has forgotten {change}"
+
+
+def timers_go_on(_ledger, history):
+    """Shutdown: the next host starts an entity with a timer, without a message."""
+    for name, copy in history.lost_timers():
+        if not any(map(history.overran, history.runs_of(name))):
+            yield f"the timer of {history.program.address(name, copy)} has stopped"
+
+
+def mailboxes_are_bounded(ledger, _history):
     """Backpressure: a full mailbox takes no more than an allowance from each sender.
 
     A serial handler on the same node has none, unless it closes a cycle or its node ends.
@@ -173,6 +211,10 @@ def mailboxes_are_bounded(ledger, _excuses):
 LAW = Promise(
     "explanation/delivery.md#The law of casts",
     "An accepted cast is begun at most once, in its sender's order, and handled to its end",
+)
+
+FITTING_WORK = Promise(
+    "explanation/shutdown.md#Promises", "Work that fits into this time is not lost"
 )
 
 CHECKS = {
@@ -204,10 +246,17 @@ CHECKS = {
         "reference/api.md#GenServer",
         "After 20 of these in a row, the other kept casts are dropped",
     ),
-    terminate_finishes: Promise(
-        "explanation/shutdown.md#The steps",
-        "Each handles its mailbox and runs terminate",
+    terminate_finishes: FITTING_WORK,
+    quick_terminate_is_in_time: Promise(
+        "explanation/shutdown.md#Promises",
+        "A quick terminate runs within drain_timeout, also beside a handler that hangs",
     ),
+    values_are_kept: FITTING_WORK,
+    timers_go_on: Promise(
+        "explanation/shutdown.md#Promises",
+        "An entity with a timer starts on its next host",
+    ),
+    shutdowns_end_in_time: None,  # the manual allows twice `drain_timeout`
     mailboxes_are_bounded: None,  # its bound is below that of the manual
 }
 

@@ -41,6 +41,9 @@ class Life:
     began: float
     crashed: float = inf
     farewell: str = ""  # how far its `terminate` came: `begun` or `done`
+    closed: float = inf  # when its `terminate` was done
+    copy: int = 0
+    beaten: float = -inf  # when its timer last fired
 
 
 @dataclass(eq=False)
@@ -51,7 +54,7 @@ class Sender:
     run: Run
     code: str  # `cast`, `call`, `timer`, `init`, `terminate` or `outside`
     life: Life | None = None
-    cause: Cast | None = None
+    cause: Cast | Call | None = None
 
 
 @dataclass(eq=False)
@@ -59,8 +62,13 @@ class Call:
     sender: Sender
     to: str
     began: float
+    number: int
+    turn: int = 0
+    is_order: bool = False
+    life: Life | None = None  # where an order began
     ended: float = inf
-    error: ClusterError | None = None
+    error: str = ""  # the name of its class
+    is_answered: bool = False
 
 
 @dataclass(eq=False)
@@ -73,10 +81,11 @@ class Cast:
     step: int  # orders what happens at one time
     size: int = 0
     laps: int = 0
+    turn: int = 0  # its place among the messages of its source, which picks the copy
     accepted: float = inf
     accepted_step: float = inf
     refused: float = inf
-    error: ClusterError | None = None
+    error: str = ""  # the name of its class
     begun: float = inf
     begun_step: float = inf
     times: int = 0
@@ -101,7 +110,7 @@ class Ledger:
     is_loaded: bool = False  # timers cast only meanwhile
     is_over: bool = False  # loops and timers end
     is_closed: bool = False  # what follows is only the end of the test
-    stirred: float = 0.0  # when a cast was last accepted, begun or ended
+    stirred: float = 0.0  # when a cast or a call last came a step further
     casts: dict = field(default_factory=dict)
     calls: list = field(default_factory=list)
     runs: list = field(default_factory=list)
@@ -109,10 +118,19 @@ class Ledger:
     story: list = field(default_factory=list)
     logged: list = field(default_factory=list)
     stuck: list = field(default_factory=list)
+    values: dict = field(default_factory=dict)  # at the end, by entity and copy
+    silent: list = field(default_factory=list)  # the entities whose timer has stopped
     longest: Counter = field(default_factory=Counter)  # of each mailbox
     begun: Counter = field(default_factory=Counter)  # by each worker
     steps: count = field(default_factory=count)
     numbers: count = field(default_factory=count)
+
+    def __getstate__(self):
+        """Leave out what only the run needs, and each object of the product."""
+        story = [(at, tuple(map(str, words))) for at, words in self.story]
+        return (
+            vars(self) | dict.fromkeys(("now", "steps", "numbers")) | {"story": story}
+        )
 
     def tell(self, *words):
         if not self.is_closed:
@@ -134,15 +152,16 @@ class Ledger:
         )
 
     @contextmanager
-    def casting(self, sender, to, event, size=0, laps=0):
+    def casting(self, sender, to, event, size=0, laps=0, turn=0):
         """Record a cast that the block makes. A refusal is left to the judge."""
         number, step = next(self.numbers), next(self.steps)
-        cast = Cast(number, sender, to, event, self.now(), step, size, laps)
+        cast = Cast(number, sender, to, event, self.now(), step, size, laps, turn)
         self.casts[number] = cast
         try:
             yield cast
         except ClusterError as error:
-            cast.refused, cast.error = self.now(), error
+            self.stirred = cast.refused = self.now()
+            cast.error = type(error).__name__
             self.tell(cast, "is refused:", repr(error))
         except BaseException:
             cast.outcome = cast.outcome or "withdrawn"
@@ -174,17 +193,19 @@ class Ledger:
                 self.tell(cast, "ends:", outcome)
 
     @contextmanager
-    def calling(self, sender, to):
+    def calling(self, sender, to, turn=0):
         """Record a call that the block makes. An error is left to the judge."""
-        self.calls.append(call := Call(sender, to, self.now()))
+        self.calls.append(call := Call(sender, to, self.now(), len(self.calls), turn))
         self.tell(sender.name, "calls", to)
         try:
             yield call
         except ClusterError as error:
-            call.error = error
+            call.error = type(error).__name__
             self.tell("the call from", sender.name, "to", to, "fails:", repr(error))
+        else:
+            call.is_answered = True
         finally:
-            call.ended = self.now()
+            self.stirred = call.ended = self.now()
 
     @contextmanager
     def reading_log(self):
@@ -203,9 +224,8 @@ class Ledger:
             logger.propagate = propagate
 
     def _note(self, record):
-        self.logged.append(
-            (getattr(record, "event", ""), getattr(record, "fields", {}))
-        )
+        fields = {key: str(it) for key, it in getattr(record, "fields", {}).items()}
+        self.logged.append((getattr(record, "event", ""), fields))
         self.tell("log:", record.getMessage()[:200])
 
     def text(self):

@@ -10,6 +10,19 @@ CLIENT, SCRIPT = "client", "script"
 DESK, ECHO = "desk", "echo"
 """Actors on each node. The desk promises answers, and another node's echo casts them."""
 
+SPIN = 0.25
+"""Seconds for one round of an endless loop."""
+
+ECHO_TIME = 0.2
+"""Seconds until an echo answers: a shutdown can begin meanwhile."""
+
+BEAT = 1.0
+"""The period of an entity's timer."""
+
+
+def numbered(name, copy):
+    return f"{name}-{copy}" if copy else name
+
 
 class Data:
     """Prints only the fields that differ from their defaults."""
@@ -25,10 +38,10 @@ class Data:
 
 @dataclass(frozen=True, repr=False)
 class Actor(Data):
-    """A worker. For each cast it sleeps, calls, and casts to the next workers."""
+    """A worker. For each cast or order it sleeps, calls, and casts to the next workers."""
 
     name: str
-    node: str  # "" for an entity, which all nodes host
+    node: str  # "" for an entity, which the hosts of the program have
     on_asyncio: bool = False
     mailbox: int = 8192
     seconds: float = 0.0
@@ -47,6 +60,10 @@ class Actor(Data):
     bad_init: bool = False  # `init` fails at its first restart on each node
     fragile: bool = False  # it keeps the default intensity despite its faults
     outage: tuple[float, ...] = ()  # from when until when its calls time out
+    copies: int = 1  # so many actors, or keys, share the load
+    closing: float = 0.0  # seconds that `terminate` takes before its farewell
+    has_value: bool = False  # the entity remembers its casts and orders
+    beats: bool = False  # the entity sets a timer in `init`
 
     @property
     def has_faults(self):
@@ -64,17 +81,25 @@ class Source(Data):
     at: float = 0.0
     size: int = 0
     laps: int = 0
-    does: str = "cast"  # or `call`; or `stream`, which reads one until it ends
+    # Or `call`; `order`, a call that works like a cast, and does not wait for the one
+    # before; or `stream`, which reads one until it ends.
+    does: str = "cast"
+    timeout: float = 120.0  # by default longer than all the work in front of any call
 
 
 @dataclass(frozen=True, repr=False)
 class Event(Data):
     """What happens to a node, `after` seconds after the event before it has ended."""
 
-    kind: str  # `restart`, `leave` or `cut`
+    kind: str  # `restart`, `leave` (for good), `join` or `cut`
     node: str
     after: float = 0.0
     seconds: float = 0.0  # how long the node is away or cut off
+    others: tuple[str, ...] = ()  # the nodes that end together with it
+
+    @property
+    def ending(self):
+        return (self.node, *self.others) if self.kind in ("restart", "leave") else ()
 
 
 @dataclass(frozen=True, repr=False)
@@ -89,16 +114,47 @@ class Program(Data):
     state_files: bool = True
     strategy: str = "one_for_one"
     config: tuple[tuple[str, int], ...] = ()
+    only_hosts: tuple[str, ...] = ()  # by default all nodes host the entities
+    store: bool = False
+
+    @property
+    def hosts(self):
+        return self.only_hosts or self.nodes
+
+    @property
+    def first_nodes(self):
+        joining = [event.node for event in self.events if event.kind == "join"]
+        return [node for node in self.nodes if node not in joining]
+
+    @property
+    def keeps_a_host(self):
+        """Whether each host that ends has another one that can take its keys."""
+        running = set(self.first_nodes)
+        for event in self.events:
+            if not running.difference(event.ending).intersection(self.hosts):
+                return False
+            if event.kind == "join":
+                running.add(event.node)
+            elif event.kind == "leave":
+                running.difference_update(event.ending)
+        return True
 
     def actor(self, name):
         """Return the worker of that name; None for a desk or an echo."""
         return next((actor for actor in self.actors if actor.name == name), None)
 
-    def address(self, name):
+    def copy_for(self, name, turn):
+        """Return which copy of a worker gets that message of a source."""
+        actor = self.actor(name)
+        return turn % actor.copies if actor else 0
+
+    def address(self, name, copy=0):
         actor = self.actor(name)
         if actor is None:
             return name
-        return f"{name}@{actor.node}" if actor.node else f"{name}/key"
+        if actor.node:
+            return f"{numbered(name, copy)}@{actor.node}"
+        return f"{name}/{numbered('key', copy)}"
 
     def echo_for(self, node):
         return f"{ECHO}@{self.nodes[node == self.nodes[0]]}"

@@ -35,7 +35,9 @@ def _variants(program):
         yield replace(program, nodes=program.nodes[:-1])
     if program.config:
         yield replace(program, config=())
-    if not program.state_files and all(e.kind != "leave" for e in program.events):
+    if program.store:
+        yield replace(program, store=False)
+    if not program.state_files:
         yield replace(program, state_files=True)
     if program.strategy != "one_for_one":
         yield replace(program, strategy="one_for_one")
@@ -49,9 +51,9 @@ def _variants(program):
 def _simpler(item):
     for field in fields(item):
         value = getattr(item, field.name)
-        if field.name == "count":
+        if field.name in ("count", "copies"):
             for count in sorted({value // 2, value * 3 // 4} - {0}):
-                yield replace(item, count=count)
+                yield replace(item, **{field.name: count})
         elif field.default not in (MISSING, value) and field.name not in KEPT:
             yield replace(item, **{field.name: field.default})
 
@@ -79,5 +81,6 @@ def _uses(program, node):
     return (
         any(a.node == node or a.calls.endswith(f"@{node}") for a in program.actors)
         or any(source.via == node for source in program.sources)
-        or any(event.node == node for event in program.events)
+        or any(node in (event.node, *event.others) for event in program.events)
+        or node in program.only_hosts
     )

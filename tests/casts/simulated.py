@@ -11,12 +11,15 @@ from clusterkit import Config, create_client
 from clusterkit.errors import ClusterError
 from clusterkit.events import Refused, Undelivered
 from clusterkit.testing import simulate
-from tests.casts.actors import CALL_TIMEOUT, SPIN, options_of
+from tests.casts.actors import options_of
 from tests.casts.ledger import Ledger, Sender
-from tests.casts.programs import CLIENT, SCRIPT
+from tests.casts.programs import BEAT, CLIENT, SCRIPT, SPIN
 
-REPORTED_WITHIN = 12.0
-"""Seconds of silence after which a missing cast is lost: more than `drain_timeout`."""
+REPORTED_WITHIN = 36.0
+"""Seconds of silence after which a missing cast is lost. It is kept for up to 30 s."""
+
+APART = 0.01
+"""Seconds between the signals to nodes that end together."""
 
 STUCK_AFTER = 40.0
 """Seconds of silence after which a waiting handler or sender is stuck."""
@@ -50,7 +53,7 @@ class Stage:
 
     async def play(self):
         ledger = self.ledger
-        for name in self.program.nodes:
+        for name in self.program.first_nodes:
             await self.start(name)
         await self.converge()
         if any(not actor.node for actor in self.program.actors):
@@ -68,10 +71,15 @@ class Stage:
             ledger.is_over = True
             await self.settle()
             await trio.sleep(2 * SPIN)  # a loop's last round may be about to begin
+            await self.inspect_entities()
             await self.close_clients()
+            ledger.is_closed = True
+            if self.gone and self.program.state_files and not ledger.is_settled():
+                # Casts wait for a member until their sender ends, and count only then.
+                for name in self.nodes:
+                    await self.sim.stop(name)
             for run, node in self.processes.items():
                 run.read_counts(node.statistics())
-            ledger.is_closed = True
             nursery.cancel_scope.cancel()
 
     async def start(self, name):
@@ -105,21 +113,28 @@ class Stage:
                 sim.network.wall(name, other, up=False)
             await trio.sleep(0.5)  # for the next attempt to connect
             return
-        run = self.ledger.run_of(name)
-        run.ending = sim.now
-        self.ledger.tell(name, "begins its shutdown")
-        await sim.stop(name)
-        run.ended = sim.now
-        run.read_counts(self.nodes.pop(name).statistics())
-        self.ledger.tell(name, "has ended, and counted", run.counted, "lost casts")
+        async with trio.open_nursery() as nursery:
+            for n, node in enumerate(event.ending):
+                nursery.start_soon(self.stop, node, n * APART)
         if event.kind == "leave":
-            self.gone.add(name)
+            self.gone.update(event.ending)
             self.started.set()
             self.started = trio.Event()
         else:
             await trio.sleep(event.seconds)
-            await self.start(name)
+            for node in (name, *event.others):
+                await self.start(node)
             await self.converge()
+
+    async def stop(self, name, delay):
+        await trio.sleep(delay)
+        run = self.ledger.run_of(name)
+        run.ending = self.sim.now
+        self.ledger.tell(name, "begins its shutdown")
+        await self.sim.stop(name)
+        run.ended = self.sim.now
+        run.read_counts(self.nodes.pop(name).statistics())
+        self.ledger.tell(name, "has ended, and counted", run.counted, "lost casts")
 
     async def settle(self):
         """Wait until all work is done, or nothing moves any more."""
@@ -132,6 +147,25 @@ class Stage:
                 ledger.stuck = waiting
                 return
             await trio.sleep(0.5)
+
+    async def inspect_entities(self):
+        """Note which timers have stopped; then the values, since a call starts an entity."""
+        ledger, program = self.ledger, self.program
+        hosts = [node for name, node in self.nodes.items() if name in program.hosts]
+        for spec in program.actors if hosts else ():
+            lives = [life for life in ledger.lives if life.actor == spec.name]
+            copies = {life.copy for life in lives}
+            if spec.beats:
+                since = self.sim.now
+                await trio.sleep(3 * BEAT)
+                lives = [life for life in ledger.lives if life.actor == spec.name]
+                beating = {life.copy for life in lives if life.beaten > since}
+                ledger.silent += [(spec.name, copy) for copy in copies - beating]
+            for copy in sorted(copies) if spec.has_value else ():
+                address, value = program.address(spec.name, copy), ()
+                with suppress(ClusterError):  # a value that nobody can read is lost
+                    value = await hosts[0].call(address, "show", timeout=STUCK_AFTER)
+                ledger.values[spec.name, copy] = set(value)
 
     def at_work(self):
         casts = self.ledger.casts.values()
@@ -150,14 +184,22 @@ class Stage:
         if source.via in (CLIENT, SCRIPT):
             await self.feed_as_client(name, source)
             return
-        for _ in range(source.count):
-            while source.via not in self.nodes and source.via not in self.gone:
-                await self.started.wait()
-            if source.via in self.nodes:
-                run = self.ledger.run_of(source.via)
-                sender = Sender(name, run, "outside")
-                await self.act(self.nodes[source.via], sender, source)
+        if source.does == "order":
+            async with trio.open_nursery() as nursery:
+                for turn in range(source.count):
+                    nursery.start_soon(self.feed_once, name, source, turn)
+                    await trio.sleep(source.gap)
+        else:
+            for turn in range(source.count):
+                await self.feed_once(name, source, turn)
         self.sending -= source.does != "stream"
+
+    async def feed_once(self, name, source, turn):
+        while source.via not in self.nodes and source.via not in self.gone:
+            await self.started.wait()
+        if source.via in self.nodes:
+            sender = Sender(name, self.ledger.run_of(source.via), "outside")
+            await self.act(self.nodes[source.via], sender, source, turn)
 
     async def feed_as_client(self, name, source):
         options = {
@@ -171,8 +213,8 @@ class Stage:
         async with trio.open_nursery() as nursery:
             async with create_client(name, **options) as client:
                 await nursery.start(self.listen, client, run)
-                for _ in range(source.count):
-                    await self.act(client, Sender(name, run, "outside"), source)
+                for turn in range(source.count):
+                    await self.act(client, Sender(name, run, "outside"), source, turn)
                 if source.via == CLIENT:
                     self.sending -= 1
                     await self.is_done.wait()
@@ -195,8 +237,9 @@ class Stage:
                 self.ledger.tell(run.node, "hears", event)
                 run.counted += event.n * isinstance(event, Undelivered)
 
-    async def act(self, node, sender, source):
-        ledger, address = self.ledger, self.program.address(source.to)
+    async def act(self, node, sender, source, turn):
+        ledger, program = self.ledger, self.program
+        address = program.address(source.to, program.copy_for(source.to, turn))
         if source.does == "stream":
             with suppress(ClusterError):  # a stream ends with its node
                 async with node.stream(address, "watch") as incoming:
@@ -204,10 +247,14 @@ class Stage:
                         pass
         elif source.does == "call":
             with ledger.calling(sender, source.to):
-                await node.call(address, "ask", timeout=CALL_TIMEOUT)
+                await node.call(address, "ask", timeout=source.timeout)
+        elif source.does == "order":
+            with ledger.calling(sender, source.to, turn) as call:
+                call.is_order = True
+                await node.call(address, "order", call.number, timeout=source.timeout)
         else:
             size, laps = source.size, source.laps
-            with ledger.casting(sender, source.to, "put", size, laps) as cast:
+            with ledger.casting(sender, source.to, "put", size, laps, turn) as cast:
                 await node.cast(address, "put", cast.number, bytes(size))
             if source.gap or cast.error:
                 await trio.sleep(source.gap or 0.1)

@@ -1,6 +1,6 @@
 """Checks the law of casts on random programs.
 
-    python -m tests.casts.world FIRST COUNT [--keep]
+    python -m tests.casts.world FIRST COUNT [--keep | --endings]
 
 This prints a line for each seed that fails. With a single seed it prints the program and
 its story, after it has shrunk a program that fails.
@@ -13,6 +13,7 @@ import sys
 import time
 
 from tests.casts.draw import draw
+from tests.casts.endings import draw_ending
 from tests.casts.judge import Breach, judge
 from tests.casts.shrink import shrink
 from tests.casts.simulated import play
@@ -51,12 +52,16 @@ def main():
     parser = argparse.ArgumentParser(description="Check the law of casts.")
     parser.add_argument("first", type=int, help="the first seed")
     parser.add_argument("count", type=int, help="the number of seeds")
-    parser.add_argument(
+    family = parser.add_mutually_exclusive_group()
+    family.add_argument(
         "--keep", action="store_true", help="add keep_casts and crashes"
+    )
+    family.add_argument(
+        "--endings", action="store_true", help="let work be due at ends"
     )
     given, failed = parser.parse_args(), 0
     for seed in range(given.first, given.first + given.count):
-        program = draw(seed, keep=given.keep)
+        program = draw_ending(seed) if given.endings else draw(seed, keep=given.keep)
         if breaches := breaches_of(program):
             failed += 1
             others = "".join(f" +{breach.promise}" for breach in breaches[1:])

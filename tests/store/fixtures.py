@@ -89,10 +89,18 @@ def release_without_holds(tmp_path_factory):
 
 
 def _unpack(commit, folder):
+    try:
+        return unpack(commit, folder)
+    except LookupError as error:
+        pytest.skip(str(error))
+
+
+def unpack(commit, folder):
+    """Put the package of a commit into a folder."""
     command = ["git", "archive", commit, "clusterkit"]
     root = Path(__file__).parents[2]
     archive = subprocess.run(command, cwd=root, capture_output=True, check=False)
     if archive.returncode:
-        pytest.skip(f"this checkout lacks the commit {commit}")
+        raise LookupError(f"this checkout lacks the commit {commit}")
     subprocess.run(["tar", "-x", "-C", folder], input=archive.stdout, check=True)
     return folder
