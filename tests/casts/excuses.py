@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from math import inf
 
+from clusterkit import Config
 from tests.casts.history import RETURNS_AT, UNDER_WAY
 from tests.casts.programs import SPIN
 
@@ -58,9 +59,20 @@ def nobody_was_left(history, cast):
     return not cast.times and any(
         made_in is not run
         and (until == inf or (cast.tried < until and made_in.ended <= until))
-        and (cast.accepted >= since - UNDER_WAY or history.overran(run))
+        and (not _had_arrived(history, cast, since) or history.overran(run))
         for since, until, run in history.absences(cast.to)
     )
+
+
+def _had_arrived(history, cast, at):
+    """Return whether a cast had left its sender, whose window opens by halves."""
+    ahead = sum(
+        other.sender.run is cast.sender.run and other.to == cast.to and other.begun > at
+        for other in history.casts
+        if other.accepted_step < cast.accepted_step
+    )
+    window = Config(**dict(history.program.config)).window_records
+    return cast.accepted < at - UNDER_WAY and ahead < window / 2
 
 
 def time_ended(history, cast):
@@ -89,13 +101,14 @@ def receiver_had_stopped(history, cast):
     """5. Work that began during a shutdown casts to an actor that has stopped.
 
     No actor stops before the earlier casts of its node have ended. During a `terminate`,
-    only the entities and the actors that were started later have stopped.
+    only the entities and the actors that were started later have stopped, if the
+    work fits.
     """
     run, (origin, _) = cast.sender.run, history.origin(cast)
     if cast.times or run not in history.runs_of(cast.to) or not history.is_new(cast):
         return False
     if origin.code == "terminate":
-        return history.is_upstream(origin, cast.to)
+        return history.is_upstream(origin, cast.to) or history.has_too_much(run)
     return not any(
         other.life.run is run and other.begun < run.ending < cast.accepted < other.ended
         for other in history.casts

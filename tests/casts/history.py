@@ -16,7 +16,7 @@ DRAIN = 10.0
 RETURNS_AT = 0.75 * DRAIN
 """Seconds after which a shutdown returns the casts of peers, and a move cuts handlers."""
 
-UNDER_WAY = 0.05
+UNDER_WAY = 0.02
 """Seconds that a message may need. What is sent so late may find the door closed."""
 
 OUTAGE_PAUSE = 2.0
@@ -27,7 +27,7 @@ class History:
     def __init__(self, ledger):
         self.ledger, self.program = ledger, ledger.program
         self.casts = list(ledger.casts.values())
-        self.overran = cache(self._overran)
+        self.has_too_much = cache(self._has_too_much)
 
     # Nodes
 
@@ -107,10 +107,13 @@ class History:
     def is_out_of_time(self, run, at):
         return at >= run.ending + RETURNS_AT - UNDER_WAY and self.overran(run)
 
-    def _overran(self, run):
+    def overran(self, run):
         """Return whether a shutdown has used up its time, for more work than fits."""
         if run.ending == inf or run.ended < run.ending + RETURNS_AT - UNDER_WAY:
             return False
+        return self.has_too_much(run)
+
+    def _has_too_much(self, run):
         return not fits(self.program) and self._work_due(run) >= FITS
 
     def _work_due(self, run):

@@ -28,9 +28,16 @@ def may_be_refused(history, cast):
         return False
     if cast.sender.run.ending <= cast.refused and _has_stopped(history, cast):
         return True
-    if cast.sender.code == "cast":
+    if cast.sender.code == "cast" and _has_met(history, cast):
         return history.is_gone(cast.to, cast.refused - KEPT_FOR)
     return is_away
+
+
+def _has_met(history, cast):
+    """Return whether the sender's process has ever run beside the receiver's node."""
+    began = cast.sender.run.began
+    runs = history.runs_of(cast.to)
+    return any(began < run.ended and run.began < cast.refused for run in runs)
 
 
 def _has_stopped(history, cast):
@@ -46,7 +53,7 @@ def _has_stopped(history, cast):
         return True
     origin, _ = history.origin(cast)
     if origin.code == "terminate":
-        return history.is_upstream(origin, cast.to)
+        return history.is_upstream(origin, cast.to) or history.has_too_much(sender.run)
     return history.is_new(cast) and history.is_upstream(sender, cast.to)
 
 
