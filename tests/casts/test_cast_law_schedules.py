@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.casts.draw import draw, draw_for_threads
+from tests.casts.endings import draw_ending
 from tests.casts.judge import judge
 from tests.casts.threaded import play_with_threads
 from tests.casts.world import breaches_of, report
@@ -18,6 +19,12 @@ PROGRAMS = 10
 @pytest.mark.parametrize("keep", [False, True], ids=["plain", "keep"])
 def test_ordinary_programs_keep_the_law_of_casts(keep, number, sim_seed):
     program = draw(PROGRAMS * sim_seed + number, keep=keep)
+    assert not breaches_of(program), report(program)
+
+
+@pytest.mark.parametrize("number", some_long(range(PROGRAMS), *range(1, PROGRAMS)))
+def test_work_that_is_due_at_an_end_keeps_the_law_of_casts(number, sim_seed):
+    program = draw_ending(PROGRAMS * sim_seed + number)
     assert not breaches_of(program), report(program)
 
 
