@@ -175,7 +175,7 @@ def _node_of(runtime: Runtime, node: str, actor: str) -> str | None:
 def _mailbox_takes(runtime: Runtime, actor: str, messages: int) -> bool:
     """Return whether messages fit into half of the room; the rest is for others."""
     process = runtime.registry.get(actor)
-    if process is None or (mailbox := process.mailbox).full:
+    if process is None or (mailbox := process.mailbox).is_contended:
         return False
     return 2 * messages <= mailbox.mark - len(mailbox.queue)
 

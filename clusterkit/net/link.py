@@ -156,6 +156,7 @@ class Link(Peer):
         self._traffic = Traffic()
         self._reconnect: Reconnect | None = None
         self._is_resting = False
+        self._lines = 0
         self._session_began = 0.0
         self._received_at_breach: int | None = None
         self._requested_at = 0  # number of the Ping that the last `up` has sent
@@ -175,9 +176,14 @@ class Link(Peer):
         # With 0 `has_fast_path` is false. Senders test that anyway, and then see
         # `given_up`, or wake a link that rests.
         is_closed = self._is_resting or self.is_drained or self.is_vacant
-        is_open = self._given_up is None and not is_closed
+        is_open = self._given_up is None and not (is_closed or self._lines)
         self.outbox.end_burst()
         self.fast_path_bytes = self._usual_fast_path_bytes if is_open else 0
+
+    def note_line(self, *, exists: bool) -> None:
+        """Note that casts begin or cease to wait in line; no shortcut may pass them."""
+        self._lines += 1 if exists else -1
+        self._set_fast_path()
 
     @property
     def state(self) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 import trio
 
-from clusterkit import Config, Entity, call, cast
+from clusterkit import Config, Entity, call, cast, create_client
 from clusterkit.entities import waiting_list
 from clusterkit.errors import MailboxFull, RemoteFault
 from clusterkit.testing import simulate
@@ -223,4 +223,31 @@ def test_a_host_that_shuts_down_passes_on_held_casts(max_entities, sim_seed):
         await until(lambda: sorted(got) == [*range(100)])
 
     got = []
+    simulate(main, seed=sim_seed)
+
+
+@pytest.mark.parametrize("sender", ["node", "client"])
+def test_casts_that_wait_for_room_find_the_next_host(sender, sim_seed):
+    async def main(sim):
+        cls = gated(mailbox=1)
+        a, b = await host_and_sender(sim, cls)
+        await sim.start("c", seeds=[b.address], store=STORE, entities={"j": cls})
+        await until(lambda: len(a._runtime.router.placement.hosts) == 2)
+        key = next(k for k in "0123456789" if a.owner(k, kind="j").id == "b")
+        options = {"cookie": "simulated", "platform": sim.platform("web")}
+        options |= {"nodes": [a.address], "config": Config(busy_wait=60)}
+        async with create_client("web", **options) as client:
+            by = a if sender == "node" else client
+            await by.call(f"j/{key}", "ping")
+            while not by._runtime.kernel.peers["b"].choked:
+                await by.cast(f"j/{key}", "put", None)
+                await trio.sleep(0.1)
+            async with trio.open_nursery() as nursery:
+                for number in range(5):
+                    nursery.start_soon(by.cast, f"j/{key}", "put", number)
+                await trio.sleep(0.1)
+                await sim.crash("b")
+                cls.gate.set()
+            await until(lambda: sorted(cls.got) == [(key, n) for n in range(5)])
+
     simulate(main, seed=sim_seed)

@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
+from itertools import count
 
 import pytest
 import trio
 
 from clusterkit import Config, GenServer, aio, call, cast
+from clusterkit.bridge.credit import _mailbox_takes
 from clusterkit.errors import MailboxFull
+from tests.marks import some_long
 
 from .scenes import once, relay, restart, restarts, sink, two_nodes, until
 
@@ -58,19 +62,268 @@ async def test_a_handler_gives_up_on_a_receiver_that_stands_still(sim, place):
     assert waited == [pytest.approx(Config().busy_wait)]
 
 
+async def fill(node, to):
+    """Cast None to an actor until it is full, and its senders know that."""
+    with suppress(MailboxFull), trio.fail_after(5):
+        while True:
+            node.cast_nowait(to, "put", None)
+            await trio.sleep(0.005)
+
+
+def numbers(done):
+    return [n for n in done if n is not None]
+
+
+def queued(node, actor):
+    return len(node._runtime.local(actor).mailbox.queue)
+
+
 @PLACES
 @once
-async def test_other_code_waits_for_busy_wait_and_then_exceeds_the_limit(sim, place):
-    done, waits = [], []
-    a, _ = await spread(sim, place, GenServer, sink(done, 2, size=16))
-    for n in range(24):
+async def test_other_code_waits_in_line_and_overdraws_no_mailbox(sim, place):
+    done, config = [], Config(window_records=4)
+    a, b = await spread(sim, place, GenServer, sink(done, 2, size=16), config=config)
+    await fill(a, to := f"second@{place}")
+    async with trio.open_nursery() as nursery:
+        for n in range(40):
+            nursery.start_soon(a.cast, to, "put", n)
+            await trio.sleep(0.3)
+            assert place == "b" or queued(a, "second") <= 16
+    await until(lambda: 39 in done)
+    assert numbers(done) == list(range(40))
+    assert a.statistics().busy == {"mailbox_full": 1}  # of `fill`
+    assert b.statistics().dropped == {}
+
+
+@PLACES
+@once
+async def test_all_in_a_line_raise_at_a_standstill(sim, place):
+    a, _ = await spread(sim, place, GenServer, sink([], 1000, size=2))
+    await fill(a, to := f"second@{place}")
+    waited = []
+
+    async def send():
         began = sim.now
-        await a.cast(f"second@{place}", "put", n)
-        waits.append(sim.now - began)
-        await trio.sleep(0.01)
-    await until(lambda: len(done) == 24)
-    assert done == list(range(24))
-    assert max(waits) == pytest.approx(Config().busy_wait, abs=0.3)
+        with pytest.raises(MailboxFull):
+            await a.cast(to, "put", 0)
+        waited.append(sim.now - began)
+
+    async with trio.open_nursery() as nursery:
+        for _ in range(20):
+            nursery.start_soon(send)
+            await trio.sleep(0.4)
+    assert waited == [pytest.approx(Config().busy_wait)] * 20
+
+
+@pytest.mark.parametrize("base", [GenServer, aio.GenServer])
+@once
+async def test_a_newcomer_passes_nobody_and_need_not_wait_if_there_is_room(sim, base):
+    class First(base):
+        @call
+        async def send(self, n):
+            await self.node.cast("second", "put", n)
+
+    a, _ = await spread(sim, "a", First, sink(done := [], 0.5, size=40))
+    await fill(a, "second")
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(a.cast, "second", "put", 0)
+        await until(lambda: queued(a, "second") == 37)
+        assert not _mailbox_takes(a._runtime, "second", 1)  # on a thread's credit
+        await a.call("first", "send", 1, timeout=0.1)
+    await until(lambda: len(numbers(done)) == 2)
+    assert numbers(done) == [0, 1]
+
+
+@once
+async def test_a_line_costs_calls_none_of_their_room(sim):
+    a = await sim.start("a", actors={"sink": sink([], 0.01, size=200)})
+
+    async def flood():
+        while True:
+            await a.cast("sink", "put", None)
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(flood)
+        await until(lambda: 0 < queued(a, "sink") < 170)
+        await a.cast("sink", "put", 0)
+        await until(lambda: queued(a, "sink") >= 190)
+        async with trio.open_nursery() as calls:
+            for _ in range(20):
+                calls.start_soon(a.call, "sink", "ask")
+        nursery.cancel_scope.cancel()
+
+
+@once
+async def test_calls_do_not_starve_a_line(sim):
+    done = []
+
+    class Slow(sink(done, size=4)):
+        @call
+        async def work(self):
+            await trio.sleep(0.1)
+
+    async def request():
+        with suppress(MailboxFull):
+            await a.call("slow", "work")
+
+    async def load():
+        while True:
+            nursery.start_soon(request)
+            await trio.sleep(0.02)
+
+    a = await sim.start("a", actors={"slow": Slow})
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(load)
+        await until(lambda: queued(a, "slow") == 4)
+        for n in range(10):
+            nursery.start_soon(a.cast, "slow", "put", n)
+        await until(lambda: len(done) == 10, within=4)
+        nursery.cancel_scope.cancel()
+
+
+@once
+async def test_a_handler_does_not_wait_behind_a_spike_of_requests(sim):
+    a, _ = await spread(sim, "a", relay("second"), sink(done := [], 0.1, size=4))
+    await fill(a, "second")
+    async with trio.open_nursery() as nursery:
+        for _ in range(200):
+            nursery.start_soon(a.cast, "second", "put", None)
+        for n in range(10):
+            await a.cast("first", "put", n)
+        await until(lambda: 9 in done)
+        assert 20 <= len(done) <= 40  # they have taken turns
+        nursery.cancel_scope.cancel()
+
+
+@PLACES
+@once
+async def test_cancelled_senders_leave_the_line_and_shortcuts_open_again(sim, place):
+    a, _ = await spread(sim, place, GenServer, sink(done := [], 1, size=4))
+    await fill(a, to := f"second@{place}")
+
+    async def send(n):
+        with trio.move_on_after(0.2 if n % 2 == 0 else 100):
+            await a.cast(to, "put", n)
+
+    async with trio.open_nursery() as nursery:
+        for n in range(6):
+            nursery.start_soon(send, n)
+            await trio.sleep(0.01)
+    await until(lambda: 5 in done)
+    assert numbers(done) == [1, 3, 5]
+    assert a.kernel.peers["b"].has_fast_path
+    assert not any(p.mailbox.is_contended for p in a._runtime.registry)
+
+
+@PLACES
+@pytest.mark.parametrize("senders", some_long([300, 10_000], 10_000))
+@once
+async def test_a_long_line_costs_each_cast_a_few_tries(
+    sim, place, senders, monkeypatch
+):
+    a, _ = await spread(sim, place, GenServer, sink(done := [], 0.01, size=4))
+    await fill(a, to := f"second@{place}")
+    outbound, tries = a._runtime.outbound, count()
+    try_send = outbound.try_send
+    monkeypatch.setattr(outbound, "try_send", lambda e: (next(tries), try_send(e))[1])
+    async with trio.open_nursery() as nursery:
+        for n in range(senders):
+            nursery.start_soon(a.cast, to, "put", n)
+    await until(lambda: len(numbers(done)) == senders)
+    assert next(tries) < 5 * senders
+
+
+@once
+async def test_senders_that_come_back_at_once_do_not_keep_a_line_alive(
+    sim, monkeypatch
+):
+    class Quick(GenServer):
+        mailbox = 1000
+
+        @cast
+        def put(self):
+            pass
+
+    async def flood():
+        for _ in range(5000):
+            await a.cast("quick", "put")
+
+    a = await sim.start("a", actors={"quick": Quick})
+    waits, lined = a._runtime.room_waits, count()
+    line_up = waits.line_up
+    monkeypatch.setattr(waits, "line_up", lambda *w: (next(lined), line_up(*w))[1])
+    a.pause("quick")
+    async with trio.open_nursery() as nursery:
+        for _ in range(3):
+            nursery.start_soon(flood)
+        await until(lambda: queued(a, "quick") == 1000)
+        a.resume("quick")
+    assert next(lined) < 300
+
+
+@PLACES
+@pytest.mark.parametrize("base", [GenServer, aio.GenServer])
+@once
+async def test_a_handler_that_casts_does_not_stand_still(sim, place, base):
+    done, sleep = [], trio.sleep if base is GenServer else asyncio.sleep
+
+    class Boss(base):
+        mailbox = 2
+
+        @cast
+        async def plan(self):
+            for n in range(30):
+                await sleep(0.5)
+                await self.node.cast(f"second@{place}", "put", n)
+
+        @cast
+        def put(self, n):
+            done.append(n)
+
+    a, b = await spread(sim, place, Boss, relay("first@a"))
+    await a.cast("first", "plan")
+    await until(lambda: len(done) == 30)
+    assert restarts(a) + restarts(b) == 0
+
+
+@PLACES
+@pytest.mark.parametrize("allowance", [100, 0])
+@once
+async def test_a_cycle_behind_other_senders_does_not_hang(sim, place, allowance):
+    ended, go = [], []
+
+    def player(other):
+        class Player(sink([], size=2)):
+            @cast
+            async def play(self):
+                while not go:
+                    await trio.sleep(0.01)
+                try:
+                    await self.node.cast(other, "put", 0)
+                except MailboxFull:
+                    ended.append("raised")
+                else:
+                    ended.append("sent")
+
+        return Player
+
+    async def request(node, to):
+        with suppress(MailboxFull):
+            await node.cast(to, "put", None)
+
+    a, b = await spread(sim, place, player(f"second@{place}"), player("first@a"))
+    async with trio.open_nursery() as nursery:
+        for node, to in (a, f"second@{place}"), (sim.nodes[place], "first@a"):
+            await node.cast(to, "play")
+            await fill(node, to)
+            nursery.start_soon(request, node, to)
+        await trio.sleep(0.1)
+        if not allowance:
+            for node in a, b:
+                node._runtime.room_waits.cannot_wait = lambda _: False
+        go.append(True)
+        await until(lambda: len(ended) == 2, within=20)
+    assert ("raised" in ended) == (not allowance)
 
 
 @PLACES

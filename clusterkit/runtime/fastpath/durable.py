@@ -83,7 +83,7 @@ class DurableSender:
             return None
         if (
             process is None
-            or process.mailbox.full
+            or process.mailbox.is_contended
             or (not process.awaits_message and process.waits_for(sender))
         ):
             return None

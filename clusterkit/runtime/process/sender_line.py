@@ -1,0 +1,88 @@
+"""The line in which the casts of this node wait for room at one actor.
+
+Only the first cast waits for the room, and for its deadline. The others wait for their turn,
+so a long line costs no more for each cast than a short one.
+
+Handlers and other code take turns, and each go oldest first. In one plain order, a handler
+would stand behind all requests of a spike, and its actor would answer nobody meanwhile.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from typing import TYPE_CHECKING, NamedTuple
+
+import trio
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from clusterkit.runtime.send.envelope import Envelope
+
+
+class _Place(NamedTuple):
+    cast: Envelope
+    is_handler: bool
+    turn: trio.Event
+    move: object  # `SenderLine.move` when it came
+
+
+class SenderLine:
+    """The casts that wait for one actor. It exists for as long as there are any.
+
+    Args:
+        first: The cast that has found no room.
+        now: Returns the time.
+        on_empty: Called when the line ends.
+
+    Attributes:
+        first: The cast that gets the next room.
+        move: Identifies the present move of the line; None while `first` waits for room.
+    """
+
+    def __init__(
+        self, first: Envelope, now: Callable[[], float], on_empty: Callable[[], None]
+    ) -> None:
+        self.first, self._now, self._on_empty = first, now, on_empty
+        self.move: object = None
+        self._was_handler = False
+        self._behind = [OrderedDict["Envelope", _Place]() for _ in range(2)]
+
+    def join(self, cast: Envelope, *, is_handler: bool) -> None:
+        """Put a cast at the end."""
+        place = _Place(cast, is_handler, trio.Event(), self.move)
+        self._behind[is_handler][cast] = place
+
+    def turn_of(self, cast: Envelope) -> trio.Event | None:
+        """Return what a cast waits for until it is the first; None if it is."""
+        place = self._behind[0].get(cast) or self._behind[1].get(cast)
+        return place.turn if place else None
+
+    def leave(self, cast: Envelope, error: object) -> None:
+        """Take a cast out, if it is still here. Without an `error` it was queued."""
+        if cast.line is not self:
+            return
+        cast.line = None
+        if cast is not self.first:
+            for places in self._behind:
+                places.pop(cast, None)
+            return
+        self.move = self.move or object()
+        heads = [next(iter(places.values())) for places in self._behind if places]
+        if all(head.move is self.move for head in heads):
+            # Nobody has had to wait for room. Senders that come back at once would
+            # otherwise keep the line alive, and switch tasks for each cast.
+            for place in (*self._behind[0].values(), *self._behind[1].values()):
+                place.cast.line = None
+                place.turn.set()
+            self._on_empty()
+            return
+        if error is None:
+            head = min(heads, key=lambda head: head.is_handler == self._was_handler)
+        else:  # its deadline is the next
+            head = min(heads, key=lambda head: head.cast.began)
+        self.first, self._was_handler = head.cast, head.is_handler
+        del self._behind[head.is_handler][head.cast]
+        progress_at = self._now() if error is None else cast.began
+        head.cast.began = max(head.cast.began, progress_at)
+        head.turn.set()
