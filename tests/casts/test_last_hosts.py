@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from clusterkit import Entity, GenServer, call, cast, later
-from tests.marks import long_cases
+from tests.marks import some_long
 
 from .scenes import once, relay, sink, until
 
@@ -65,7 +65,7 @@ async def readings_of(web, keys):
     ]
 
 
-@pytest.mark.parametrize("gap", long_cases([0.01, 0.0, 0.3]))
+@pytest.mark.parametrize("gap", some_long([0.01, 0.0, 0.3], 0.0, 0.3))
 @once
 async def test_hosts_that_end_together_lose_no_cast_and_no_change(sim, gap):
     web = await start_hosts(sim, "abc", meter(0.05))

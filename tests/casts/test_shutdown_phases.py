@@ -211,7 +211,7 @@ async def test_a_given_timeout_covers_both_phases(sim, timeout):
 
 @pytest.mark.parametrize("supervised", [False, True])
 @pytest.mark.long
-@pytest.mark.parametrize(("count", "seconds"), [(70, 0.08), (5, 1.0), (300, 0.0)])
+@pytest.mark.parametrize(("count", "seconds"), [(70, 0.08), (6, 1.2), (300, 0.0)])
 @once
 async def test_the_casts_of_many_terminates_are_handled(
     sim, supervised, count, seconds
