@@ -10,18 +10,35 @@ would stand behind all requests of a spike, and its actor would answer nobody me
 from __future__ import annotations
 
 from collections import OrderedDict
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 import trio
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Awaitable, Callable
 
-    from clusterkit.runtime.send.envelope import Envelope
+    Wait = Callable[[], Awaitable[object]]
+
+
+class WaitingCast(Protocol):
+    """What a wait for room needs of the `Envelope` of a cast."""
+
+    actor: str
+    event: str
+    may_wait: bool
+    is_admitted: bool
+    began: float
+    line: SenderLine | None
+    wait_in_line: Wait | None
+    on_end: tuple[Callable[[BaseException | None], None], ...]
+
+    @property
+    def deadline(self) -> float:
+        """When the sender stops waiting."""
 
 
 class _Place(NamedTuple):
-    cast: Envelope
+    cast: WaitingCast
     is_handler: bool
     turn: trio.Event
     move: object  # `SenderLine.move` when it came
@@ -41,24 +58,24 @@ class SenderLine:
     """
 
     def __init__(
-        self, first: Envelope, now: Callable[[], float], on_empty: Callable[[], None]
+        self, first: WaitingCast, now: Callable[[], float], on_empty: Callable[[], None]
     ) -> None:
         self.first, self._now, self._on_empty = first, now, on_empty
         self.move: object = None
         self._was_handler = False
-        self._behind = [OrderedDict["Envelope", _Place]() for _ in range(2)]
+        self._behind = [OrderedDict[WaitingCast, _Place]() for _ in range(2)]
 
-    def join(self, cast: Envelope, *, is_handler: bool) -> None:
+    def join(self, cast: WaitingCast, *, is_handler: bool) -> None:
         """Put a cast at the end."""
         place = _Place(cast, is_handler, trio.Event(), self.move)
         self._behind[is_handler][cast] = place
 
-    def turn_of(self, cast: Envelope) -> trio.Event | None:
+    def turn_of(self, cast: WaitingCast) -> trio.Event | None:
         """Return what a cast waits for until it is the first; None if it is."""
         place = self._behind[0].get(cast) or self._behind[1].get(cast)
         return place.turn if place else None
 
-    def leave(self, cast: Envelope, error: object) -> None:
+    def leave(self, cast: WaitingCast, error: object) -> None:
         """Take a cast out, if it is still here. Without an `error` it was queued."""
         if cast.line is not self:
             return
