@@ -11,7 +11,7 @@ from tests.casts.judge import FITTING_WORK, LAW
 from tests.casts.versions import TOP, version
 from tests.marks import FULL, schedule_seeds
 
-PROGRAMS = 40 if FULL else 8
+PROGRAMS = 80 if FULL else 8
 """For each seed of the test run."""
 
 
