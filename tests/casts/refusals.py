@@ -37,7 +37,7 @@ def _has_met(history, cast):
     """Return whether the sender's process has ever run beside the receiver's node."""
     began = cast.sender.run.began
     runs = history.runs_of(cast.to)
-    return any(began < run.ended and run.began < cast.refused for run in runs)
+    return any(began < run.ended and run.known < cast.refused for run in runs)
 
 
 def _has_stopped(history, cast):
