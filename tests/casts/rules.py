@@ -1,6 +1,6 @@
 """The rules behind the law of casts, each with a patch that switches it off.
 
-Each has a seed whose program breaks the law without it. To find such seeds among the first 300:
+Each has a seed whose program breaks the law, or loses more, without it. To find such seeds among the first 300:
 
     python -m tests.casts.rules 300 [NAME...]
 """
@@ -16,6 +16,7 @@ import pytest
 
 from clusterkit.cluster.startup_wait import Arrival
 from clusterkit.core import restart_intensity
+from clusterkit.entities.handover.drain import Drain
 from clusterkit.net.peer import Progress
 from clusterkit.runtime.drop_counts import DropCounts
 from clusterkit.runtime.process import kept_casts
@@ -26,6 +27,10 @@ from clusterkit.runtime.receive.quiescence import Quiescence
 from clusterkit.runtime.send.link_room import LinkRoom
 from clusterkit.runtime.send.resends import Resends
 from tests.casts.draw import draw
+from tests.casts.endings import draw_ending
+from tests.casts.judge import Breach
+from tests.casts.losses import losses_of
+from tests.casts.simulated import play
 from tests.casts.world import breaches_of
 from tests.durable.rules import around, returns, returns_later
 
@@ -37,12 +42,21 @@ class Rule:
     switch_off: Callable[[pytest.MonkeyPatch], object]
     seed: int
     keep: bool = False
+    endings: bool = False
+
+    def program(self, seed):
+        return draw_ending(seed) if self.endings else draw(seed, keep=self.keep)
 
     def breaches(self, seed):
-        """Return the breaches of a seed without the rule."""
+        """Return the breaches of a seed without the rule; an excused loss that it adds is one."""
+        program = self.program(seed)
         with pytest.MonkeyPatch.context() as patch:
             self.switch_off(patch)
-            return breaches_of(draw(seed, keep=self.keep))
+            if breaches := breaches_of(program):
+                return breaches
+            lost = losses_of(play(program))
+        more = lost - losses_of(play(program))
+        return [Breach("loses_no_more", str(dict(more)))] if more else []
 
 
 def becomes(owner, name, value):
@@ -61,7 +75,7 @@ def wait_in_a_shutdown(room, is_held, envelope, link):
 
 @around(Door, "end_turn")
 def let_streams_go_on(door, _end_turn, process):
-    door._late.append(process)
+    door._late.add(process)
     return False
 
 
@@ -85,18 +99,29 @@ RULES = {
     "starting_nodes_wait_for_the_ring": Rule(
         returns_later(Arrival, "wait_for_member"), seed=18
     ),
-    "the_door_closes_first": Rule(returns(Quiescence, "begin"), seed=13),
+    "the_door_closes_first": Rule(returns(Quiescence, "close_door"), seed=13),
     "the_door_opens_for_promises": Rule(returns(Door, "_has_open_work", False), seed=5),
     "the_door_opens_for_terminate": Rule(
         returns(Door, "opened", nullcontext()), seed=14
     ),
-    "backlogs_go_back": Rule(returns(Quiescence, "_return_backlog"), seed=43),
+    "backlogs_go_back": Rule(returns(Quiescence, "_return_backlog"), seed=27),
     "ending_nodes_wait_for_no_mailbox": Rule(wait_in_a_shutdown, seed=14),
     "streams_end_with_the_turn": Rule(let_streams_go_on, seed=20),
     "restarts_begin_no_concurrent_cast": Rule(
         becomes(Loop, "awaits_restart", False), seed=172, keep=True
     ),
-    "cut_handlers_are_counted": Rule(returns(DropCounts, "drop_cut"), seed=20),
+    "cut_handlers_are_counted": Rule(
+        returns(DropCounts, "drop_cut"), seed=13, endings=True
+    ),
+    "overdue_handlers_hold_nobody_up": Rule(
+        returns(Quiescence, "skips_turn", False), seed=13, endings=True
+    ),
+    "a_slow_terminate_keeps_its_turn": Rule(
+        returns(Quiescence, "extend_turn", 0.0), seed=170, endings=True
+    ),
+    "hosts_wait_for_their_entities": Rule(
+        returns_later(Drain, "hand_over"), seed=7, endings=True
+    ),
 }
 
 
@@ -105,7 +130,7 @@ def main():
         rule, found = RULES[name], "no seed fails"
         for seed in range(int(sys.argv[1])):
             breaches = rule.breaches(seed)
-            if breaches and not breaches_of(draw(seed, keep=rule.keep)):
+            if breaches and not breaches_of(rule.program(seed)):
                 found = f"seed {seed}: {breaches[0]}"
                 break
         sys.stdout.write(f"{name}: {found}\n")

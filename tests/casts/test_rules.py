@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from tests.casts.draw import draw
 from tests.casts.rules import RULES
 from tests.casts.world import breaches_of
 
@@ -13,7 +12,7 @@ from tests.casts.world import breaches_of
 @pytest.mark.parametrize("name", RULES)
 def test_a_program_breaks_the_law_without_a_rule(name):
     rule = RULES[name]
-    assert not breaches_of(draw(rule.seed, keep=rule.keep))
+    assert not breaches_of(rule.program(rule.seed))
     promises = {breach.promise for breach in rule.breaches(rule.seed)}
     assert promises, f"find another seed: python -m tests.casts.rules 300 {name}"
     assert "nodes_keep_running" not in promises, "the patch is out of date"

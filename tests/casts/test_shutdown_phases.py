@@ -185,6 +185,21 @@ async def test_a_quick_terminate_runs_in_time_beside_a_handler_that_hangs(
 
 
 @once
+async def test_the_others_stop_in_turn_beside_a_terminate_that_hangs(sim):
+    actors = {
+        "sink": sink(done := []),
+        "quick": closer(ended := [], 0.5, to="sink"),
+        "hanging": closer([], 1000),
+    }
+    await sim.start("a", actors=actors)
+    began = trio.current_time()
+    await sim.stop("a")
+    assert done == ["quick"]
+    assert ended[0] - began < 10
+    assert trio.current_time() - began <= 15
+
+
+@once
 async def test_a_slow_cast_leaves_a_terminate_its_time(sim):
     actors = {"sink": sink(done := [], 6), "closer": closer(ended := [], 6)}
     a = await sim.start("a", actors=actors)
@@ -211,7 +226,9 @@ async def test_a_given_timeout_covers_both_phases(sim, timeout):
 
 @pytest.mark.parametrize("supervised", [False, True])
 @pytest.mark.long
-@pytest.mark.parametrize(("count", "seconds"), [(70, 0.08), (6, 1.2), (300, 0.0)])
+@pytest.mark.parametrize(
+    ("count", "seconds"), [(70, 0.08), (6, 1.2), (1, 6.5), (300, 0.0)]
+)
 @once
 async def test_the_casts_of_many_terminates_are_handled(
     sim, supervised, count, seconds

@@ -47,7 +47,8 @@ async def test_a_pending_request_reports_that_the_node_is_stopping(foo, destinat
 
             nursery.start_soon(ask)
             await client.call("ping", {}, 5.0)
-            await foo.shutdown(timeout=0.2)
+            with trio.fail_after(20):  # the node does not wait for a tool's request
+                await foo.shutdown(timeout=inf)
         with trio.fail_after(20):
             await client.node.ended.wait()
         assert client.why_lost == "it has shut down"

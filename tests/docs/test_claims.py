@@ -38,16 +38,16 @@ async def test_fourth_crash_within_five_seconds_is_the_last() -> None:
 async def test_signal_gives_the_drain_as_long_as_the_config_says(monkeypatch) -> None:
     given = []
 
-    async def shutdown(*, timeout: float) -> None:
-        given.append(timeout)
-
     async with node(config=Config(drain_timeout=3.5)) as foo:
-        monkeypatch.setattr(foo, "shutdown", shutdown)
+        quiescence = foo._runtime.quiescence
+        schedule = quiescence.schedule
+        monkeypatch.setattr(
+            quiescence, "schedule", lambda times: (given.append(times), schedule(times))
+        )
         async with trio.open_nursery() as nursery:
             await nursery.start(foo.serve_forever)
             os.kill(os.getpid(), signal.SIGTERM)
-    at_the_signal, at_the_end = given
-    assert at_the_signal == at_the_end == 3.5
+    assert [(times.seconds, times.longest) for times in given] == [(3.5, 5.25)]
 
 
 async def test_work_beside_a_draining_node_is_told_that_actors_are_gone() -> None:

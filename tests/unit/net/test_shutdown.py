@@ -13,7 +13,6 @@ from clusterkit.errors import (
     NodeDown,
 )
 from clusterkit.events import LinkDown
-from clusterkit.node.shutdown import ACTORS_ENDED_BY
 from clusterkit.testing import MemoryNetwork
 from tests.unit.nodes import abandon, alone, hearing, on_network, virtual
 from tests.unit.servers import Sink
@@ -74,11 +73,11 @@ async def test_a_shutdown_fails_calls_that_take_too_long():
             await trio.sleep(1)
             began = trio.current_time()
         await until(lambda: ended)
-        assert 1.5 < ended[0] - began <= 3 * ACTORS_ENDED_BY
+        assert 1.5 < ended[0] - began <= 3
 
 
 @virtual
-async def test_a_hanging_actor_delays_a_shutdown_only_by_the_actors_share():
+async def test_a_hanging_actor_delays_a_shutdown_by_less_than_half_of_its_time():
     class Stuck(GenServer):
         @cast
         async def hang(self):
@@ -89,8 +88,7 @@ async def test_a_hanging_actor_delays_a_shutdown_only_by_the_actors_share():
         await node.cast("x", "hang")
         await trio.sleep(1)
         began = trio.current_time()
-    share = 3 * ACTORS_ENDED_BY
-    assert trio.current_time() - began == pytest.approx(share, abs=0.1)
+    assert 3 < trio.current_time() - began < 4.5
 
 
 @virtual
