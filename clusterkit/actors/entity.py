@@ -109,7 +109,7 @@ class Entity(GenServer):
     with `later()` get a quarter of `drain_timeout`, and then end with `ActorDown`.
     Concurrent casts get three quarters. While such calls or casts run, handlers that are
     not concurrent still answer, unless the class has a task. An entity with a timer
-    starts on its next host at once.
+    starts on its next host at once; if no other host runs, only a message starts it.
 
     If a kind has no host, a call raises `NodeDown` after its timeout. The `init` of an actor
     in `actors=` cannot call an entity, because the node has not met its cluster yet.
@@ -218,8 +218,8 @@ class Entity(GenServer):
           entity starts with the unsaved value.
         - If the key moves, the next host takes over the save.
         - If another node saves the key, the changes are dropped, with `EntityLost`.
-        - If the host shuts down and no other takes the key, it tries for most of
-          `drain_timeout`. Then it publishes `EntityLost` and logs `entities_lost`.
+        - If the host shuts down and no other takes the key, it tries until the shutdown's
+          time is over. Then it publishes `EntityLost` and logs `entities_lost`.
         - If 1,000 entities wait like this, or `max_entities` if that is less, a full host
           ends no more entities to make room. Calls to new keys get `MailboxFull`.
 

@@ -199,9 +199,9 @@ def feed(function: Any = None, /, *, read_only: bool = False) -> Any:
     handlers, for all watchers that wait, and must change nothing. If it raises, they get the
     error as a caller would, and the actor goes on. `self.events.watchers` has their names.
 
-    Watchers keep only an entity with a timer from going idle. They get the events of another
-    again when a message has started it. An idle entity without a store loses its state. So
-    the host starts it once more, and the watchers get a snapshot of the new state.
+    A watched entity with a timer stays awake. Any other goes idle as usual, and its events
+    resume when a message starts it. An idle entity without a store loses its state. So the
+    host starts it once more, and the watchers get a snapshot of the new state.
 
     Args:
         function: A plain `def` that takes only `self`. Its return annotation is the type

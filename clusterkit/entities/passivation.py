@@ -93,7 +93,7 @@ async def _sweep_once(kind: Kind) -> None:
 
 
 def _is_idle(activation: Activation, now: float) -> bool:
-    """Return whether its idle time is over. No watcher would start it again for a timer."""
+    """Return whether its idle time is over. A watched entity with a timer is never idle."""
     feeds = activation.timers and activation.runtime.feeds
     return (
         update_usage(activation, now)

@@ -177,8 +177,8 @@ class FeedSource:
         if reason != "gone":
             self._has_exited = reason in ("normal", "idle")
         # A watcher that resumes has to start an entity whose timers have ended.
-        is_ticker = process.timers and not self.host.watches(self.name)
-        is_idle = is_clean and reason == "idle" and not is_ticker
+        has_lost_timers = process.timers and not self.host.watches(self.name)
+        is_idle = is_clean and reason == "idle" and not has_lost_timers
         row = process.stored_row() if isinstance(process, Activation) else None
         if is_idle and (self._shows_initial_state or row is not None):
             self.row = row

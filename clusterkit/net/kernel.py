@@ -313,13 +313,13 @@ class Kernel:
         """Return the link to a node that is connected or whose address is known.
 
         Raises:
-            NodeUnknown: There is no address, and no link or only a vacant one.
+            NodeUnknown: There is no address, and no link or only one that awaits a restart.
             NodeDown: This node has shut down.
         """
         if self.ended:
             raise NodeDown("this node has ended", "not sent")
         link = self.peers.get(name)
-        if link is not None and not link.is_vacant:
+        if link is not None and not link.awaits_restart:
             return link
         # A node that has dialled this one leaves a hint, which outlasts its link.
         addresses = self.addresses.candidates(name)

@@ -129,7 +129,7 @@ class Link(Peer):
         ended_with_bye: Whether the last session ended with a Bye, even one that came too
             late to count for `said_bye`.
         is_drained: Whether this node has sent its last messages. It takes no more casts.
-        is_vacant: Whether the peer has left, and the link only keeps casts for its next run.
+        awaits_restart: Whether the peer has left, and the link only keeps casts for its next run.
         port_closed_at: Since when the dials find no process at `address`; None if the last
             one had another result.
         retry_policy: Computes the pauses between dials, and when to stop.
@@ -149,7 +149,7 @@ class Link(Peer):
         self.reconnects = -1
         self.ring = ""
         self.said_bye = False
-        self.ended_with_bye = self.is_drained = self.is_vacant = False
+        self.ended_with_bye = self.is_drained = self.awaits_restart = False
         self.port_closed_at: float | None = None
         self.retry_policy = RetryPolicy(kernel.config)
         self._kernel = kernel
@@ -175,7 +175,7 @@ class Link(Peer):
     def _set_fast_path(self) -> None:
         # With 0 `has_fast_path` is false. Senders test that anyway, and then see
         # `given_up`, or wake a link that rests.
-        is_closed = self._is_resting or self.is_drained or self.is_vacant
+        is_closed = self._is_resting or self.is_drained or self.awaits_restart
         is_open = self._given_up is None and not (is_closed or self._lines)
         self.outbox.end_burst()
         self.fast_path_bytes = self._usual_fast_path_bytes if is_open else 0
@@ -284,9 +284,9 @@ class Link(Peer):
         self._is_resting = True
         self._set_fast_path()
 
-    def vacate(self) -> None:
+    def keep_for_restart(self) -> None:
         """Keep the casts for a peer that has left, although `Kernel.route` forgets it."""
-        self.is_vacant, self.on_exit = True, LEAVE
+        self.awaits_restart, self.on_exit = True, LEAVE
         self._set_fast_path()
 
     def _end_rest(self) -> None:
@@ -434,7 +434,7 @@ class Link(Peer):
             trailing_data,
             self._kernel.busy_poll_for(self.name),
         )
-        self._is_resting = self.is_vacant = False
+        self._is_resting = self.awaits_restart = False
         self._set_fast_path()
         self.down = self.said_bye = self.ended_with_bye = False
         self.failure = self.port_closed_at = None

@@ -137,7 +137,7 @@ class Coordination:
 
         The store's clock says when it is due. A new job first runs at its next due time.
         After missed due times it runs once, for the latest; see `JobRun.missed`. A
-        shutdown gives a run a quarter of its time, and then cancels it. A changed
+        shutdown gives a run most of `drain_timeout`, and then cancels it. A changed
         schedule counts from this call. An offline node begins no runs. If the task is an
         actor's method, the job outlives that instance until a call with its name
         replaces it.

@@ -263,10 +263,21 @@ async def test_a_host_that_cannot_be_reached_is_removed_too(sim, noticed, second
 
 @pytest.mark.long
 @once
-async def test_a_host_takes_keys_again_if_its_removal_is_cancelled(sim):
-    web, *_ = await hosts(sim, "ab")
+async def test_a_host_takes_keys_again_if_its_remover_is_killed(sim):
+    web, a, _ = await hosts(sim, "ab")
     key = key_at(web, "a")
     with trio.move_on_after(0.1):
         await web.gossip.remove("a")
-    assert await cart(web, key).call(Cart.where) == "b"
-    await until(lambda: web.owner(key, kind="cart").id == "a", 20)
+    await sim.crash("web")
+    assert await cart(a, key).call(Cart.where) == "b"
+    await until(lambda: a.owner(key, kind="cart").id == "a", 20)
+
+
+@once
+async def test_a_removal_goes_on_if_its_caller_gives_up_during_the_handover(sim):
+    web, ref, _ = await busy_cart(sim)
+    await ref.cast(Busy.put_slowly, 1, 7)
+    with trio.move_on_after(5):
+        await web.gossip.remove("a")
+    await until(lambda: not web.gossip.is_member("a"), 5)
+    assert await ref.call(Cart.get) == [0, 1]

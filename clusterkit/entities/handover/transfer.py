@@ -77,7 +77,7 @@ async def hand_over(activation: Activation, node: str) -> bool:
 async def _start_at(activation: Activation, node: str) -> None:
     """Try once to start an entity at a node, by a call that every release answers.
 
-    The activation stays meanwhile, so a drain waits for it. A start that fails is not repeated.
+    The activation stays meanwhile, so a drain waits for it. An `init` that fails is not repeated.
     """
     try:
         async with activation.host.batches.starts:

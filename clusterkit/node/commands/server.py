@@ -7,7 +7,6 @@ The handlers only translate: the work is done by the other parts of the node.
 from __future__ import annotations
 
 import datetime as dt
-import logging
 from contextlib import AsyncExitStack
 from functools import partial
 from typing import TYPE_CHECKING, Any
@@ -15,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 import trio
 
 from clusterkit.cluster.reserved_names import COMMAND, INSPECT, NODE
+from clusterkit.cluster.ring.detached import run_detached
 from clusterkit.errors import NotInRing, RingError
 from clusterkit.names import NodeInfo, split_target
 from clusterkit.net.node_identity import as_listed
@@ -25,7 +25,6 @@ from clusterkit.node.commands.dispatcher import (
     CommandDispatcher,
     Forbidden,
     command,
-    logger,
 )
 from clusterkit.node.commands.entities import (
     expect_entity_cast,
@@ -50,9 +49,7 @@ from clusterkit.node.overview.overview import overview_of
 from clusterkit.node.overview.queries import QUERIES
 from clusterkit.node.overview.serialization import to_plain
 from clusterkit.runtime.addressing import parse_target
-from clusterkit.runtime.faults import describe
 from clusterkit.runtime.redaction import redact, redact_error
-from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -151,24 +148,8 @@ class CommandServer(CommandDispatcher):
     @command
     async def leave(self, *, force: bool = False) -> None:
         """Leave the ring, even if the grace of a task outlasts the tool's patience."""
-        sender, result = trio.open_memory_channel[Exception | None](1)
-
-        async def leave() -> None:
-            failure = None
-            try:
-                await self.node.gossip.leave(force=force is True)
-            except Exception as error:  # noqa: BLE001 - the tool or the log gets it
-                failure = error
-            try:
-                sender.send_nowait(failure)
-            except trio.BrokenResourceError:
-                if failure is not None:
-                    log(logger, logging.ERROR, "not_left", error=describe(failure))
-
-        self._runtime.spawn(leave)
-        with result:
-            if (failure := await result.receive()) is not None:
-                raise failure
+        leave = partial(self.node.gossip.leave, force=force is True)
+        await run_detached(self._runtime, leave, "not_left")
         if self.node.gossip.is_leave_unconfirmed:
             name = self.node.name
             raise RingError(

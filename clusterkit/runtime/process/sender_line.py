@@ -41,7 +41,7 @@ class _Place(NamedTuple):
     cast: WaitingCast
     is_handler: bool
     turn: trio.Event
-    move: object  # `SenderLine.move` when it came
+    round: object  # `SenderLine.round` when it came
 
 
 class SenderLine:
@@ -54,20 +54,20 @@ class SenderLine:
 
     Attributes:
         first: The cast that gets the next room.
-        move: Identifies the present move of the line; None while `first` waits for room.
+        round: Identifies the present round of the line; None while `first` waits for room.
     """
 
     def __init__(
         self, first: WaitingCast, now: Callable[[], float], on_empty: Callable[[], None]
     ) -> None:
         self.first, self._now, self._on_empty = first, now, on_empty
-        self.move: object = None
+        self.round: object = None
         self._was_handler = False
         self._behind = [OrderedDict[WaitingCast, _Place]() for _ in range(2)]
 
     def join(self, cast: WaitingCast, *, is_handler: bool) -> None:
         """Put a cast at the end."""
-        place = _Place(cast, is_handler, trio.Event(), self.move)
+        place = _Place(cast, is_handler, trio.Event(), self.round)
         self._behind[is_handler][cast] = place
 
     def turn_of(self, cast: WaitingCast) -> trio.Event | None:
@@ -84,9 +84,9 @@ class SenderLine:
             for places in self._behind:
                 places.pop(cast, None)
             return
-        self.move = self.move or object()
+        self.round = self.round or object()
         heads = [next(iter(places.values())) for places in self._behind if places]
-        if all(head.move is self.move for head in heads):
+        if all(head.round is self.round for head in heads):
             # Nobody has had to wait for room. Senders that come back at once would
             # otherwise keep the line alive, and switch tasks for each cast.
             for place in (*self._behind[0].values(), *self._behind[1].values()):

@@ -1,4 +1,7 @@
-"""The deadlines of a shutdown. They are tuning; `node/shutdown.py` has a timeline."""
+"""The deadlines of a shutdown. They are tuning; `node/shutdown.py` has a timeline.
+
+A timeout that the program gives stands for `STOPPED_BY`, and scales the other deadlines.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +13,7 @@ has begun by then needs the rest."""
 
 FINISHED_BY: Final = 0.9
 """Share after which the actors stop, even with work. So a quick `terminate` runs within
-`drain_timeout`, also beside a handler that hangs."""
+`drain_timeout`, also beside a handler that hangs from the start."""
 
 STOPPED_BY: Final = 1.5
 """The longest shutdown, in times `drain_timeout`."""

@@ -78,8 +78,8 @@ _FORCE = Option(
 )
 _FORCE_OUT = Option(
     flags=("-f", "--force"),
-    help="Do not wait for the hooks of earlier changes, and close links without "
-    "sending what is queued.",
+    help="Do not wait for the hooks of earlier changes, nor for the entities of a "
+    "removed host, and close links without sending what is queued.",
 )
 _WEIGHT = Option(
     flags=("-w", "--weight"),
