@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+from itertools import count
+
 import pytest
 import trio
 
-from clusterkit import Entity, GenServer, call, cast, later
+from clusterkit import Entity, GenServer, call, cast, create_client, later
+from clusterkit.errors import ClusterError
 from tests.marks import some_long
 
 from .scenes import once, relay, sink, until
@@ -31,6 +35,10 @@ def meter(seconds=0.0, *, concurrent=False, to=None):
         @cast(concurrent=concurrent)
         async def hang(self):
             await trio.sleep_forever()
+
+        @call
+        async def add(self, n):
+            self.readings += (n,)
 
         @call
         async def read(self):
@@ -75,6 +83,46 @@ async def test_hosts_that_end_together_lose_no_cast_and_no_change(sim, gap):
     await restart_together(sim, "abc", gap)
     await trio.sleep(10)
     assert sorted(await readings_of(web, range(12))) == list(range(240))
+
+
+@pytest.mark.long
+@once
+async def test_hosts_that_end_together_under_a_client_keep_each_answer(sim, caplog):
+    class Closer(GenServer):
+        async def terminate(self, _):
+            await trio.sleep(0.5)
+            for key in range(12):
+                await self.node.call(f"meter/{key}", "add", n := next(numbers))
+                answered.append(n)
+
+    async def load(client, key):
+        while True:
+            with suppress(ClusterError):
+                await client.call(f"meter/{key}", "add", n := next(numbers))
+                answered.append(n)
+            await trio.sleep(0.05)
+
+    answered, numbers = [], count()
+    actors = {"sink": sink(done := [], 0.1), "closer": Closer}
+    web = await start_hosts(sim, "abc", meter(), actors=actors)
+    options = {"cookie": "simulated", "platform": sim.platform("client")}
+    nodes = [sim.nodes[name].address for name in "abc"]
+    async with (
+        create_client("client", nodes=nodes, **options) as client,
+        trio.open_nursery() as nursery,
+    ):
+        for key in range(12):
+            nursery.start_soon(load, client, key)
+        await trio.sleep(0.5)
+        for n, name in enumerate("a" * 10 + "b" * 20 + "c" * 20):
+            await client.cast(f"sink@{name}", "put", n)
+        began = sim.now
+        await restart_together(sim, "abc")
+        assert sim.now - began < 5.5
+        nursery.cancel_scope.cancel()
+    assert len(done) == 50
+    assert set(answered) <= set(await readings_of(web, range(12)))
+    assert "_lost" not in caplog.text
 
 
 @pytest.mark.parametrize("concurrent", [False, 2])
