@@ -220,3 +220,36 @@ async def test_an_entity_that_hangs_delays_no_terminate_and_no_save(
     assert ended[0] - began < 10
     await trio.sleep(2)
     assert await readings_of(web, [hanging, other]) == [0, 1]
+
+
+@once
+async def test_an_entity_that_crashes_in_a_shutdown_returns_its_casts(sim):
+    class Order(Entity):
+        @cast
+        async def put(self, n):
+            await trio.sleep(0.1)
+            await self.node.cast("meter/k", "put", n)
+
+    web = await start_hosts(sim, "b", meter())
+    await sim.start("a", seeds=[web.address], entities={"order": Order}, disk=True)
+    await trio.sleep(2)
+    for n in range(30):
+        await web.cast("order/k", "put", n)
+    await restart_together(sim, "ba")
+    await trio.sleep(10)
+    assert len(await readings_of(web, "k")) >= 29
+
+
+@once
+async def test_a_given_timeout_leaves_a_move_time_for_terminate(sim):
+    class Slow(meter(concurrent=True)):
+        async def terminate(self, _):
+            await trio.sleep(2.3)
+
+    web = await start_hosts(sim, "ab", Slow, store=None)
+    key = next(k for k in range(99) if web.owner(f"meter/{k}").id == "a")
+    await web.call(f"meter/{key}", "add", 1)
+    await web.cast(f"meter/{key}", "hang")
+    await trio.sleep(0.1)
+    await sim.nodes["a"].shutdown()
+    assert await readings_of(web, [key]) == [1]

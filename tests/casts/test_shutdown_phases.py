@@ -9,6 +9,7 @@ import trio
 
 from clusterkit import GenServer, Supervisor, call, cast
 from clusterkit.errors import ClusterError
+from clusterkit.runtime.process.loop import Loop
 
 from .scenes import once, relay, restart, sink, two_nodes, until
 
@@ -271,3 +272,36 @@ async def test_a_slow_terminate_gets_an_answer_behind_held_casts(sim):
         await trio.sleep(0.2)
         await a.cast("ear@b", "put", "held")
     assert heard == ["held", "bye", "done"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seconds", [0.001, 1000])
+@once
+async def test_the_cost_of_a_shutdown_is_linear_in_its_busy_actors(
+    sim, seconds, monkeypatch
+):
+    class Stage(GenServer):
+        @cast
+        async def put(self, n):
+            await trio.sleep(seconds * (1 + n % 7))
+            await self.node.cast("sink", "put", n)
+
+    def counting(name):
+        function = getattr(Loop, name)
+        monkeypatch.setattr(Loop, name, lambda p: (looks.append(p), function(p))[1])
+
+    looks, costs = [], []
+    counting("at_work")
+    counting("work")
+    a = await sim.start("a")
+    for name, count in (("b", 100), ("c", 400)):
+        stages = {f"stage{n}": Stage for n in range(count)}
+        await sim.start(name, seeds=[a.address], actors={"sink": sink([]), **stages})
+        await sim.converged()
+        for n in range(3 * count):
+            await a.cast(f"stage{n % count}@{name}", "put", n)
+        await trio.sleep(0.002)
+        looks.clear()
+        await sim.stop(name)
+        costs.append(len(looks) / count)
+    assert costs[1] < 1.5 * costs[0]
