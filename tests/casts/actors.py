@@ -141,6 +141,7 @@ class Worker(Recorded):
                 await self.send(sender, to, "put", size=this.size, laps=this.laps)
             if nth in spec.exits:
                 ledger.tell(spec.name, "exits")
+                self.life.exited = min(self.life.exited, ledger.now())
                 self.exit()
             self.value += (f"cast {number}",)
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from math import inf
 
 from clusterkit import Config
-from tests.casts.history import RETURNS_AT, UNDER_WAY
+from tests.casts.history import DRAIN, RETURNS_AT, UNDER_WAY
 from tests.casts.programs import SPIN
 
 MAX_POISON = 20
@@ -83,6 +83,8 @@ def time_ended(history, cast):
     is_entity = not history.node_of(cast.to)
     if cast.outcome == "cut":
         if history.is_out_of_time(cast.life.run, cast.ended):
+            return True
+        if history.is_new(cast) and cast.ended >= cast.life.run.ending + DRAIN:
             return True
         is_long = cast.ended - cast.begun >= RETURNS_AT - UNDER_WAY
         is_moving = history.has_moved(cast.to, cast.begun, cast.ended - RETURNS_AT + 1)

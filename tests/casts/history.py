@@ -188,7 +188,9 @@ class History:
                 if following and following.run is life.run:
                     times.append(following.began)
                 elif spec.has_faults:
-                    times.append(life.crashed)
+                    # After an exit, concurrent handlers have `drain_timeout`.
+                    is_over = life.exited + DRAIN <= life.run.ended < inf
+                    times += [life.crashed, life.exited + DRAIN if is_over else inf]
         return min(time for time in times if time >= cast.tried)
 
     def line_of(self, cast):

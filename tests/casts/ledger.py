@@ -40,6 +40,7 @@ class Life:
     run: Run
     began: float
     crashed: float = inf
+    exited: float = inf
     farewell: str = ""  # how far its `terminate` came: `begun` or `done`
     closed: float = inf  # when its `terminate` was done
     copy: int = 0
