@@ -253,3 +253,13 @@ async def test_a_given_timeout_leaves_a_move_time_for_terminate(sim):
     await trio.sleep(0.1)
     await sim.nodes["a"].shutdown()
     assert await readings_of(web, [key]) == [1]
+
+
+@once
+async def test_a_concurrent_cast_finishes_if_the_next_host_ends_too(sim):
+    web = await start_hosts(sim, "ab", meter(3, concurrent=True))
+    for key in range(6):
+        await web.cast(f"meter/{key}", "put", key)
+    await trio.sleep(0.5)
+    await restart_together(sim, "ab")
+    assert await readings_of(web, range(6)) == list(range(6))
