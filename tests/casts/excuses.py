@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from math import inf
 
-from clusterkit import Config
 from tests.casts.history import DRAIN, RETURNS_AT, UNDER_WAY
 from tests.casts.programs import SPIN
 
@@ -59,20 +58,9 @@ def nobody_was_left(history, cast):
     return not cast.times and any(
         made_in is not run
         and (until == inf or (cast.tried < until and made_in.ended <= until))
-        and (not _had_arrived(history, cast, since) or history.overran(run))
+        and (not history.had_arrived(cast, since) or history.overran(run))
         for since, until, run in history.absences(cast.to)
     )
-
-
-def _had_arrived(history, cast, at):
-    """Return whether a cast had left its sender, whose window opens by halves."""
-    ahead = sum(
-        other.sender.run is cast.sender.run and other.to == cast.to and other.begun > at
-        for other in history.casts
-        if other.accepted_step < cast.accepted_step
-    )
-    window = Config(**dict(history.program.config)).window_records
-    return cast.accepted < at - UNDER_WAY and ahead < window / 2
 
 
 def time_ended(history, cast):

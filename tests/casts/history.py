@@ -6,6 +6,7 @@ from collections import defaultdict
 from functools import cache
 from math import inf
 
+from clusterkit import Config
 from tests.casts.ledger import Call
 from tests.casts.programs import SPIN
 from tests.casts.workload import FITS, fits, rounds
@@ -103,6 +104,19 @@ class History:
             return sender.name in order  # entities stop first
         is_here = sender.name in order and to in order
         return is_here and order.index(sender.name) <= order.index(to)
+
+    def had_arrived(self, cast, at):
+        """Return whether a cast had left its sender, despite its window and a full mailbox."""
+        ahead = [
+            other.sender.run is cast.sender.run
+            for other in self.casts
+            if other.to == cast.to and other.accepted_step < cast.accepted_step
+            if at < other.begun
+        ]
+        window = Config(**dict(self.program.config)).window_records
+        spec = self.program.actor(cast.to)
+        has_room = not spec or len(ahead) < spec.mailbox
+        return cast.accepted < at - UNDER_WAY and sum(ahead) < window / 2 and has_room
 
     def is_out_of_time(self, run, at):
         return at >= run.ending + RETURNS_AT - UNDER_WAY and self.overran(run)

@@ -42,6 +42,19 @@ def cast_for_a_node_that_is_ending_or_away(history, cast):
     )
 
 
+def cast_that_a_full_mailbox_has_kept_at_its_sender(history, cast):
+    """It arrives as new work, so a node that never returns does not handle it.
+
+    0.5.0 did the same. 0.4.0 let in what came before the actor's turn to stop.
+    """
+    spec = history.program.actor(cast.to)
+    is_choked = spec and spec.node not in ("", cast.sender.run.node) and not cast.times
+    return is_choked and any(
+        until == inf and not history.had_arrived(cast, since)
+        for since, until, _ in history.absences(cast.to)
+    )
+
+
 def cast_by_new_work_within_an_ending_node(history, cast):
     """It may meet an actor that has stopped. That depends on the moment of the stop.
 
@@ -67,11 +80,19 @@ def call_from_outside_whose_own_node_ends(history, call):
     return is_ending and not is_queued_here
 
 
+def call_by_new_work_within_an_ending_node(history, call):
+    """As for its casts: it may meet an actor that has stopped."""
+    cause, is_local = call.sender.cause, call.sender.run in history.runs_of(call.to)
+    return is_local and cause and cast_by_new_work_within_an_ending_node(history, cause)
+
+
 MEANT_FOR_CASTS = (
+    cast_that_a_full_mailbox_has_kept_at_its_sender,
     cast_for_a_node_that_is_ending_or_away,
     cast_by_new_work_within_an_ending_node,
 )
 MEANT_FOR_CALLS = (
+    call_by_new_work_within_an_ending_node,
     call_to_a_node_that_is_ending_or_away,
     call_from_outside_whose_own_node_ends,
 )

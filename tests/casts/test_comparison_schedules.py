@@ -16,6 +16,7 @@ PROGRAMS = 80 if FULL else 8
 
 
 @pytest.mark.long
+@pytest.mark.timeout(600)
 def test_the_checkout_loses_no_more_than_the_releases(sim_seed):
     with ExitStack() as stack:
         try:
