@@ -61,6 +61,13 @@ def test_one_calm_load_and_one_spike():
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("seed", [1500021, 1500224])
+def test_a_first_batch_that_computes_after_a_wait_is_measured(seed):
+    load = draw_spike(seed)
+    assert breaches_of_spike(load, play(load)) == []
+
+
+@pytest.mark.long
 def test_a_spike_breaks_the_laws_without_admission():
     load = draw_spike(1)
     breaches = breaches_of_spike(load, play_without_admission(load))
