@@ -199,3 +199,52 @@ async def test_a_host_stops_while_a_group_waits_for_one(sim, loop):
         await sim.stop("a")
     await sim.restart("a")
     assert await ended(trip) == ("failed", "done", ["ship"])
+
+
+@on_both_loops
+@pytest.mark.parametrize("new_name", [None, "send"])
+@pytest.mark.parametrize("goes_back", [False, True])
+@once
+async def test_a_saga_is_stuck_if_a_deploy_takes_its_begun_final_step(
+    sim, loop, new_name, goes_back, caplog
+):
+    async def script(job, run):
+        await job.book(run, "charge")
+        if name:
+            await job.ship(run, name)
+        await run.until("paid", lambda: job.state)
+
+    name, trip = "ship", Trip(sim, loop)
+    trip.troubles["ship"] = [200]
+    await trip.begin(script)
+    await trio.sleep(2)
+    await trip.call("cancel")
+    name = new_name
+    await trip.kill()
+    await trio.sleep(20)
+    assert "is final and has begun" in caplog.text
+    if goes_back:
+        name = "ship"
+        await trip.kill()
+        assert await ended(trip) == ("cancelled", "done", ["charge", "ship"])
+    else:
+        await trip.cancel_as_operator()
+        assert await ended(trip) == ("cancelled", "unknown", ["charge"])
+
+
+@on_both_loops
+@once
+async def test_a_deploy_may_add_a_step_before_a_begun_final_step(sim, loop):
+    async def script(job, run):
+        if is_deployed:
+            await job.book(run, "check")
+        await job.ship(run)
+        await run.sleep("wait", 1)
+
+    is_deployed, trip = False, Trip(sim, loop)
+    trip.troubles["ship"] = [200]
+    await trip.begin(script)
+    await trio.sleep(2)
+    is_deployed = True
+    await trip.kill()
+    assert await ended(trip) == ("done", "done", ["check", "ship"])

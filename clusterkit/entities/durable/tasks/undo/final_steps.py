@@ -31,7 +31,8 @@ class FinalSteps:
     def __init__(self, runner: StepRunner) -> None:
         self._commits, self._outcomes = runner.commits, runner.outcomes
         self._waits, self._passed = runner.waits, runner.passed
-        self._record = runner.record
+        self._record, self._replay = runner.record, runner.replay
+        self._divergence = runner.divergence
         self.open: dict[str, Event] = {}
         self._timers: dict[str, None] = {}  # they have passed, and wait
         self._is_closed = False
@@ -59,8 +60,19 @@ class FinalSteps:
     def _is_too_late(self) -> bool:
         return self._is_closed or bool(self._record.status.asked or self._timers)
 
+    def require_reached(self) -> None:
+        """Make the saga stuck if it has passed a marked step; its ends would wait for ever."""
+        skipped = (one for one in self._record.finals if one in self._replay.unreached)
+        if (name := next(skipped, None)) and not self._waits.volatile.has_timer():
+            self._divergence.report(
+                name,
+                "is final and has begun, but this start does not come to it",
+                "roll back, or give it up with `tasks cancel`",
+            )
+
     async def admit(self, name: str) -> None:
         """Hold a new step back while a cancel, a failure or a timer waits for another."""
+        self.require_reached()
         while self._is_too_late:
             await self._waits.wait_without_row(name)
             self._waits.resume(name)

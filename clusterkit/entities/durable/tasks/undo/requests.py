@@ -10,6 +10,7 @@ from clusterkit.entities.durable.limits.parked_steps import withdraw_all
 from clusterkit.entities.durable.tasks.children import last_wait
 from clusterkit.entities.durable.tasks.lifecycle import HURRY, State
 from clusterkit.entities.durable.tasks.steps.runner import runner_of
+from clusterkit.entities.durable.tasks.steps.step_try import step_message_id
 from clusterkit.entities.durable.tasks.undo.forward import LAST_TRY
 from clusterkit.store.tasks.step_rows import DECLARED, DONE, FAILED
 
@@ -54,8 +55,9 @@ def skip(tasks: DurableTasks, turn: Turn, record: TaskRecord) -> bool:
         else:
             row = row._replace(status=DONE, result=b"null")
         tasks.steps.save(turn, record, name, row)
+        key = step_message_id(tasks, record, row.notes.get("undoes", name))
         report = partial(tasks.report_task, "undo_skipped", record, name, step=name)
-        turn.after_commit(partial(report, level=logging.ERROR))
+        turn.after_commit(partial(report, message_id=key, level=logging.ERROR))
     if names:
         tasks.parking.unpark(turn, record)
         if record.run is not None:
