@@ -7,20 +7,33 @@ cannot fence a rival. Any commit makes it void, since the entity must have start
 A start is counted only if a dead host may have made the same one: the work is older than a
 recent start of this host, or loss of another. A start for a caller is never counted or paused.
 Neither is one for a reminder, whose own count includes `init`.
+
+A host must itself live through a pause. If it dies of something else meanwhile, the count
+stays as it is, so a slow `init` is not held for the crash loop in which it has run.
 """
 
 from __future__ import annotations
 
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final
+
+import trio
 
 from clusterkit.actors.server import GenServer
 from clusterkit.actors.turn import WAKE
 from clusterkit.clock import SECOND
 from clusterkit.entities.durable.posts.post import SET_ASIDE
+from clusterkit.entities.durable.starter import START_TIMEOUT
 from clusterkit.entities.durable.tasks.statements import TASK_RECORDS
-from clusterkit.entities.failures import LONGEST_PAUSE, HostDied, before_init
+from clusterkit.entities.failures import (
+    LONGEST_PAUSE,
+    HostDied,
+    before_init,
+    full_pause,
+)
+from clusterkit.errors import ClusterError, StoreError
+from clusterkit.names import OWNER
 from clusterkit.store.batch import BatchQueue
 from clusterkit.store.statements import LoadSubquery, execute_for
 from clusterkit.store.tasks.step_rows import (
@@ -84,6 +97,7 @@ class InitDeaths:
     def __init__(self, host: EntityHost) -> None:
         self._host = host
         self._began = host.runtime.now()
+        self._running: set[tuple[str, str]] = set()
         queue = partial(BatchQueue, host.store.database())
         self._writes = queue(partial(self._run, _WRITE, "kinds keys data"))
         self._removals = queue(partial(self._run, _REMOVE, "kinds keys"))
@@ -104,14 +118,27 @@ class InitDeaths:
         entity = activation.kind.name, activation.key
         if count := await self._next_count(activation, loaded):
             await self._writes.submit((*entity, count.encode().decode()))
+            self._running.add(entity)
         try:
             yield
         except Exception:
             if count:
                 await self._removals.submit(entity)
             raise
+        finally:
+            self._running.discard(entity)
         if count:
             await self._removals.submit(entity)
+
+    def release(self) -> None:
+        """Remove the counts of the starts that run, since a shutdown is no death."""
+
+        async def remove(entity: Row) -> None:
+            with suppress(StoreError):  # the count then stays, as after a death
+                await self._removals.submit(entity)
+
+        for entity in sorted(self._running):
+            self._host.store.database().spawn_awaited(remove, entity)
 
     async def _next_count(
         self, activation: DurableActivation, loaded: Loaded
@@ -131,13 +158,26 @@ class InitDeaths:
         version = max(loaded.version, 0)
         first = Step(OPEN, "init", now).noted(version=version)
         last = next((one for one in stored if one.notes["version"] == version), first)
-        if last.retry > now and _is_for_stored_work(activation):  # a call may have come
+        left = self._began + full_pause(last.tries, LONGEST_PAUSE) - runtime.now()
+        is_early = last.tries > 1 and left > 0
+        # A call may have come meanwhile.
+        if (is_early or last.retry > now) and _is_for_stored_work(activation):
+            for record, *_ in activation.mailbox.queue if is_early else ():
+                runtime.spawn(self._wake_after, left, activation.name, record[m.ARGS])
             raise HostDied(
                 f"{last.tries} hosts have died in the init of {activation.name}, so its "
                 "posts and tasks wait; remove the cause, and call it to start it at once"
             )
         pause = before_init(last.tries, (now - last.began) / SECOND, runtime.kernel.rng)
         return last._replace(tries=last.tries + 1, retry=time_after(now, pause))
+
+    async def _wake_after(self, seconds: float, name: str, args: list[object]) -> None:
+        """Repeat a refused wake-up. Its sender does so too, but an alarm only after minutes."""
+        await trio.sleep(seconds)
+        with suppress(ClusterError):
+            await self._host.runtime.call(
+                OWNER, name, WAKE, (*args,), {}, START_TIMEOUT
+            )
 
     async def _run(
         self, sql: Mapping[str, str], names: str, rows: list[Row]

@@ -1,10 +1,12 @@
 """Work that kills its hosts is counted wherever it does so, and goes on after a rollback."""
 
+from functools import partial
+
 import pytest
 import trio
 
 from clusterkit import DurableEntity, Rejected, Undo, call, saga, task
-from clusterkit.entities.failures import MAX_TRIES
+from clusterkit.entities.failures import LONGEST_PAUSE, MAX_TRIES
 from tests.durable.diaries import once
 from tests.durable.failures.releases import DAY, HOUR, Release
 from tests.durable.tasks.sagas import events
@@ -152,10 +154,12 @@ async def poisoned_init(sim, cause):
 async def test_an_init_that_kills_is_held_until_a_rollback(sim, cause):
     mill = await poisoned_init(sim, cause)
     for _ in range(12):
-        await mill.live(900, awake=32)
+        is_paused = mill.kills < MAX_TRIES and cause != "reminder"
+        await mill.live(900, awake=LONGEST_PAUSE + 5 if is_paused else 32)
         assert mill.kills <= MAX_TRIES + 5
     assert mill.kills >= MAX_TRIES
     mill.is_bad = False
+    await trio.sleep(LONGEST_PAUSE)  # a skip does not count as the time of a host
     await mill.live(12 * HOUR, awake=32, skip=3 * HOUR)
     assert mill.seen == ["done"]
     assert not sim.store("db").execute("select 1 from ck_answer where id like 's%'")
@@ -189,3 +193,34 @@ async def test_an_init_that_raises_is_no_death(sim):
     mill.on_init = nothing
     await trio.sleep(32)
     assert mill.seen == ["done"]
+
+
+@pytest.mark.full_cases
+@pytest.mark.parametrize("cause", ["alarm", "post", "task"])
+@once
+async def test_a_slow_init_is_not_held_for_deaths_that_come_without_it(sim, cause):
+    mill = await poisoned_init(sim, cause)
+    mill.on_init = partial(trio.sleep, 5)
+    for _ in range(MAX_TRIES + 3):
+        await trio.sleep(4)
+        await sim.crash("a")
+        await sim.skip(LONGEST_PAUSE)
+        await sim.restart("a")
+    mill.is_bad = False
+    await trio.sleep(20)
+    assert mill.seen == ["done"]
+
+
+@once
+async def test_a_shutdown_during_init_is_no_death(sim):
+    async def hang():
+        begun.set()
+        await trio.sleep_forever()
+
+    mill, begun = await poisoned_init(sim, "task"), trio.Event()
+    mill.on_init = hang
+    await begun.wait()
+    counts = "select 1 from ck_answer where id like '%init'"
+    assert sim.store("db").execute(counts)
+    await sim.stop("a")
+    assert not sim.store("db").execute(counts)
