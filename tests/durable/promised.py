@@ -302,7 +302,8 @@ RELEASES = SPIKES | {
     ],
     "outcome": [
         Promise(
-            "reference/api.md#saga", "The outcome is cancelled only if no step follows"
+            "reference/tasks.md#The option compensates",
+            "The outcome is cancelled only if no step follows",
         )
     ],
     "paths": [
