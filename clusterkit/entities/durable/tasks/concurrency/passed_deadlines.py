@@ -6,7 +6,9 @@ would act meanwhile. So a try first waits until the timer has returned and the t
 The try begins if that has not cancelled it, as under `shield`.
 
 Any `sleep` or `until` beside a try may be its rival in a race, so their deadlines count too.
-But the try waits for them only once, and not while they wait for something else.
+But the try waits for them only once, and not while they wait for something else. A step without
+a row waits only for those that had passed when the run began. Otherwise a loop of short sleeps
+would add a commit to each step beside it.
 """
 
 from __future__ import annotations
@@ -38,6 +40,7 @@ class PassedDeadlines:
         self.is_used = False
         self._record, self._waits, self._order = commits.record, waits, order
         self._clock = commits.tasks.activation.durables.tables.clock
+        self._began = self._clock.now()
         self._heap: list[tuple[int, str]] = []
         self._timers: dict[str, int] = {}  # until the task has reacted to their end
         self._around: dict[str, tuple[str, ...]] = {}  # the blocks around each try
@@ -64,15 +67,15 @@ class PassedDeadlines:
         if blocks := _blocks.get():
             self._around[name] = blocks
         is_marked = name in self._record.finals
-        return not is_marked and self._first(name, self._clock.now()) is not None
+        return not is_marked and self._first(name, self._until(name)) is not None
 
     def is_late(self, name: str) -> bool:
         """Return whether the deadline of a block around a try has passed since `precede`."""
         return self._late_block(name) is not None
 
     async def wait(self, name: str) -> None:
-        """Wait until the task has reacted to the deadlines that have passed by now."""
-        now, heap = self._clock.now(), self._heap
+        """Wait until the task has reacted to the deadlines that come before a try."""
+        now, heap = self._until(name), self._heap
         while (first := self._first(name, now)) is not None:
             if first in self._waits.open:
                 await self._waits.wait_for_end(name, first)
@@ -81,6 +84,10 @@ class PassedDeadlines:
                 self._timers.pop(first, None)
             while heap and heap[0][1] not in self._waits.open:
                 self._timers.pop(heappop(heap)[1], None)
+
+    def _until(self, name: str) -> int:
+        """Return the time up to which the deadlines of other branches come before a try."""
+        return self._clock.now() if name in self._record.open_steps else self._began
 
     def _late_block(self, name: str) -> str | None:
         if name not in self._around:
