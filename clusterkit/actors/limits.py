@@ -1,6 +1,6 @@
 """`Limit`: a cap on the tries of steps, across the cluster.
 
-This module only declares. `entities/durable/limits` hands out the slots.
+This module only declares. `sagas/limits` hands out the slots.
 """
 
 from __future__ import annotations

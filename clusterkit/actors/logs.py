@@ -1,6 +1,6 @@
 """`Log`, a list that belongs to a durable entity and may grow without limit.
 
-This is only what users write. `entities.durable.logs` runs it.
+This is only what users write. `durable.logs` runs it.
 """
 
 from __future__ import annotations

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from contextvars import Context
 
 current_turn: Final[ContextVar[Any]] = ContextVar("turn", default=None)
-"""The `entities.durable.turn.Turn`, which may have ended; None outside of durable entities.
+"""The `durable.turn.Turn`, which may have ended; None outside of durable entities.
 Tasks that a handler starts inherit it."""
 
 

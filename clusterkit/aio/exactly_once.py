@@ -1,6 +1,6 @@
 """`ExactlyOnce`: an application's SQL takes effect once, however often its turn runs.
 
-`entities.durable.once_ids` checks the calling turn or step, and `transactions.once_table`
+`durable.once_ids` checks the calling turn or step, and `transactions.once_table`
 has the SQL.
 """
 
@@ -29,7 +29,7 @@ from clusterkit.wire.values.registration import register_annotations
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Coroutine
 
-    from clusterkit.entities.durable.tasks.steps.step_try import StepTry
+    from clusterkit.sagas.steps.step_try import StepTry
     from clusterkit.transactions.once_table import Work
 
 P = ParamSpec("P")

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.actors.entity import REMIND
 from clusterkit.actors.time_limits import application_coroutine
-from clusterkit.entities.durable.answers.call_attempt import header_of
-from clusterkit.entities.durable.posts.inbox import Inbox
+from clusterkit.durable.answers.call_attempt import header_of
+from clusterkit.durable.posts.inbox import Inbox
 from clusterkit.inspection.stacks import Stacks
 from clusterkit.runtime.faults import text_of
 from clusterkit.runtime.middleware.chain import KIND_NAMES

@@ -9,8 +9,8 @@ from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
-from clusterkit.entities.durable.posts import repairs, scan
-from clusterkit.entities.durable.posts.post import AT_ONCE
+from clusterkit.durable.posts import repairs, scan
+from clusterkit.durable.posts.post import AT_ONCE
 from clusterkit.entities.reminders import sql
 from clusterkit.errors import BadArguments
 from clusterkit.inspection.activity import MAX_ROWS

@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from clusterkit.actors.turn import WAKE, current_turn
-from clusterkit.entities.durable.tasks.children.erasure import TaskErasure
 from clusterkit.errors import ConfigError
 from clusterkit.inspection.ending import stop
 from clusterkit.inspection.exclusion import renew_feeds, start_blocked, wait_for_entity
@@ -13,6 +12,7 @@ from clusterkit.inspection.known_kind import require_known_kind
 from clusterkit.inspection.search import name_of
 from clusterkit.inspection.sender import ask
 from clusterkit.names import check_timeout, entity_name
+from clusterkit.sagas.children.erasure import TaskErasure
 from clusterkit.wire import messages as m
 
 if TYPE_CHECKING:

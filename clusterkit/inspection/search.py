@@ -13,7 +13,7 @@ from clusterkit.actors.class_keywords import kind_of
 from clusterkit.actors.durable import state_codec
 from clusterkit.actors.entity import Entity
 from clusterkit.actors.page import Found, Page
-from clusterkit.entities.durable.field_history import retired_of
+from clusterkit.durable.field_history import retired_of
 from clusterkit.errors import (
     CallTimeout,
     ClusterError,

@@ -17,7 +17,7 @@ _MODULES: Final = {
     "blocking_locks": "blocking.locks",
     "blocking_store": "blocking.store",
     "claims": "locks.claim_registry",
-    "commands": "optional.commands.dispatch",
+    "commands": "composition.commands.dispatch",
     "deletion": "inspection.deletion",
     "dialect": "store.dialect",
     "feeds": "feeds.subscriber_connection",
@@ -25,17 +25,17 @@ _MODULES: Final = {
     "jobs": "locks.jobs.registry",
     "location": "store.location",
     "log_read": "inspection.logs.read",
-    "once_ids": "entities.durable.once_ids",
-    "parts": "optional.parts",
+    "once_ids": "durable.once_ids",
+    "parts": "composition.parts",
     "post_insert": "transactions.post_insert",
     "query": "inspection.query",
     "receiver": "inspection.receiver",
     "results": "inspection.tasks.results",
     "search": "inspection.search",
-    "step_try": "entities.durable.tasks.steps.step_try",
+    "step_try": "sagas.steps.step_try",
     "store": "store.store",
     "terms": "locks.terms",
-    "thread_work": "entities.durable.limits.thread_work",
+    "thread_work": "sagas.limits.thread_work",
     "timers": "aio.tasks",
 }
 
@@ -70,17 +70,17 @@ def offer_modules(package: str) -> None:
 if TYPE_CHECKING:
     from clusterkit.aio import locks as aio_locks, store as aio_store, tasks as timers
     from clusterkit.blocking import locks as blocking_locks, store as blocking_store
-    from clusterkit.entities.durable import once_ids
-    from clusterkit.entities.durable.limits import thread_work
-    from clusterkit.entities.durable.tasks.steps import step_try
+    from clusterkit.composition import parts
+    from clusterkit.composition.commands import dispatch as commands
+    from clusterkit.durable import once_ids
     from clusterkit.feeds import subscriber_connection as feeds
     from clusterkit.inspection import deletion, query, receiver, search
     from clusterkit.inspection.logs import read as log_read
     from clusterkit.inspection.tasks import groups, results
     from clusterkit.locks import claim_registry as claims, terms
     from clusterkit.locks.jobs import registry as jobs
-    from clusterkit.optional import parts
-    from clusterkit.optional.commands import dispatch as commands
+    from clusterkit.sagas.limits import thread_work
+    from clusterkit.sagas.steps import step_try
     from clusterkit.store import dialect, location, store
     from clusterkit.transactions import post_insert
 else:

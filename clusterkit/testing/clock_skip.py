@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Final, cast as typed
 
 import trio
 
-from clusterkit.entities.durable.tasks.waits.step_waits import SETTLED
 from clusterkit.entities.passivation import update_usage
+from clusterkit.sagas.waits.step_waits import SETTLED
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator

@@ -39,8 +39,8 @@ if TYPE_CHECKING:
 
     from clusterkit.actors.middleware import Message
     from clusterkit.client.client import ClusterClient
-    from clusterkit.entities.durable.tasks.steps.step_try import StepTry
     from clusterkit.node.node import ClusterNode
+    from clusterkit.sagas.steps.step_try import StepTry
 
 MAX_NAMES: Final = 512
 """Different names of spans for sending, and as many for handling."""

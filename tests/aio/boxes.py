@@ -7,7 +7,7 @@ from unittest.mock import patch
 import pytest
 
 from clusterkit import aio, call
-from clusterkit.entities.durable.output_gate import OutputGate
+from clusterkit.durable.output_gate import OutputGate
 from clusterkit.errors import CallingSelf, StoreDown
 from tests.aio.running import HERE
 from tests.durable.tills import Money, Short

@@ -11,7 +11,7 @@ import pytest
 
 from clusterkit import Config, Middleware, aio, call, shortcuts
 from clusterkit.aio import same_thread_bridge
-from clusterkit.entities.durable.output_gate import OutputGate
+from clusterkit.durable.output_gate import OutputGate
 from clusterkit.errors import (
     CallingSelf,
     CallTimeout,

@@ -14,7 +14,7 @@ from starlette.responses import JSONResponse
 
 from clusterkit import ActorRef, Config, Log, Middleware, aio, call
 from clusterkit.aio import web
-from clusterkit.entities.durable import logs
+from clusterkit.durable import logs
 from clusterkit.errors import ClusterError, ConfigError, EncodeError, KeyReused
 from clusterkit.wire.state import row
 

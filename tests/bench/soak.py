@@ -19,7 +19,7 @@ from typing import NamedTuple
 import trio
 
 from clusterkit import DurableEntity, call, create_cluster
-from clusterkit.entities.durable.posts.post import SET_ASIDE
+from clusterkit.durable.posts.post import SET_ASIDE
 from clusterkit.errors import ClusterError
 from tests.bench.measure import resident
 from tests.store.postgres import Postgres, find_programs

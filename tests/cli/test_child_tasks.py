@@ -7,8 +7,8 @@ import pytest
 from clusterkit import Config, DurableEntity, Middleware, StepFailed, saga
 from clusterkit.cli.entity import check as command
 from clusterkit.cli.output.tasks import task_title
-from clusterkit.entities.durable.tasks.children import inbox
 from clusterkit.errors import CallTimeout, NoSuchHandler
+from clusterkit.sagas.children import inbox
 from tests.cli.listings import eventually
 from tests.integration.nodes import PATIENT
 

@@ -10,9 +10,9 @@ from clusterkit.cli.output.help_pages import overview, page
 from clusterkit.cli.parsing.command_table import COMMANDS, GROUPS
 from clusterkit.cli.parsing.parser import parse
 from clusterkit.cli.prompt.completion import NOTHING_KNOWN, offers
+from clusterkit.composition.commands import posts, reminders
 from clusterkit.errors import Rejected, StoreDown
 from clusterkit.node.commands import paging
-from clusterkit.optional.commands import posts, reminders
 from tests.cli.listings import eventually
 
 ACTIONS = [(name, word) for name in COMMANDS for word in COMMANDS[name].actions]

@@ -24,7 +24,7 @@ from clusterkit.cli.entity import check, import_, progress
 from clusterkit.cli.entity.invocation import Invocation
 from clusterkit.cli.main import main
 from clusterkit.clock import SECOND
-from clusterkit.entities.durable.posts.post import SET_ASIDE, Content
+from clusterkit.durable.posts.post import SET_ASIDE, Content
 from clusterkit.entities.failures import LONGEST_PAUSE
 from clusterkit.errors import CallTimeout, Rejected
 from clusterkit.inspection import export_pages

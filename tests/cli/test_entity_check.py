@@ -8,7 +8,7 @@ import pytest
 
 from clusterkit import Config, DurableEntity, Log, aio, call, task
 from clusterkit.cli.entity import check as command
-from clusterkit.entities.durable import logs
+from clusterkit.durable import logs
 from clusterkit.errors import EncodeError
 from clusterkit.inspection import export_pages
 from clusterkit.wire.state import entry

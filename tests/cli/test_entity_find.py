@@ -93,7 +93,7 @@ def config():
 
 @pytest.fixture
 async def foo(start_node, sqlite_url, guard, config, monkeypatch):
-    monkeypatch.setattr("clusterkit.entities.durable.indexes.PATIENCE", 60)
+    monkeypatch.setattr("clusterkit.durable.indexes.PATIENCE", 60)
     monkeypatch.setattr(operator_search, "LEAST_ROWS", 1)
     options = {"store": sqlite_url, "middleware": [guard], "config": config}
     async with start_node("foo", entities=[Parcel, Diary], **options) as node:

@@ -8,10 +8,10 @@ import pytest
 import trio
 
 from clusterkit import create_client
+from clusterkit.composition.commands import locks, reminders
 from clusterkit.entities.reminders import sql
 from clusterkit.entities.reminders.schedule import Schedule
 from clusterkit.errors import JobFailed, Rejected
-from clusterkit.optional.commands import locks, reminders
 from tests.cli.conftest import COOKIE
 from tests.cli.listings import engines, pages
 from tests.hostile_text import HOSTILE, assert_is_only_text

@@ -10,9 +10,9 @@ import trio
 
 from clusterkit import Config, DurableEntity, Rejected, Undo, call, saga
 from clusterkit.cli.entity import check as command, question
-from clusterkit.entities.durable.tasks.task_outcome import LAST_STEPS
+from clusterkit.composition.commands.tasks import TasksCommand
 from clusterkit.inspection.activity import MAX_ROWS
-from clusterkit.optional.commands.tasks import TasksCommand
+from clusterkit.sagas.task_outcome import LAST_STEPS
 from tests.cli.listings import both, eventually, stored_tasks
 from tests.durable.tasks.sagas import events
 from tests.inspection.repairs import TOOL

@@ -225,7 +225,7 @@ def play(schedule):
     with ExitStack() as stack:
         stack.enter_context(patch("clusterkit.store.logs.cleaner.INTERVAL", CLEANING))
         for name, limit in TIGHT.items() if schedule.is_tight else ():
-            stack.enter_context(patch(f"clusterkit.entities.durable.{name}", limit))
+            stack.enter_context(patch(f"clusterkit.durable.{name}", limit))
         simulate(main, seed=schedule.seed)
     return results
 

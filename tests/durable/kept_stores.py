@@ -17,7 +17,7 @@ import pytest
 import trio
 
 from clusterkit import DurableEntity, call
-from clusterkit.entities.durable.posts.post import SET_ASIDE
+from clusterkit.durable.posts.post import SET_ASIDE
 from clusterkit.errors import KeyReused, Rejected
 from tests.store.nodes import node_with
 from tests.store.postgres import Postgres, find_programs

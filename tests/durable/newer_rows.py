@@ -13,7 +13,7 @@ from unittest.mock import patch
 
 from clusterkit.cluster.services.announcements import GONE
 from clusterkit.cluster.services.host_directory import HostDirectory
-from clusterkit.entities.durable.versions import Versions
+from clusterkit.durable.versions import Versions
 from clusterkit.errors import NewerState
 from clusterkit.wire.state.row import version_of
 

@@ -15,21 +15,21 @@ from math import inf
 
 import pytest
 
-from clusterkit.entities.durable.answers.statements import ANSWERED
-from clusterkit.entities.durable.host import DurableHost
-from clusterkit.entities.durable.tasks import stuck, task_record
-from clusterkit.entities.durable.tasks.concurrency.cancelled_steps import CancelledSteps
-from clusterkit.entities.durable.tasks.concurrency.step_order import StepOrder
-from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
-from clusterkit.entities.durable.tasks.recovery.takeover import Takeover
-from clusterkit.entities.durable.tasks.steps import commits as step_commits, step_try
-from clusterkit.entities.durable.tasks.steps.runner import StepRunner
-from clusterkit.entities.durable.tasks.steps.stored_steps import StoredSteps
-from clusterkit.entities.durable.tasks.waits import step_waits
-from clusterkit.entities.durable.tasks.waits.alarms import AlarmScheduler
-from clusterkit.entities.durable.tasks.waits.parking import Parking, tasks_of
-from clusterkit.entities.durable.tasks.waits.volatile_state import VolatileState
+from clusterkit.durable.answers.statements import ANSWERED
+from clusterkit.durable.host import DurableHost
 from clusterkit.entities.reminders.clock_watch import ClockWatch
+from clusterkit.sagas import stuck, task_record
+from clusterkit.sagas.concurrency.cancelled_steps import CancelledSteps
+from clusterkit.sagas.concurrency.step_order import StepOrder
+from clusterkit.sagas.durable_tasks import DurableTasks
+from clusterkit.sagas.recovery.takeover import Takeover
+from clusterkit.sagas.steps import commits as step_commits, step_try
+from clusterkit.sagas.steps.runner import StepRunner
+from clusterkit.sagas.steps.stored_steps import StoredSteps
+from clusterkit.sagas.waits import step_waits
+from clusterkit.sagas.waits.alarms import AlarmScheduler
+from clusterkit.sagas.waits.parking import Parking, tasks_of
+from clusterkit.sagas.waits.volatile_state import VolatileState
 from clusterkit.store.clock_guard import ClockGuard
 from clusterkit.store.tasks.step_rows import DONE, parse_step
 

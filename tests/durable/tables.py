@@ -2,7 +2,7 @@
 
 from contextlib import asynccontextmanager
 
-from clusterkit.entities.durable.tables import KEEP, Commit, Tables
+from clusterkit.durable.tables import KEEP, Commit, Tables
 from clusterkit.store.statements import CommitStatement
 from tests.store.nodes import node_with
 

@@ -5,9 +5,9 @@ from functools import partial
 import pytest
 import trio
 
-from clusterkit.entities.durable.posts.post import HURRIED
-from clusterkit.entities.durable.posts.statements import POSTED, POSTPONED, TAKEN
-from clusterkit.entities.durable.reminders import reminder_rows
+from clusterkit.durable.posts.post import HURRIED
+from clusterkit.durable.posts.statements import POSTED, POSTPONED, TAKEN
+from clusterkit.durable.reminders import reminder_rows
 from clusterkit.entities.reminders import sql
 from clusterkit.entities.reminders.rows import rows_of
 from clusterkit.entities.reminders.schedule import Schedule, postponed, renewed

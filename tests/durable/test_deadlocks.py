@@ -5,8 +5,8 @@ from functools import partial
 import pytest
 import trio
 
-from clusterkit.entities.durable.reminders import reminder_rows
-from clusterkit.entities.durable.tables import Commit
+from clusterkit.durable.reminders import reminder_rows
+from clusterkit.durable.tables import Commit
 from clusterkit.entities.reminders.rows import Row
 from clusterkit.entities.reminders.sql import ChangeRequest, change_all
 from clusterkit.errors import Stale

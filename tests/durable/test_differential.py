@@ -5,9 +5,9 @@ For more programs: `CLUSTERKIT_TEST_LONG=1 bin/test tests/durable/test_different
 
 import pytest
 
-from clusterkit.entities.durable import creation, deletion, dispatch
-from clusterkit.entities.durable.logs import Logs
-from clusterkit.entities.durable.tasks.steps.stored_steps import StoredSteps
+from clusterkit.durable import creation, deletion, dispatch
+from clusterkit.durable.logs import Logs
+from clusterkit.sagas.steps.stored_steps import StoredSteps
 from clusterkit.testing import ClusterSimulation
 from clusterkit.wire.state import objects
 

@@ -8,8 +8,8 @@ import pytest
 import trio
 
 from clusterkit import call
-from clusterkit.entities.durable import output_gate
-from clusterkit.entities.durable.tables import Tables
+from clusterkit.durable import output_gate
+from clusterkit.durable.tables import Tables
 from clusterkit.errors import CallTimeout, NotSaved, RemoteFault
 
 from .diaries import (

@@ -13,7 +13,7 @@ from clusterkit import DurableEntity, Entity, Log, Rejected, call, task
 from clusterkit.actors.durable import state_codec
 from clusterkit.actors.logs import codec_of, entry_codec
 from clusterkit.config import MIB
-from clusterkit.entities.durable import logs
+from clusterkit.durable import logs
 from clusterkit.errors import (
     ConfigError,
     DecodeError,

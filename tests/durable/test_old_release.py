@@ -4,7 +4,7 @@ import pytest
 import trio
 
 from clusterkit.cluster.services.host_directory import RESTART, VERSIONS
-from clusterkit.entities.durable.versions import INTERVAL, SAMPLE
+from clusterkit.durable.versions import INTERVAL, SAMPLE
 from clusterkit.errors import NewerState, NodeDown
 from clusterkit.metrics import Metrics
 from tests.durable.diaries import STORE, after, in_order, once

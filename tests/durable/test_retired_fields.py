@@ -10,9 +10,9 @@ from pydantic import BaseModel
 
 from clusterkit import DurableEntity, aio, call, cast, register, task
 from clusterkit.cli.entity.next_release import NextRelease
-from clusterkit.entities.durable.field_history import FieldHistory, read_history
-from clusterkit.entities.durable.posts.post import Content
-from clusterkit.entities.durable.versions import INTERVAL
+from clusterkit.durable.field_history import FieldHistory, read_history
+from clusterkit.durable.posts.post import Content
+from clusterkit.durable.versions import INTERVAL
 from clusterkit.entities.failures import LONGEST_PAUSE
 from clusterkit.errors import DecodeError, RemoteFault, StoreDown
 from tests.aio.running import HERE, on_asyncio

@@ -5,7 +5,7 @@ import subprocess
 
 import pytest
 
-from clusterkit.entities.durable.answers.statements import ANSWERED
+from clusterkit.durable.answers.statements import ANSWERED
 from clusterkit.errors import StoreError, StoreReadOnly
 from clusterkit.store.check import check
 from clusterkit.store.dialect import (

@@ -6,8 +6,8 @@ from functools import partial
 import pytest
 
 from clusterkit import DurableEntity, call
-from clusterkit.entities.durable import dispatch
-from clusterkit.entities.durable.shared_objects import constants_of
+from clusterkit.durable import dispatch
+from clusterkit.durable.shared_objects import constants_of
 from clusterkit.errors import RemoteFault
 
 from .diaries import STORE, once

@@ -6,9 +6,9 @@ import pytest
 import trio
 
 from clusterkit import Rejected, create_client
-from clusterkit.entities.durable import late_restart
-from clusterkit.entities.durable.late_restart import LONGEST_WAIT
-from clusterkit.entities.durable.posts import post_poller
+from clusterkit.durable import late_restart
+from clusterkit.durable.late_restart import LONGEST_WAIT
+from clusterkit.durable.posts import post_poller
 from clusterkit.entities.saving.revalidation import INTERVAL
 from clusterkit.errors import (
     BadArguments,

@@ -5,15 +5,15 @@ from operator import methodcaller
 
 import pytest
 
-from clusterkit.entities.durable.answers.statements import (
+from clusterkit.durable.answers.statements import (
     ANSWERED,
     CALLERS,
     FORGOTTEN,
     KEYS,
     KNOWN_KEYS,
 )
-from clusterkit.entities.durable.reminders import reminder_rows
-from clusterkit.entities.durable.tables import KEEP, Commit
+from clusterkit.durable.reminders import reminder_rows
+from clusterkit.durable.tables import KEEP, Commit
 from clusterkit.entities.reminders.rows import Row
 from clusterkit.errors import Stale, StoreDown, StoreError
 from clusterkit.store.compare_and_set import KEPT_US

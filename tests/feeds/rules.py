@@ -14,9 +14,7 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from clusterkit.entities.durable.logs import Logs
-from clusterkit.entities.durable.tasks import attempts
-from clusterkit.entities.durable.tasks.recovery.task_recovery import TaskRecovery
+from clusterkit.durable.logs import Logs
 from clusterkit.entities.handover.holds import Holds
 from clusterkit.feeds import host
 from clusterkit.feeds.feed_source import FeedSource
@@ -24,6 +22,8 @@ from clusterkit.feeds.held_events import HeldEvents
 from clusterkit.feeds.topic import Topic
 from clusterkit.runtime.watch.replica import Replica
 from clusterkit.runtime.watch.update_buffer import UpdateBuffer
+from clusterkit.sagas import attempts
+from clusterkit.sagas.recovery.task_recovery import TaskRecovery
 from clusterkit.store.database import Database
 from tests.durable.rules import around, returns, returns_later
 

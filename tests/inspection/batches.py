@@ -5,7 +5,7 @@ import trio
 from clusterkit import DurableEntity, Rejected, call, saga
 from clusterkit.cli.output.printer import Output
 from clusterkit.cli.tasks.dispatch import carry_out_tasks
-from clusterkit.optional.commands.tasks import TasksCommand
+from clusterkit.composition.commands.tasks import TasksCommand
 from clusterkit.testing import simulated
 
 from .repairs import TOOL, hosts

@@ -8,7 +8,7 @@ import pytest
 
 from clusterkit import DurableEntity, call
 from clusterkit.actors.durable import indexes_of
-from clusterkit.entities.durable import indexes
+from clusterkit.durable import indexes
 from clusterkit.store import index_build
 from clusterkit.store.indexes import StoredIndex
 from tests.store.nodes import node_with

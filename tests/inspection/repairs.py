@@ -10,9 +10,9 @@ from itertools import count
 import trio
 
 from clusterkit import DurableEntity, Entity, aio, call, feed, task
+from clusterkit.composition.commands.posts import PostsCommand
 from clusterkit.inspection.requester import USER, Requester
 from clusterkit.inspection.sender import ask
-from clusterkit.optional.commands.posts import PostsCommand
 from tests.sim.rings import until
 
 TOOL = Requester("client-0123abcd", "tool", {USER: "root@laptop"})

@@ -18,7 +18,7 @@ from clusterkit import (
     aio,
     call,
 )
-from clusterkit.entities.durable import versions
+from clusterkit.durable import versions
 from clusterkit.errors import (
     BadArguments,
     BadCursor,

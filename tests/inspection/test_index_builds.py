@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from clusterkit.entities.durable import indexes
+from clusterkit.durable import indexes
 from clusterkit.errors import StoreDown, StoreError
 from clusterkit.store.dialect import Dialect
 from clusterkit.store.indexes import index_script

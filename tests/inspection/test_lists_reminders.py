@@ -4,8 +4,8 @@ import pytest
 import trio
 
 from clusterkit import Entity, Middleware, call
+from clusterkit.composition.commands import reminders
 from clusterkit.errors import Rejected
-from clusterkit.optional.commands import reminders
 from clusterkit.testing import simulated
 from tests.inspection.listing import shown, start, typed
 

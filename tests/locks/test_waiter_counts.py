@@ -3,7 +3,7 @@
 import trio
 
 from clusterkit.cli.output.listings import _waiters
-from clusterkit.optional.commands.locks import LocksCommand
+from clusterkit.composition.commands.locks import LocksCommand
 from clusterkit.testing import simulated
 
 

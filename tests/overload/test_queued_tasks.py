@@ -4,8 +4,8 @@ import pytest
 import trio
 
 from clusterkit import Config, DurableEntity, Rejected, call, task
-from clusterkit.entities.durable.tasks import room
 from clusterkit.errors import CallError
+from clusterkit.sagas import room
 from tests.durable.tasks.sagas import events, on_both_loops, once
 from tests.overload.mailers import IDLE, STORE, Mailers
 from tests.waiting import until

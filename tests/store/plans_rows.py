@@ -2,7 +2,7 @@
 
 import time
 
-from clusterkit.entities.durable.posts.post import SET_ASIDE
+from clusterkit.durable.posts.post import SET_ASIDE
 from clusterkit.entities.failures import LONGEST_PAUSE
 from clusterkit.store.tasks.step_rows import FAILING
 

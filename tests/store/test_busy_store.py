@@ -8,9 +8,9 @@ import pytest
 import trio
 
 from clusterkit import DurableEntity, call, task
-from clusterkit.entities.durable.answers.statements import CALLERS
-from clusterkit.entities.durable.tasks.statements import TASK_RECORDS
+from clusterkit.durable.answers.statements import CALLERS
 from clusterkit.errors import StoreDown
+from clusterkit.sagas.statements import TASK_RECORDS
 from clusterkit.store import batch
 from clusterkit.store.engine import Attempt
 from clusterkit.store.load_query import read_snapshots

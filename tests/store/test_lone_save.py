@@ -4,8 +4,8 @@ from random import Random
 
 import pytest
 
-from clusterkit.entities.durable.answers.statements import ANSWERED, FORGOTTEN
-from clusterkit.entities.durable.tables import Tables
+from clusterkit.durable.answers.statements import ANSWERED, FORGOTTEN
+from clusterkit.durable.tables import Tables
 from clusterkit.errors import Stale
 from clusterkit.store.compare_and_set import KEPT_US, Save, SaveBatch
 from tests.store.nodes import node_with

@@ -7,12 +7,12 @@ import pytest
 import trio
 
 from clusterkit import DurableEntity, Limit, call, saga
-from clusterkit.entities.durable.limits import poller
-from clusterkit.entities.durable.posts import post_poller, scan
-from clusterkit.entities.durable.posts.post import SET_ASIDE
-from clusterkit.entities.durable.tasks.recovery import task_recovery
-from clusterkit.entities.durable.tasks.stuck_count import StuckCount
+from clusterkit.durable.posts import post_poller, scan
+from clusterkit.durable.posts.post import SET_ASIDE
 from clusterkit.entities.reminders import scheduler
+from clusterkit.sagas.limits import poller
+from clusterkit.sagas.recovery import task_recovery
+from clusterkit.sagas.stuck_count import StuckCount
 from tests.store.nodes import node_with
 from tests.waiting import until
 

@@ -6,11 +6,11 @@ from types import SimpleNamespace
 
 import pytest
 
-from clusterkit.entities.durable.answers import expiry
-from clusterkit.entities.durable.answers.statements import FORGOTTEN
-from clusterkit.entities.durable.posts.statements import POSTPONED, POSTPONED_NEW, TAKEN
-from clusterkit.entities.durable.tasks.statements import DELETED, UPDATED
+from clusterkit.durable.answers import expiry
+from clusterkit.durable.answers.statements import FORGOTTEN
+from clusterkit.durable.posts.statements import POSTPONED, POSTPONED_NEW, TAKEN
 from clusterkit.entities.reminders.table import ReminderTable
+from clusterkit.sagas.statements import DELETED, UPDATED
 from clusterkit.store import sweep
 from tests.store.nodes import node_with
 from tests.store.open_transactions import store  # noqa: F401

@@ -1,4 +1,4 @@
-"""Code outside `entities/durable/` treats both kinds of activation alike."""
+"""Code outside `durable/` treats both kinds of activation alike."""
 
 import ast
 from pathlib import Path
@@ -9,7 +9,7 @@ import clusterkit
 
 ROOT = Path(clusterkit.__file__).parent
 PRIVATE_MODULES = {
-    f"clusterkit.entities.durable.{name}"
+    f"clusterkit.durable.{name}"
     for name in ("activation", "gate", "output_gate", "outcome", "turn")
 }
 PRIVATE_NAMES = {"DurableActivation", "OutputGate", "gate", "has_gate", "withheld"}
@@ -35,7 +35,7 @@ def uses_of_internals(source):
 
 def test_only_the_durable_package_looks_inside_a_durable_activation():
     exempt = ROOT / "entities" / "durable", ROOT / "web"  # its `gate` checks secrets
-    words = {*PRIVATE_NAMES, "entities.durable"}
+    words = {*PRIVATE_NAMES, "durable"}
     found = [
         f"{path.relative_to(ROOT)}:{line}"
         for path in ROOT.rglob("*.py")
@@ -49,9 +49,9 @@ def test_only_the_durable_package_looks_inside_a_durable_activation():
 @pytest.mark.parametrize(
     "source",
     [
-        "from clusterkit.entities.durable.activation import DurableActivation",
-        "from clusterkit.entities.durable import outcome",
-        "import clusterkit.entities.durable.turn",
+        "from clusterkit.durable.activation import DurableActivation",
+        "from clusterkit.durable import outcome",
+        "import clusterkit.durable.turn",
         "typed('DurableActivation', process)",
         "turn.activation.gate.failure",
     ],

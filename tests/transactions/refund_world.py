@@ -18,8 +18,8 @@ from sqlalchemy import text
 from sqlalchemy.ext.asyncio import async_sessionmaker
 
 from clusterkit import aio, call, task
-from clusterkit.entities.durable.tasks import repairs
 from clusterkit.errors import ConfigError
+from clusterkit.sagas import repairs
 from clusterkit.store.tasks.step_rows import parse_step
 from clusterkit.testing import simulate
 from tests.durable.saga_world import insist

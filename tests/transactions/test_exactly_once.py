@@ -17,7 +17,7 @@ from unittest import mock
 import pytest
 
 from clusterkit import aio
-from clusterkit.entities.durable import once_ids
+from clusterkit.durable import once_ids
 from clusterkit.errors import ConfigError, EncodeError
 from clusterkit.transactions import once_table
 from tests.transactions.shops import (

@@ -10,9 +10,9 @@ import pytest
 import trio
 
 from clusterkit import aio, call, task
-from clusterkit.entities.durable.tasks import repairs
 from clusterkit.errors import ConfigError, RemoteFault
 from clusterkit.inspection.tasks import listing as task_list
+from clusterkit.sagas import repairs
 from tests.marks import some_long
 from tests.waiting import until
 

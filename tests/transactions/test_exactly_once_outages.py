@@ -14,8 +14,8 @@ import pytest
 import trio
 
 from clusterkit import Config, DurableEntity, TaskRun, aio, call, create_cluster, task
-from clusterkit.entities.durable.tasks.steps.step_try import current_try
 from clusterkit.errors import StepFailed
+from clusterkit.sagas.steps.step_try import current_try
 from tests.transactions.shops import SHORT, Failed, Receipt, with_each
 
 OPTIONS = {"host": "127.0.0.1", "port": 0, "cookie": "x"}

@@ -16,8 +16,8 @@ import pytest
 from trio.to_thread import run_sync
 
 from clusterkit import DurableEntity, aio, call, task
-from clusterkit.entities.durable.tasks import repairs
 from clusterkit.entities.failures import HELD_REMINDER
+from clusterkit.sagas import repairs
 from clusterkit.store.dialect import Dialect
 from clusterkit.store.erasure import Erasure
 from clusterkit.store.schema import script

@@ -10,7 +10,7 @@ import trio
 from trio.to_thread import run_sync
 
 from clusterkit import DurableEntity, aio, call
-from clusterkit.entities.durable.posts.post import SET_ASIDE, UNFINISHED
+from clusterkit.durable.posts.post import SET_ASIDE, UNFINISHED
 from clusterkit.entities.failures import MAX_TRIES
 from clusterkit.store.dialect import Dialect
 from clusterkit.store.schema import script

@@ -2,8 +2,8 @@
 
 import pytest
 
-from clusterkit.entities.durable import activation, once_ids, reminders
-from clusterkit.entities.durable.intents import Intent
+from clusterkit.durable import activation, once_ids, reminders
+from clusterkit.durable.intents import Intent
 from tests.durable.rules import returns, returns_later
 
 from .refund_world import Schedule, play

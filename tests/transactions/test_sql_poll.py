@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from clusterkit import DurableEntity, TaskRun, task
-from clusterkit.entities.durable.posts import scan, sql_poller
+from clusterkit.durable.posts import scan, sql_poller
 from clusterkit.errors import StoreReadOnly
 from clusterkit.store import index_build
 from clusterkit.store.database import Database

@@ -6,11 +6,11 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import trio
 
-from clusterkit.entities.durable.tasks.steps.runner import runner_of
 from clusterkit.errors import ClusterError
 from clusterkit.inspection.request import admit
 from clusterkit.inspection.sender import ask
 from clusterkit.inspection.tasks.listing import LiveRun, with_run
+from clusterkit.sagas.steps.runner import runner_of
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Mapping, Sequence

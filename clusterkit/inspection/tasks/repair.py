@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
-from clusterkit.entities.durable.tasks import repairs
 from clusterkit.errors import (
     BadArguments,
     ClusterError,
@@ -19,6 +18,7 @@ from clusterkit.inspection.sender import ask, cause_of
 from clusterkit.inspection.tasks.groups import BATCH
 from clusterkit.inspection.tasks.listing import TaskFilter, select
 from clusterkit.runtime.send.entity_router import has_not_run
+from clusterkit.sagas import repairs
 from clusterkit.store.rows import check_text
 from clusterkit.text.tasks import is_in_line, retry_hint
 

@@ -15,8 +15,6 @@ import trio
 from clusterkit.actors.secrecy import is_secret
 from clusterkit.actors.tasks.run_keys import is_run_key
 from clusterkit.cluster.reserved_names import INSPECT
-from clusterkit.entities.durable.tasks.result_waits import HOLD, POLL
-from clusterkit.entities.durable.tasks.task_result import Result
 from clusterkit.errors import (
     ActorDown,
     BadArguments,
@@ -33,6 +31,8 @@ from clusterkit.inspection.search import Hosts
 from clusterkit.inspection.search_operations import class_differs, count_within
 from clusterkit.names import check_timeout, key_text
 from clusterkit.runtime.faults import describe
+from clusterkit.sagas.result_waits import HOLD, POLL
+from clusterkit.sagas.task_result import Result
 from clusterkit.store.rows import check_text
 
 if TYPE_CHECKING:

@@ -63,7 +63,7 @@ if TYPE_CHECKING:
 
 
 def _optional_command(name: str) -> CallHandler[Any, ..., Any]:
-    """Return the handler of a command that `optional/commands/` carries out."""
+    """Return the handler of a command that `composition/commands/` carries out."""
 
     async def handler(server: CommandServer, /, **values: Any) -> Any:
         return await by_need.commands.run(name, server, values)

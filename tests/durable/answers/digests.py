@@ -1,7 +1,7 @@
 """The digest of a call with given arguments."""
 
 from clusterkit import call
-from clusterkit.entities.durable.answers.digest import digests_of
+from clusterkit.durable.answers.digest import digests_of
 from clusterkit.wire.codec import Codec
 from clusterkit.wire.durable_call import CallHeader
 

@@ -1,6 +1,6 @@
 """A simulated host of one till, and the pruning of its answers."""
 
-from clusterkit.entities.durable.answers.expiry import prune
+from clusterkit.durable.answers.expiry import prune
 from tests.durable.tries import STORE, Tries, till_with
 
 

@@ -10,10 +10,10 @@ import pytest
 import trio
 
 from clusterkit import Config, Middleware, create_client
-from clusterkit.entities.durable.answers import idempotency_keys
-from clusterkit.entities.durable.answers.caller_row import ROW_BYTES
-from clusterkit.entities.durable.answers.statements import KNOWN_KEYS
-from clusterkit.entities.durable.tables import Tables
+from clusterkit.durable.answers import idempotency_keys
+from clusterkit.durable.answers.caller_row import ROW_BYTES
+from clusterkit.durable.answers.statements import KNOWN_KEYS
+from clusterkit.durable.tables import Tables
 from clusterkit.errors import (
     ActorDown,
     BadArguments,

@@ -11,7 +11,7 @@ import pytest
 from pydantic import BaseModel, Field
 
 from clusterkit import DurableEntity, Rejected, call
-from clusterkit.entities.durable.answers.digest import digests_of
+from clusterkit.durable.answers.digest import digests_of
 from clusterkit.errors import KeyReused, RemoteFault
 from clusterkit.testing import simulated
 from clusterkit.wire.codec import Codec

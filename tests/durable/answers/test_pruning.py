@@ -7,10 +7,10 @@ from contextlib import closing, suppress
 import pytest
 import trio
 
-from clusterkit.entities.durable.answers import expiry
-from clusterkit.entities.durable.answers.caller_row import EXPIRY_GRAIN, CallerRow
-from clusterkit.entities.durable.answers.expiry import add_index, prune
-from clusterkit.entities.durable.answers.statements import ANSWERED
+from clusterkit.durable.answers import expiry
+from clusterkit.durable.answers.caller_row import EXPIRY_GRAIN, CallerRow
+from clusterkit.durable.answers.expiry import add_index, prune
+from clusterkit.durable.answers.statements import ANSWERED
 from clusterkit.errors import DecodeError
 from clusterkit.store import sweep
 from clusterkit.store.clock_guard import DOUBT, PROBATION, ClockGuard

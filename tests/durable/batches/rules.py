@@ -12,10 +12,7 @@ import re
 import sys
 from math import inf
 
-from clusterkit.entities.durable.limits import broker, offers, step_slot
-from clusterkit.entities.durable.limits.slot import Slot
-from clusterkit.entities.durable.limits.step_slot import StepSlot
-from clusterkit.entities.durable.tasks import (
+from clusterkit.sagas import (
     durable_tasks,
     hook_turn,
     repairs,
@@ -23,11 +20,14 @@ from clusterkit.entities.durable.tasks import (
     stuck,
     task_outcome,
 )
-from clusterkit.entities.durable.tasks.children import inbox, outbox
-from clusterkit.entities.durable.tasks.concurrency import cancelled_steps
-from clusterkit.entities.durable.tasks.lifecycle import State
-from clusterkit.entities.durable.tasks.steps.runner import StepRunner
-from clusterkit.entities.durable.tasks.waits import parking
+from clusterkit.sagas.children import inbox, outbox
+from clusterkit.sagas.concurrency import cancelled_steps
+from clusterkit.sagas.lifecycle import State
+from clusterkit.sagas.limits import broker, offers, step_slot
+from clusterkit.sagas.limits.slot import Slot
+from clusterkit.sagas.limits.step_slot import StepSlot
+from clusterkit.sagas.steps.runner import StepRunner
+from clusterkit.sagas.waits import parking
 from clusterkit.store.limits import rule
 from clusterkit.store.limits.ledger import Ledger
 from tests.durable.rules import Rule, replaces, returns, returns_later

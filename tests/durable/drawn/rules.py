@@ -17,23 +17,23 @@ from math import inf
 
 import pytest
 
-from clusterkit.entities.durable.tasks import hook_turn, repairs
-from clusterkit.entities.durable.tasks.children.child_step import ChildStep
-from clusterkit.entities.durable.tasks.concurrency.passed_deadlines import (
+from clusterkit.sagas import hook_turn, repairs
+from clusterkit.sagas.children.child_step import ChildStep
+from clusterkit.sagas.concurrency.passed_deadlines import (
     PassedDeadlines,
 )
-from clusterkit.entities.durable.tasks.concurrency.taking_waits import TakingWaits
-from clusterkit.entities.durable.tasks.steps import step_try
-from clusterkit.entities.durable.tasks.steps.runner import StepRunner
-from clusterkit.entities.durable.tasks.task_record import TaskRecord
-from clusterkit.entities.durable.tasks.undo import (
+from clusterkit.sagas.concurrency.taking_waits import TakingWaits
+from clusterkit.sagas.steps import step_try
+from clusterkit.sagas.steps.runner import StepRunner
+from clusterkit.sagas.task_record import TaskRecord
+from clusterkit.sagas.undo import (
     effects,
     forward,
     requests,
     unwinding,
 )
-from clusterkit.entities.durable.tasks.undo.final_steps import FinalSteps
-from clusterkit.entities.durable.tasks.undo.forward import ForwardRun
+from clusterkit.sagas.undo.final_steps import FinalSteps
+from clusterkit.sagas.undo.forward import ForwardRun
 from clusterkit.store.tasks.step_rows import DONE, END, FAILED, REJECTED, UNDO
 from tests.casts.world import say
 from tests.durable.rules import around, replaces, returns, returns_later

@@ -2,7 +2,7 @@
 
 import trio
 
-from clusterkit.optional.commands.tasks import TasksCommand
+from clusterkit.composition.commands.tasks import TasksCommand
 from tests.inspection.repairs import TOOL
 
 HOUR, DAY = 3600, 86_400

@@ -9,9 +9,9 @@ import trio
 
 from clusterkit import DurableEntity, Middleware, call, task
 from clusterkit.entities import failures
-from clusterkit.entities.durable.tasks.room import TaskRoom
 from clusterkit.errors import ClusterError, ConfigError, Rejected
 from clusterkit.metrics import Metrics
+from clusterkit.sagas.room import TaskRoom
 from clusterkit.testing import simulated
 from tests.durable.failures.releases import DAY, HOUR, Release
 from tests.inspection.listing import DB, shown, typed

@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from clusterkit import Config, DurableEntity, Limit, call, saga, task
-from clusterkit.entities.durable.tasks import quarantine
+from clusterkit.sagas import quarantine
 from clusterkit.testing import simulated
 from tests.durable.diaries import once
 from tests.durable.failures.releases import DAY, HOUR, Release

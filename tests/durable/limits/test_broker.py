@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from clusterkit import Limit
-from clusterkit.entities.durable.limits import broker
+from clusterkit.sagas.limits import broker
 from clusterkit.store.dialect import LIMIT_TABLES, Dialect
 from clusterkit.store.limits.rows import Numbers
 from clusterkit.store.schema import script

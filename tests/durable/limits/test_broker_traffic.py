@@ -6,8 +6,8 @@ from typing import NamedTuple
 import pytest
 import trio
 
-from clusterkit.entities.durable.limits import broker, offers, poller
 from clusterkit.errors import StoreDown, StoreError
+from clusterkit.sagas.limits import broker, offers, poller
 from clusterkit.store.limits.rows import Numbers
 from clusterkit.store.limits.transaction import due_within, serve
 from tests.durable.limits.jobs import ENTITIES, two_hosts

@@ -7,7 +7,7 @@ import pytest
 import trio
 
 from clusterkit import Limit, RetryAfter, aio, saga
-from clusterkit.entities.durable.limits import poller
+from clusterkit.sagas.limits import poller
 from tests.durable.limits.jobs import ONE, Jobs
 from tests.durable.limits.tries import until
 from tests.durable.tasks.sagas import DAY, IDLE, STORE, once

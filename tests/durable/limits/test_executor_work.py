@@ -14,7 +14,7 @@ import uvloop
 from starlette.concurrency import run_in_threadpool
 
 from clusterkit import Config, Limit, RetryAfter, StepFailed, aio, create_cluster
-from clusterkit.entities.durable.tasks.steps.runner import StepRunner
+from clusterkit.sagas.steps.runner import StepRunner
 from tests.durable.tasks.sagas import Saga
 
 pytestmark = pytest.mark.long

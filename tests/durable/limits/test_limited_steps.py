@@ -10,10 +10,10 @@ import pytest
 import trio
 
 from clusterkit import GenServer, Limit, RetryAfter, StepFailed, call, task
-from clusterkit.entities.durable.limits import broker
-from clusterkit.entities.durable.tasks import stuck
-from clusterkit.entities.durable.tasks.waits import parking
 from clusterkit.errors import ConfigError, StoreDown, StoreError
+from clusterkit.sagas import stuck
+from clusterkit.sagas.limits import broker
+from clusterkit.sagas.waits import parking
 from tests.durable.limits.jobs import ONE, Jobs
 from tests.durable.limits.tries import until
 from tests.durable.tasks.sagas import IDLE, STORE, Saga, events, on_both_loops, once

@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from clusterkit import DurableEntity, call, cast, create_client
-from clusterkit.entities.durable.posts.post import SET_ASIDE
+from clusterkit.durable.posts.post import SET_ASIDE
 from clusterkit.errors import EncodeError, Rejected
 from clusterkit.testing import simulated
 from tests.sim.rings import form

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from clusterkit.entities.durable.posts import scan
+from clusterkit.durable.posts import scan
 from tests.durable.posts.backlogs import insert
 from tests.durable.tables import opened
 

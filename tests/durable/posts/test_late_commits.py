@@ -7,9 +7,9 @@ from random import Random
 
 import pytest
 
-from clusterkit.entities.durable.posts import reads
-from clusterkit.entities.durable.posts.read_ahead import ReadAhead
-from clusterkit.entities.durable.posts.sql_cursor import SqlCursor
+from clusterkit.durable.posts import reads
+from clusterkit.durable.posts.read_ahead import ReadAhead
+from clusterkit.durable.posts.sql_cursor import SqlCursor
 from tests.durable.posts.backlogs import LATER, insert
 from tests.durable.posts.logs import (
     STORE,

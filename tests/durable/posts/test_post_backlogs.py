@@ -7,9 +7,9 @@ from functools import partial
 import pytest
 import trio
 
-from clusterkit.entities.durable.posts import post_poller, reads, scan
-from clusterkit.entities.durable.posts.post import SET_ASIDE
-from clusterkit.entities.durable.tables import Tables
+from clusterkit.durable.posts import post_poller, reads, scan
+from clusterkit.durable.posts.post import SET_ASIDE
+from clusterkit.durable.tables import Tables
 from clusterkit.errors import StoreDown
 from tests.durable.posts.backlogs import LATER, insert
 from tests.durable.posts.logs import (

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 import trio
 
-from clusterkit.entities.durable.answers import idempotency_keys
+from clusterkit.durable.answers import idempotency_keys
 from tests.durable.desks import Seen, desk_with, once
 from tests.durable.tills import STORE
 

@@ -25,7 +25,7 @@ def shorten_pauses():
     full_pause = module.full_pause
     module.full_pause = lambda *args: full_pause(*args) / 1000
     module.FIRST_HOLD = 6
-    import_module("clusterkit.entities.durable.posts.delivery")
+    import_module("clusterkit.durable.posts.delivery")
     for name, module in sys.modules.copy().items():
         if name.startswith("clusterkit.entities") and "MAX_TRIES" in vars(module):
             module.MAX_TRIES = 5

@@ -11,8 +11,8 @@ import trio
 from trio.to_thread import run_sync
 
 from clusterkit import Rejected, StepFailed
-from clusterkit.entities.durable.tasks.task_record import tail_of
 from clusterkit.errors import NoSuchRun
+from clusterkit.sagas.task_record import tail_of
 from tests.durable.hosts import Hosts, until_hosted_by
 from tests.durable.world import insist
 

@@ -15,7 +15,7 @@ import pytest
 import trio
 from trio.to_thread import run_sync
 
-from clusterkit.entities.durable.posts.post import SET_ASIDE
+from clusterkit.durable.posts.post import SET_ASIDE
 from clusterkit.entities.failures import HELD
 from tests.durable.hosts import ROOT, Hosts, until_hosted_by
 from tests.durable.world import insist

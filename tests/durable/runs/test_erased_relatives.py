@@ -4,7 +4,7 @@ import pytest
 import trio
 
 from clusterkit import DurableEntity, Rejected, StepFailed, saga
-from clusterkit.entities.durable.tasks.task_outcome import LAST_STEPS
+from clusterkit.sagas.task_outcome import LAST_STEPS
 from tests.store.nodes import node_with
 
 pytestmark = pytest.mark.long

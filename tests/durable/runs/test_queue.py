@@ -9,10 +9,10 @@ import trio
 
 from clusterkit import NoSuchRun, Rejected, call
 from clusterkit.actors.tasks.run_keys import new_key
-from clusterkit.entities.durable.posts import post_poller
-from clusterkit.entities.durable.posts.post import Content, run_key_of
-from clusterkit.entities.durable.tasks import lines, result_waits
+from clusterkit.durable.posts import post_poller
+from clusterkit.durable.posts.post import Content, run_key_of
 from clusterkit.errors import MailboxFull, TaskRunning
+from clusterkit.sagas import lines, result_waits
 from clusterkit.store.tasks.line_rows import lowest_id
 from clusterkit.testing import simulated
 from clusterkit.wire.frame import pack

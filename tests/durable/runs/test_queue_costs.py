@@ -8,7 +8,7 @@ from functools import partial
 import pytest
 import trio
 
-from clusterkit.entities.durable.tasks.statements import TASK_RECORDS
+from clusterkit.sagas.statements import TASK_RECORDS
 from clusterkit.store.load_query import read_subquery
 from clusterkit.store.tasks.line_rows import (
     SPAN,

@@ -4,7 +4,7 @@ import pytest
 import trio
 
 from clusterkit import Config, DurableEntity, call, saga
-from clusterkit.entities.durable.posts.post import SET_ASIDE
+from clusterkit.durable.posts.post import SET_ASIDE
 from clusterkit.entities.failures import HELD
 from tests.durable.diaries import once
 from tests.durable.failures.releases import HOUR

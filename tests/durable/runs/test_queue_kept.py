@@ -12,9 +12,9 @@ import pytest
 import trio
 
 from clusterkit import DurableEntity, Rejected, StepFailed, call, cast, saga
-from clusterkit.entities.durable.posts.post import NO_NEXT_TRY
+from clusterkit.composition.commands.tasks import TasksCommand
+from clusterkit.durable.posts.post import NO_NEXT_TRY
 from clusterkit.entities.failures import HELD, MAX_TRIES
-from clusterkit.optional.commands.tasks import TasksCommand
 from tests.durable.kept_stores import execute, killed_after, main, until_rows
 from tests.inspection.repairs import TOOL, posts
 from tests.store.nodes import node_with

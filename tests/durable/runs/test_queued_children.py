@@ -4,7 +4,7 @@ import pytest
 import trio
 
 from clusterkit import DurableEntity, StepFailed, Undo, call, saga
-from clusterkit.entities.durable.tasks.task_queues import TaskQueues
+from clusterkit.sagas.task_queues import TaskQueues
 from tests.durable.diaries import once
 from tests.durable.failures.releases import DAY, HOUR
 from tests.durable.runs.tills import STORE, Tills, first_waits, slow, till_class

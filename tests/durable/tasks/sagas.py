@@ -9,7 +9,7 @@ import trio
 
 import clusterkit
 from clusterkit import Log, aio, call, task
-from clusterkit.entities.durable.tasks import repairs
+from clusterkit.sagas import repairs
 from clusterkit.store.tasks.step_rows import parse_id, parse_step
 from clusterkit.testing import simulated
 

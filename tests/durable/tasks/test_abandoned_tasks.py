@@ -4,9 +4,9 @@ import pytest
 import trio
 
 from clusterkit import DurableEntity, Limit, StepFailed, call, saga
-from clusterkit.entities.durable.posts.delivery import PostDelivery
+from clusterkit.composition.commands.tasks import TasksCommand
+from clusterkit.durable.posts.delivery import PostDelivery
 from clusterkit.errors import ConfigError
-from clusterkit.optional.commands.tasks import TasksCommand
 from tests.cli.listings import eventually
 from tests.durable.tasks.families import Family, deploy, nap
 from tests.durable.tasks.sagas import DAY, STORE, Facts, once

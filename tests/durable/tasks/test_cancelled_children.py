@@ -7,7 +7,7 @@ import pytest
 import trio
 
 from clusterkit import Middleware, Rejected
-from clusterkit.entities.durable.tasks import repairs
+from clusterkit.sagas import repairs
 from tests.durable.tasks.families import Family, nap
 from tests.durable.tasks.sagas import DAY, events, on_both_loops, once
 from tests.waiting import eventually

@@ -6,7 +6,7 @@ from functools import partial
 import pytest
 import trio
 
-from clusterkit.entities.durable.tasks.concurrency import cancelled_steps
+from clusterkit.sagas.concurrency import cancelled_steps
 from tests.waiting import until
 
 from .saga_parts import by_timeout, noted, take

@@ -17,9 +17,9 @@ import trio
 
 import clusterkit
 from clusterkit import Rejected, aio
-from clusterkit.entities.durable.tasks.steps import simulated_restarts
-from clusterkit.entities.durable.tasks.steps.arguments import copied, digest
 from clusterkit.errors import CallError
+from clusterkit.sagas.steps import simulated_restarts
+from clusterkit.sagas.steps.arguments import copied, digest
 from clusterkit.store.tasks.step_rows import STUCK
 from clusterkit.testing import simulate
 from tests.aio.running import HERE, until

@@ -10,10 +10,10 @@ import trio
 
 import clusterkit
 from clusterkit import Rejected, aio, call, saga
+from clusterkit.durable.posts.post import SET_ASIDE
 from clusterkit.entities.admission.wake_ups import WakeUpLane
-from clusterkit.entities.durable.posts.post import SET_ASIDE
-from clusterkit.entities.durable.tasks.concurrency.step_order import StepOrder
 from clusterkit.entities.failures import HELD
+from clusterkit.sagas.concurrency.step_order import StepOrder
 from clusterkit.testing import simulated
 from tests.inspection.repairs import posts
 from tests.store.nodes import node_with

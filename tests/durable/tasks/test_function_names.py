@@ -6,7 +6,7 @@ from functools import partial
 import pytest
 
 from clusterkit import GenServer, call
-from clusterkit.entities.durable.tasks.steps.function import (
+from clusterkit.sagas.steps.function import (
     find_function,
     with_function,
 )

@@ -16,7 +16,7 @@ import trio
 
 from clusterkit import DurableEntity, call, saga
 from clusterkit.entities import failures
-from clusterkit.entities.durable.tasks import repairs, stuck
+from clusterkit.sagas import repairs, stuck
 from tests.cli.listings import eventually, stored_tasks
 from tests.durable.kept_stores import CENTURY, LEFT, expect, main
 from tests.store.nodes import node_with

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from clusterkit.actors.tasks.methods import ATTEMPTS
-from clusterkit.entities.durable.tasks.lifecycle import (
+from clusterkit.sagas.lifecycle import (
     GAVE_UP,
     Event,
     State,

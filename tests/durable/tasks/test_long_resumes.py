@@ -5,7 +5,7 @@ import asyncio  # noqa: TID251
 import pytest
 import trio
 
-from clusterkit.entities.durable.tasks.concurrency import step_order
+from clusterkit.sagas.concurrency import step_order
 
 from .sagas import Saga, on_both_loops, once
 

@@ -8,10 +8,10 @@ import pytest
 import trio
 
 from clusterkit import Rejected, RetryAfter
-from clusterkit.entities.durable.activation import DurableActivation
-from clusterkit.entities.durable.output_gate import OutputGate
-from clusterkit.entities.durable.tasks.waits import conditions
+from clusterkit.durable.activation import DurableActivation
+from clusterkit.durable.output_gate import OutputGate
 from clusterkit.errors import NodeDown
+from clusterkit.sagas.waits import conditions
 from clusterkit.testing import simulate
 from clusterkit.wire.state.row import State
 from tests.durable.tasks.sagas import Saga, on_both_loops, once

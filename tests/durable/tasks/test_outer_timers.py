@@ -6,7 +6,7 @@ from functools import partial
 import pytest
 import trio
 
-from clusterkit.entities.durable.tasks.concurrency import delayed_steps
+from clusterkit.sagas.concurrency import delayed_steps
 
 from .saga_parts import by_scope, by_shield, by_timeout, by_wait_for, loop_of, take
 from .sagas import Saga, events, once

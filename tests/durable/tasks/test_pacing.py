@@ -7,10 +7,10 @@ import pytest
 import trio
 
 from clusterkit import Entity, RetryAfter, call, cast
+from clusterkit.durable.posts import sending
 from clusterkit.entities.admission import admission, lane, wake_ups
-from clusterkit.entities.durable.posts import sending
-from clusterkit.entities.durable.tasks import durable_tasks
-from clusterkit.entities.durable.tasks.children import child_step
+from clusterkit.sagas import durable_tasks
+from clusterkit.sagas.children import child_step
 from tests.durable.tasks.families import Family
 from tests.durable.tasks.sagas import Saga, on_both_loops, once
 

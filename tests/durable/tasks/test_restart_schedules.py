@@ -10,8 +10,8 @@ import trio
 import uvloop
 
 from clusterkit import aio
-from clusterkit.entities.durable.tasks.concurrency.running_tries import RunningTries
-from clusterkit.entities.durable.tasks.steps import simulated_restarts
+from clusterkit.sagas.concurrency.running_tries import RunningTries
+from clusterkit.sagas.steps import simulated_restarts
 from clusterkit.testing import simulate
 from tests.aio.running import HERE, until
 from tests.durable.promised import HOOK, MESSAGE_ID, RACE, STEP, STUCK

@@ -4,7 +4,7 @@ from contextlib import closing
 
 import pytest
 
-from clusterkit.entities.durable.tasks.result_waits import _select_latest
+from clusterkit.sagas.result_waits import _select_latest
 from clusterkit.store.schema import ADDITIONS, prepare, prepare_addition
 from tests.store.limits.queues import in_memory, transaction_of
 from tests.store.nodes import node_with

@@ -2,9 +2,9 @@
 
 import pytest
 
-from clusterkit.entities.durable.tasks.recovery import unknown_tasks
 from clusterkit.entities.reminders import sql
 from clusterkit.entities.reminders.rows import COUNTS
+from clusterkit.sagas.recovery import unknown_tasks
 from clusterkit.store.index_build import build
 from clusterkit.store.schema import ADDITIONS, prepare_addition
 from clusterkit.store.tasks.indexes import ACTIVE_INDEX, ALARM_INDEX, PARKED_INDEX

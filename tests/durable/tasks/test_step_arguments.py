@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 import pytest
 
-from clusterkit.entities.durable.tasks.steps.arguments import (
+from clusterkit.sagas.steps.arguments import (
     Snapshot,
     copies_of,
     digest,

@@ -7,9 +7,9 @@ import pytest
 import trio
 
 from clusterkit import StepFailed, aio
-from clusterkit.entities.durable.tasks.steps import quota as step_quota
 from clusterkit.inspection import ending
 from clusterkit.runtime.process.tasks.run import NoTurn
+from clusterkit.sagas.steps import quota as step_quota
 from tests.aio.running import HERE, on_asyncio, until
 
 from .sagas import Saga, events, on_both_loops, once

@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from clusterkit import Limit, Rejected, RetryAfter
-from clusterkit.entities.durable.limits.step_slot import WARN_AFTER
+from clusterkit.sagas.limits.step_slot import WARN_AFTER
 from clusterkit.store.tasks.step_rows import NEVER, OPEN, Step, parse_step
 from tests.durable.tasks.families import Family
 from tests.durable.tasks.sagas import STORE, Saga, once

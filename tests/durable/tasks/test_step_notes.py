@@ -9,8 +9,8 @@ import pytest
 import trio
 
 from clusterkit import Rejected, RetryAfter, StepFailed, now
-from clusterkit.entities.durable.tasks.steps import quota
 from clusterkit.errors import ConfigError
+from clusterkit.sagas.steps import quota
 
 from .saga_parts import by_scope, by_timeout, loop_of, noted, take
 from .sagas import DAY, Saga, events, once

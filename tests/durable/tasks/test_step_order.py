@@ -9,8 +9,8 @@ import pytest
 import trio
 
 from clusterkit import Rejected, aio
-from clusterkit.entities.durable.tasks.concurrency import running_tries
 from clusterkit.errors import CallError
+from clusterkit.sagas.concurrency import running_tries
 from tests.aio.running import until
 
 from .saga_parts import (

@@ -9,8 +9,8 @@ import trio
 from trio.testing import wait_all_tasks_blocked
 
 from clusterkit import Limit, Rejected
-from clusterkit.entities.durable.tasks.concurrency.deadline_order import DeadlineOrder
-from clusterkit.entities.durable.tasks.concurrency.running_tries import RunningTries
+from clusterkit.sagas.concurrency.deadline_order import DeadlineOrder
+from clusterkit.sagas.concurrency.running_tries import RunningTries
 
 from .saga_parts import act, refuse
 from .sagas import Saga, once

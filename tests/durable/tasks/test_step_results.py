@@ -12,8 +12,8 @@ import pytest
 import trio
 
 from clusterkit import Log, Rejected, StepFailed, aio, call, now, saga
-from clusterkit.entities.durable.tasks.steps import quota as step_quota
 from clusterkit.errors import ConfigError, DecodeError, EncodeError
+from clusterkit.sagas.steps import quota as step_quota
 from clusterkit.wire.state.condition import ConditionCodec
 from clusterkit.wire.state.result import result_codec
 from clusterkit.wire.state.row import StateCodec

@@ -11,13 +11,13 @@ import pytest
 import trio
 
 from clusterkit import GenServer, Rejected, StepFailed, TaskRun, call, task
-from clusterkit.entities.durable.tasks.steps import (
+from clusterkit.errors import ConfigError, DecodeError, TaskGaveUp
+from clusterkit.sagas.steps import (
     function as step_function,
     quota as step_quota,
 )
-from clusterkit.entities.durable.tasks.steps.step_try import current_work
-from clusterkit.entities.durable.tasks.task_result import MAX_LINE
-from clusterkit.errors import ConfigError, DecodeError, TaskGaveUp
+from clusterkit.sagas.steps.step_try import current_work
+from clusterkit.sagas.task_result import MAX_LINE
 from clusterkit.store.database import Database
 from clusterkit.store.tasks.step_rows import (
     FAILING,

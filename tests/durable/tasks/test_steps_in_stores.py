@@ -4,10 +4,10 @@ import pytest
 import trio
 
 from clusterkit import DurableEntity, call, task
-from clusterkit.entities.durable.tasks import repairs
-from clusterkit.entities.durable.tasks.recovery import task_recovery
-from clusterkit.entities.durable.tasks.waits import step_waits
 from clusterkit.errors import Rejected
+from clusterkit.sagas import repairs
+from clusterkit.sagas.recovery import task_recovery
+from clusterkit.sagas.waits import step_waits
 from clusterkit.store.tasks.indexes import ACTIVE_INDEX
 from tests.store.nodes import node_with
 

@@ -15,12 +15,12 @@ from clusterkit import aio
 from clusterkit.actors.callables import result_of
 from clusterkit.cli.output.tasks import step_error
 from clusterkit.entities import failures
-from clusterkit.entities.durable.tasks import stuck_count
-from clusterkit.entities.durable.tasks.task_result import MAX_LINE, stored_line
 from clusterkit.entities.failures import full_pause
 from clusterkit.errors import ConfigError, Rejected, StepFailed
 from clusterkit.inspection.tasks.listing import TaskFilter, select
 from clusterkit.metrics import Metrics
+from clusterkit.sagas import stuck_count
+from clusterkit.sagas.task_result import MAX_LINE, stored_line
 from clusterkit.store.tasks.step_rows import OPEN, STUCK, Step, step_id
 from tests.aio.running import HERE, until
 from tests.durable.tasks.saga_parts import buggy

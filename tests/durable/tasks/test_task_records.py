@@ -4,7 +4,6 @@ import pytest
 import trio
 
 from clusterkit import DurableEntity, TaskGaveUp, TaskRunning, call, task
-from clusterkit.entities.durable.tasks.recovery import task_recovery
 from clusterkit.errors import (
     ConfigError,
     DecodeError,
@@ -12,6 +11,7 @@ from clusterkit.errors import (
     Rejected,
     RemoteFault,
 )
+from clusterkit.sagas.recovery import task_recovery
 from clusterkit.testing import simulated
 from tests.durable.diaries import in_order
 from tests.durable.tasks.scripted_hosts import LONG, STORE, Log, World

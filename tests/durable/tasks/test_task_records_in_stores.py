@@ -14,7 +14,7 @@ import pytest
 import trio
 
 from clusterkit import DurableEntity, call, task
-from clusterkit.entities.durable.tables import Tables
+from clusterkit.durable.tables import Tables
 from clusterkit.errors import StoreError
 from clusterkit.store.check import check
 from clusterkit.store.dialect import Dialect

@@ -6,9 +6,9 @@ from random import Random
 import pytest
 import trio
 
-from clusterkit.entities.durable.tasks.recovery import attempt_release, task_recovery
-from clusterkit.entities.durable.tasks.stuck_count import StuckCount
 from clusterkit.errors import DecodeError, StoreError
+from clusterkit.sagas.recovery import attempt_release, task_recovery
+from clusterkit.sagas.stuck_count import StuckCount
 from clusterkit.testing import simulated
 from tests.durable.tasks.sagas import DAY, Saga, events, once
 from tests.durable.tasks.scripted_hosts import LONG, World

@@ -9,10 +9,10 @@ import trio
 from clusterkit import DurableEntity, call, task
 from clusterkit.actors.turn import WAKE
 from clusterkit.entities.admission import wake_ups
-from clusterkit.entities.durable.tasks.recovery import takeover
-from clusterkit.entities.durable.tasks.recovery.takeover import Takeover
 from clusterkit.entities.failures import full_pause
 from clusterkit.errors import NewerState, StoreError
+from clusterkit.sagas.recovery import takeover
+from clusterkit.sagas.recovery.takeover import Takeover
 from clusterkit.testing import simulated
 from tests.durable.tasks.scripted_hosts import STORE
 from tests.waiting import eventually

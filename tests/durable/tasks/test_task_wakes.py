@@ -6,9 +6,9 @@ import trio
 from clusterkit import DurableEntity, task
 from clusterkit.actors.turn import WAKE
 from clusterkit.entities import failures
-from clusterkit.entities.durable.tasks import repairs
 from clusterkit.errors import NotSaved
 from clusterkit.names import OWNER
+from clusterkit.sagas import repairs
 from tests.durable.tasks.sagas import DAY, STORE, Facts, Saga, once
 
 

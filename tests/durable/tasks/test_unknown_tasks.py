@@ -4,8 +4,8 @@ import pytest
 import trio
 
 from clusterkit import DurableEntity, call, task
-from clusterkit.entities.durable.tasks.recovery import unknown_tasks
 from clusterkit.errors import StoreError
+from clusterkit.sagas.recovery import unknown_tasks
 from clusterkit.testing import simulate, simulated
 
 

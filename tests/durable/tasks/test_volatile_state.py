@@ -8,7 +8,7 @@ import anyio
 import pytest
 import trio
 
-from clusterkit.entities.durable.tasks.waits import volatile_state
+from clusterkit.sagas.waits import volatile_state
 
 from .sagas import DAY, IDLE, Saga, events, on_both_loops, once
 

@@ -16,7 +16,7 @@ import pytest
 import trio
 
 from clusterkit import DurableEntity, Limit, Rejected, StepFailed, Undo, call, saga
-from clusterkit.optional.commands.tasks import TasksCommand
+from clusterkit.composition.commands.tasks import TasksCommand
 from tests.durable.hosts import ROOT, Hosts, environment
 from tests.durable.kept_stores import killed_after, main, until_rows
 from tests.durable.world import insist

@@ -6,7 +6,7 @@ import trio
 
 import clusterkit
 from clusterkit import Rejected, Undo, aio, call, saga
-from clusterkit.entities.durable.tasks import repairs
+from clusterkit.sagas import repairs
 
 IDLE = 4
 

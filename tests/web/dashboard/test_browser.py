@@ -469,7 +469,7 @@ def test_an_operator_reads_retries_and_cancels_one_saga(page, tmp_path):
 
 @pytest.mark.long
 def test_a_node_without_a_store_shows_the_limits_of_a_host(page, tmp_path, monkeypatch):
-    monkeypatch.setattr("clusterkit.entities.durable.limits.poller.POLL", 0.2)
+    monkeypatch.setattr("clusterkit.sagas.limits.poller.POLL", 0.2)
     limits = {
         "m": Limit(MARKUP, per_host=1),
         "s": Limit("smtp", concurrency=2, rate=(100, 60), per_key=5),

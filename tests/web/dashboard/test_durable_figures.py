@@ -8,12 +8,12 @@ import pytest
 import trio
 
 from clusterkit import DurableEntity, GenServer, aio, call, cast, feed, stream, task
+from clusterkit.composition import kind_rows
 from clusterkit.entities.failures import LAST_REMINDER_TRY, MAX_TRIES
 from clusterkit.errors import Rejected
 from clusterkit.node.overview import figures
 from clusterkit.node.overview.overview import overview_of
 from clusterkit.node.overview.reporter import Reporter
-from clusterkit.optional import kind_rows
 from clusterkit.testing import simulated
 from clusterkit.web.dashboard.renderer import compiled_templates
 from tests.inspection.guards import Guard
@@ -181,7 +181,7 @@ async def test_a_list_of_posts_says_that_its_read_has_stopped(sim, monkeypatch):
         await front.entity(Parcel, "a").post(Parcel.refuse)
     await trio.sleep(3)
     assert "waiting_posts" not in await Page(front).cards(entities="parcel")
-    monkeypatch.setattr("clusterkit.entities.durable.posts.scan.PAGE_SIZE", 3)
+    monkeypatch.setattr("clusterkit.durable.posts.scan.PAGE_SIZE", 3)
     await trio.sleep(3)
     assert (
         "may be more" in (await Page(front).cards(entities="parcel"))["waiting_posts"]

@@ -1,0 +1,160 @@
+"""`StoreAndEntities`: the optional parts of a node that has a store, entities, or both."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+# Requests may reach such a node while it is busy, so it imports their code now.
+import clusterkit.composition.commands.dispatch
+import clusterkit.inspection.receiver  # noqa: F401
+from clusterkit.entities.host import EntityHost
+from clusterkit.entities.kind import checked_entities, require_store
+from clusterkit.node import by_need
+from clusterkit.node.optional_parts import OptionalParts
+from clusterkit.store.database import Database
+from clusterkit.store.engine import real_engine
+from clusterkit.store.identity import announce_store
+from clusterkit.store.location import parse_location
+from clusterkit.store.risks import log_risks
+
+if TYPE_CHECKING:
+    import trio
+
+    from clusterkit.cluster.ring.gossip_ring import GossipRing
+    from clusterkit.cluster.shutdown_once import Shutdown
+    from clusterkit.composition.kind_rows import KindMeter
+    from clusterkit.entities.kind import EntityStatistics
+    from clusterkit.node.assembly import Plan
+    from clusterkit.node.service_assembly import Features
+    from clusterkit.runtime.runtime import Runtime
+
+__all__ = ["StoreAndEntities", "checked_entities", "parse_location", "require_store"]
+
+
+class StoreAndEntities(OptionalParts):
+    """Opens, starts and drains the store, the locks, the jobs and the entities of a node."""
+
+    def __init__(self, runtime: Runtime, plan: Plan, ending: Shutdown) -> None:
+        super().__init__(runtime)
+        self._plan = plan
+        self._ending = ending
+        by_need.load_ahead()
+
+    async def open(self) -> None:
+        """Open the store, before the node binds its port."""
+        location, platform = self._plan.store, self._plan.platform
+        if location is None:
+            return
+        timeout, make = self._plan.config.store_timeout, platform.store_engine
+        # Importing psycopg takes several tenths of a second.
+        engine = await platform.run_blocking(make or real_engine, location, timeout)
+        self.database = Database(
+            engine, location, timeout, platform.rng, platform.wall_clock
+        )
+        self.database.before_up = self._runtime.throttled_log.flush
+        self._ending.at_cut(self.database.cut)
+        await self.database.open()
+        await log_risks(self.database)
+
+    def attach(self, features: Features, gossip: GossipRing) -> None:
+        """Build the parts on those of the core."""
+        super().attach(features, gossip)
+        if kinds := self._plan.entities:
+            core = self._runtime, features.directory, gossip, features.members
+            self.entities = EntityHost(kinds, *core, self.store)
+            self.kinds = self.entities.kinds
+        self._ending.at_cut(self.locks.end)
+        _ = self.jobs  # now, so that no two threads build them
+
+    async def run(self, nursery: trio.Nursery) -> None:
+        """Start what has to run before any actor."""
+        if self.database is not None:
+            await nursery.start(self.database.run)
+
+    async def start(self) -> None:
+        """Start to host entities."""
+        if self.entities is not None:
+            await self.entities.start()
+
+    def announce(self) -> None:
+        """Tell the members which store this node uses, and compare it with theirs."""
+        if self.database is not None:
+            announce_store(self._features.announcements, self.database)
+
+    def begin(self) -> None:
+        """Begin to look for other hosts, now that the node is ready."""
+        if self.entities is not None:
+            self.entities.discovery.begin(discovers=bool(self._plan.sources))
+
+    def follow_ring(self) -> None:
+        """Take note that the members of the ring have changed."""
+        if self.entities is not None:
+            self.entities.discovery.refresh()
+
+    def limit_holds(self, began: float) -> None:
+        """Count the grace of the entities' tasks from a time; `-inf` ends it."""
+        if self.entities is not None:
+            self.entities.holds.limit(began)
+
+    def release_attempts(self) -> None:
+        """Prepare the stored tasks for a kill during the shutdown."""
+        if self.entities is not None:
+            self._runtime.spawn(self.entities.drain.release_attempts)
+
+    def stop_jobs(self) -> bool:
+        """Begin no more runs; return whether there are `jobs` to finish."""
+        return self.jobs.stop()
+
+    async def until_released(self, began: float, timeout: float) -> bool:
+        """Wait for the entities that tasks hold here; return whether there were any."""
+        host = self.entities
+        return host is not None and await host.drain.until_released(began, timeout)
+
+    async def hand_over(self, deadline: float) -> bool:
+        """Move the entities to other hosts; return whether this node keeps some."""
+        host = self.entities
+        return host is not None and await host.drain.hand_over(deadline)
+
+    async def stop_entities(self, deadline: float) -> None:
+        """Stop the entities that it keeps."""
+        if self.entities is not None:
+            await self.entities.drain.stop(deadline)
+
+    async def finish(self, deadline: float) -> None:
+        """End the last entities, after the actors have stopped."""
+        if self.entities is not None:
+            await self.entities.drain.finish(deadline)
+
+    async def drain(self) -> None:
+        """Wait for the last writes. A job keeps its lock for as long as its thread works."""
+        self.locks.end()
+        if self.database is None:
+            return
+        seconds = self._plan.config.drain_timeout / 4
+        await self.database.drain(seconds)
+        if self.jobs.are_working:
+            if (actors := self._runtime.nursery) is not None:
+                actors.cancel_scope.cancel()  # those that hang have had their time
+            await self.jobs.outlast()
+            await self.database.drain(seconds)
+
+    async def aclose(self) -> None:
+        """Close the store."""
+        if self.database is not None:
+            await self.database.aclose()
+
+    def is_cut_off(self) -> bool:
+        """Return whether the node leaves entities to others, since it lacks its store."""
+        return self.entities is not None and bool(self.entities.store_watch.given_up)
+
+    def statistics(self) -> tuple[EntityStatistics, ...]:
+        """Return a snapshot of each kind."""
+        return () if self.entities is None else self.entities.statistics()
+
+    def meter(self) -> KindMeter | None:
+        """Return a new meter of the durable kinds. Only their hosts import its code."""
+        if self.entities is None or self.entities.durables is None:
+            return None
+        from clusterkit.composition.kind_rows import KindMeter  # noqa: PLC0415
+
+        return KindMeter(self.entities.durables)

@@ -1,0 +1,392 @@
+"""`DeduplicationCache`: decides whether an attempt of a call runs, and stores its answer.
+
+    unwrap ──► middleware ──► recall ──► handler ──► record ──► output gate
+
+So middleware sees each attempt, also one that gets a stored answer. An attempt that
+middleware or `recall` refuses is recorded nowhere. Its error does not tell the caller
+whether an earlier attempt has taken effect.
+
+A caller numbers its calls, and repeats one whose answer it has not received; each
+sending is an *attempt*. Its *low-water mark* is the lowest number that it still awaits.
+A call's *end* is the time after which the entity refuses it. Each caller has a row with
+its answers; large answers move to *pages*, which are rows that are read only when
+needed. `recall` looks up the stored answer. A `Refusal` answers with an error, and does
+not crash the entity.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from clusterkit.clock import SECOND
+from clusterkit.durable.answers.caller_row import (
+    AnswerPage,
+    CallerRow,
+    answers_in,
+    caller_of,
+    pack_rows,
+    unpack_rows,
+)
+from clusterkit.durable.answers.digest import Digests, digests_of
+from clusterkit.durable.answers.idempotency_keys import (
+    IdempotencyKeys,
+    key_row,
+    read_key_row,
+)
+from clusterkit.durable.answers.statements import (
+    ANSWERED,
+    CALLERS,
+    FORGOTTEN,
+    KEYS,
+    PAGES,
+)
+from clusterkit.durable.dispatch import Refusal
+from clusterkit.durable.encoded_answer import error_in, unless_renamed
+from clusterkit.errors import ActorDown, KeyReused, NotSaved, StoreError
+from clusterkit.runtime.faults import is_final_rejection
+from clusterkit.runtime.process.mailbox import abandoned
+from clusterkit.store.answer_rows import KEY_LIFE, MARGIN, TASK_KEY_LIFE
+from clusterkit.wire import messages as m
+from clusterkit.wire.durable_call import LINGER, LONGEST_CALL, WrongTime
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Mapping, Sequence
+
+    from clusterkit.actors.handlers import Handler
+    from clusterkit.durable.activation import DurableActivation
+    from clusterkit.durable.answers.call_attempt import CallAttempt
+    from clusterkit.durable.tables import Loaded
+    from clusterkit.durable.turn import Turn
+    from clusterkit.store.engine import Row
+    from clusterkit.store.statements import CommitStatement
+    from clusterkit.wire.durable_call import CallHeader
+
+
+FURTHEST_END: Final = int(LONGEST_CALL + 2 * LINGER) * SECOND
+"""How far ahead the end of a call may be, in microseconds. `LINGER` is the time for
+which an answer is kept after its call's deadline. A later end comes from a clock that
+is ahead, and would keep its row for too long."""
+
+PRUNE_INTERVAL: Final = 300 * SECOND
+"""Microseconds between two searches of an entity's memory for expired callers."""
+
+
+class DeduplicationCache:
+    """The stored answers of one running entity. Times are the store's microseconds."""
+
+    __slots__ = (
+        "_activation",
+        "_changed",
+        "_is_recalling",
+        "_keys",
+        "_last_page",
+        "_next_recall",
+        "_pruned_at",
+        "_rows",
+    )
+
+    def __init__(self, activation: DurableActivation, loaded: Loaded) -> None:
+        self._activation = activation
+        self._rows: dict[bytes, CallerRow] | bytes = {}  # see `compact`
+        self._changed: dict[bytes, CallerRow] | None = None
+        self._last_page: tuple[AnswerPage, dict[int, bytes]] | None = None
+        self._is_recalling = False
+        self._next_recall: trio.lowlevel.ParkingLot | None = None
+        self._pruned_at = loaded.now  # what had expired by then may be gone
+        keys = [row_id for (row_id,) in loaded.rows[KEYS]]
+        self._keys = IdempotencyKeys(activation, keys) if keys else None
+        self._load_callers(loaded)
+
+    def __repr__(self) -> str:
+        return f"<DeduplicationCache of {self._activation.name} callers={len(self._callers)}>"
+
+    @property
+    def _callers(self) -> dict[bytes, CallerRow]:
+        if isinstance(self._rows, bytes):
+            self._rows = unpack_rows(self._rows)
+        return self._rows
+
+    def compact(self) -> None:
+        """Pack the callers' rows into bytes to save memory; not during a turn."""
+        rows = self._rows
+        if self._changed or isinstance(rows, bytes):
+            return
+        if all(row.pages is None for row in rows.values()):
+            self._rows = pack_rows(rows)
+
+    def _load_callers(self, loaded: Loaded) -> None:
+        now = min(loaded.now, self._activation.durables.tables.clock.surely_past())
+        for row_id, expires, data in loaded.rows[CALLERS]:
+            if expires > now:
+                self._row_of(caller_of(row_id)).load(expires, data)
+        for row_id, expires in loaded.rows[PAGES]:
+            if expires > now:
+                caller, page = AnswerPage.parse(row_id, expires)
+                self._row_of(caller).add_page(page)
+
+    def _row_of(self, caller: bytes) -> CallerRow:
+        if (row := self._callers.get(caller)) is None:
+            row = self._callers[caller] = CallerRow()
+        return row
+
+    # Before the handler.
+
+    async def recall(
+        self,
+        turn: Turn,
+        attempt: CallAttempt,
+        handler: Handler | None,
+        check: Callable[[], Awaitable[None]] | None = None,
+    ) -> bool:
+        """Give a turn its stored answer; return False if its handler has to run.
+
+        `check` runs first, and no later attempt overtakes this one meanwhile.
+
+        Raises:
+            Refusal: The attempt may not run, or the stored answer is an error.
+        """
+        if self._is_recalling:  # a post may be stored while another turn runs
+            self._next_recall = self._next_recall or trio.lowlevel.ParkingLot()
+            await self._next_recall.park()
+        self._is_recalling = True
+        try:
+            if check is not None:
+                await check()
+            return await self._recall(turn, attempt, handler)
+        finally:  # hand over directly, or the next message of this task would overtake
+            self._is_recalling = bool(self._next_recall and self._next_recall.unpark())
+
+    async def _recall(
+        self, turn: Turn, attempt: CallAttempt, handler: Handler | None
+    ) -> bool:
+        header, now = attempt.header, self._now()
+        try:
+            self._prune(now)
+            if (row := self._callers.get(header.caller)) is not None:
+                row.low_water_mark = max(row.low_water_mark, header.low_water_mark)
+                self._refuse_unawaited(row, header)
+                attempt.found = await self._earlier_answer(row, header.number)
+                attempt.is_duplicate = attempt.found is not None
+                if row.pages is not None:  # a read takes time, and may miss its page
+                    now = self._now()
+            if attempt.found is None:
+                end = _end_of(header)
+                self._refuse_past_end(end, now)
+                if not header.is_repeat:
+                    self._refuse_far_end(end, now)
+                if header.key is not None:
+                    attempt.found = await self._answer_of_key(turn, attempt, handler)
+        except (StoreError, NotSaved) as error:  # the caller tries again
+            raise Refusal(error) from None
+        # From here on, the turn's answer may be stored for later attempts.
+        turn.is_repeatable = True
+        if attempt.found is None:
+            return False
+        if (stored := error_in(self._activation.runtime, attempt.found)) is not None:
+            raise Refusal(stored)  # so that middleware sees it
+        return True
+
+    def _refuse_unawaited(self, row: CallerRow, header: CallHeader) -> None:
+        """Refuse a late attempt of a call whose answer may be forgotten."""
+        if header.number < row.low_water_mark:
+            raise Refusal(ActorDown("the caller no longer awaits this call"))
+
+    def _refuse_past_end(self, end: int, now: int) -> None:
+        """Refuse a late attempt of a call whose row may have expired."""
+        if end <= now:
+            raise Refusal(WrongTime(now // 1000))
+
+    def _refuse_far_end(self, end: int, now: int) -> None:
+        """Refuse a call whose end shows that its caller's clock is ahead."""
+        if end > now + FURTHEST_END:
+            raise Refusal(WrongTime(now // 1000))
+
+    def _now(self) -> int:
+        """Return the store's time, but none before the expiry of a deleted answer."""
+        return max(self._activation.durables.tables.now(), self._pruned_at)
+
+    async def _earlier_answer(self, row: CallerRow, number: int) -> bytes | None:
+        """Return the answer of an earlier attempt of a call."""
+        if number in row.answers:
+            return row.answers[number]
+        if (pages := row.pages) is None:
+            return None
+        for page in pages.candidates(number):
+            if (answers := await self._read_page(page)) is None:
+                self._note_missing(page)
+                continue
+            pages.note_read(page, answers)
+            if number in answers:
+                return answers[number]
+        return None
+
+    async def _read_page(self, page: AnswerPage) -> dict[int, bytes] | None:
+        """Return the answers in a page. Repeats come together, so they share a read."""
+        activation, last = self._activation, self._last_page
+        if last is None or last[0] is not page:
+            await activation.committed()  # the page may be on its way
+            tables = activation.durables.tables
+            rows = await tables.read_keys(
+                activation.kind.name, activation.key, [page.id]
+            )
+            if not rows:
+                return None
+            last = self._last_page = page, answers_in(rows[0][2])
+        return last[1]
+
+    def _note_missing(self, page: AnswerPage) -> None:
+        """Refuse the calls whose answer may have been in a page that has expired.
+
+        If another host's commit has removed the page instead, the revision has changed,
+        and no turn of this run is confirmed any more.
+        """
+        self._pruned_at = max(self._pruned_at, page.expires)
+
+    async def _answer_of_key(
+        self, turn: Turn, attempt: CallAttempt, handler: Handler | None
+    ) -> bytes | None:
+        """Return the answer of the first call with the same idempotency key."""
+        header, record, activation = attempt.header, turn.record or [], self._activation
+        assert header.key is not None  # noqa: S101 - `recall` has checked
+        if self._keys is None:
+            self._keys = IdempotencyKeys(activation, ())
+        data = await self._keys.find(header.key)
+        turn.is_repeatable = True
+        codec, kwargs = activation.runtime.kernel.codec, record[m.KWARGS] or {}
+        digests_as = partial(
+            digests_of, codec, handler=handler, args=record[m.ARGS], kwargs=kwargs
+        )
+        attempt.digests = digests_as(header)
+        if data is None:
+            attempt.takes_key = True
+            self._keys.reserve(header.key, key_row(attempt))
+            return None
+        digests, first_call, answer = read_key_row(data)
+        if (
+            header.is_from_task and answer
+        ):  # even if it is refused, as it may come again
+            attempt.renewed = data
+        # Another release may read the same arguments differently.
+        if first_call != (header.caller, header.number):
+            self._refuse_other_call(attempt, digests, digests_as)
+        # The stored answer, or an error if a renamed field would lose its value.
+        return unless_renamed(
+            activation.runtime, turn.origin, answer, activation.kind.retired
+        )
+
+    def _refuse_other_call(
+        self,
+        attempt: CallAttempt,
+        digests: Digests,
+        digests_as: Callable[[CallHeader], Digests],
+    ) -> None:
+        header = attempt.header
+        if set(digests).intersection(attempt.digests):
+            return
+        why = "another handler or other arguments; give each request a key of its own"
+        as_other_kind = digests_as(header._replace(is_post=not header.is_post))
+        if set(digests).intersection(as_other_kind):
+            first, this = ("call", "post") if header.is_post else ("post", "call")
+            why = (
+                f"another kind of message: first a {first}, now a {this}; repeat it as "
+                f"a {first}, or give the {this} a key of its own"
+            )
+        text = f"the idempotency key {header.key!r:.100} was used for {why}"
+        raise Refusal(KeyReused(text))
+
+    # After the handler.
+
+    def record(self, turn: Turn, attempt: CallAttempt) -> None:
+        """Let the answer of a turn join its commit, if a later attempt needs it."""
+        header, keys, mailbox = attempt.header, self._keys, self._activation.mailbox
+        # Whether a further attempt of this call has arrived meanwhile.
+        is_repeated = mailbox.forget_repeat(header)
+        if attempt.found is not None:
+            turn.answer, turn.needs_commit = attempt.found, self._may_be_unreplicated()
+        if not mailbox.queue:
+            self._last_page = None
+        if attempt.takes_key and keys and header.key:
+            keys.release(header.key)
+        if not turn.is_repeatable or attempt.is_duplicate or turn.answer is None:
+            return
+        if attempt.renewed is not None:
+            self._keep_key(turn, header, attempt.renewed)
+        if attempt.takes_key and self._is_kept_by_key(turn):
+            self._keep_key(turn, header, key_row(attempt, turn.answer))
+        elif (
+            turn.has_changes
+            or self._may_have_rival(header)
+            or self._is_awaited_by_repeat(turn, is_repeated=is_repeated)
+        ):
+            self._changed = self._changed or {}
+            row = self._changed[header.caller] = self._row_of(header.caller)
+            row.low_water_mark = max(row.low_water_mark, header.low_water_mark)
+            row.expires = max(row.expires, _end_of(header) + MARGIN)
+            row.answers[header.number] = turn.answer
+            turn.add_source(self)  # the commit then calls `take_rows`
+
+    def _keep_key(self, turn: Turn, header: CallHeader, data: bytes) -> None:
+        if self._keys and header.key:
+            end = max(_end_of(header), self._activation.durables.tables.clock.at_most())
+            life = TASK_KEY_LIFE if header.is_from_task else KEY_LIFE
+            self._keys.add(turn, header.key, end + life, data)
+
+    def _may_be_unreplicated(self) -> bool:
+        """Return whether a failover could take back an answer that the store has shown.
+
+        PostgreSQL shows a commit whose wait for the standby was cut short. A further
+        commit waits for the standby, and so for all before it.
+        """
+        return not self._activation.gate.has_committed
+
+    def _is_awaited_by_repeat(self, turn: Turn, *, is_repeated: bool) -> bool:
+        """Return whether the caller has given up this attempt, and so repeats the call."""
+        return is_repeated or abandoned(turn.record or [], turn.origin)
+
+    def _is_kept_by_key(self, turn: Turn) -> bool:
+        """Return whether a key stores this outcome: a result or a final rejection."""
+        return turn.error is None or is_final_rejection(turn.error)
+
+    def _may_have_rival(self, header: CallHeader) -> bool:
+        """Return whether a rival, which is another attempt or its commit, may be under way.
+
+        Even an error is stored then. This commit raises the revision, so the other commit
+        fails, and the other attempt gets the stored answer.
+        """
+        return header.is_repeat
+
+    def take_rows(
+        self, _: Sequence[Turn], /
+    ) -> Mapping[CommitStatement, Sequence[Row]]:
+        """Return the rows of the callers that have new answers."""
+        changed, self._changed = self._changed or {}, None
+        written: list[Row] = []
+        removed: list[Row] = []
+        for caller, row in changed.items():
+            own, obsolete = row.rows(caller)
+            written += own
+            removed += obsolete
+        if self._activation.task is None:  # it has hibernated before this commit
+            self.compact()
+        return (
+            {ANSWERED: written, FORGOTTEN: removed} if removed else {ANSWERED: written}
+        )
+
+    def _prune(self, now: int) -> None:
+        """Forget the callers whose calls have all ended, every few minutes.
+
+        A clock that has jumped may come back. A caller's next commit would then have
+        replaced a row with answers that it still awaits.
+        """
+        is_due = now >= self._pruned_at + PRUNE_INTERVAL
+        if is_due and (clock := self._activation.durables.tables.clock).is_steady:
+            past = clock.surely_past()
+            self._rows = {c: r for c, r in self._callers.items() if r.expires > past}
+            self._pruned_at = now
+
+
+def _end_of(header: CallHeader) -> int:
+    return header.end * 1000

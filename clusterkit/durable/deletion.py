@@ -1,0 +1,72 @@
+"""What `self.delete()` does to the posts, logs, tasks and watchers of its entity.
+
+The commit of a deletion removes the posts that the entity has sent to itself, and those
+that were set aside after they had failed. That statement must see all earlier turns, so
+the deleting turn waits for their commit before it ends. The entity reads no posts until
+the deletion is committed. The commit also hides all stored logs of the key, and removes its
+tasks, whether or not its class declares them.
+"""
+
+from __future__ import annotations
+
+import logging
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from clusterkit.durable import intents
+from clusterkit.durable.posts.post import event_of
+from clusterkit.durable.posts.statements import CLEARED, SET_ASIDE_POSTS
+from clusterkit.errors import StoreError
+from clusterkit.store.logs import rows as log_rows
+from clusterkit.store.schema import LOGS
+from clusterkit.structured_logging import log
+
+if TYPE_CHECKING:
+    from clusterkit.durable.activation import DurableActivation
+    from clusterkit.durable.turn import Turn
+    from clusterkit.store.engine import Row
+
+logger = logging.getLogger("clusterkit.entities")
+
+MAX_LOGGED: Final = 20
+"""Most removed posts that the warning about one deletion lists."""
+
+
+async def finish_deletion(turn: Turn) -> None:
+    """Prepare the commit of a turn whose handler has called `delete`, and has returned."""
+    activation = turn.activation
+    gate, tables = activation.gate, activation.durables.tables
+    await gate.wait_for_ended()
+    try:
+        rows = await tables.read(SET_ASIDE_POSTS, activation.kind.name, activation.key)
+        has_logs = await tables.may_write(LOGS)
+        await activation.durables.end_unknown_tasks(turn)
+    except StoreError as error:  # as if the commit had failed: the turn runs again
+        gate.fail(error)
+        return
+    if activation.inbox is not None:
+        activation.inbox.end()
+    activation.deleting = turn
+    turn.add(CLEARED, (activation.name,))
+    for row_id in list(activation.intents or ()):
+        intents.forget(turn, row_id)
+    if has_logs:
+        for statement in log_rows.DELETION:
+            turn.add(statement, (0,))
+        turn.after_commit(activation.durables.log_cleaner.wake)
+    else:
+        turn.add(log_rows.MARKED, (0,))
+    turn.after_commit(partial(_after_commit, activation, turn, sorted(rows)))
+
+
+def _after_commit(activation: DurableActivation, turn: Turn, posts: list[Row]) -> None:
+    if posts:
+        named = [
+            f"{n} {event_of(data)} from {by}" for n, by, data in posts[:MAX_LOGGED]
+        ]
+        fields = {"entity": activation.name, "n": len(posts), "posts": ", ".join(named)}
+        log(logger, logging.WARNING, "set_aside_posts_deleted", **fields)
+    activation.outdate_feeds()
+    if activation.deleting is turn:
+        activation.deleting = None
+        activation.wake_for_posts()

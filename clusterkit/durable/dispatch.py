@@ -1,0 +1,314 @@
+"""Runs the handler of a turn, and then keeps or undoes what it has done.
+
+The value and the answer are encoded before middleware learns the outcome. So a result or
+a state that cannot be written is an error of the handler, like any other.
+
+A read-only turn does not encode the state, so its cost does not depend on the state's size.
+A simulation checks that the handler has left the state unchanged, and a real node samples.
+"""
+
+from __future__ import annotations
+
+import logging
+from contextlib import contextmanager
+from functools import partial
+from types import CoroutineType
+from typing import TYPE_CHECKING, Any, Final
+
+from clusterkit.actors.callables import not_awaited, result_of
+from clusterkit.actors.durable import later_refused
+from clusterkit.actors.handlers import LATER
+from clusterkit.actors.runner import call_method
+from clusterkit.durable.deletion import finish_deletion
+from clusterkit.durable.encoded_answer import encode_error, encode_value
+from clusterkit.durable.shared_objects import has_alias, refuse_shared, sharing
+from clusterkit.errors import CallError, EncodeError, MessageTooLarge
+from clusterkit.runtime.crash_barrier import is_crash
+from clusterkit.runtime.faults import is_an_answer, ungrouped
+from clusterkit.runtime.process import crash_log
+from clusterkit.runtime.process.dispatch import (
+    handler_for,
+    middleware_for,
+    show,
+    without_handler,
+)
+from clusterkit.trio_internals import DONE
+from clusterkit.wire import messages as m
+from clusterkit.wire.durable_call import Answered
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Iterator
+
+    from clusterkit.actors.handlers import Handler
+    from clusterkit.durable.activation import DurableActivation
+    from clusterkit.durable.turn import Turn
+    from clusterkit.errors import NotSaved
+    from clusterkit.wire.messages import Record
+
+SAMPLE: Final = 1024
+"""A real node checks the state after turn number 1, 2, 4, ... of a handler, and
+after each multiple of this number."""
+
+
+class Refusal(Exception):
+    """Ends a turn with an error as its answer, without crashing the entity.
+
+    Attributes:
+        error: That error. Middleware and the caller get it.
+    """
+
+    def __init__(self, error: BaseException) -> None:
+        super().__init__(error)
+        self.error = error
+
+
+async def run_turn(  # noqa: C901 - every message passes it, and each frame costs
+    turn: Turn,
+    instead: Callable[[Handler | None], Awaitable[bool]] | None = None,
+) -> None:
+    """Run the message of a turn inside middleware; undo the turn if that fails.
+
+    Afterwards the turn has its `answer`, `error` and `crash`.
+
+    Args:
+        turn: The turn, with a call or a cast as its record.
+        instead: Runs inside middleware, before the handler. If it returns True, it has
+            set `turn.answer`, and the handler does not run. It may raise a `Refusal`.
+    """
+    activation, record, origin = turn.activation, turn.record, turn.origin
+    assert record is not None  # noqa: S101 - see above
+    try:
+        handler = handler_for(activation, record)
+    except CallError:
+        handler = None  # it is refused below, so that middleware sees it first
+    around = middleware_for(activation, handler, record, origin)
+    try:
+        if around is not None:
+            around.begin()
+        if instead is None or not await instead(handler):
+            _keep(turn, handler, await _call(turn, handler, record))
+            if turn.deleted is not None:
+                await finish_deletion(turn)
+    except BaseException as raised:  # the crash barrier
+        turn.has_ended = True
+        error = raised.error if isinstance(raised, Refusal) else ungrouped(raised)
+        if not is_crash(raised):
+            if around is not None:
+                around.end(error)
+            raise
+        show(activation, handler, record, origin, error, around)
+        _fail(turn, error, is_answer=error is not raised or is_an_answer(error))
+        del error  # its traceback holds this frame, and so the message
+    else:
+        turn.has_ended = True
+        if around is not None:
+            show(activation, handler, record, origin, None, around)
+        elif activation.runtime.middleware.is_active:
+            turn.observe(partial(_show_if_failed, activation, handler, record, origin))
+
+
+def _show_if_failed(
+    activation: DurableActivation,
+    handler: Handler | None,
+    record: Record,
+    origin: Any,
+    error: NotSaved | None,
+) -> None:
+    """Report a failed commit to middleware whose sampling has skipped the message."""
+    if error is not None:
+        show(activation, handler, record, origin, error, None)
+
+
+async def run_info(
+    turn: Turn, handle: Callable[[], Awaitable[None]], *, may_crash: bool = True
+) -> None:
+    """Run a turn for `handle_info`. It has no sender, and middleware does not see it."""
+    try:
+        await handle()
+        await finish(turn)
+    except BaseException as error:  # the crash barrier
+        turn.has_ended = True
+        if not is_crash(error):
+            raise
+        _fail(turn, error, is_answer=not may_crash)
+
+
+async def finish(turn: Turn) -> None:
+    """Prepare the commit of a turn that has no answer, such as `init`."""
+    keep_value(turn)
+    if turn.deleted is not None:
+        turn.has_ended = True
+        await finish_deletion(turn)
+
+
+def _call(turn: Turn, handler: Handler | None, record: Record) -> Awaitable[Any]:
+    activation = turn.activation
+    if handler is not None:
+        work = handler.run(activation.server, record[m.ARGS], record[m.KWARGS] or {})
+        return _run_read_only(turn, work) if turn.is_read_only else work
+    if not turn.is_cast:  # a post that no handler takes has to fail
+        handler_for(activation, record)
+    return result_of(without_handler(activation, record, turn.origin))
+
+
+async def _run_read_only(turn: Turn, work: Awaitable[Any]) -> Any:
+    with expect_no_change(turn):
+        return await work
+
+
+@contextmanager
+def expect_no_change(turn: Turn) -> Iterator[None]:
+    """Surround the application's code in a read-only turn, which `undo` trusts.
+
+    Code that crashes is not trusted: it may have been refused halfway through a change.
+    """
+    activation = turn.activation
+    try:
+        yield
+    except BaseException as error:
+        if is_an_answer(ungrouped(error)):
+            _check_unchanged(turn)
+        elif is_crash(error):
+            call_method(activation.server, activation.kept.undo)
+        raise
+    _check_unchanged(turn)
+
+
+def _check_unchanged(turn: Turn) -> None:
+    """Notice a change of the state. A simulation undoes it, and raises a `RuntimeError`."""
+    activation = turn.activation
+    if activation.runtime.copies:
+        state, value = activation.kept, activation.kept.value
+        call_method(activation.server, state.undo)
+        if state.value is not value:
+            raise RuntimeError(
+                f"a read-only call or feed of {activation.name} has changed self.state in "
+                "place; remove read_only=True, or change a copy"
+            )
+        return
+    kind, event = activation.kind, turn.record[m.EVENT] if turn.record else "a feed"
+    n = kind.reads[event] = kind.reads.get(event, 0) + 1
+    if (n % SAMPLE == 0 or n.bit_count() == 1) and _has_changed(activation):
+        remedy = (
+            "such a change is lost, unless a later turn stores it; remove "
+            "read_only=True, or change a copy"
+        )
+        _warn(activation, "read_only_changed_state", event=event, remedy=remedy)
+
+
+def _warn(activation: DurableActivation, name: str, **fields: object) -> None:
+    fields = {"actor": activation.name, **fields}
+    activation.runtime.throttled_log.log_actor(logging.WARNING, name, fields)
+
+
+def _has_changed(activation: DurableActivation) -> bool:
+    state = activation.kept
+    try:
+        return call_method(activation.server, state.encode) != state.row
+    except Exception:  # noqa: BLE001 - it could be encoded before
+        return True
+
+
+def _keep(turn: Turn, handler: Handler | None, value: Any) -> None:
+    """Encode the result of a handler and the state after it, for the commit."""
+    turn.has_ended = True
+    if value is LATER:
+        raise later_refused(turn.activation.entity)
+    # `ActorRef.cast` returns `DONE` in place of a coroutine.
+    if (value is DONE or type(value) is CoroutineType) and handler and handler.is_plain:
+        raise not_awaited(handler.event, value)
+    if turn.is_call:
+        keep_answer(turn, value)
+    keep_value(turn, handler.event if handler else None)
+
+
+def keep_answer(turn: Turn, value: Any) -> None:
+    """Encode the answer of a turn.
+
+    Raises:
+        Refusal: It cannot be sent.
+    """
+    activation, origin = turn.activation, turn.origin
+    try:
+        turn.answer = encode_value(activation.runtime, origin, value)
+    except (EncodeError, MessageTooLarge) as error:
+        crash_log.log_unsent(activation, turn.record or [], origin.name, error)
+        raise Refusal(error) from None
+
+
+def keep_value(turn: Turn, event: str | None = None) -> None:
+    """Encode the state at the end of a turn; the next undo goes back to it.
+
+    Raises:
+        EncodeError: The state cannot be written.
+    """
+    activation = turn.activation
+    if turn.is_read_only:
+        _renew_if_aliased(turn)
+        return
+    row = (state := activation.kept).encode()
+    if copies := activation.runtime.copies:
+        refuse_shared(activation)
+    else:
+        writes = activation.kind.writes
+        n = writes[event] = writes[event] + 1
+        if not (n % SAMPLE and n & (n - 1)) and (remedy := sharing(activation)):
+            _warn(activation, "state_shares_object", remedy=remedy)
+    if state.lost:
+        remedy = (
+            f"a new {state.lost} lacks the fields that another release has stored in the "
+            "old one; if it is a copy, change the old one in place, or raise version="
+        )
+        state.lost = ""
+        _warn(activation, "unknown_fields_dropped", remedy=remedy)
+    if row == turn.deleted:
+        activation.kept = activation.state_of(None)
+        activation.kept.is_unsaved = False  # a random default must not revive the key
+        turn.changes_value = True
+        return
+    if turn.deleted is not None or state.is_change(row):
+        turn.changes_value, turn.value = True, row
+    state.keep(row)
+    if turn.shares_state or (copies and has_alias(activation)):
+        renew_state(turn)
+
+
+def _renew_if_aliased(turn: Turn) -> None:
+    if turn.activation.runtime.copies and has_alias(turn.activation):
+        renew_state(turn)
+
+
+def renew_state(turn: Turn) -> None:
+    """Replace the state by a copy, so that no task or attribute shares it."""
+    activation = turn.activation
+    call_method(activation.server, activation.kept.renew)
+
+
+def undo(turn: Turn) -> None:
+    """Take back the changes of the state, the rows and the callbacks of a turn."""
+    activation = turn.activation
+    turn.changes_value, turn.value = False, None
+    turn.drop_effects()
+    if not turn.is_read_only:
+        call_method(activation.server, activation.kept.undo)
+    _renew_if_aliased(turn)
+
+
+def answer_with(turn: Turn, error: BaseException) -> None:
+    """Make an error the answer of a turn, if it has a caller."""
+    if turn.is_call:
+        sent = Answered(error) if turn.is_repeatable else error
+        turn.answer = encode_error(turn.activation.runtime, turn.origin, sent)
+
+
+def _fail(turn: Turn, error: BaseException, *, is_answer: bool) -> None:
+    """Undo a turn. Its error is encoded first, as it may hold parts of the state."""
+    activation, record, origin = turn.activation, turn.record or [], turn.origin
+    turn.error, turn.answer = error, None
+    if not is_answer and not activation.survives(error, record, origin):
+        turn.crash = activation.report_crash(error, record, origin)
+    elif is_answer and turn.is_cast:
+        activation.drop_cast(record[m.EVENT], origin.name, error, "rejected")
+    else:
+        answer_with(turn, error)
+    undo(turn)

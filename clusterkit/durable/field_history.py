@@ -1,0 +1,130 @@
+"""`FieldHistory`: remembers a kind's fields, to tell a removed field from a renamed one.
+
+A stored value may have a field that its class lacks. If the field was removed, a load may
+drop it. If it was renamed, that would lose data.
+
+A field is *retired* if a release has removed it from a class and has added none to that
+class. It stays so until a release declares it again. The history is one row of the store:
+for each class, the fields that the last host has declared, and the retired ones.
+"""
+
+from __future__ import annotations
+
+import json
+from contextlib import suppress
+from functools import lru_cache, partial
+from typing import TYPE_CHECKING, Any, Final
+
+import trio
+
+from clusterkit.actors.durable import state_codec
+from clusterkit.durable.versions import INTERVAL
+from clusterkit.errors import StoreError
+from clusterkit.wire.state.rename_detector import annotations_of, classes_in
+
+if TYPE_CHECKING:
+    from clusterkit.entities.host import EntityHost
+    from clusterkit.store.engine import Transaction
+    from clusterkit.wire.state.schema import Retired
+
+_READ: Final = "select value from ck_state where kind = '_fields' and key = :kind"
+_WRITE: Final = """
+insert into ck_state (kind, key, version, stamp, value)
+values ('_fields', :kind, 1, 0, :value)
+on conflict (kind, key) do update set value = excluded.value"""
+
+
+class FieldHistory:
+    """Records the fields of a host's durable kinds, and sets their `Kind.retired`."""
+
+    def __init__(self, host: EntityHost) -> None:
+        self._host = host
+        self._kinds = {n: kind for n, kind in host.kinds.items() if kind.is_durable}
+        # For each recorded kind, when one of its hosts had last left before that.
+        self._departures: dict[str, float] = {}
+
+    def __repr__(self) -> str:
+        return f"<FieldHistory of {[*self._kinds]}>"
+
+    async def record(self) -> None:
+        """Record each kind once, and again after another of its hosts has left.
+
+        That host may have recorded another release, as in a rolling deploy.
+
+        Raises:
+            StoreError: The store does not answer, or refuses.
+        """
+        for name, kind in self._kinds.items():
+            departure = self._host.directory.last_departure(name)
+            cls: Any = kind.cls
+            if self._departures.get(name) != departure and _declared(cls):
+                write = partial(_record, name, cls)
+                kind.history = await self._host.store.database().transact(write)
+                kind.retired = retired_of(cls, kind.history)
+            self._departures[name] = departure
+
+    async def prepare(self) -> None:
+        """Run `record`, unless that has succeeded once."""
+        if len(self._departures) < len(self._kinds):
+            await self.record()
+
+    async def run(self) -> None:
+        """Keep the history current, until cancelled."""
+        while True:
+            await trio.sleep(INTERVAL)
+            with suppress(StoreError):  # the next round tries again
+                await self.record()
+
+
+def read_history(kind: str, transaction: Transaction) -> bytes | None:
+    """Return the history of a kind, if it has one."""
+    rows = transaction.execute(_READ, kind=kind)
+    return rows[0][0] if rows else None
+
+
+def retired_of(cls: Any, history: bytes | None) -> Retired:
+    """Return the retired fields, as they are once a history records this entity class."""
+    if history is None:
+        return {}
+    entries = _next(cls, history)
+    return {each: entries[_name(each)]["retired"] for each in _declared(cls)}
+
+
+def _record(kind: str, cls: Any, transaction: Transaction) -> bytes:
+    old = read_history(kind, transaction)
+    new = json.dumps(_next(cls, old), sort_keys=True).encode()
+    if new != old:
+        transaction.execute(_WRITE, kind=kind, value=new)
+    return new
+
+
+def _next(cls: Any, history: bytes | None) -> dict[str, dict[str, list[str]]]:
+    old = json.loads(history or b"{}")
+    declared: dict[str, set[str]] = {}
+    for each, names in _declared(cls).items():
+        declared.setdefault(_name(each), set()).update(names)
+    gone = [old[name] for name in sorted(old.keys() - declared.keys())]
+    blank: dict[str, list[str]] = {"fields": [], "retired": []}
+    new = {}
+    for name, fields in declared.items():
+        # A class that was renamed or moved is the one that has most fields in common.
+        last = old.get(name) or max(
+            [blank, *gone],
+            key=lambda e: (len(fields & {*e["fields"]}), -len(e["fields"])),
+        )
+        removed = last["fields"] if fields.issubset(last["fields"]) else []
+        retired = {*last["retired"], *removed} - fields
+        new[name] = {"fields": sorted(fields), "retired": sorted(retired)}
+    return new
+
+
+@lru_cache(maxsize=256)
+def _declared(cls: Any) -> dict[type, list[str]]:
+    """Return the fields of the classes in the state, the handlers and the tasks."""
+    methods = [*cls._clusterkit_handlers.values(), *cls._clusterkit_tasks.values()]
+    hints = [hint for method in methods for hint in annotations_of(method.function)]
+    return classes_in([*state_codec(cls).classes(), *hints])
+
+
+def _name(cls: type) -> str:
+    return f"{cls.__module__}.{cls.__qualname__}"

@@ -1,0 +1,232 @@
+"""`DurableHost`: what the durable entities of one host share.
+
+The host imports it, and with it this package, only if it has a durable kind.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from functools import partial
+from math import ceil, inf
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from clusterkit.actors.logs import logs_of
+from clusterkit.durable import missing_key
+from clusterkit.durable.activation import DurableActivation
+from clusterkit.durable.committer import Committer
+from clusterkit.durable.field_history import FieldHistory
+from clusterkit.durable.indexes import Indexes
+from clusterkit.durable.init_deaths import InitDeaths
+from clusterkit.durable.posts.post_poller import PostPoller
+from clusterkit.durable.posts.sending import post_in_turn
+from clusterkit.durable.reminders import has_reminders
+from clusterkit.durable.tables import Tables
+from clusterkit.durable.versions import Versions
+from clusterkit.entities.saving import revalidation
+from clusterkit.entities.saving.revalidation import are_current, revalidate
+from clusterkit.errors import StoreDown
+from clusterkit.sagas.limits.broker import Broker
+from clusterkit.sagas.recovery import unknown_tasks
+from clusterkit.sagas.recovery.attempt_release import release_attempts
+from clusterkit.sagas.recovery.task_recovery import TaskRecovery
+from clusterkit.sagas.result_waits import ResultWaits
+from clusterkit.sagas.room import TaskRoom
+from clusterkit.store.batch import BATCH
+from clusterkit.store.logs.rows import HEADS, repair_or_discard
+from clusterkit.structured_logging import LogThrottle
+
+if TYPE_CHECKING:
+    from clusterkit.durable.tables import Loaded
+    from clusterkit.entities.host import EntityHost
+    from clusterkit.entities.kind import Kind
+
+TIMEOUT_SHARE: Final = 0.125
+"""The share of its callers' timeout that a commit may take under overload. A call awaits about
+three."""
+
+ADMITTED_SHARE: Final = 0.25
+"""The share of each commit that admitted work gets at least."""
+
+
+class DurableHost:
+    """Owns the services and background tasks that the durable kinds of a host need.
+
+    Attributes:
+        counts_attempts: False once a shutdown has released them; see `attempt_release`.
+        release_lock: Lets each such release skip what the one before has done.
+        tables: Loads and commits its entities.
+        log_cleaner: Removes the entries of logs that are deleted or trimmed.
+        throttle: Limits the warnings that each load could repeat.
+        versions: Notices the rows of a newer release.
+        history: Records the fields that this release declares.
+        committer: Confirms the turns of its entities.
+        indexes: Builds their indexes, and reads by them.
+        init_deaths: Pauses the starts of those whose `init` kills hosts.
+        posts: Polls the store for their posts.
+        results: Waits for the results of their public tasks.
+        room: Bounds the durable tasks that work.
+        limits: Gets the slots for their steps.
+        task_recoveries: Resume interrupted durable tasks; one for each kind that has such tasks.
+    """
+
+    absence_of, checked_absence = missing_key.absence_of, missing_key.checked
+    end_unknown_tasks = staticmethod(unknown_tasks.end_unknown)
+
+    def __init__(self, host: EntityHost) -> None:
+        self.host = host
+        self.counts_attempts = True
+        self.release_lock = trio.Lock()
+        self._loading = 0
+        self._offered_for = inf  # the start of the last commit that has given its share
+        self.task_recoveries = {
+            name: TaskRecovery(self, kind)
+            for name, kind in host.kinds.items()
+            if kind.is_durable
+            and any(spec.durable for spec in kind.cls._clusterkit_tasks.values())  # noqa: SLF001
+        }
+        self.tables = Tables(
+            host.store,
+            has_tasks=bool(self.task_recoveries),
+            has_public_tasks=any(
+                spec.is_public
+                for kind in host.kinds.values()
+                for spec in kind.cls._clusterkit_tasks.values()  # noqa: SLF001
+            ),
+            has_reminders=any(map(has_reminders, host.kinds.values())),
+            host_changes=lambda: host.directory.changes,
+            has_logs=any(logs_of(kind.cls) for kind in host.kinds.values()),
+        )
+        self.log_cleaner = host.store.log_cleaner()
+        self.throttle = LogThrottle(host.runtime.now)
+        self.versions = Versions(host)
+        self.history = FieldHistory(host)
+        self.committer = Committer(self.tables)
+        self.indexes = Indexes(host.store.database(), host.kinds)
+        self.init_deaths = InitDeaths(host)
+        self.posts = PostPoller(host, self.tables)
+        self.results = ResultWaits(self)
+        self.room = TaskRoom(host, self._wake_task)
+        self.limits = Broker(host, self.tables.clock)
+        host.admission.store = self
+        host.runtime.durable.post_in_turn = post_in_turn
+
+    def __repr__(self) -> str:
+        return f"<DurableHost of {self.host.runtime.name}>"
+
+    @property
+    def backlog(self) -> int:
+        """How many entities wait for the store."""
+        return self._loading + self.committer.backlog
+
+    def offer_places(self) -> int:
+        """Return how many more entities may wait for the store. In an outage they fail soon."""
+        if self.tables.database.is_down:
+            return BATCH
+        committer, overload = self.committer, self.host.admission.waiting_calls.overload
+        committer.size.seconds = overload.missed * TIMEOUT_SHARE if overload else inf
+        if self._offered_for != committer.began < inf:
+            # The outcomes of steps need no place, and must not take all commits.
+            self._offered_for = committer.began
+            return max(committer.places, ceil(committer.size.most * ADMITTED_SHARE))
+        return committer.places
+
+    def _load_places(self) -> int:
+        return BATCH if self.tables.database.is_down else self.tables.loads.places
+
+    @property
+    def commit_seconds(self) -> float:
+        """How long a commit usually takes."""
+        return self.committer.size.usual_seconds
+
+    @property
+    def load_seconds(self) -> float:
+        """How long a load usually takes."""
+        return self.tables.loads.size.usual_seconds
+
+    async def start(self) -> None:
+        """Prepare the tables, and start the tasks.
+
+        Raises:
+            StoreError: The store does not let this node create or write the tables.
+        """
+        runtime = self.host.runtime
+        with suppress(StoreDown):  # the first load tries again
+            await self.tables.prepare()
+            await self.history.prepare()
+            await self.versions.poll()
+        self.indexes.start()
+        if self.tables.has_logs:  # a crash may have left work
+            self.log_cleaner.wake()
+        runtime.hold_turns()
+        runtime.spawn(self.committer.run_commits)
+        runtime.spawn(self.committer.run_checks)
+        runtime.spawn(self.posts.run)
+        runtime.spawn(self.versions.run)
+        runtime.spawn(self.history.run)
+        for recovery in self.task_recoveries.values():
+            runtime.spawn(recovery.run)
+        for kind in self.host.kinds.values():
+            if kind.is_durable:
+                kind.loads.bound = self._load_places
+                runtime.spawn(revalidate, self.host, kind, end_stale)
+                runtime.spawn(unknown_tasks.report_unknown_tasks, self.host, kind)
+
+    async def release_attempts(self) -> None:
+        """Let the shutdown of this host use up no attempt of the tasks that run now."""
+        await release_attempts(self)
+
+    def _wake_task(self, name: str, task: int) -> None:
+        self.task_recoveries[name.partition("/")[0]].offer_place(name, task)
+
+    def activation(self, kind: Kind, name: str) -> DurableActivation:
+        """Return a new activation."""
+        return DurableActivation(self, kind, name)
+
+    async def load(self, kind: str, key: str) -> Loaded:
+        """Return what the store has of an entity.
+
+        Raises:
+            NewerState: No host can read its row.
+        """
+        await self.tables.prepare()
+        await self.history.prepare()
+        self._loading += 1
+        try:
+            loaded = await self.tables.load(kind, key)
+        finally:
+            self._loading -= 1
+        self.versions.check_loaded(kind, key, loaded.data)
+        for name, generation, *_, is_live in loaded.rows.get(HEADS, ()):
+            if loaded.data is None and not is_live:  # a new state would bring it back
+                head = kind, key, name, generation
+                await self.tables.database.transact(partial(repair_or_discard, head))
+        return loaded
+
+
+async def end_stale(host: EntityHost, kind: Kind) -> None:
+    """End the running entities of a kind whose row another node has changed.
+
+    A turn would find that out only with its commit, and a task only with its next turn.
+    `entities.saving.revalidation` decides when to compare the revisions.
+    """
+    active = list(kind.activations.values())
+    for start in range(0, len(active), revalidation.BATCH):
+        # A gate that holds turns is about to compare its revision anyway.
+        gates = {
+            a.gate: a.gate.version
+            for a in active[start : start + revalidation.BATCH]
+            if isinstance(a, DurableActivation) and a.is_loaded and not a.gate.is_busy
+        }
+        versions = {gate.activation.key: version for gate, version in gates.items()}
+        current = await are_current(host, kind, versions)
+        for (gate, version), is_current in zip(gates.items(), current, strict=True):
+            is_same = gate.activation.is_loaded and gate.activation.gate is gate
+            if (
+                not is_current
+                and is_same
+                and gate.version == version
+                and not gate.is_busy
+            ):
+                gate.fail_as_stale()

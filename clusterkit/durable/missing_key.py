@@ -1,0 +1,117 @@
+"""Decides whether a key with `must_exist=True` is missing, or may be about to get its state.
+
+A request may overtake the post that creates its entity. In place of `NoSuchEntity`, it
+then gets an error after which its sender tries again. Only a request that has found no
+state pays for these reads.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final, cast
+
+from clusterkit.actors.durable import no_such_entity
+from clusterkit.clock import SECOND
+from clusterkit.durable.posts.post import UNFINISHED
+from clusterkit.durable.posts.reads import HAS_FAILED
+from clusterkit.errors import (
+    DecodeError,
+    NodeDown,
+    NoSuchActor,
+    NoSuchEntity,
+    StoreError,
+)
+from clusterkit.sagas.statements import STEPS, TASK_RECORDS
+from clusterkit.store.statements import LoadSubquery
+from clusterkit.store.tasks.record_rows import PARKED, task_name
+from clusterkit.store.tasks.step_rows import OPEN, Step, parse_id, parse_step
+from clusterkit.wire.state.row import parse_row
+
+if TYPE_CHECKING:
+    from clusterkit.durable.host import DurableHost
+    from clusterkit.durable.tables import Loaded
+    from clusterkit.sagas.durable_tasks import DurableTasks
+
+NEW_TASK: Final = 3 * SECOND
+"""How long requests wait for any durable task, since it may assign the state."""
+
+LONG_WAIT: Final = 60 * SECOND
+"""Requests wait for no sleep that has this long to go, nor for a child of this age."""
+
+_POSTS: Final = "from ck_post where kind = wanted.kind and key = wanted.key"
+UNTRIED: Final = LoadSubquery(
+    {"id": int},
+    f"""select id {_POSTS} and {HAS_FAILED} and tries < 2 and error = '{UNFINISHED}'
+    union all select id from (select id, sender {_POSTS} and due = 0 order by id desc limit 50) newest
+    where sender not in (select sender {_POSTS} and {HAS_FAILED})""",  # noqa: S608
+)
+"""Some posts whose first try has not ended, and which no failed post holds back."""
+
+
+async def absence_of(durables: DurableHost, name: str) -> Exception | None:
+    """Return the error for a read of `kind/key`; None if the store has its state.
+
+    Raises:
+        StoreError: The store does not answer, or refuses.
+    """
+    kind, _, key = name.partition("/")
+    # The posts come first, since a commit turns a post into a task or a state.
+    if posts := await durables.tables.read(UNTRIED, kind, key):
+        durables.posts.wake(name)
+    row, cls = await durables.tables.load(kind, key), durables.host.kinds[kind].cls
+    codec = durables.host.runtime.kernel.codec
+    if row.data and parse_row(row.data, codec)[1] is not None:
+        return None
+    if posts or _may_create(cls, row, _waiting_tasks(durables, name)):
+        return NodeDown(f"{name} has no state yet", "not sent")
+    return no_such_entity(cls, key)
+
+
+def _waiting_tasks(durables: DurableHost, name: str) -> set[int]:
+    """Return the ids of an entity's tasks that only wait on this host."""
+    activation = durables.host.kinds[name.partition("/")[0]].activations.get(name)
+    tasks = cast("DurableTasks | None", activation and activation.tasks)
+    runs = tasks.records_of_runs if tasks else {}
+    return {record.id for run, record in runs.items() if run.is_waiting}
+
+
+def _may_create(cls: Any, row: Loaded, waiting: set[int]) -> bool:
+    """Return whether a task may soon assign the state.
+
+    A saga that cleans up after a deletion does not count, nor one that only has long waits.
+    Nor does one that waits for the state itself: its creator may first ask whether the
+    entity exists.
+    """
+    steps = {row_id: parse_step(data) for row_id, data in row.rows.get(STEPS, ())}
+    is_deleted = row.is_deleted or any("deleted" in s.notes for s in steps.values())
+    creators = set()
+    for start, name, _, state, *_ in row.rows.get(TASK_RECORDS, ()):
+        if abs(row.now - start) < NEW_TASK:
+            return True
+        spec = cls._clusterkit_tasks.get(task_name(name))
+        if spec and (spec.is_public or (spec.is_saga and not is_deleted)):
+            creators.add(start)
+        if state == PARKED:
+            waiting.add(start)
+    for row_id, step in steps.items():
+        needs_state = step.verb == "until" or step.error_type == NoSuchEntity.__name__
+        if step.status == OPEN and needs_state:
+            creators.discard(parse_id(row_id)[0])
+        elif step.status == OPEN and not _is_long_wait(step, row.now):
+            waiting.discard(parse_id(row_id)[0])
+    return bool(creators - waiting)
+
+
+def _is_long_wait(step: Step, now: int) -> bool:
+    if step.verb == "sleep":
+        return step.deadline - now > LONG_WAIT
+    return step.verb == "child" and now - step.began > LONG_WAIT
+
+
+async def checked(durables: DurableHost, name: str, error: Exception) -> Exception:
+    """Return the `NoSuchEntity` of a turn if the store confirms it; else `NoSuchActor`."""
+    try:
+        if isinstance(await absence_of(durables, name), NoSuchEntity):
+            return error
+    except (StoreError, DecodeError) as failure:
+        return NoSuchActor(f"{name} may have a state: {failure}")
+    return NoSuchActor(f"{name} has no state yet")

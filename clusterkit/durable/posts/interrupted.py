@@ -1,0 +1,64 @@
+"""Repeats a post whose try has stored an intent, and has not reached its commit.
+
+The commit of a try removes the intent, also if the handler has failed. So a post that
+waits for its next try, or is set aside, has no intent and holds up no call.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from clusterkit.durable import intents
+from clusterkit.durable.posts.delivery import PostDelivery
+from clusterkit.durable.posts.post import UNFINISHED, Post
+from clusterkit.durable.posts.reads import HAS_FAILED
+from clusterkit.errors import StoreError
+from clusterkit.runtime.process.loop import CALLBACK
+from clusterkit.store.statements import LoadSubquery
+
+if TYPE_CHECKING:
+    from clusterkit.durable.activation import DurableActivation
+
+_POSTS: Final = """select id, due, sender, posted, tries, data from ck_post
+    where kind = wanted.kind and key = wanted.key"""
+INTERRUPTED: Final = LoadSubquery(
+    {"id": int, "due": int, "sender": str, "posted": int, "tries": int, "data": bytes},
+    f"""{_POSTS} and {HAS_FAILED} and error = '{UNFINISHED}'
+    union all {_POSTS} and due = 0 and id = (
+      select max(cast(substr(id, 6) as bigint)) from ck_intent
+      where kind = wanted.kind and key = wanted.key and substr(id, 1, 5) = '{intents.OF_POST}')""",  # noqa: S608
+)
+"""The posts whose try was counted and has not ended, and a new one that has an intent."""
+
+
+def repeat_first(activation: DurableActivation, row_id: str) -> None:
+    """Deliver a post before all messages, which could overturn what it has decided."""
+    activation.mailbox.put_first([CALLBACK, partial(_repeat, activation, row_id)])
+
+
+async def _repeat(activation: DurableActivation, row_id: str) -> None:
+    gate, tables = activation.gate, activation.durables.tables
+    await gate.wait_for_ended()
+    try:
+        rows = await tables.read(INTERRUPTED, activation.kind.name, activation.key)
+    except StoreError as error:
+        await gate.wait_for_ended()
+        gate.fail(error)
+        return
+    for post in (Post._make((*row, True)) for row in rows):
+        if intents.stored_since(activation, row_id, post.message_id) is not None:
+            restored = activation.durables.posts.with_prior_tries(activation.name, post)
+            # A host that has lost a try has survived it. If it counted again, two hosts
+            # could make each other's tries stale for ever.
+            turn = await PostDelivery(activation, restored, tables.now).run(
+                count_in_advance=restored is post, with_count=lambda _: None
+            )
+            if turn is None:
+                return
+            activation.end(turn)
+    intents.discard(activation, row_id)  # if no handler has run
+    await gate.wait_for_ended()
+    if activation.inbox is not None:
+        activation.inbox.end()  # it may have read the same post
+    activation.wake_for_posts()

@@ -1,0 +1,164 @@
+"""What an operator does with posts: list them, retry them, and drop them.
+
+These changes need no turn, because no entity reads a post that is set aside. While a
+failed post is being tried again, its row has the error `UNFINISHED`. Such a row is not
+changed, because the commit of the try finds it by its `due`.
+
+To *hurry* a post that waits for its next try is to make that try due now. In the SQL,
+`{wall}` is the store's time. A `due` of `AT_ONCE` means that a post has not failed.
+
+A post that is retried keeps its id, its sender's role and its metadata. To drop a post that
+is not set aside is to hurry it without a try left. Its host then removes it, and tells who
+waits for its task.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from clusterkit.clock import SECOND
+from clusterkit.durable.posts.post import (
+    AT_ONCE,
+    HURRIED,
+    NO_NEXT_TRY,
+    SET_ASIDE,
+    UNFINISHED,
+    event_of,
+)
+from clusterkit.entities.failures import DROPPED, HELD, LONGEST_PAUSE, MAX_TRIES
+from clusterkit.locks.schedule import as_text
+from clusterkit.sagas.children.outbox import CANCEL, OUTCOME, START
+from clusterkit.store.schema import exists
+
+if TYPE_CHECKING:
+    from clusterkit.store.engine import Transaction
+
+DROP_AFTER: Final = 900
+"""Seconds from which a post that is retrying can be dropped. Most are set aside by then."""
+
+_PAGE: Final = """
+select id, kind, key, sender, due, posted, tries, error, substr(data, 1, 1024), {{wall}}
+from ck_post where {} order by id limit :limit"""
+
+_RETRYING: Final = "select count(*) from ck_post where {}"
+
+_ONE_SET_ASIDE: Final = (
+    f"where kind = :kind and key = :key and due = {SET_ASIDE} and id = :id returning id"
+)
+_CHANGES: Final = {
+    "retry": f"update ck_post set due = {AT_ONCE}, tries = 0 {_ONE_SET_ASIDE}",  # noqa: S608
+    "drop": f"delete from ck_post {_ONE_SET_ASIDE}",  # noqa: S608
+}
+
+# A try that is due within two seconds keeps its time. Its receiver may have read the post
+# already, and a host of the previous release would not find a row whose `due` has changed.
+_HURRY: Final = f"""
+update ck_post set tries = :tries, due = case
+  when due between {{wall}} + {2 * SECOND} and {{wall}} + {2 * LONGEST_PAUSE * SECOND}
+    or due > {{wall}} + {2 * SECOND} and tries >= {HELD}
+  then {HURRIED} else due end
+where kind = :kind and key = :key and due between {HURRIED} and {SET_ASIDE - 1}
+  and id = :id and error <> :no_end
+  and (:at_any_age or tries >= {HELD} or posted < {{wall}} - {DROP_AFTER * SECOND})
+returning id"""  # noqa: S608
+
+
+class PostFilter(NamedTuple):
+    """A filter for posts. A field that is None matches every post.
+
+    Attributes:
+        kind: The receiver's kind.
+        key: Its key.
+        id: The post's id.
+        after: Only posts with a higher id.
+        least_due: 0 for all, 1 for those that have failed, or `SET_ASIDE`.
+    """
+
+    kind: str | None
+    key: str | None
+    id: int | None
+    after: int | None
+    least_due: int
+
+
+_STATES: Final = {AT_ONCE: "waiting", SET_ASIDE: "set_aside"}
+
+_CONDITIONS: Final = {
+    "kind": "kind = :kind",
+    "key": "key = :key",
+    "id": "id = :id",
+    "after": "id > :after",
+    "least_due": "{} >= :least_due",
+}
+
+
+def select(
+    which: PostFilter, limit: int, transaction: Transaction
+) -> list[dict[str, Any]]:
+    """Return the oldest posts of a selection, without their arguments."""
+    if not exists(transaction, "post"):
+        return []
+    condition, params = _condition(which)
+    rows = transaction.execute_by_index(_PAGE.format(condition), limit=limit, **params)
+    return [
+        {
+            "id": number,
+            "kind": kind,
+            "key": key,
+            "handler": event_of(beginning),
+            "sender": sender,
+            "state": _STATES.get(due, "held" if tries >= HELD else "retrying"),
+            "posted": as_text(posted),
+            "tries": MAX_TRIES if tries >= HELD else tries,
+            "next_try": None
+            if due in (AT_ONCE, NO_NEXT_TRY, SET_ASIDE)
+            else as_text(now if due == HURRIED else due),
+            "error": error or None,
+        }
+        for number, kind, key, sender, due, posted, tries, error, beginning, now in rows
+    ]
+
+
+def is_under_way(post: dict[str, Any]) -> bool:
+    """Return whether a post from `select` has a try that has begun and not ended."""
+    return post["state"] in ("retrying", "held") and post["error"] == UNFINISHED
+
+
+def count_left(action: str, which: PostFilter, transaction: Transaction) -> int:
+    """Return how many selected posts are retrying, and cannot take the action now."""
+    if not exists(transaction, "post"):
+        return 0
+    condition, params = _condition(which._replace(least_due=AT_ONCE + 1))
+    if action == "retry":
+        condition, params["no_end"] = f"{condition} and error = :no_end", UNFINISHED
+    statement = _RETRYING.format(f"{condition} and {_due(which)} < :set_aside")
+    [(count,)] = transaction.execute_by_index(statement, set_aside=SET_ASIDE, **params)
+    return int(count)
+
+
+def change(
+    action: str, posts: list[dict[str, Any]], transaction: Transaction
+) -> list[dict[str, Any]]:
+    """Retry or drop posts from `select`; return those that still allowed it."""
+    changed, tries = [], 0 if action == "retry" else DROPPED
+    for post in posts:
+        row = {name: post[name] for name in ("kind", "key", "id")}
+        if action == "drop" and post["handler"] in (CANCEL, OUTCOME):
+            continue  # a parent would wait for ever
+        at_any_age = action == "retry" or post["handler"] == START
+        if transaction.execute(_CHANGES[action], **row) or transaction.execute(
+            _HURRY, no_end=UNFINISHED, tries=tries, at_any_age=at_any_age, **row
+        ):
+            changed.append(post)
+    return changed
+
+
+def _condition(which: PostFilter) -> tuple[str, dict[str, Any]]:
+    """Return the SQL for a selection, and its parameters."""
+    params = {n: value for n, value in which._asdict().items() if value is not None}
+    return " and ".join(_CONDITIONS[n] for n in params).format(_due(which)), params
+
+
+def _due(which: PostFilter) -> str:
+    """Return the expression for `due` that lets the query use the right index."""
+    return "due + 0" if which.key is None else "due"

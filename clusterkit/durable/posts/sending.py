@@ -1,0 +1,129 @@
+"""Sends a post by adding its row to a turn.
+
+The post of a durable entity joins that entity's turn. Any other sender calls the
+receiver, and a turn of the receiver only writes the row. Middleware sees a post when it
+is delivered, and not in either of these turns.
+
+A receiver's *backlog* is the posts that wait for it. The `PostPoller` estimates its
+size, and wakes the receiver after the commit. A `Refusal` ends a turn with an error as
+its answer, and does not crash the entity.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from clusterkit.actors.entity import REMIND
+from clusterkit.actors.handler_errors import unknown_handler
+from clusterkit.actors.metadata import metadata_of
+from clusterkit.actors.tasks.run_keys import new_key
+from clusterkit.durable.dispatch import Refusal, keep_answer
+from clusterkit.durable.posts.post import Content
+from clusterkit.durable.posts.statements import POSTED
+from clusterkit.errors import BadArguments, CallError, EncodeError, MessageTooLarge
+from clusterkit.runtime.send.turn_posts import SLICE
+from clusterkit.wire import messages as m
+from clusterkit.wire.durable_call import AsSent
+from clusterkit.wire.state.rename_detector import RenameDetector
+from clusterkit.wire.values.stored_values import decode_stored
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+    from clusterkit.durable.turn import Turn
+    from clusterkit.wire.messages import Record
+
+
+def post_in_turn(
+    turn: Turn,
+    receiver: str,
+    event: str,
+    args: Sequence[Any],
+    kwargs: Mapping[str, Any],
+    metadata: Mapping[str, str],
+    run: str,
+) -> None:
+    """Let a post to `kind/key` join the turn of its sender.
+
+    Raises:
+        MailboxFull: The turn is that of a call, and the receiver has too many posts.
+        EncodeError, MessageTooLarge: The arguments cannot be stored.
+    """
+    node = turn.activation.runtime.name
+    content = Content(event, "member", node, {**metadata}, [*args], {**kwargs}, run)
+    _add(turn, receiver, turn.activation.name, content)
+
+
+def accept_post(turn: Turn, record: Record, origin: Any) -> None:
+    """Let a turn of the receiver write a post from outside, and answer any run's key.
+
+    Raises:
+        Refusal: No handler takes the post, its sender has another name for a field, or the
+            receiver has too many.
+    """
+    activation = turn.activation
+    event, args, kwargs = record[m.EVENT], record[m.ARGS], record[m.KWARGS]
+    if type(kwargs) is AsSent:
+        _refuse_renamed(turn, kwargs.data)
+    kwargs = {**kwargs} if kwargs else {}
+    role = activation.runtime.middleware.role_of(origin)
+    metadata = {**metadata_of(record)}
+    spec = activation.kind.cls._clusterkit_tasks.get(event)  # noqa: SLF001
+    run = new_key(activation.runtime.kernel.rng) if spec and spec.has_queue else ""
+    content = Content(event, role, origin.name, metadata, [*args], kwargs, run)
+    handler = activation.server._clusterkit_handlers.get(event)  # noqa: SLF001
+    if handler is None:
+        raise Refusal(unknown_handler(activation.server, event, "call"))
+    try:
+        handler.check(args, kwargs)
+        if spec and run and activation.tasks:
+            head = activation.tasks.records.head_of_line(spec, "")
+            poller = activation.durables.posts
+            poller.expect_room(activation.name, event, head.line.length if head else 0)
+        _add(turn, activation.name, origin.name, content)
+    except (CallError, EncodeError, MessageTooLarge) as error:
+        raise Refusal(error) from None
+    keep_answer(turn, run or None)
+
+
+def _refuse_renamed(turn: Turn, data: bytes) -> None:
+    """Refuse a post that would be stored with a default in place of its sender's value."""
+    detector = RenameDetector(turn.activation.kind.retired)
+    decode_stored(turn.activation.runtime.kernel.codec, data, detector)
+    if detector.found:
+        text = f"an argument {detector.found.removeprefix('the row ')}"
+        remedy = "declare both fields until all senders have the same"
+        raise Refusal(BadArguments(f"{text}; {remedy}"))
+
+
+def _add(turn: Turn, receiver: str, sender: str, content: Content) -> None:
+    activation = turn.activation
+    poller = activation.durables.posts
+    if obeys_backlog_limit(turn):
+        poller.expect_room(receiver, content.event)
+    add_post(turn, receiver, sender, content.encode(activation.host.store))
+
+
+def add_post(turn: Turn, receiver: str, sender: str, data: bytes) -> None:
+    """Let a turn write an encoded post, however long the receiver's backlog is."""
+    poller = turn.activation.durables.posts
+    kind, _, key = receiver.partition("/")
+    turn.add(POSTED, (kind, key, sender, data))
+    poller.count(receiver)
+    turn.after_undo(partial(poller.uncount, receiver))
+    # A turn with many posts wakes their receivers a few at a time.
+    turn.after_commit(
+        partial(poller.wake if len(turn.rows) <= SLICE else poller.wake_soon, receiver)
+    )
+
+
+def obeys_backlog_limit(turn: Turn) -> bool:
+    """Return whether a full backlog refuses the posts of a turn.
+
+    Only the turn of a call is refused, because only a caller can wait and try again.
+    Two entities with full backlogs must still be able to handle each other's posts.
+    """
+    record = turn.record
+    # A reminder's call has no caller that could wait.
+    return turn.is_call and record is not None and record[m.EVENT] != REMIND

@@ -1,0 +1,88 @@
+"""The SQL statements that write, delete and postpone posts as part of a commit.
+
+The sender's commit writes a post into the rows of its receiver. The receiver's commit
+deletes it, together with the handler's changes. Each commit takes effect exactly once,
+and so does the post.
+
+Each statement reads the table `given`, which has the rows that the turns have added for
+it, with their entity's `kind` and `key`; `place` is their order. `{wall}` is the
+store's time. `given_ctids` finds the matching rows by their physical address on
+PostgreSQL. In a load, `wanted` is the entity that is loaded.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from clusterkit.durable.posts.post import HURRIED, SET_ASIDE
+from clusterkit.entities.failures import DROPPED
+from clusterkit.store.statements import CommitStatement, LoadSubquery, given_ctids
+
+POSTED: Final = CommitStatement(
+    "posted",
+    {"to_kind": str, "to_key": str, "sender": str, "data": bytes},
+    """insert into ck_post (kind, key, due, sender, posted, tries, data)
+    select to_kind, to_key, 0, sender, {wall}, 0, data from given order by place""",
+)
+"""Writes a post. An entity has one commit under way, so the ids of its posts rise."""
+
+TAKEN: Final = CommitStatement(
+    "taken",
+    {"due": int, "id": int},
+    f"delete from ck_post where {given_ctids('ck_post', 'due', 'id')}",  # noqa: S608
+    sqlite="""delete from ck_post
+    where (kind, key, due, id) in (select kind, key, due, id from given)""",
+)
+"""Deletes a post whose handler has returned."""
+
+# An operator may have dropped the post since it was read.
+_POSTPONE: Final = f"""update ck_post as post set due = given.next, error = given.error,
+  tries = case post.tries when {DROPPED} then post.tries else given.tries end
+from given"""  # noqa: S608
+_IS_GIVEN: Final = (
+    "post.kind = given.kind and post.key = given.key and post.id = given.id"
+)
+
+_POSTPONED_COLUMNS: Final = {
+    "due": int,
+    "id": int,
+    "next": int,
+    "tries": int,
+    "error": str,
+}
+
+POSTPONED_NEW: Final = CommitStatement(
+    "postponed_new",
+    _POSTPONED_COLUMNS,
+    f"{_POSTPONE} where post.id + 0 = given.id and post.{given_ctids('ck_post', 'due', 'id')}",
+    sqlite=f"{_POSTPONE} where {_IS_GIVEN} and post.due = given.due",
+)
+"""Sets the time of the next try of a post that has not failed before, or sets it aside.
+It compares `due` with a single value; otherwise PostgreSQL may read the whole
+backlog. No index fits `id + 0`; `given_ctids` says why."""
+
+POSTPONED: Final = CommitStatement(
+    "postponed",
+    _POSTPONED_COLUMNS,
+    f"{_POSTPONE} where {_IS_GIVEN} and post.due between {HURRIED} and given.due",
+)
+"""The same for a post that has failed before. An operator may have changed its `due` to
+`HURRIED`, which means "retry now", since it was read."""
+
+_IS_CLEARED: Final = f"(found.sender = given.name or found.due = {SET_ASIDE})"
+
+CLEARED: Final = CommitStatement(
+    "cleared",  # SQLite runs the statements in the order of their names: `POSTED` later
+    {"name": str},
+    f"delete from ck_post where {given_ctids('ck_post', also=_IS_CLEARED)}",  # noqa: S608
+    sqlite=f"""delete from ck_post where id in (select found.id from given
+    cross join ck_post found using (kind, key) where {_IS_CLEARED})""",  # noqa: S608
+)
+"""Deletes the posts that an entity has sent to itself, and those that are set aside."""
+
+SET_ASIDE_POSTS: Final = LoadSubquery(
+    {"id": int, "sender": str, "data": bytes},
+    f"""select id, sender, substr(data, 1, 256) as data from ck_post
+    where kind = wanted.kind and key = wanted.key and due = {SET_ASIDE}""",  # noqa: S608
+)
+"""The posts to an entity that are set aside, each with the beginning of its message."""

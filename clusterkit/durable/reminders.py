@@ -1,0 +1,344 @@
+"""The reminders of a durable entity: what a turn does to them joins its commit.
+
+A turn collects new schedules, and the commit replaces the rows by them. Only the entity
+sets or ends its reminders, so the check of its revision covers what the turn has read.
+A read waits for the earlier turns, whose rows the store may not have yet.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from functools import partial
+from math import inf
+from typing import TYPE_CHECKING, Any, Final, TypeVar
+
+from clusterkit.actors.entity import REMIND, Entity
+from clusterkit.actors.runner import run_method
+from clusterkit.durable import dispatch, intents
+from clusterkit.durable.answers.call_attempt import message_id
+from clusterkit.entities.reminders.arguments import checked_name
+from clusterkit.entities.reminders.reminders import listed, name_in
+from clusterkit.entities.reminders.rows import rows_of
+from clusterkit.entities.reminders.schedule import (
+    STAMP_BITS,
+    ensured,
+    handled,
+    replaced,
+)
+from clusterkit.errors import ConfigError, NoSuchHandler, StoreError
+from clusterkit.runtime.local_peer import LocalPeer
+from clusterkit.runtime.process.loop import CALLBACK
+from clusterkit.store.schema import CRON, NEXT, SEPARATOR, extra_range
+from clusterkit.store.statements import CommitStatement, matching_ctids
+from clusterkit.wire import messages as m
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Mapping, Sequence
+
+    from clusterkit.actors.entity import Reminder
+    from clusterkit.durable.activation import DurableActivation
+    from clusterkit.durable.turn import Turn
+    from clusterkit.entities.kind import Kind
+    from clusterkit.entities.reminders.rows import Row as ReminderRow
+    from clusterkit.entities.reminders.schedule import Schedule
+    from clusterkit.entities.reminders.table import ReminderTable
+    from clusterkit.store.engine import Row
+
+T = TypeVar("T")
+
+# A reminder has a main row, and may have extra rows for its cron line and its next time.
+# The scheduler locks main rows in this order, and only then writes extra rows. With a
+# join, PostgreSQL may read the whole table.
+_LOCK_REMINDERS: Final = """
+select 1 from (select kind, key from won order by kind, key) saved, lateral (
+  select 1 from ck_reminder where kind = saved.kind and key = saved.key
+  order by name for update) kept"""
+
+REMINDED: Final = CommitStatement(
+    "reminded",
+    {"row_kind": str, "row_key": str, "name": str}
+    | {"due": int, "every": int, "stamp": int, "retry": int},
+    """insert into ck_reminder (kind, key, name, due, every, stamp, retry)
+    select row_kind, row_key, name, due, every, stamp, retry from given where true
+    on conflict (kind, key, name) do update set due = excluded.due,
+    every = excluded.every, stamp = excluded.stamp, retry = excluded.retry""",
+    lock=_LOCK_REMINDERS,
+    unique=3,
+)
+"""Writes rows of `ck_reminder`; see `reminder_rows`."""
+
+_SPARED, _NAMED, _ALL = range(3)
+
+_IS_CANCELLED: Final = f"""
+found.kind = given.row_kind and found.key between given.low and given.high
+and (given.which = {_ALL} or (given.which = {_NAMED} and found.name = given.name))
+and (found.kind, found.key, found.name) not in
+  (select row_kind, low, name from given spared where which = {_SPARED})"""  # noqa: S608
+
+CANCELLED: Final = CommitStatement(
+    "cancelled",
+    {"which": int, "row_kind": str, "low": str, "high": str, "name": str},
+    f"delete from ck_reminder where {matching_ctids('ck_reminder', _IS_CANCELLED)}",  # noqa: S608
+    sqlite=f"""delete from ck_reminder where (kind, key, name) in (
+    select found.kind, found.key, found.name from given cross join ck_reminder found
+    where {_IS_CANCELLED})""",  # noqa: S608
+    lock=_LOCK_REMINDERS,
+)
+"""Removes ranges of rows of `ck_reminder`, but not those that `REMINDED` writes."""
+
+
+def reminder_rows(
+    kind: str,
+    key: str,
+    changes: Mapping[str, Sequence[ReminderRow]],
+    *,
+    cleared: bool = False,
+) -> dict[CommitStatement, list[Row]]:
+    """Return the rows of each statement by which a commit changes an entity's reminders.
+
+    Args:
+        kind: The kind of the entity.
+        key: Its key.
+        changes: The rows that replace those of a reminder, by its name; none to cancel it.
+        cleared: Whether all other reminders are removed.
+    """
+    written: list[Row] = [tuple(row) for rows in changes.values() for row in rows]
+    removed: list[Row] = [(_SPARED, row[0], row[1], "", row[2]) for row in written]
+    extras = kind + CRON, kind + NEXT
+    if cleared:
+        low, high = extra_range(key)
+        removed.append((_ALL, kind, key, key, ""))
+        removed += [(_ALL, extra, low, high, "") for extra in extras]
+    else:
+        for name in changes:
+            both = key + SEPARATOR + name
+            removed.append((_NAMED, kind, key, key, name))
+            removed += [(_ALL, extra, both, both, "") for extra in extras]
+    return {REMINDED: written, CANCELLED: removed}
+
+
+class ReminderChanges:
+    """What turns have done to the reminders of their entity.
+
+    Attributes:
+        schedules: The new schedules by name; None for a reminder that has ended.
+        is_cleared: Whether all other reminders are removed.
+    """
+
+    __slots__ = ("is_cleared", "schedules")
+
+    def __init__(self) -> None:
+        self.schedules: dict[str, Schedule | None] = {}
+        self.is_cleared = False
+
+    def clear(self) -> None:
+        """Remove all reminders."""
+        self.schedules, self.is_cleared = {}, True
+
+    def extend(self, later: ReminderChanges) -> None:
+        """Add the changes of a later turn."""
+        if later.is_cleared:
+            self.clear()
+        self.schedules.update(later.schedules)
+
+
+class _ReminderRows:
+    """The `RowSource` for reminders. It has no state, so all entities share one."""
+
+    def take_rows(
+        self, turns: Sequence[Turn]
+    ) -> Mapping[CommitStatement, Sequence[Row]]:
+        changes, last = ReminderChanges(), turns[-1]
+        for turn in turns:
+            if turn.reminders is not None:
+                changes.extend(turn.reminders)
+        if written := [kept for kept in changes.schedules.values() if kept]:
+            table = _table(last)
+            last.after_commit(lambda: table.note(written, table.estimate()))
+        kind, key = last.activation.kind.name, last.activation.key
+        rows = {
+            name: rows_of(kind, (key, name), kept)
+            for name, kept in changes.schedules.items()
+        }
+        return reminder_rows(kind, key, rows, cleared=changes.is_cleared)
+
+
+_ROWS: Final = _ReminderRows()
+
+
+async def remind(
+    turn: Turn, name: str, times: tuple[object, object, object, object]
+) -> None:
+    """Set a reminder with `at`, `after`, `every` and `zone`; see `Entity.remind`."""
+    activation, table = turn.activation, _table(turn)
+    name, timing = checked_name(name), table.timing(*times)
+    if timing.has_first_time and not activation.is_in_init:
+        kept, now = None, await turn.ask_store("a reminder", table.now)
+    else:
+        kept, now = await _current(turn, name)
+    # The stamp is a random id of this setting. `init` keeps an equal reminder as it is.
+    stamp = activation.host.store.database().rng.getrandbits(STAMP_BITS)
+    new = (ensured if activation.is_in_init else replaced)(timing, stamp, kept, now)
+    if new != kept:
+        await _replace(turn, name, new)
+    if activation.is_in_init and new.stamp == stamp:
+        activation.host.reminders.warn_if_past(activation, name, new, now)
+
+
+async def cancel(turn: Turn, name: str) -> None:
+    """Remove a reminder; see `Entity.cancel_reminder`."""
+    _table(turn)
+    await _replace(turn, checked_name(name), None)
+
+
+async def _replace(turn: Turn, name: str, new: Schedule | None) -> None:
+    """Change a reminder, unless its SQL may stand without its turn."""
+    if (intent := await _open_intent(turn, name)) is None:
+        _changes(turn).schedules[name] = new
+    elif turn.activation.is_in_init:  # after an error, the repeat could never run
+        intent.deferred[name] = new
+    else:
+        raise _unfinished(turn, name)
+
+
+async def _open_intent(turn: Turn, name: str) -> intents.StoredIntent | None:
+    """Return the intent that another turn has left for the present time of a reminder."""
+    activation = turn.activation
+    intent = (activation.intents or {}).get(intents.OF_REMINDER + name)
+    if intent is not None and not _is_own(turn, intent):
+        due, _ = await _current(turn, name)
+        if due and intent.message_id == _message_id(activation.name, name, due):
+            return intent
+    return None
+
+
+def _is_own(turn: Turn, intent: intents.StoredIntent) -> bool:
+    return turn.intent is not None and intent.message_id == turn.message_id
+
+
+def _unfinished(turn: Turn, name: str) -> ConfigError:
+    return ConfigError(
+        f"the reminder {name!r} of {turn.activation.name} has failed after it used "
+        "ExactlyOnce, so it cannot be cancelled, deleted or set anew until it succeeds; "
+        "remove the cause that the log shows, or use `reminders drop`",
+        may_pass=True,
+    )
+
+
+def has_reminders(kind: Kind) -> bool:
+    """Return whether a kind is durable, and handles reminders."""
+    return kind.is_durable and kind.cls.handle_reminder is not Entity.handle_reminder
+
+
+def repeat_first(activation: DurableActivation, name: str) -> None:
+    """Deliver a reminder before all messages, which could overturn what it has decided.
+
+    A held one keeps its intent and waits, as after an error. Or each message would kill a host.
+    """
+
+    async def deliver() -> None:
+        with suppress(StoreError):  # the turn reads it again, and fails
+            table = activation.host.reminders.table_of(activation)
+            stored, _ = await table.of_id((activation.key, name))
+            if stored and stored.is_held:
+                return
+        record = [m.CALL, activation.name, REMIND, [name], {}, 0, None, None]
+        origin = LocalPeer(activation.runtime.name, "member")
+        activation.current = record, origin, 0, inf
+        await dispatch.run_turn(turn := activation.begin(record, origin))
+        if turn.crash is not None and activation.exit_reason is None:
+            # A restart would deliver it again, and starve the mailbox.
+            activation.state, activation.crash, turn.crash = "running", None, None
+        activation.end(turn)
+
+    if has_reminders(activation.kind):
+        activation.mailbox.put_first([CALLBACK, deliver])
+
+
+def _message_id(entity: str, name: str, due: Schedule) -> str:
+    return message_id("reminder", entity, name, due.stamp, due.due)
+
+
+def clear(turn: Turn) -> None:
+    """Remove all reminders of the entity.
+
+    Raises:
+        ConfigError: The SQL of one may stand without its turn.
+    """
+    activation = turn.activation
+    if (
+        activation.intents
+        and has_reminders(activation.kind)
+        and not activation.is_in_init
+    ):
+        for row_id, intent in activation.intents.items():
+            if row_id.startswith(intents.OF_REMINDER) and not _is_own(turn, intent):
+                raise _unfinished(turn, row_id.removeprefix(intents.OF_REMINDER))
+    _changes(turn).clear()
+
+
+async def list_all(turn: Turn) -> tuple[Reminder, ...]:
+    """Return the reminders as this turn has left them so far."""
+    found, now = await _read(turn, partial(_table(turn).of_key, turn.activation.key))
+    names = [*found, *(turn.reminders.schedules if turn.reminders else ())]
+    return listed({n: _as_changed(turn, n, found.get(n)) for n in names}, now)
+
+
+async def handle(turn: Turn, args: list[Any]) -> bool:
+    """Answer `REMIND`: run the hook if the reminder is still due, and record that.
+
+    Raises:
+        NoSuchHandler: This host, unlike the caller, lacks the hook or the reminder's zone.
+        Exception: Whatever the hook raised.
+    """
+    name, activation = name_in(args), turn.activation
+    entity, row_id = activation.entity, intents.OF_REMINDER + name
+    try:
+        due, now = await _current(turn, name)
+        intent = await _open_intent(turn, name)
+        if due is None or due.due > now:
+            if intent is None:
+                intents.forget(turn, row_id)
+            return True
+        reminder, advanced = due.reminder(name, now), due.advanced(now)
+    except ConfigError as error:
+        raise NoSuchHandler(str(error)) from error
+    turn.message_id = partial(_message_id, activation.name, name, due)
+    hook = partial(run_method, entity, entity.handle_reminder, reminder)
+    await intents.Intent(row_id).run(turn, hook)
+    kept = _as_changed(turn, name, intent.deferred.get(name, due) if intent else due)
+    _changes(turn).schedules[name] = handled(due, advanced, kept, now)
+    return True
+
+
+async def _current(turn: Turn, name: str) -> tuple[Schedule | None, int]:
+    """Return a reminder as this turn has left it so far, and the store's time."""
+    which = turn.activation.key, name
+    kept, now = await _read(turn, partial(_table(turn).of_id, which))
+    return _as_changed(turn, name, kept), now
+
+
+def _as_changed(turn: Turn, name: str, stored: Schedule | None) -> Schedule | None:
+    """Return what the turn has made of a stored reminder."""
+    changes: ReminderChanges | None = turn.reminders
+    if changes is None:
+        return stored
+    return changes.schedules.get(name, None if changes.is_cleared else stored)
+
+
+async def _read(turn: Turn, request: Callable[[], Awaitable[T]]) -> T:
+    """Read rows, once the store has those of the earlier turns."""
+    await turn.activation.committed()
+    return await turn.ask_store("a reminder", request)
+
+
+def _changes(turn: Turn) -> ReminderChanges:
+    if turn.reminders is None:
+        turn.reminders = ReminderChanges()
+        turn.add_source(_ROWS)
+    changes: ReminderChanges = turn.reminders
+    return changes
+
+
+def _table(turn: Turn) -> ReminderTable:
+    return turn.activation.host.reminders.table_of(turn.activation)

@@ -1,0 +1,190 @@
+"""Finds mutable objects that a state shares with other places.
+
+The other place may be the same state, another entity's state, or a global. A node keeps
+the very objects that a handler has put into the state, but a load makes new ones. So a
+change of a shared object shows at its other places only until the next load. The search
+is slow, so a real node samples its turns, and does not compare entities.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections import deque
+from contextlib import suppress
+from functools import lru_cache
+from itertools import islice
+from sysconfig import get_path
+from types import FunctionType, ModuleType
+from typing import TYPE_CHECKING, Any, Final
+from weakref import WeakKeyDictionary
+
+from clusterkit.actors.handlers import DecoratedMethod
+from clusterkit.actors.runner import call_method
+from clusterkit.errors import EncodeError
+from clusterkit.wire.state.schema import errors_without_values, shown
+from clusterkit.wire.values.class_fields import fields_of
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+
+    from clusterkit.durable.activation import DurableActivation
+
+    Path = str | tuple["Path", str | None, object]
+    """A text; or the path of a parent, with a field or else a key. See `_text`."""
+
+    Places = dict[int, tuple[Path, object]]
+    """Where objects are, by `id`. Each is kept, so that no other gets its `id`."""
+
+MOST_CONSTANTS: Final = 10_000
+"""The references that a real node follows from a class, the nearest first. One object
+gets at most a quarter of what is left, so that a large table does not hide the rest."""
+
+_CONTAINERS: Final = (dict, list, set, deque, bytearray, tuple, frozenset)
+_PLAIN: Final = frozenset((str, int, float, bool, bytes, type(None)))
+_LIBRARIES: Final = tuple(map(get_path, ("stdlib", "purelib", "platlib")))
+_hosts: Final[WeakKeyDictionary[object, tuple[dict[str, Places], dict[int, str]]]] = (
+    WeakKeyDictionary()
+)
+"""The mutable parts of each state after its last turn, and the entity of each part."""
+
+
+def refuse_shared(activation: DurableActivation) -> None:
+    """Raise an `EncodeError` if a mutable part of the state is also somewhere else."""
+    states, owners = _hosts.setdefault(activation.runtime, ({}, {}))
+    name, constants = activation.name, constants_of(activation.kind.cls)
+    own: Places = {}
+    before = states.get(name, {})
+    for path, part in _mutables(activation.kept.value, "state"):
+        other, owner = own.get(id(part)) or constants.get(id(part)), name
+        if other is None and (owner := owners.get(id(part), name)) != name:
+            other = states[owner][id(part)]
+        if other is not None:
+            # An undo would keep a shared object that is equal to the one before.
+            call_method(activation.server, activation.kept.renew)
+            place = _text(other[0]) + ("" if owner == name else f" of {owner}")
+            raise EncodeError(_problem(path, part, place))
+        own[id(part)] = path, part
+    attributes = map(id, vars(activation.entity).values())  # `renew` keeps them
+    states[name] = {each: before[each] for each in attributes if each in before} | own
+    for each in before:
+        del owners[each]
+    owners.update(dict.fromkeys(states[name], name))
+
+
+def sharing(activation: DurableActivation) -> str:
+    """Describe an object that the state shares with itself, a constant or an attribute."""
+    own: Places = {id(v): (f"self.{n}", v) for n, v in vars(activation.entity).items()}
+    # A key may be a secret. No constant may fail a turn, even if a thread changes it now.
+    with errors_without_values(), suppress(Exception):
+        constants = constants_of(activation.kind.cls, MOST_CONSTANTS)
+        for path, part in _mutables(activation.kept.value, "state"):
+            if other := own.get(id(part)) or constants.get(id(part)):
+                return _problem(path, part, _text(other[0]))
+            own[id(part)] = path, part
+    return ""
+
+
+def _problem(path: Path, part: object, place: str) -> str:
+    return (
+        f"{_text(path)} is the same {type(part).__name__} as {place}, so a change of one "
+        "would change both; assign a copy, such as copy.deepcopy(…)"
+    )
+
+
+def has_alias(activation: DurableActivation) -> bool:
+    """Return whether an attribute of the entity is a mutable part of its state."""
+    attributes = vars(activation.entity).values()
+    ids = {id(each) for each in attributes if _shape(type(each))[1]}  # type: ignore[arg-type]
+    parts = _mutables(activation.kept.value, "state") if ids else ()
+    return any(id(part) in ids for _, part in parts)
+
+
+def _mutables(value: Any, path: Path) -> Iterator[tuple[Path, object]]:
+    """Yield the mutable objects in a state, with their paths."""
+    names, is_mutable = _shape(type(value))  # type: ignore[arg-type]
+    if is_mutable:
+        yield path, value
+    if names is not None:
+        extra = getattr(value, "__pydantic_extra__", None) or ()
+        for name in (*names, *extra):
+            if type(item := getattr(value, name, None)) not in _PLAIN:
+                yield from _mutables(item, (path, name, None))
+    elif isinstance(value, (dict, list, tuple, deque)):
+        for key, item in value.items() if isinstance(value, dict) else enumerate(value):
+            if type(item) not in _PLAIN:
+                yield from _mutables(item, (path, None, key))
+
+
+def _text(path: Path) -> str:
+    if isinstance(path, str):
+        return path
+    parent, name, key = path
+    return _text(parent) + (f"[{shown(key)}]" if name is None else f".{name}")
+
+
+@lru_cache(maxsize=1024)
+def _shape(cls: Any) -> tuple[tuple[str, ...] | None, bool]:
+    """Return the fields of a class, if it has any, and whether an instance can change."""
+    if issubclass(cls, _CONTAINERS) or (fields := fields_of(cls)) is None:
+        return None, issubclass(cls, dict | list | set | deque | bytearray)
+    is_frozen = (
+        getattr(getattr(cls, "__dataclass_params__", None), "frozen", False)
+        or getattr(cls, "model_config", {}).get("frozen")
+        or cls.__setattr__.__name__ == "_frozen_setattrs"  # attrs
+    )
+    return tuple(fields), bool(fields) and not is_frozen
+
+
+def constants_of(cls: Any, most: int = sys.maxsize) -> Places:
+    """Return the objects that an entity's class and its modules refer to, up to `most`.
+
+    The result is cached. In a simulation the first call must precede the first turn,
+    because later the modules may hold parts of states that a test has collected.
+    """
+    return _constants_of(cls, most)
+
+
+@lru_cache(maxsize=64)
+def _constants_of(cls: Any, most: int) -> Places:
+    found: Places = {}
+    waiting: deque[tuple[str, Any]] = deque([(cls.__name__, cls)])
+    while waiting:
+        path, value = waiting.popleft()
+        if id(value) not in found and type(value) not in _PLAIN:
+            found[id(value)] = path, value
+            held = [*islice(_held_by(value, path, cls.__module__), most // 4)]
+            most -= len(held)
+            waiting += held
+    return found
+
+
+def _held_by(value: Any, path: str, entity_module: str) -> Iterable[tuple[str, Any]]:
+    """Return what an object refers to. Skip libraries, except the entity's own."""
+    if issubclass(type(value), DecoratedMethod):
+        value = value.handler.function
+    cls: Any = type(value)
+    if issubclass(cls, dict):
+        return ((f"{path}[{shown(key)}]", item) for key, item in dict.items(value))
+    if issubclass(cls, list | tuple | deque):
+        return ((f"{path}[{n}]", item) for n, item in enumerate(value))
+    module: Any = value
+    if cls is not ModuleType:
+        owner = value if issubclass(cls, type | FunctionType) else cls
+        module = sys.modules.get(owner.__module__)
+    name, file = getattr(module, "__name__", ""), getattr(module, "__file__", None)
+    package = name.partition(".")[0]
+    if package != entity_module.partition(".")[0] and (
+        package == "clusterkit" or not file or file.startswith(_LIBRARIES)
+    ):
+        return ()
+    if cls is FunctionType:
+        defaults = *(value.__defaults__ or ()), *(value.__kwdefaults__ or {}).values()
+        return [(f"a default of {path}", each) for each in defaults]
+    try:  # `getattr` would run a `__getattr__`, which may raise anything
+        names = object.__getattribute__(value, "__dict__")
+    except AttributeError:
+        names = {}
+    held = [(f"{path}.{n}", item) for n, item in names.items() if n != "__builtins__"]
+    if issubclass(cls, type):
+        return [*held, (name, module), *((b.__name__, b) for b in value.__bases__)]
+    return held if names else ((_text(p), part) for p, part in _mutables(value, path))

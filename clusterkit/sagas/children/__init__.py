@@ -1,0 +1,13 @@
+"""Children: public tasks that another task starts and awaits with `run.child`.
+
+    the parent's commit            post                the child's commit
+    stores an open step     ──── START ────►     stores the task's record
+    ends, or gives it up    ──── CANCEL ───►     cuts the task, or asks it to end
+    finishes the step       ◄─── OUTCOME ───     ends the task
+
+Posts take effect once, and in their order. So a cancel never overtakes its start.
+The open step and the start are one commit, so a later run of the parent starts no second child.
+
+A parent that is cut or has ended cancels its open children; one that is stuck cancels none.
+`sagas/lifecycle.py` has the levels of a cancel.
+"""

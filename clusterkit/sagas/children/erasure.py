@@ -1,0 +1,121 @@
+"""`TaskErasure`: an erasure that also covers the parents and children of its key's tasks.
+
+Those that run get a post. The outcomes of the others lose what they have of that key.
+"""
+
+from __future__ import annotations
+
+import json
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
+
+from clusterkit.durable.posts.post import Content
+from clusterkit.durable.posts.statements import POSTED
+from clusterkit.errors import DecodeError
+from clusterkit.sagas.children import outbox
+from clusterkit.sagas.lifecycle import ERASE
+from clusterkit.store.erasure import Erasure
+from clusterkit.store.schema import OUTCOMES, may_write
+from clusterkit.store.tasks import step_rows
+from clusterkit.store.tasks.record_rows import (
+    UNDOES,
+    WITH_STEPS,
+    Parent,
+    is_child,
+    task_name,
+)
+from clusterkit.wire.frame import pack, unpack
+
+if TYPE_CHECKING:
+    from clusterkit.store.engine import Transaction
+
+_STEPS: Final = f"""select id, substr(data, 1, {step_rows.HEADER_BYTES}) from ck_answer
+where kind = :kind and key = :key and id > 's' and id < 't'"""  # noqa: S608
+
+_IF_START: Final = "case when substr(data, 2, length(:start)) = :start then data end"
+_CANCELLED: Final = outbox.WAS_CANCELLED.encode()
+
+_POST: Final = f"""with won (kind, key, version, stamp) as (values ('', '', 0, 0)),
+posted as ({POSTED.postgres}) select 1"""
+
+_OF_KEY: Final = "kind = :kind and key = :key"
+_OUTCOMES: Final = (
+    f"select task_key, outcome, steps from ck_task_outcome where {_OF_KEY}"  # noqa: S608
+)
+# The row with the id 0 is a copy of the latest queued run's.
+_HIDE_ERROR: Final = f"""update ck_task_outcome set error_message = '', result = null
+where {_OF_KEY} and id in (:id, 0) and outcome = 'failed' and (name, error_message) in
+(select name, error_message from ck_task_outcome where {_OF_KEY} and id = :id)
+returning task_key"""  # noqa: S608
+_REMOVE_CHILDREN: Final = """delete from ck_task_outcome
+where kind = :kind and substr(task_key, 1, length(:prefix)) = :prefix"""
+
+
+class TaskErasure(Erasure):
+    """Sends the posts that `self.delete()` would. A damaged row is erased without its post.
+
+    Attributes:
+        with_undos: The names of the erased sagas that have `undo=True` and stored steps.
+    """
+
+    with_undos: frozenset[str] = frozenset()
+
+    def remove_work(self, transaction: Transaction) -> None:
+        """Cancel the children. Tell the parents, also of children that have not begun."""
+        sender, start, posts = f"{self.kind}/{self.key}", pack(outbox.START), []
+
+        def post(to: str, event: str, *args: object) -> None:
+            if to != sender:
+                data = pack([*Content(event, "member", "", {}, [*args], {})[:-1]])
+                posts.append((*to.split("/", 1), sender, data))
+
+        records = self.remove(transaction, "task", "name, task_key")
+        self.with_undos = frozenset(
+            task_name(n) for n, _ in records if UNDOES in n and n.endswith(WITH_STEPS)
+        )
+        keys = [key for name, key in records if is_child(name)]
+        rows = self.remove(transaction, "post", _IF_START, start=start)
+        for data in filter(None, (row[0] for row in rows)):
+            with suppress(ValueError, TypeError, LookupError):
+                keys.append(str(Content(*unpack(data)[:6]).args[0]))
+        for parent in filter(None, map(Parent.parse, keys)):
+            post(parent.entity, outbox.OUTCOME, parent.key, _CANCELLED)
+        steps = records and transaction.execute(_STEPS, kind=self.kind, key=self.key)
+        children = set()
+        for row_id, data in steps:
+            with suppress(DecodeError, ValueError):
+                task, step, is_open = step_rows.parse_id(row_id)
+                if child := step_rows.parse_step(data).notes.get("child"):
+                    children.add(child[0])
+                if child and is_open:
+                    parent = Parent(sender, task, step)
+                    post(child[0], outbox.CANCEL, parent.key, child[1], ERASE)
+        self._clean_outcomes(transaction, children)
+        if posts and transaction.dialect.engine == "sqlite":
+            POSTED.run_in_sqlite([("", "", 0, *row) for row in posts], transaction)
+        elif posts:
+            transaction.execute(_POST, **POSTED.arrays([(0, *row) for row in posts]))
+
+    def _clean_outcomes(self, transaction: Transaction, children: set[str]) -> None:
+        """Remove the outcomes of children, and the error of a parent whose child has failed."""
+        if not may_write(OUTCOMES, transaction):
+            return
+        failed = set()
+        rows = transaction.execute(_OUTCOMES, kind=self.kind, key=self.key)
+        for task_key, outcome, steps in rows:
+            if outcome == "failed":
+                failed.add(task_key)
+            with suppress(ValueError, TypeError, LookupError):
+                notes = (s[-1] for s in json.loads(steps) if isinstance(s[-1], dict))
+                children.update(n["child"][0] for n in notes if "child" in n)
+        while failed:  # an error may have passed through several parents
+            if parent := Parent.parse(failed.pop()):
+                kind, _, key = parent.entity.partition("/")
+                rows = transaction.execute(
+                    _HIDE_ERROR, kind=kind, key=key, id=parent.task
+                )
+                failed.update(task_key for (task_key,) in rows)
+        # An outcome lists only the last steps, so this searches the kinds of those children.
+        prefix = Parent.prefix(f"{self.kind}/{self.key}")
+        for kind in sorted({child.partition("/")[0] for child in children}):
+            transaction.execute(_REMOVE_CHILDREN, kind=kind, prefix=prefix)

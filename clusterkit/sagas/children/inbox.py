@@ -1,0 +1,206 @@
+"""Handles the posts between a parent and its child, in the turns of `PostDelivery`.
+
+Middleware sees a start as a post to the task. It sees no cancel and no outcome. A post for a
+task that has ended is dropped, and creates no state.
+"""
+
+from __future__ import annotations
+
+import logging
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, cast
+
+from clusterkit.actors.secrecy import is_secret
+from clusterkit.actors.tasks.run_keys import derived_key
+from clusterkit.durable.dispatch import Refusal, keep_value
+from clusterkit.durable.encoded_answer import error_in
+from clusterkit.errors import CallError, DecodeError, NoSuchHandler
+from clusterkit.runtime.process.dispatch import handler_for
+from clusterkit.sagas.children import last_wait
+from clusterkit.sagas.children.outbox import (
+    CANCEL,
+    HAS_NO_RESULT,
+    WAS_CANCELLED,
+    failure,
+    tell_parent,
+)
+from clusterkit.sagas.lifecycle import ASK, CUT, ERASE, HURRY, State
+from clusterkit.sagas.recovery.unknown_tasks import unknown_ids
+from clusterkit.sagas.steps.quota import refusal_of
+from clusterkit.sagas.steps.runner import runner_of
+from clusterkit.store.schema import TASKS
+from clusterkit.store.tasks.record_rows import Parent
+from clusterkit.store.tasks.step_rows import DONE, REJECTED, UNDO, Step, parse_step
+from clusterkit.wire import messages as m
+
+if TYPE_CHECKING:
+    from clusterkit.actors.handlers import Handler
+    from clusterkit.actors.server import GenServer
+    from clusterkit.actors.tasks.methods import TaskSpec
+    from clusterkit.durable.activation import DurableActivation
+    from clusterkit.durable.posts.post import Content
+    from clusterkit.durable.turn import Turn
+    from clusterkit.sagas.durable_tasks import DurableTasks
+    from clusterkit.sagas.task_record import TaskRecord
+    from clusterkit.wire.messages import Record
+
+MAX_TRACE: Final = 55
+"""The characters of a `traceparent`."""
+
+
+def parts_of(content: Content) -> tuple[Parent, Any]:
+    """Return the arguments of such a post, or raise `DecodeError`."""
+    expected: type = str if content.event == CANCEL else bytes
+    match content.args:
+        case [str(key), argument, *_] if isinstance(argument, expected):
+            if parent := Parent.parse(key):
+                return parent, argument
+    raise DecodeError(f"the post {content.event} is damaged")
+
+
+def public_spec(cls: type[GenServer], name: str) -> TaskSpec:
+    """Return the task that a start names, or raise `NoSuchHandler`."""
+    spec = cls._clusterkit_tasks.get(name)
+    if spec is None or not spec.is_public:
+        raise NoSuchHandler(
+            f"{cls.__name__} has no public task {name!r:.100}; keep public=True while "
+            "parents start it"
+        )
+    return spec
+
+
+async def start(
+    turn: Turn, message: Record, parent: Parent, trace: str, handler: Handler | None
+) -> bool:
+    """Start a child in place of its task's handler; see `instead` of `run_turn`."""
+    activation = turn.activation
+    try:
+        spec = public_spec(activation.kind.cls, message[m.EVENT])
+        if handler is None:
+            handler_for(activation, message)  # says why the arguments do not fit
+    except CallError as error:
+        raise Refusal(error) from None
+    tasks = cast("DurableTasks", activation.tasks_of(activation.server))
+    args = [trace[:MAX_TRACE], *message[m.ARGS]]
+    await tasks.start(spec, parent.key, args, message[m.KWARGS], parent)
+    record = tasks.records.queue_of(spec, parent.key)[-1]
+    if turn.run_key or spec.has_queue:
+        record.run_key = turn.run_key or derived_key(parent.key)
+        record.has_key_ids = record.bars_old_hosts = True
+    keep_value(turn)
+    return True
+
+
+async def handle(turn: Turn, content: Content) -> None:
+    """Carry out a cancel or an outcome.
+
+    Raises:
+        NoSuchHandler: This release lacks the task, so the post has to wait for another.
+        DecodeError: The post is damaged.
+        StoreError: The store does not answer, or refuses.
+    """
+    activation, (parent, argument) = turn.activation, parts_of(content)
+    tasks, cls = activation.tasks, activation.kind.cls
+    unknown = await unknown_ids(turn)
+    if content.event == CANCEL:
+        spec = cls._clusterkit_tasks.get(argument)
+        records = tasks.records.queue_of(spec, parent.key) if tasks and spec else []
+        level = next((n for n in (ASK, HURRY, ERASE) if content.args[2:3] == [n]), CUT)
+        is_unknown = bool(unknown) and not (spec and spec.durable)
+        if tasks and records:
+            if level < CUT and records[-1].is_running:
+                turn.after_commit(partial(_warn_if_cut, tasks, records[-1]))
+            tasks.cancel_record(turn, records[-1], level)
+        elif content.args[3:4] == [True] and not is_unknown:
+            tell_parent(turn, parent, WAS_CANCELLED)  # a true outcome arrives first
+    else:
+        record = tasks.records.by_id.get(parent.task) if tasks else None
+        outcome, is_unknown = parse_step(argument), parent.task in unknown
+        if outcome.status == DONE and not is_unknown:  # it must precede `_announce`
+            turn.after_commit(partial(_warn_if_dropped, activation, record, parent))
+        if tasks and record:
+            _finish_step(tasks, turn, record, parent.step, outcome)
+    # A host without rights on the table sees no task.
+    if is_unknown or not await activation.durables.tables.may_write(TASKS):
+        raise NoSuchHandler(f"{cls.__name__} lacks the durable task of this post")
+
+
+def _warn_if_cut(tasks: DurableTasks, record: TaskRecord) -> None:
+    """Log that a parent has cut a saga after one of its steps has acted."""
+    acted = (
+        name
+        for name, step in record.steps.items()
+        if step.status == DONE and step.verb in ("step", "update", "child")
+    )
+    if (
+        record.spec.is_saga
+        and not (record.spec.compensates or record.undoes)
+        and (name := next(acted, ""))
+    ):
+        remedy = "to let it undo its steps, write @saga(undo=True), and give them undo="
+        tasks.report_task("child_cut", record, after=name, remedy=remedy)
+
+
+def _warn_if_dropped(
+    activation: DurableActivation, record: TaskRecord | None, parent: Parent
+) -> None:
+    """Log that a child is done, although its parent has given it up and has no undo for it."""
+    name = parent.step
+    if record is not None:
+        runner = runner_of(record.run)
+        is_left = runner and runner.cancelled.unstored and name not in runner.waits.open
+        is_left = is_left or "cancelled" in record.notes_of(name)
+        is_awaited = record.is_running and not (is_left or record.is_undoing)
+        if is_awaited or record.step(UNDO + name):
+            return
+    remedy = "to undo such a child, write @saga(undo=True) and run.child(…, undo=)"
+    fields = {"entity": activation.name, "step": name, "remedy": remedy}
+    report = activation.durables.posts.report
+    report("child_result_dropped", logging.WARNING, activation.kind.name, **fields)
+
+
+def _finish_step(
+    tasks: DurableTasks, turn: Turn, record: TaskRecord, name: str, outcome: Step
+) -> None:
+    """Store the outcome of a child, whether its parent runs, is parked or is stuck."""
+    if record.has_ended or (waiting := record.open_child(name)) is None:
+        return
+    now = tasks.activation.durables.tables.now()
+    step = _admitted(tasks, record, outcome).noted(**waiting.notes)
+    step = step._replace(began=waiting.began, took=max(now - waiting.began, 0))
+    if runner := runner_of(record.run):
+        step = runner.order.noted(name, step, tasks.steps.count_unwritten(record))
+    else:
+        step = step.noted(order=len(record.steps))
+    tasks.steps.save(turn, record, name, step.noted(waits_for=None))
+    tasks.steps.arriving.add((record, name))
+    record.last_progress = now
+    turn.after_commit(partial(_announce, tasks, record, name, step.status))
+    is_awaited = "cancelled" not in step.notes or "compensates" in step.notes
+    if record.status.state is State.PARKED and (is_awaited or record.is_undoing):
+        tasks.parking.unpark(turn, record)
+
+
+def _admitted(tasks: DurableTasks, record: TaskRecord, outcome: Step) -> Step:
+    """Return what a parent may store of an outcome, by its quota and its secrets."""
+    activation = tasks.activation
+    hides = is_secret(activation.kind.cls, record.spec.name)
+    if outcome.status == DONE and refusal_of(record, outcome.result):
+        return HAS_NO_RESULT
+    if not hides:
+        return outcome
+    if outcome.status == REJECTED and (
+        error := error_in(activation.runtime, outcome.result)
+    ):
+        return failure(activation, error, hides=True).noted(**outcome.notes)
+    return outcome._replace(error_message="")
+
+
+def _announce(tasks: DurableTasks, record: TaskRecord, name: str, status: str) -> None:
+    tasks.steps.arriving.remove((record, name))
+    tasks.recovery.step_counts["step_ends_total", record.spec.name, status] += 1
+    if runner := runner_of(record.run):
+        runner.waits.wake_step(name)
+        runner.cancelled.note_outcome(name)
+    if record.run is not None:
+        last_wait.note_outcome(record.run, name)

@@ -1,0 +1,134 @@
+"""Adds the posts between a parent and its child to their turns.
+
+The first argument of each is the child's task key, which names the parent's step.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, cast
+
+from clusterkit.actors.secrecy import is_secret
+from clusterkit.durable.posts.post import Content
+from clusterkit.durable.posts.sending import add_post
+from clusterkit.sagas.lifecycle import CUT
+from clusterkit.sagas.task_result import failure_of
+from clusterkit.store.tasks.record_rows import Parent
+from clusterkit.store.tasks.step_rows import DONE, FAILED, REJECTED, Step
+
+if TYPE_CHECKING:
+    from clusterkit.durable.activation import DurableActivation
+    from clusterkit.durable.turn import Turn
+    from clusterkit.runtime.process.tasks.run import Run
+    from clusterkit.sagas.durable_tasks import DurableTasks
+    from clusterkit.sagas.task_record import TaskRecord
+
+START: Final = "_child_start"
+"""Its second argument is an encoded post to the task. So a host that cannot decode that can
+still tell the parent."""
+
+CANCEL: Final = "_child_cancel"
+"""Its second argument is the name of the task. A third is the level, and a fourth says
+whether the parent awaits the outcome. Release 0.4.0 ignores these, and cuts the child."""
+
+OUTCOME: Final = "_child_outcome"
+"""Its second argument is an encoded `Step`."""
+
+WAS_CANCELLED: Final = Step(FAILED, "child", 0, error_type="Cancelled")
+HAS_NO_RESULT: Final = Step(DONE, "child", 0)
+"""The outcome of a child that is done, but whose result cannot be stored. Its step waits."""
+
+
+def encoded(
+    activation: DurableActivation, event: str, parent: Parent, *arguments: object
+) -> bytes:
+    """Return the column `data` of such a post."""
+    node, args = activation.runtime.name, [parent.key, *arguments]
+    return Content(event, "member", node, {}, args, {}).encode(activation.host.store)
+
+
+def sent_level(record: TaskRecord, step: Step) -> int:
+    """Return the level of the highest cancel that the child of a step was sent; or 0."""
+    own: int = step.notes.get("asked", CUT * ("cancelled" in step.notes))
+    return max(own, 0 if record.is_running else record.status.asked)
+
+
+def is_given_up(step: Step) -> bool:
+    """Return whether a step is cancelled, and later ones wait for the end of its child."""
+    return "compensates" in step.notes and "cancelled" in step.notes
+
+
+def cancel_child(turn: Turn, record: TaskRecord, name: str, level: int) -> None:
+    """Cancel the child of a step, if it has one, in a turn that cannot be undone."""
+    if (step := record.open_child(name)) and sent_level(record, step) < level:
+        _post_cancel(turn, record, name, level)
+        tasks = cast("DurableTasks", turn.activation.tasks)
+        tasks.steps.save(turn, record, name, step.noted(asked=level))
+
+
+def cancel_children(turn: Turn, record: TaskRecord, level: int = CUT) -> bool:
+    """Let a turn that cuts or removes a task cancel its children; return whether it has any.
+
+    It changes no step, so it can be undone.
+    """
+    level, has_posted = min(level, CUT), False
+    for name, step in record.open_steps.items():
+        if "child" in step.notes and sent_level(record, step) < level:
+            _post_cancel(turn, record, name, level)
+            has_posted = True
+    return has_posted
+
+
+def _post_cancel(turn: Turn, record: TaskRecord, name: str, level: int) -> None:
+    activation, notes = turn.activation, record.open_steps[name].notes
+    entity, task = notes["child"]
+    awaits = level < CUT and bool("compensates" in notes or record.status.asked)
+    parent = Parent(activation.name, record.id, name)
+    data = encoded(activation, CANCEL, parent, task, level, awaits)
+    add_post(turn, entity, activation.name, data)
+
+
+def tell_parent(turn: Turn, parent: Parent | None, outcome: Step) -> None:
+    """Let a turn post the outcome of a task, if that has a parent."""
+    if parent is not None:
+        data = encoded(turn.activation, OUTCOME, parent, outcome.encode())
+        add_post(turn, parent.entity, turn.activation.name, data)
+
+
+def outcome_of(
+    activation: DurableActivation,
+    record: TaskRecord,
+    run: Run,
+    result: bytes,
+    *,
+    was_done: bool,
+) -> Step:
+    """Return the outcome of a child's run. A result that cannot be posted fails the run.
+
+    `was_done` says whether the method has returned, even if its result cannot be encoded.
+    """
+    if (parent := record.parent) is None:
+        return WAS_CANCELLED  # nobody gets it
+    hides = is_secret(activation.kind.cls, run.name)
+    if run.outcome == "done":
+        try:
+            step = Step(DONE, "child", 0, result=result).noted(secret=hides or None)
+            encoded(activation, OUTCOME, parent, step.encode())  # it may be too large
+        except Exception as error:  # noqa: BLE001 - it becomes the error of the run
+            run.result = None
+            run.fail(error)
+        else:
+            return step
+    if was_done and run.error is not None:
+        return HAS_NO_RESULT
+    if run.error is None:
+        return WAS_CANCELLED
+    return failure(activation, run.error, hides=hides)
+
+
+def failure(
+    activation: DurableActivation, error: BaseException, *, hides: bool
+) -> Step:
+    """Return `failure_of` as the outcome of a step."""
+    _, error_type, message, fault = failure_of(activation, error, hides=hides)
+    step = Step(FAILED, "child", 0, error_type=error_type, error_message=message)
+    return step._replace(status=REJECTED, result=fault) if fault else step

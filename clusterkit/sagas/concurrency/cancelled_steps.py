@@ -1,0 +1,186 @@
+"""`CancelledSteps`: keeps a step cancelled once its task has gone on without it.
+
+Say a timeout cancels the step `express`, and the task goes on to `post`. In a later run,
+`express` must not try again while that timeout counts anew. So its row gets the note
+`cancelled`, and the later run only waits there until the task cancels it again. If no
+cancellation comes, the task has diverged.
+
+The note is stored before the next new step, or when the task only waits. Until then, the
+cancellation may stem from a bug or from the end of the loop, so a later run tries the step.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from math import ceil, inf
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from clusterkit.clock import SECOND
+from clusterkit.sagas.children.outbox import cancel_child, is_given_up
+from clusterkit.sagas.lifecycle import ASK, HURRY
+from clusterkit.sagas.waits.step_waits import SETTLED
+from clusterkit.store.tasks.step_rows import CANCELLED, Step
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from clusterkit.durable.turn import Turn
+    from clusterkit.sagas.concurrency.step_order import StepOrder
+    from clusterkit.sagas.durable_tasks import DurableTasks
+    from clusterkit.sagas.steps.commits import StepCommits
+    from clusterkit.sagas.steps.divergence import DivergenceCheck
+    from clusterkit.sagas.task_record import TaskRecord
+    from clusterkit.sagas.waits.step_waits import StepWaits
+
+OVERDUE_AFTER: Final = 60.0
+"""Seconds without a pending timer after which a cancellation is overdue."""
+
+MAX_DELAY: Final = 3600.0
+"""The most seconds by which a cancellation may come later than in the first run, even while
+a timer is pending. That timer may have another purpose."""
+
+
+class CancelledSteps:
+    """The steps that a run cancels, and those that an earlier run has cancelled.
+
+    Attributes:
+        children: The cancelled steps whose children compensate, and have not ended.
+        is_used: Whether the run has cancelled a step, or has a child that compensates.
+        unstored: How many cancellations of this run no turn has stored yet.
+    """
+
+    def __init__(self, commits: StepCommits, waits: StepWaits) -> None:
+        self.unstored = 0
+        self._commits, self._waits = commits, waits
+        self._tasks, self._record = commits.tasks, commits.record
+        self._runtime = commits.tasks.activation.runtime
+        steps = self._record.open_steps.items()
+        self.children = {n for n, step in steps if is_given_up(step)}
+        self.is_used = bool(self.children)
+        self._has_failed = self._is_after_failure = False
+        self._blocked: dict[str, None] = {}  # the verbs that wait for `children`
+        # Each unstored cancellation: a row in case its step has none, and its child's level.
+        self._new: dict[str, tuple[Step, int]] = {}
+        self._waiting: dict[str, None] = {}
+        self._checked_at = self._timer_seen_at = -inf
+
+    def __repr__(self) -> str:
+        return f"<CancelledSteps unstored={self.unstored}>"
+
+    def note_failure(self) -> None:
+        """Note that a verb raises its failure."""
+        self._has_failed = self._is_after_failure = True
+
+    def note_wait(self) -> None:
+        """Note that a wait is over, so a cancellation that follows may stem from a deadline."""
+        self._is_after_failure = False
+
+    def level(self, *, has_ended: bool) -> int:
+        """Return the level of the cancel for a child that the method gives up or leaves open.
+
+        After a failure, the child's failing step keeps its tries (`ASK`). Otherwise a
+        deadline may have passed, so that step gets no further try (`HURRY`).
+        """
+        is_patient = self._has_failed if has_ended else self._is_after_failure
+        return max(ASK if is_patient else HURRY, self._record.asked)
+
+    def add(self, name: str) -> None:
+        """Note that the task cancels an open verb."""
+        if not self._new:
+            self._store_when_waiting()
+        now, clock = self._runtime.now(), self._tasks.activation.durables.tables.clock
+        took = round((now - self._waits.open[name]) * SECOND)
+        step = Step(CANCELLED, "step", clock.at_most() - took, took)
+        self.unstored += 1
+        self.is_used = True
+        level = self.level(has_ended=not self._commits.is_alive)
+        age = ceil(now - self._commits.run.began)
+        self._new[name] = step.noted(cancelled=age), level
+
+    def _store_when_waiting(self) -> None:
+        """Store the cancellations before the task can be parked."""
+
+        def check() -> None:
+            if self._new and self._waits.is_waiting:
+                self._commits.queue(self.take(), trio.Event())
+            elif self._new:
+                self._store_when_waiting()
+
+        if self._commits.is_alive:
+            self._runtime.timers.call_after(SETTLED / 2, check)
+
+    def take(self) -> Callable[[Turn], None]:
+        """Return a change that stores the new cancellations, even of steps that have finished since."""
+        taken, self._new = self._new, {}
+
+        def store(turn: Turn) -> None:
+            self.unstored -= len(taken)
+            for name, (new, level) in taken.items():
+                cancel_child(turn, self._record, name, level)
+                step = (self._record.step(name) or new).noted(**new.notes)
+                if step.is_open and "compensates" in step.notes:
+                    self.children.add(name)
+                self._tasks.steps.save(turn, self._record, name, step)
+
+        return store
+
+    async def wait_for_children(self, name: str) -> None:
+        """Hold a verb back until the cancelled children that compensate have ended."""
+        while self.children:
+            self._blocked[name] = None
+            await self._waits.wait_without_row(name)
+        self._waits.resume(name)
+
+    def note_outcome(self, name: str) -> None:
+        """Note that the outcome of a child is committed."""
+        self.children.discard(name)
+        while self._blocked and not self.children:
+            self._waits.wake_step(self._blocked.popitem()[0])
+
+    async def wait(self, name: str, order: StepOrder, check: DivergenceCheck) -> None:
+        """Wait until the task cancels a step again, as an earlier run did.
+
+        It returns only if the step shall run after all: the cancellation is overdue in a task
+        that is no saga, or an operator has asked for a retry.
+        """
+        record, now = self._record, self._runtime.now
+        note, began = partial(self._tasks.steps.note, record), now()
+        self._waiting[name] = None
+        try:
+            while "cancelled" in (notes := record.notes_of(name)):
+                due = max(began, self._last_timer()) + OVERDUE_AFTER
+                latest = began + notes["cancelled"] + MAX_DELAY
+                if order.queued or now() < min(due, latest):
+                    await self._waits.stay(name, trio.Event(), OVERDUE_AFTER / 4)
+                    continue
+                if record.spec.is_saga:
+                    overdue = partial(note, [*self._waiting], overdue=True)
+                    self._commits.queue(overdue, trio.Event())
+                check.report(
+                    name,
+                    "was cancelled at an earlier start, but is not now",
+                    "keep the timeout or race around it until such tasks have ended",
+                )
+                await self._commits.commit(partial(note, [name], cancelled=None))
+        finally:
+            del self._waiting[name]
+            if self._commits.is_alive and "overdue" in record.notes_of(name):
+                self._commits.queue(partial(note, [name], overdue=None), trio.Event())
+
+    def _last_timer(self) -> float:
+        """Return when the task last had a pending timer. It checks at most once a second."""
+        if (now := self._runtime.now()) >= self._checked_at + 1:
+            self._checked_at = now
+            if self._waits.volatile.has_timer():
+                self._timer_seen_at = now
+        return self._timer_seen_at
+
+
+def reopen_overdue(tasks: DurableTasks, turn: Turn, record: TaskRecord) -> bool:
+    """Let the steps run whose cancellation has not come; return whether there is one."""
+    steps = record.all_steps() if record.is_running else {}
+    names = [name for name, step in steps.items() if "overdue" in step.notes]
+    tasks.steps.note(record, names, turn, cancelled=None, overdue=None)
+    return bool(names)

@@ -1,0 +1,121 @@
+"""`DelayedSteps`: lets a timer that cancels nothing win its race again.
+
+    slow = asyncio.create_task(run.step("deliver", deliver))
+    done, _ = await asyncio.wait([slow], timeout=2)
+    if not done:
+        await run.step("apologize", apologize)
+
+If `deliver` takes 5 seconds, the first run apologizes. In a later run, the stored `deliver`
+would return before the timer fires. So `apologize` gets the note `after`, and the later run
+holds `deliver` back until it has reached `apologize`. A timeout around `shield` is alike.
+
+A step is *delayed* if it begins beside an open verb, more than `DELAY` after any verb has begun
+or returned. Its cause is then probably a timer.
+"""
+
+from __future__ import annotations
+
+from math import inf
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from clusterkit.clock import SECOND
+
+if TYPE_CHECKING:
+    from clusterkit.sagas.concurrency.step_order import StepOrder
+    from clusterkit.sagas.steps.commits import StepCommits
+    from clusterkit.sagas.steps.replay import Replay
+    from clusterkit.sagas.waits.step_waits import StepWaits
+
+DELAY: Final = 0.02
+"""Seconds after which a new step no longer counts as a reaction to another one."""
+
+LONGEST_WAIT: Final = 600.0
+"""The most seconds for which an outcome waits. A deploy may have removed the delayed step."""
+
+
+class DelayedSteps:
+    """The delayed steps of this run, and those that earlier runs have stored.
+
+    Attributes:
+        after: For each new delayed step, how many steps had finished before it.
+        last_event: When a verb last began or returned.
+    """
+
+    def __init__(
+        self, commits: StepCommits, replay: Replay, order: StepOrder, waits: StepWaits
+    ) -> None:
+        self._record, self._now = commits.record, commits.tasks.activation.runtime.now
+        self._replay, self._order, self._waits = replay, order, waits
+        self.after: dict[str, int] = {}
+        self.last_event = inf
+        steps = self._record.all_steps().items()
+        stored = ((s.notes["after"], name) for name, s in steps if "after" in s.notes)
+        # The stored delayed steps that the run has not reached. The next one is last.
+        self._expected = sorted(stored, reverse=True)
+        self._reached: trio.Event | None = None  # set when the run reaches the next one
+        # These three describe the last stored step that began with no other verb open.
+        self._timers: set[object] = set()  # the timers that were pending then
+        self._offset = 0.0  # this run's time minus stored time, at the newest timer
+        self._saved: dict[str, float] = {}  # the seconds that replay has saved since
+
+    def __repr__(self) -> str:
+        return f"<DelayedSteps expected={len(self._expected)}>"
+
+    def enter(self, name: str) -> None:
+        """Note that a verb begins."""
+        last, self.last_event = self.last_event, self._waits.open[name]
+        is_delayed = len(self._waits.open) > 1 and self.last_event > last + DELAY
+        if is_delayed and self._record.step(name) is None:
+            self.after[name] = len(self._record.steps)
+        if self._expected and self._expected[-1][1] == name:
+            self._pop()
+        if self._expected and len(self._waits.open) == 1:
+            self._count_saved(name)
+
+    def _count_saved(self, name: str) -> None:
+        """Note how many seconds the replay has saved since the newest pending timer was set.
+
+        That timer fires so much later, counted from this step, than it did in the first run.
+        """
+        if (step := self._record.steps.get(name)) is not None:
+            earlier, self._timers = (
+                self._timers,
+                set(self._waits.volatile.pending_timers()),
+            )
+            offset = self.last_event - step.began / SECOND
+            if not (self._timers and self._timers <= earlier):
+                self._offset = offset
+            self._saved = {name: max(self._offset - offset, 0)}
+
+    async def wait(self, name: str) -> None:
+        """Hold an outcome back until the run reaches the delayed steps that began before it.
+
+        It waits only if a timer is pending. It waits no longer than its step once took, plus the
+        seconds of `_count_saved`. So a timeout that the step has once met does not expire now.
+        """
+        step = self._record.steps[name]
+        took = step.took / SECOND + self._saved.get(name, 0)
+        while self._expected and self._expected[-1][0] <= step.notes.get("order", -1):
+            waited = self._now() - self._waits.open[name]
+            left = min(took, LONGEST_WAIT) - waited
+            is_ahead = left > DELAY and self._expected[-1][1] in self._replay.unreached
+            if not (
+                is_ahead
+                and (self._reached is not None or self._waits.volatile.has_timer())
+            ):
+                self._pop()
+            else:
+                if self._reached is None or self._reached.is_set():
+                    self._reached = trio.Event()
+                self._order.release(name)
+                await self._waits.stay(name, self._reached, left)
+            self._order.release(name)
+            await self._order.wait(name)
+
+    def _pop(self) -> None:
+        self._expected.pop()
+        if self._reached is not None:
+            self._reached.set()
+            self._reached = None

@@ -1,0 +1,116 @@
+"""`ExpiredTimers`: lets a timeout around several steps expire at the same place again.
+
+    with trio.move_on_after(5) as scope:
+        await run.step("pack", pack)              # takes 4 seconds
+        with trio.move_on_after(2):
+            await run.step("express", express)    # hangs
+        await run.step("post", post)
+    if scope.cancelled_caught:
+        await run.step("refund", refund)
+
+In the first run, the outer timeout expires during `express`, and the saga refunds. In a later
+run, `pack` returns at once. So the inner timeout expires first, and the saga would post an order
+that it has refunded. To prevent that, `refund` gets the note `expired`, with the number of steps
+that had returned. At that number, a later run holds the new step `post` back until the outer
+timeout has expired.
+
+A timer *spans* a step if that step has returned while the timer was pending.
+"""
+
+from __future__ import annotations
+
+from math import ceil
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+if TYPE_CHECKING:
+    from clusterkit.sagas.steps.commits import StepCommits
+    from clusterkit.sagas.steps.divergence import DivergenceCheck
+    from clusterkit.sagas.waits.step_waits import StepWaits
+
+RECHECK: Final = 1.0
+"""Seconds after which a step that waits looks at the timers again."""
+
+
+class ExpiredTimers:
+    """The timers of a saga that span a step, and have fired.
+
+    Attributes:
+        is_used: Whether this run or an earlier one has had such a timer.
+        returned: How many finished steps have returned in this run.
+        has_expired: Whether such a timer has fired, and no step has the note for it yet.
+        notes: The note of each new step that follows such a timer: `returned`, and the run's age
+            in seconds. A later run waits no longer than that age.
+    """
+
+    def __init__(
+        self, commits: StepCommits, waits: StepWaits, divergence: DivergenceCheck
+    ) -> None:
+        self._commits, self._waits, self._divergence = commits, waits, divergence
+        self._record = record = commits.record
+        self.returned = 0
+        self.has_expired = False
+        self._fired_at = -1  # `returned` when any timer of asyncio last fired
+        self.notes: dict[str, list[int]] = {}
+        self._scopes: set[trio.CancelScope] = set()  # on trio, those that span a step
+        steps = record.all_steps().items()
+        self._expected = {
+            n: s.notes["expired"] for n, s in steps if "expired" in s.notes
+        }
+        self.is_used = bool(self._expected)
+
+    def __repr__(self) -> str:
+        return f"<ExpiredTimers expected={len(self._expected)}>"
+
+    def note_timer(self, *, spans_step: bool) -> None:
+        """Note that a timer of asyncio fires."""
+        self.has_expired |= spans_step
+        self.is_used |= spans_step
+        self._fired_at = self.returned
+
+    def note_return(self) -> None:
+        """Count a step that returns. If no other verb is open, note the scopes that span it."""
+        self.returned += 1
+        if len(self._waits.open) == 1 and self._waits.volatile.is_in_timed_scope():
+            self._scopes = set(self._waits.volatile.pending_timers())
+            self.is_used = True
+
+    async def admit(self, name: str) -> None:
+        """Hold a new step back where an earlier run had a timeout; or note one of this run."""
+        self._expected.pop(name, None)
+        if self._scopes and not self._waits.open:
+            fired = {scope for scope in self._scopes if scope.cancelled_caught}
+            self._scopes -= fired
+            self.has_expired |= bool(fired)
+        if not ((self._expected or self.has_expired) and self._record.spec.is_saga):
+            return
+        is_own, is_new = self._divergence.is_in_method, not self._record.step(name)
+        now = self._commits.tasks.activation.runtime.now
+        began = now()
+        while is_new and self._is_due(now() - began, is_own=is_own):
+            await self._commits.ask(trio.sleep, RECHECK)
+            self._commits.require_alive()
+        if self.has_expired and (is_own or not self._waits.open):
+            self.has_expired = False
+            if is_new:
+                age = ceil(now() - self._commits.run.began)
+                self.notes[name] = [self.returned, age]
+
+    def _is_due(self, waited: float, *, is_own: bool) -> bool:
+        """Return whether a new step must wait for a timer; `is_own` if it is in no branch."""
+        notes = self._expected.values()
+        if not any(count == self.returned and waited <= age for count, age in notes):
+            return False
+        spans = (
+            one in self._scopes if isinstance(one, trio.CancelScope) else one.spans_step
+            for one in self._waits.volatile.pending_timers()
+        )
+        # The method waits for any timer that spans a step. So does a branch, if a timer has
+        # just fired and no other verb is open: that is `post` above, when `asyncio.wait_for`
+        # runs the outer block as a branch.
+        if is_own or (self._fired_at == self.returned and not self._waits.open):
+            return any(spans)
+        # Any other branch may be outside of the timeout. A timer that spans no step may be
+        # its own, and would fire during the wait. So it waits only if all timers span a step.
+        return next(spans, False) and all(spans)

@@ -1,0 +1,115 @@
+"""`PassedDeadlines`: lets no try begin before the deadlines that have passed have had their effect.
+
+Say a host is down over the deadline of a `run.timeout`. At the next start the timer is due, and
+so is the step in its block. The timer needs a commit before it cancels the block, and the step
+would act meanwhile. So a try first waits until the timer has returned and the task has reacted.
+The try begins if that has not cancelled it, as under `shield`.
+
+Any `sleep` or `until` beside a try may be its rival in a race, so their deadlines count too.
+But the try waits for them only once, and not while they wait for something else. A step without
+a row waits only for those that had passed when the run began. Otherwise a loop of short sleeps
+would add a commit to each step beside it.
+"""
+
+from __future__ import annotations
+
+from contextvars import ContextVar
+from heapq import heappop, heappush
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from clusterkit.sagas.concurrency.step_order import StepOrder
+    from clusterkit.sagas.steps.commits import StepCommits
+    from clusterkit.sagas.waits.step_waits import StepWaits
+    from clusterkit.store.tasks.step_rows import Step
+
+_blocks: Final[ContextVar[tuple[str, ...]]] = ContextVar("blocks", default=())
+"""The names of the `run.timeout` blocks that the calling code has entered or inherited."""
+
+
+class PassedDeadlines:
+    """The deadlines of one run.
+
+    Attributes:
+        is_used: Whether the run has come to a deadline.
+    """
+
+    def __init__(
+        self, commits: StepCommits, waits: StepWaits, order: StepOrder
+    ) -> None:
+        self.is_used = False
+        self._record, self._waits, self._order = commits.record, waits, order
+        self._clock = commits.tasks.activation.durables.tables.clock
+        self._began = self._clock.now()
+        self._heap: list[tuple[int, str]] = []
+        self._timers: dict[str, int] = {}  # until the task has reacted to their end
+        self._around: dict[str, tuple[str, ...]] = {}  # the blocks around each try
+
+    def __repr__(self) -> str:
+        return f"<PassedDeadlines of {self._record.label} known={len(self._heap)}>"
+
+    def enter_block(self, name: str) -> None:
+        """Note that the calling code enters the block of a `run.timeout`."""
+        _blocks.set((*filter(self._waits.open.__contains__, _blocks.get()), name))
+
+    def add(self, name: str, step: Step, *, is_timer: bool = False) -> None:
+        """Note the deadline of a wait that goes on. A wait of 0 seconds races nothing."""
+        if not step.deadline or name in self._record.steps or "cancelled" in step.notes:
+            return
+        if is_timer:
+            self._timers[name] = step.deadline
+        if is_timer or step.deadline != step.began:
+            self.is_used = True
+            heappush(self._heap, (step.deadline, name))
+
+    def precede(self, name: str) -> bool:
+        """Return whether the calling try must `wait`. Timers wait for a marked final step."""
+        if blocks := _blocks.get():
+            self._around[name] = blocks
+        is_marked = name in self._record.finals
+        return not is_marked and self._first(name, self._until(name)) is not None
+
+    def is_late(self, name: str) -> bool:
+        """Return whether the deadline of a block around a try has passed since `precede`."""
+        return self._late_block(name) is not None
+
+    async def wait(self, name: str) -> None:
+        """Wait until the task has reacted to the deadlines that come before a try."""
+        now, heap = self._until(name), self._heap
+        while (first := self._first(name, now)) is not None:
+            if first in self._waits.open:
+                await self._waits.wait_for_end(name, first)
+            await self._order.settle(name)
+            if first not in self._waits.open:
+                self._timers.pop(first, None)
+            while heap and heap[0][1] not in self._waits.open:
+                self._timers.pop(heappop(heap)[1], None)
+
+    def _until(self, name: str) -> int:
+        """Return the time up to which the deadlines of other branches come before a try."""
+        return self._clock.now() if name in self._record.open_steps else self._began
+
+    def _late_block(self, name: str) -> str | None:
+        if name not in self._around:
+            return None
+        # A timer waits for the marked steps, and a try may be on the way to one of them.
+        may_wait = all(n != name and n in self._waits.open for n in self._record.finals)
+        if may_wait and self._clock.is_steady:
+            for block in self._around[name]:
+                if block in self._timers and self._timers[block] <= self._clock.now():
+                    return block
+        return None
+
+    def _first(self, name: str, now: int) -> str | None:
+        """Return a verb whose deadline comes before a try."""
+        while self._heap and self._heap[0][0] <= now:
+            first = self._heap[0][1]
+            if first in self._waits.open:
+                if not self._waits.is_postponed(first):
+                    return first
+            elif "order" in self._record.notes_of(first):  # or it has cancelled nothing
+                return first
+            else:
+                self._timers.pop(first, None)
+            heappop(self._heap)
+        return self._late_block(name)

@@ -1,0 +1,96 @@
+"""`QueuedSteps`: lets a compensation wait for the steps that `gather` has left in a line.
+
+Say `asyncio.gather` runs 100 steps under a limit of 5, and the third fails. `gather` raises,
+but most of the others still wait for a slot, and will act later. `RunningTries` does not cover
+them, since their tries have not begun. So the compensation waits here, until each has had its
+first try. It also waits for the children that compensate.
+
+A line can be long, so only a failure that ends its branch counts. The branches that were in a
+verb at that moment go on without this wait.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from typing import TYPE_CHECKING, Any
+from weakref import WeakSet
+
+import trio
+
+if TYPE_CHECKING:
+    from clusterkit.sagas.waits.step_waits import StepWaits
+
+
+class QueuedSteps:
+    """The limited steps whose first try has not ended, and the awaited children that compensate.
+
+    Attributes:
+        failures: How many branches the failure of a step has ended.
+    """
+
+    def __init__(self, waits: StepWaits) -> None:
+        self.failures = 0
+        self._siblings: WeakSet[Any] | None = None
+        self._waits = waits
+        self._steps: OrderedDict[str, int] = OrderedDict()  # each with `failures`
+        self._blocked: dict[str, None] = {}
+        self._watched: dict[Any, None] = {}
+
+    def __repr__(self) -> str:
+        return f"<QueuedSteps steps={len(self._steps)} failures={self.failures}>"
+
+    def watch(self, branch: Any) -> None:
+        """Note that a step raises in a branch; count a failure if that branch ends with an error.
+
+        Only asyncio needs this. A nursery of trio cancels the other branches.
+        """
+        is_new = self._steps and branch not in self._watched
+        if is_new and not isinstance(branch, trio.lowlevel.Task):
+            self._watched[branch] = None
+            branch.add_done_callback(self._count)
+
+    def _count(self, branch: Any) -> None:
+        if branch in self._watched and branch.done():
+            del self._watched[branch]
+            # After `exception()`, asyncio would not log an error that nobody retrieves.
+            self.failures += getattr(branch, "_exception", True) is not None
+
+    def count_failures(self) -> int:
+        """Return `failures`. It includes a branch that has ended before its callback has run."""
+        if self._watched:  # a task that awaits the branch runs before the callback
+            self._count(next(reversed(self._watched)))
+        return self.failures
+
+    def add(self, name: str) -> None:
+        """Note that a step is about to ask for its first slot, or to await a child that compensates."""
+        self._steps[name] = self.failures
+
+    def add_sibling(self, branch: object) -> None:
+        """Note a branch that was in a verb when another failed. Its steps are no compensation."""
+        if branch is not None:  # Python may be closing an abandoned coroutine
+            self._siblings = self._siblings or WeakSet()
+            self._siblings.add(branch)
+
+    def blocks(self, branch: object, failures: int) -> bool:
+        """Return whether a verb must `wait`; `failures` is the count at which it began."""
+        return self._has_earlier(failures) and branch not in (self._siblings or ())
+
+    def _has_earlier(self, failures: int) -> bool:
+        return next(iter(self._steps.values()), failures) < failures
+
+    async def wait(self, name: str, failures: int) -> None:
+        """Hold a verb back until no step is left that was queued at a lower count of `failures`."""
+        while self._has_earlier(failures):
+            self._blocked[name] = None
+            if self._waits.compensating:
+                await self._waits.wait_without_row(name)
+            else:
+                await self._waits.wait_for_wake(name, may_park=False)
+        self._waits.resume(name)
+
+    def discard(self, name: str) -> None:
+        """Note that a try or a verb has ended."""
+        if name in self._steps and not self._has_earlier(self._steps.pop(name) + 1):
+            blocked, self._blocked = self._blocked, {}
+            for other in blocked:
+                self._waits.wake_step(other)

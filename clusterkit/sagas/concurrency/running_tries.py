@@ -1,0 +1,83 @@
+"""`RunningTries`: lets a compensation and the hook wait for the tries that are under way.
+
+`asyncio.gather` raises the first failure, and leaves its other branches running. Say `flight`
+fails while `hotel` is in a try. The step `cancel hotel` must not run before that try has ended.
+So each failure adds a *barrier*, and a step that begins later waits for the tries before it.
+"""
+
+from __future__ import annotations
+
+from math import inf
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+if TYPE_CHECKING:
+    from clusterkit.sagas.durable_tasks import DurableTasks
+    from clusterkit.sagas.task_record import TaskRecord
+
+WARN_AFTER: Final = 60.0
+"""Seconds after which a wait for a try is logged."""
+
+PLAIN_LIMIT: Final = 300.0
+"""Seconds after which a task that is no saga goes on. It may leave a try that never ends."""
+
+
+class RunningTries:
+    """The steps of a run that are in a try, or about to begin one."""
+
+    def __init__(self, tasks: DurableTasks, record: TaskRecord) -> None:
+        self._tasks = tasks
+        self._record = record
+        self._latest: dict[str, None] = {}  # those that came after the last barrier
+        self._groups: dict[str, dict[str, None]] = {}
+        self._barriers: list[tuple[dict[str, None], trio.Event]] = []
+
+    def __repr__(self) -> str:
+        return f"<RunningTries {sorted(self._groups)}>"
+
+    @property
+    def barrier(self) -> trio.Event | None:
+        """The event that is set when all tries before the last barrier have ended; None if they have."""
+        return self._barriers[-1][1] if self._barriers else None
+
+    def add_barrier(self) -> None:
+        """Separate the tries that run now from later ones."""
+        if self._latest:
+            self._barriers.append((self._latest, trio.Event()))
+            self._latest = {}
+
+    async def wait(self, barrier: trio.Event) -> None:
+        """Wait on trio for the tries before a barrier."""
+        with trio.move_on_after(WARN_AFTER):
+            await barrier.wait()
+        if not barrier.is_set():
+            self._tasks.report_task(
+                "step_left_running",
+                self._record,
+                step=next(iter(self._groups)),
+                remedy="a later step or the hook waits for this try; cancel its branch, "
+                "as a task group does, or give the step a timeout=",
+            )
+            limit = inf if self._record.spec.is_saga else PLAIN_LIMIT
+            with trio.move_on_after(limit - WARN_AFTER):
+                await barrier.wait()
+            while not barrier.is_set():
+                for name in [*self._barriers[0][0]]:
+                    self.discard(name)
+
+    def add(self, name: str) -> None:
+        """Note that a try of a step is due."""
+        self._groups.setdefault(name, self._latest)[name] = None
+
+    def add_alone(self, name: str) -> None:
+        """Add a barrier for work that outlives its step."""
+        self._groups[name] = {name: None}
+        self._barriers.append((self._groups[name], trio.Event()))
+
+    def discard(self, name: str) -> None:
+        """Note that a step pauses or has ended."""
+        if group := self._groups.pop(name, None):
+            del group[name]
+            while self._barriers and not self._barriers[0][0]:
+                self._barriers.pop(0)[1].set()

@@ -1,0 +1,152 @@
+"""`StepOrder`: returns the outcomes of concurrent steps in the order in which they were stored.
+
+Say two branches race `email` against `sms`, and `sms` finishes first. In a later run both are
+stored, and `email` would win because its branch starts first. So their rows have the note
+`order`, and `email` waits in a queue until `sms` has returned.
+
+After each outcome, the loop makes some passes, in which the task reacts: it ends a `wait`,
+cancels a branch, or begins a step. An outcome with the note `follows` needs no such passes.
+Only steps that the run has reached are in the queue, so a removed one holds up no other.
+"""
+
+from __future__ import annotations
+
+from heapq import heappop, heappush
+from math import inf
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from collections.abc import Container
+
+    from clusterkit.actors.runner import Event, Runner
+    from clusterkit.sagas.steps.replay import Replay
+    from clusterkit.sagas.task_record import TaskRecord
+    from clusterkit.store.tasks.step_rows import Step
+
+PASSES: Final = 24
+"""Passes of the loop between two outcomes. Each nested `gather` or task group needs 2 or 3."""
+
+BURST: Final = 4
+"""Once a commit has so many rows, its further outcomes get one pass each instead of `PASSES`.
+That keeps a wide `gather` cheap."""
+
+SLICE: Final = 250
+"""Stored steps after which a task that skips them lets other tasks run."""
+
+
+class StepOrder:
+    """The queue in which the verbs of a run wait before they return.
+
+    Attributes:
+        queued: The verbs in it, each with the ticket that it drew when it joined.
+    """
+
+    def __init__(self, record: TaskRecord, replay: Replay, loop: Runner) -> None:
+        self._record = record
+        self._replay = replay
+        self._loop = loop
+        self.queued: dict[str, int] = {}
+        self._wakeups: dict[str, Event] = {}
+        self._heap: list[tuple[float, int, str]] = []  # order, ticket, name
+        self._tickets = 0
+        self._passes = PASSES  # since the task last had something to react to
+        self._last = -inf  # the order of the last outcome
+        self._last_of_burst = -1
+        self._newest = ""  # the last verb to begin, unless one has ended since
+        self._is_alone = True  # whether that began with no other one open
+        self._must_settle = False
+        self._skipped = 0
+
+    def __repr__(self) -> str:
+        return f"<StepOrder of {self._record.label} queued={len(self.queued)}>"
+
+    def count_behind(self, names: Container[str]) -> int:
+        """Return how many verbs wait behind the first in the queue; 0 unless it is in `names`."""
+        return len(self.queued) - 1 if self._heap and self._heap[0][2] in names else 0
+
+    def noted(self, name: str, step: Step, rows: int) -> Step:
+        """Return a step with the note `order`, unless it is open or has run alone.
+
+        `rows` is the number of rows that its commit already has.
+        """
+        is_newest = name == self._newest
+        if (is_newest and self._is_alone) or step.is_open or "order" in step.notes:
+            return step
+        order = len(self._record.steps)
+        # If the previous outcome has led to this step, the task has already reacted to it.
+        follows = is_newest and order - 1 == self._last != self._last_of_burst
+        if rows >= BURST:
+            follows, self._last_of_burst = True, order
+        return step.noted(order=order, follows=follows or None)
+
+    async def enter(
+        self, name: str, *, is_stored: bool = False, is_delayed: bool = False
+    ) -> None:
+        """Hold an unfinished step back until no stored outcome can cancel its branch.
+
+        A step that `is_delayed` waits, too. The task may have called `task.cancel()` on another
+        branch just before, and that needs some passes to arrive.
+        """
+        self._newest = name
+        self._is_alone = (
+            len(self._replay.reached_at) == 1 and not self._replay.unreached
+        )
+        if is_stored or is_delayed or self._replay.unreached:
+            self._must_settle, self._passes = True, 0
+        if is_stored:
+            self._skipped += 1
+            if self._skipped % SLICE == 0:
+                await self._loop.checkpoint()
+        elif self._must_settle:
+            await self.settle(name)
+            self._must_settle = False
+
+    async def settle(self, name: str, before: float = inf) -> None:
+        """Wait until the outcomes before an order have returned, and the task has reacted."""
+        self.release(name)
+        await self._wait(name, before - 0.5)
+        self.release(name)
+
+    async def make_passes(self, *, is_branch: bool) -> None:
+        """Let a cancellation arrive that is on its way. A branch may get one for any reason."""
+        for _ in range(PASSES if is_branch else max(PASSES - self._passes, 1)):
+            await self._loop.checkpoint()
+        if not self.queued:
+            self._passes = PASSES
+
+    async def wait(self, name: str) -> None:
+        """Wait until a finished step may return. It stays first until `release`."""
+        notes = self._record.steps[name].notes
+        if type(order := notes.get("order")) is int:
+            await self._wait(name, order, follows="follows" in notes)
+            self._last, self._passes = order, 0
+
+    async def _wait(self, name: str, order: float, *, follows: bool = False) -> None:
+        ticket = self.queued[name] = self._tickets = self._tickets + 1
+        heappush(self._heap, (order, ticket, name))
+        await self._loop.checkpoint()  # the other outcomes of its commit join the queue
+        while True:
+            if self._heap[0][1] != ticket:
+                self._wakeups[name] = is_first = self._loop.new_event()
+                await is_first.wait()
+            elif self._passes >= PASSES or (follows and order == self._last + 1):
+                return
+            else:
+                await self._loop.checkpoint()
+                self._passes += 1
+
+    def release(self, name: str) -> None:
+        """Take a verb out of the queue, and wake the next one."""
+        if self.queued.pop(name, None) is None:
+            return
+        self._wakeups.pop(name, None)
+        heap = self._heap
+        while heap and self.queued.get(heap[0][2]) != heap[0][1]:
+            heappop(heap)
+        if heap and (is_first := self._wakeups.get(heap[0][2])) is not None:
+            is_first.set()
+
+    def leave(self, name: str) -> None:
+        """Note that a verb has ended."""
+        self._newest = ""
+        self.release(name)

@@ -1,0 +1,512 @@
+"""`DurableTasks`: ties the tasks of one activation to its commits.
+
+    start ──commit──► the method runs ──► the hook, as a turn ──commit──► no record
+
+A turn only changes task records, and undoing the turn restores them. Tasks start and
+stop when such a change is committed.
+"""
+
+from __future__ import annotations
+
+from functools import cached_property, partial
+from typing import TYPE_CHECKING, Any, Final
+
+from clusterkit.actors.tasks.run_keys import is_run_key
+from clusterkit.durable.turn import Turn
+from clusterkit.entities.admission.wake_ups import WAKE_UPS
+from clusterkit.entities.failures import SUSPECT
+from clusterkit.errors import TaskRunning
+from clusterkit.runtime.process.loop import CALLBACK
+from clusterkit.runtime.process.tasks.actor_tasks import Tasks
+from clusterkit.sagas import (
+    attempts,
+    hook_turn,
+    launch,
+    lines,
+    stored_starts,
+    stuck,
+)
+from clusterkit.sagas.children import last_wait, outbox
+from clusterkit.sagas.lifecycle import (
+    CANCELLED,
+    CUT,
+    ENDED,
+    ERASE,
+    HURRY,
+    Event,
+    State,
+    TaskStatus,
+    allows,
+    started,
+    transition,
+)
+from clusterkit.sagas.limits.parked_steps import withdraw_all
+from clusterkit.sagas.steps.runner import runner_of
+from clusterkit.sagas.steps.stored_steps import StoredSteps
+from clusterkit.sagas.task_outcome import has_result, keep_outcome
+from clusterkit.sagas.task_queues import TaskQueues
+from clusterkit.sagas.task_record import TaskRecord, rows_for
+from clusterkit.sagas.task_turn import DurableTaskTurn, SagaTurn
+from clusterkit.sagas.undo import requests
+from clusterkit.sagas.waits.parking import Parking
+from clusterkit.store.rows import check_text
+from clusterkit.store.tasks.record_rows import PARKED
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping, Sequence
+
+    from clusterkit.actors.server import GenServer
+    from clusterkit.actors.tasks.methods import TaskSpec
+    from clusterkit.durable.activation import DurableActivation
+    from clusterkit.runtime.process.tasks.run import Run
+    from clusterkit.sagas.recovery.task_recovery import TaskRecovery
+    from clusterkit.sagas.task_record import Arguments, Line
+    from clusterkit.store.engine import Row
+    from clusterkit.store.statements import CommitStatement
+    from clusterkit.store.tasks.record_rows import Parent
+
+MAX_QUEUED: Final = 1000
+"""Maximum number of records with the same task name and key. The queue can grow,
+because each hook takes a commit of its own, while many starts share one."""
+
+
+class DurableTasks(Tasks):
+    """The tasks of one activation. It also supplies their rows to each commit.
+
+    Attributes:
+        activation: The entity.
+        room: Has the places of the host's durable tasks.
+        records: All task records.
+        records_of_runs: The record of each run that is not finished.
+        steps: The stored steps of the tasks.
+        parking: Parks and wakes the tasks that wait.
+        unknown_ids: The ids of the stored records for which the class has no task.
+        attempted_ids: Those with an attempt of this host, even if its commit is in doubt.
+        withdrawn: The ids of the posts that `stored_starts` has removed.
+        last_id: The highest id so far.
+        last_loaded_id: The highest that another release may have written.
+        is_closing: Whether the entity ends, so that no task may begin.
+        standby_version: The version that was loaded, while the tasks are left to another host.
+    """
+
+    def __init__(self, activation: DurableActivation, server: GenServer) -> None:
+        super().__init__(activation, server)
+        self.activation = activation
+        self.room = activation.durables.room
+        self.records = TaskQueues(activation.name)
+        self.steps = StoredSteps()
+        self.parking = Parking(activation)
+        self.records_of_runs: dict[Run, TaskRecord] = {}
+        self._changes: dict[Turn, dict[TaskRecord, TaskStatus]] = {}
+        self._lines: dict[Turn, dict[TaskRecord, Line]] = {}
+        self.unknown_ids: list[int] = []
+        self.attempted_ids: set[int] = set()
+        self.withdrawn: set[int] = set()
+        self.last_id = self.last_loaded_id = 0
+        self.is_closing = False
+        self.standby_version: int | None = None
+
+    @cached_property
+    def recovery(self) -> TaskRecovery:
+        """What the durable tasks of this kind share on the host."""
+        return self.activation.durables.task_recoveries[self.activation.kind.name]
+
+    def has_records(self) -> bool:
+        """Return whether a task was started, and its end is not committed."""
+        return bool(self.records.by_id)
+
+    def is_working(self) -> bool:
+        """Return whether a task works, or awaits its commit or hook; not one that has crashed."""
+        runs = (run for run in self.runs if not run.is_waiting)
+        return any(not run.is_cut and not run.is_reported for run in runs) or any(
+            not record.spec.durable and record.run is None and record.is_running
+            for record in self.records
+        )
+
+    def is_queued(self, record: TaskRecord) -> bool:
+        """Return whether a task waits for a place."""
+        name = self.activation.name
+        return self.room.is_queued(name, record.id) and record.is_running
+
+    # What the code of the entity uses.
+
+    def is_running(self, spec: TaskSpec, key: str) -> bool:
+        """Return whether the turns so far have started a task, and not ended it."""
+        return self.records.is_running(spec, key)
+
+    def keys(self, spec: TaskSpec) -> tuple[str, ...]:
+        """Return the keys for which `is_running` holds."""
+        return self.records.keys(spec)
+
+    async def start(
+        self,
+        spec: TaskSpec,
+        key: str,
+        args: Sequence[Any],
+        kwargs: Mapping[str, Any],
+        parent: Parent | None = None,
+    ) -> None:
+        """Let the start of a task join the turn; see `KeyedTask.start`."""
+        activation = self.activation
+        turn = activation.writing_turn(self.server, f"self.{spec.name}.start()")
+        head = self.records.head_of_line(spec, key)
+        if head is None or self.is_closed:
+            self.require_startable(spec, key)
+        if len(queue := self.records.queue_of(spec, key)) >= MAX_QUEUED:
+            raise TaskRunning(
+                f"{len(queue)} cancelled runs of the task {queue[0].label} wait for "
+                "their hooks; start and cancel it less often"
+            )
+        arguments: bytes | Arguments = args, kwargs
+        if spec.durable:
+            key = check_text(key, "the key of a durable task")
+            arguments = activation.host.store.encode(
+                [[*args], {**kwargs}], is_message=True
+            )
+        elif args or kwargs:
+            turn.shares_state = True
+        self.last_id = max(self.last_id + 1, activation.durables.tables.clock.at_most())
+        record = TaskRecord(spec, key, self.last_id, arguments)
+        record.parent = parent
+        if spec.has_queue or turn.run_key:
+            record.run_key = "" if key else turn.run_key
+            record.has_key_ids, record.bars_old_hosts = bool(record.run_key), True
+        if head is not None:
+            lines.join(self, turn, head, record)
+        else:
+            self.add_record(turn, record)
+            attempts.open_next(self, turn, record)
+
+    async def cancel(self, spec: TaskSpec, key: str) -> None:
+        """Let the cancellation of a task join the turn; see `KeyedTask.cancel`."""
+        turn = self.activation.writing_turn(self.server, f"self.{spec.name}.cancel()")
+        named = [*self.records.named(spec, key)]
+        for record in named:
+            self.cancel_record(turn, record, HURRY)
+        if key and named and named[0].run_key == key:
+            return
+        is_run = not named and is_run_key(key)
+        ask = partial(self.server._clusterkit_runner.ask, self.server)  # noqa: SLF001
+        heads = named or (self.records.queue_of(spec, "") if is_run else [])
+        if any(head.line.length for head in heads):
+            await ask(lines.cancel_in, turn, spec.name, key)
+        if spec.is_public and turn.is_call and (is_run or not key):
+            await ask(stored_starts.withdraw, self, turn, spec, key)
+
+    def cancel_record(self, turn: Turn, record: TaskRecord, level: int = CUT) -> bool:
+        """Let a turn cut a task, or ask it to end; return whether that changes something."""
+        status, has_begun = record.status, record.has_begun
+        if record.undoes and level < ERASE and has_begun and record.is_running:
+            requests.cancel(self, turn, record)
+        elif (
+            level < CUT and record.spec.compensates and has_begun and record.is_running
+        ):
+            if level > status.asked:
+                self.set_status(turn, record, status.with_level(level))
+                if status.state is State.PARKED:
+                    self.parking.unpark(turn, record)
+                turn.after_commit(partial(_wake_asked, record))
+        elif not record.has_ended:
+            self._cut_record(turn, record, level)
+            if allows(status, Event.CANCEL):
+                attempts.open_next(self, turn, record)
+        return record.status is not status
+
+    def _cut_record(self, turn: Turn, record: TaskRecord, level: int) -> None:
+        """Let a turn cancel a task and its children, so that only its hook is left."""
+        has_children = outbox.cancel_children(turn, record, level)
+        if record.undoes and record.has_steps:  # only a deletion or an erasure cuts it
+            remedy = "its steps stay; next time cancel it, and delete in its hook"
+            report = partial(self.report_task, "undos_dropped", record, remedy=remedy)
+            turn.after_commit(report)
+        if record.is_running:
+            self.apply(turn, record, Event.CANCEL)
+        if has_children or level == ERASE:
+            self.set_status(turn, record, record.status.with_level(level))
+            turn.after_commit(partial(_wake_asked, record))
+
+    async def _end(self, run: Run) -> None:
+        if run.is_reported or not last_wait.begin(self, run):
+            await super()._end(run)
+
+    def turn(self, run: Run) -> DurableTaskTurn:
+        """Return the block of `run.turn()`."""
+        return (SagaTurn if run.spec.is_saga else DurableTaskTurn)(self, run)
+
+    def clear(self, turn: Turn) -> None:
+        """Let a turn remove the tasks without their hooks. `deletion` removes unknown ones."""
+        for record in self.records:
+            if not record.has_ended:
+                if has_result(record):
+                    keep_outcome(turn, record, "cancelled", None)
+                self._cut_record(turn, record, CUT)
+                self.apply(turn, record, Event.END)
+                outbox.tell_parent(turn, record.parent, outbox.WAS_CANCELLED)
+        lines.clear(self, turn)
+
+    def withhold(self, first: Turn, volatile: Turn) -> None:
+        """Move the starts of a turn that are not durable to another; the rest keep no place."""
+        changes = self._changes.get(first, {})
+        for record in list(changes):
+            if not record.spec.durable:
+                self.set_status(volatile, record, changes.pop(record))
+                continue
+            self.room.release(self.activation.name, record.id)
+            if record.is_running and record.status.is_open:
+                self.apply(first, record, Event.WITHDRAW)
+
+    def open_withheld(self, first: Turn) -> None:
+        """Open the attempts that `withhold` has closed, unless a later turn has ended them."""
+        for record in [one for one in self._changes.get(first, ()) if one.is_running]:
+            attempts.open_next(self, first, record)
+
+    def forget(self, turn: Turn) -> None:
+        """Forget the tasks that a turn has started, since it will never be committed."""
+        for record in self._changes.pop(turn, ()):
+            self._drop(record)
+
+    # Task records in turns and commits.
+
+    def _drop(self, record: TaskRecord) -> None:
+        self.records.drop(record)
+        self.attempted_ids.discard(record.id)
+        self.room.release(self.activation.name, record.id)
+
+    def add_record(self, turn: Turn, record: TaskRecord) -> None:
+        """Let a turn put a new record at the end of its queue."""
+        if isinstance(record.arguments, bytes):
+            turn.size += len(record.arguments)
+        self.records.add(record)
+        turn.after_undo(partial(self._drop, record))
+        self.start_record(turn, record)
+
+    def set_line(self, turn: Turn, head: TaskRecord, line: Line) -> None:
+        """Let a turn change what a record stores about the runs behind it."""
+        turn.after_undo(partial(setattr, head, "line", head.line))
+        head.line = line
+        if not head.has_ended:
+            head.bars_old_hosts = True
+            self._lines.setdefault(turn, {})[head] = line
+            turn.after_undo(partial(self._lines.pop, turn, None))
+            self.rewrite(turn, head)
+
+    def start_record(
+        self, turn: Turn, record: TaskRecord, *, failed: TaskStatus | None = None
+    ) -> None:
+        """Give a record its first status, in the turn that has made it; see `started`."""
+        self.set_status(turn, record, started(record.spec.attempts, failed=failed))
+
+    def apply(self, turn: Turn, record: TaskRecord, event: Event) -> None:
+        """Let a turn make a transition."""
+        self.set_status(
+            turn, record, transition(record.status, event, record.spec.attempts)
+        )
+
+    def rewrite(self, turn: Turn, record: TaskRecord) -> None:
+        """Let the commit of a turn write a record whose status stays."""
+        # A copy, by which `recovery.attempt_release` notices this commit.
+        self.set_status(turn, record, record.status._replace())
+
+    def changed_records(self) -> set[TaskRecord]:
+        """Return the records with a change that awaits its commit."""
+        return {record for changes in self._changes.values() for record in changes}
+
+    def set_status(self, turn: Turn, record: TaskRecord, status: TaskStatus) -> None:
+        """Let a turn give a task another status."""
+        if turn not in self._changes:
+            self._changes[turn] = {}
+            turn.after_undo(partial(self._changes.pop, turn))
+            turn.after_commit(partial(self._confirm, turn))
+        self._changes[turn][record] = status
+        turn.after_undo(partial(setattr, record, "status", record.status))
+        if status is ENDED and record.open_steps:
+            outbox.cancel_children(turn, record, last_wait.level_at_end(record))
+        record.status = status
+        if record.spec.durable:
+            turn.add_source(self)
+
+    def take_rows(
+        self, turns: Sequence[Turn]
+    ) -> Mapping[CommitStatement, Sequence[Row]]:
+        """Return the rows for a commit of these turns."""
+        changes: dict[TaskRecord, TaskStatus] = {}
+        for turn in turns:
+            changes.update(self._changes.get(turn, ()))
+        if not changes:
+            return self.steps.take_rows(())
+        for turn in turns if self._lines else ():
+            for head, line in self._lines.pop(turn, {}).items():
+                head.stored_line = line
+        self.steps.save_stuck(changes)
+        removed = {record for record, status in changes.items() if status is ENDED}
+        if not self.activation.durables.counts_attempts:
+            for record, status in changes.items():
+                if status.is_open:
+                    changes[record] = transition(
+                        status, Event.RELEASE, record.spec.attempts
+                    )
+        return rows_for(changes) | self.steps.take_rows(removed)
+
+    def _confirm(self, turn: Turn) -> None:
+        """Start and cancel tasks, now that the changes of a turn are committed."""
+        changes = self._changes.pop(turn)
+        for record, status in changes.items():
+            record.committed = status
+            if record.spec.durable:
+                is_here = status is not ENDED and status.stored_state != PARKED
+                self.recovery.note(self.activation.name, record.id, held=is_here)
+                self.recovery.unrecorded.pop(self.activation.name, None)
+                if record.is_suspect and not (is_here and record.deaths >= SUSPECT):
+                    record.is_suspect, task = False, (self.activation.name, record.id)
+                    self.room.quarantine.leave(
+                        task, has_progressed=record.deaths < SUSPECT
+                    )
+            if status is ENDED:
+                withdraw_all(self.activation, record)
+            if record.run is not None and status is ENDED:
+                record.run.cut()
+                last_wait.interrupt(record.run)
+            elif record.run is not None and status.stored_state == CANCELLED:
+                record.run.cancel()
+                last_wait.interrupt(record.run)
+        for record, status in changes.items():
+            if len(changes) > WAKE_UPS and record.spec.durable and status.is_open:
+                self.activation.host.admission.starts.submit(self._advance, record)
+            else:
+                self._advance(record)
+
+    def queue_turn(self, change: Callable[..., None], *args: object) -> None:
+        """Call a function with these tasks and a turn of its own, between two messages."""
+
+        async def run_turn() -> None:
+            turn = self.activation.begin()
+            change(self, turn, *args)
+            self.activation.end(turn)
+
+        if not self.is_closing:
+            self.activation.queue_callback(run_turn)
+
+    # What `Takeover` uses.
+
+    @property
+    def is_on_standby(self) -> bool:
+        """Whether the durable tasks are left to another host."""
+        return self.standby_version is not None
+
+    def has_fenced_rival(self) -> bool:
+        """Return whether the entity has committed while its tasks were on standby.
+
+        That commit has made the activation on any other host stale.
+        """
+        return self.standby_version not in {None, self.activation.gate.version}
+
+    def take_over(self) -> None:
+        """Take the tasks over, if they were left to another host."""
+        if self.is_on_standby:
+            self.standby_version = None
+            self.queue_turn(attempts.open_all)
+
+    def heartbeat(self) -> None:
+        """Commit an empty turn if a durable task runs, to show that this host is alive.
+
+        It does not wait for a slow handler.
+        """
+        if not self.is_closing and any(
+            record.spec.durable for record in self.records_of_runs.values()
+        ):
+            turn = Turn(self.activation)
+            turn.add_source(self)
+            self.activation.gate.add(turn)
+
+    # Runs.
+
+    def _advance(self, record: TaskRecord) -> None:
+        """Forget the records at the head of a queue that are over, and begin the next."""
+        queue = self.records.queue_of(record.spec, record.key)
+        while queue and queue[0].committed is ENDED and queue[0].run not in self.runs:
+            self._drop(queue[0])
+        if not queue or queue[0].run is not None or self.is_closing:
+            return
+        first, status = queue[0], queue[0].committed
+        if status is not None and status.is_open:
+            is_saga = first.spec.is_saga
+            context = self.recovery.context.copy() if is_saga else first.context
+            first.run = context.run(launch.begin, self, first, status)
+            self.records_of_runs[first.run] = first
+
+    def begin_turn(self, event: str) -> Turn:
+        """Begin a turn for a task or its hook; the log of a crash names the `event`."""
+        return self.activation.begin([CALLBACK, None, event])
+
+    def report_task(
+        self, event: str, record: TaskRecord, *kind: str, **fields: Any
+    ) -> None:
+        """Log an event with the names of its entity and task; see `TaskRecovery.report`."""
+        fields = {"entity": self.activation.name, "task": record.label, **fields}
+        self.recovery.report(event, record.spec.name, *kind, **fields)
+
+    def check_arguments(self, turn: Turn, record: TaskRecord) -> None:
+        """Let a turn make a ready task stuck, if this release cannot take its arguments."""
+        is_loaded = record.id <= self.last_loaded_id
+        if is_loaded and record.is_running and not record.is_undoing:
+            stuck.check_arguments(self, turn, record)
+
+    def check_deaths(self, turn: Turn, record: TaskRecord) -> None:
+        """Let a turn hold a saga that has lost hosts, if it may have no attempt now."""
+        if allows(record.status, Event.HOLD):
+            stuck.hold(self, turn, record)
+        else:
+            stuck.put_off(self, turn, record)
+
+    def gets_stuck(self, run: Run) -> bool:
+        """Return whether a run has met a bug, and no turn has cancelled its task."""
+        return stuck.bug_of(run) is not None and self.records_of_runs[run].is_running
+
+    def needs_turn(self, run: Run) -> bool:
+        """Return True, since even a task without a hook ends in a turn."""
+        return True
+
+    async def report(self, run: Run) -> None:
+        """Run the hook and remove the record, as one turn."""
+        runner = runner_of(run)
+        if runner and runner.forward and runner.record.is_undoing:
+            run.is_cut = True  # a cancel has overtaken its end
+            return
+        if not self.records_of_runs[run].has_begun:  # it was cancelled in its line
+            run.spec = run.spec._replace(hook=None)
+        await hook_turn.run_hook(self, run)
+
+    def finish(self, run: Run) -> None:
+        """Forget a run, and let the next task of its queue begin."""
+        super().finish(run)
+        runner, run.steps = runner_of(run), None  # breaks a reference cycle
+        if runner is not None:
+            runner.forward = None
+            runner.volatile.timers.clear()  # each cancelled one is in a cycle, too
+        if (record := self.records_of_runs.pop(run, None)) is not None:
+            is_due = runner and runner.restarts and runner.restarts.is_due
+            if restarts := is_due and not self.is_closing:
+                record.run = None
+                self.room.occupy(self.activation.name, record.id)
+            elif not record.has_ended:  # otherwise `_drop` does that
+                self.room.release(self.activation.name, record.id)
+            self._advance(record)
+            if record.status.is_open and not restarts:
+                self.queue_turn(attempts.reopen, record)
+
+    async def close(self, reason: str) -> str:
+        """Stop the tasks without their hooks, and wait for them; see `Tasks.close`."""
+        self.is_closing = True
+        if reason == "idle":
+            self.parking.select()
+        reason = await super().close(reason)
+        crash = self.activation.crash
+        return reason if crash is None else type(crash).__name__
+
+
+def _wake_asked(record: TaskRecord) -> None:
+    """Let the waits of a run see the new level of its cancel."""
+    if record.run is not None:
+        last_wait.interrupt(record.run)
+    if (runner := runner_of(record.run)) and runner.commits.is_alive:
+        runner.waits.wake()

@@ -1,0 +1,125 @@
+"""The last turn of a task: it runs the hook, and removes the record."""
+
+from __future__ import annotations
+
+import logging
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from clusterkit.actors.durable import DurableEntity
+from clusterkit.actors.logs import logs_of
+from clusterkit.actors.runner import run_method
+from clusterkit.durable import dispatch
+from clusterkit.durable.answers.call_attempt import message_id
+from clusterkit.durable.intents import OF_HOOK, Intent
+from clusterkit.sagas import attempts, lines, stuck
+from clusterkit.sagas.children.outbox import (
+    WAS_CANCELLED,
+    outcome_of,
+    tell_parent,
+)
+from clusterkit.sagas.lifecycle import CANCELLED, Event, TaskStatus
+from clusterkit.sagas.task_outcome import keep_outcome
+from clusterkit.sagas.task_result import encode_returned
+from clusterkit.sagas.undo.effects import final_outcome
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from clusterkit.durable.turn import Turn
+    from clusterkit.runtime.process.tasks.run import Run
+    from clusterkit.sagas.durable_tasks import DurableTasks
+    from clusterkit.sagas.task_record import TaskRecord
+
+
+async def run_hook(tasks: DurableTasks, run: Run) -> None:
+    """Run the hook and remove the record, as one turn; or make the task stuck."""
+    record = tasks.records_of_runs[run]
+    if record.has_ended:  # the entity was deleted
+        return
+    spec = run.spec  # a deploy may have taken `public` from a child
+    was_done = run.outcome == "done"
+    run.final_outcome = final_outcome(record)
+    data = encode_returned(run) if spec.is_public or record.parent else b""
+    turn = tasks.begin_turn(spec.hook or run.name)
+    for_parent = outcome_of(tasks.activation, record, run, data, was_done=was_done)
+    if (bug := stuck.bug_of(run)) is not None:
+        if record.is_running:
+            stuck.stick(tasks, turn, record, bug, "task")
+            tasks.activation.end(turn)
+            return
+        run.outcome, run.result, run.error = "cancelled", None, None
+        for_parent = WAS_CANCELLED
+    if spec.durable:
+        name = tasks.activation.name
+        turn.message_id = partial(message_id, "task", name, record.id_source)
+        keep_outcome(turn, record, run.outcome, run.error, data)
+        turn.after_commit(partial(_report_doubt, tasks, record, run))
+    attempts.reset_failures(tasks, turn, record)
+    status, waiting = record.status, record.line.length
+    tasks.apply(turn, record, Event.END)
+    if spec.hook is not None:
+        await _call_hook(turn, record, run, spec.hook)
+    if turn.error is None:  # it follows the posts of the hook
+        tell_parent(
+            turn, record.parent, for_parent.noted(has_final=run.final_outcome and True)
+        )
+    refusal = turn.intent.refusal if turn.intent else None
+    if turn.error is not None and (refusal or record.can_be_stuck):
+        stuck.stick(tasks, turn, record, refusal or turn.error, "hook")
+    elif turn.error is not None:
+        attempts.note_crash(tasks, turn, record)
+    may_retry = turn.error is None and (not waiting or record.line.length > waiting)
+    await lines.advance(tasks, turn, record)
+    if may_retry and spec.durable and run.outcome == "failed":
+        _note_retry(tasks, turn, record, status)
+    attempts.open_next(tasks, turn, record)
+    _remove_empty_state(tasks, turn, record)
+    tasks.activation.end(turn)
+
+
+def _report_doubt(tasks: DurableTasks, record: TaskRecord, run: Run) -> None:
+    if run.final_outcome == "unknown":
+        remedy = (
+            "the steps before it stay; ask its service, and finish or reverse the rest"
+        )
+        tasks.report_task(
+            "final_step_unknown", record, level=logging.ERROR, remedy=remedy
+        )
+
+
+def _remove_empty_state(tasks: DurableTasks, turn: Turn, record: TaskRecord) -> None:
+    """Remove a state of None if the last task is public, so that its key leaves no row."""
+    activation, cls = tasks.activation, type(tasks.activation.entity)
+    logs = activation.logs
+    if (
+        record.spec.is_public
+        and activation.kept.value is None
+        and cls.initial is DurableEntity.initial  # so the next load gives None again
+        and not tasks.unknown_ids
+        and all(other.has_ended for other in tasks.records.by_id.values())
+        and not (logs and any(map(logs.last_number, logs_of(cls))))
+    ):
+        turn.changes_value, turn.value = True, None
+
+
+async def _call_hook(turn: Turn, record: TaskRecord, run: Run, name: str) -> None:
+    server, spec = run.tasks.server, run.spec
+    hook: Callable[[], Any] = partial(run_method, server, getattr(server, name), run)
+    if spec.durable:
+        hook = partial(Intent(f"{OF_HOOK}{record.id}").run, turn, hook)
+    await dispatch.run_info(turn, hook, may_crash=not spec.is_saga)
+
+
+def _note_retry(
+    tasks: DurableTasks, turn: Turn, failed: TaskRecord, status: TaskStatus
+) -> None:
+    """Carry the count of failures over, if the hook has started its task again.
+
+    In a line they go to the next head. Or two runs that fail could take turns without a pause.
+    """
+    record = tasks.records.running(failed.spec, failed.key)
+    if record and record.committed is None and status.stored_state != CANCELLED:
+        tasks.start_record(turn, record, failed=status)
+        # It has asked for a place as a new task, and has to ask again after its pause.
+        tasks.room.release(tasks.activation.name, record.id)

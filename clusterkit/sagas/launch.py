@@ -1,0 +1,89 @@
+"""Begins the run of a task, once its attempt is committed."""
+
+from __future__ import annotations
+
+import logging
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from clusterkit.errors import DecodeError
+from clusterkit.runtime.process.tasks.run import Run
+from clusterkit.sagas import attempts
+from clusterkit.sagas.lifecycle import (
+    CANCELLED,
+    RUNNING,
+    TaskStatus,
+)
+from clusterkit.sagas.steps.runner import StepRunner, runner_of
+from clusterkit.sagas.undo.unwinding import unwind
+
+if TYPE_CHECKING:
+    from clusterkit.sagas.durable_tasks import DurableTasks
+    from clusterkit.sagas.task_record import TaskRecord
+
+
+def begin(tasks: DurableTasks, record: TaskRecord, status: TaskStatus) -> Run:
+    """Start the method. A task that is ending gets a run which only leads to its hook."""
+    spec, attempt = record.spec, status.attempt
+    if status.stored_state == CANCELLED:
+        run = Run(tasks, spec, record.key, attempt)
+        run.outcome, tasks.runs[run] = "cancelled", None
+        run.stopped.set()
+        tasks.stopped(run)
+        return run
+    error: Exception
+    if status.stored_state == RUNNING and record.is_undoing:
+        run = tasks.launch(spec._replace(function=unwind), record.key, (), {}, attempt)
+        run.steps = StepRunner(tasks, record, run, is_unwinding=True)
+        return run
+    if status.stored_state == RUNNING:
+        try:
+            args, kwargs = record.decode(tasks.activation.host.store)
+        except DecodeError as undecodable:
+            error = undecodable
+        else:
+            if attempt > 1 and status.cause != "wake":
+                _report_restart(tasks, record, status)
+            if status.is_new:
+                tasks.activation.runtime.spawn(attempts.note_begun, tasks, record)
+            spec = spec._replace(function=partial(_follow, spec.function))
+            run = tasks.launch(spec, record.key, args, kwargs, attempt)
+            run.steps = StepRunner(tasks, record, run) if spec.durable else None
+            return run
+    else:
+        error = attempts.gave_up(record, status)
+    failing = spec._replace(function=_raise)
+    return tasks.launch(failing, record.key, (error,), {}, attempt)
+
+
+def _report_restart(
+    tasks: DurableTasks, record: TaskRecord, status: TaskStatus
+) -> None:
+    restarts = tasks.recovery.restarts_of(tasks.activation.name, record)
+    if restarts and restarts.is_due:
+        return
+    level, reason = logging.INFO, "its entity has moved or started anew"
+    if status.cause == "failure":
+        level, reason = logging.WARNING, "it has crashed, or its host has died"
+    tasks.report_task(
+        "task_restarted",
+        record,
+        reason,
+        level=level,
+        attempt=status.attempt,
+        reason=reason,
+    )
+
+
+def _follow(method: Any, server: object, run: Run, /, *args: Any, **kwargs: Any) -> Any:
+    """Call the method of a task; that of a durable one under its check for divergence."""
+    start, runner = partial(method, server, run, *args, **kwargs), runner_of(run)
+    if runner is None:
+        return start()
+    followed = runner.divergence.follow(start, runner.admit_code, runner.request)
+    return runner.forward.follow(followed) if runner.forward else followed
+
+
+async def _raise(_: object, __: object, error: Exception) -> None:
+    """Stand in for the method of a task that cannot begin."""
+    raise error

@@ -1,0 +1,371 @@
+"""`Broker`: asks the store for the slots of a host's steps, and renews their leases.
+
+One transaction runs at a time, for all limits. The requests that arrive meanwhile form the
+next batch. A try has at most one unsent request, its latest.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import OrderedDict
+from contextvars import copy_context
+from functools import partial
+from math import inf
+from typing import TYPE_CHECKING, Any, Final
+from weakref import WeakValueDictionary
+
+import trio
+
+from clusterkit.errors import StoreDown, StoreError
+from clusterkit.runtime.faults import describe
+from clusterkit.sagas.limits.offers import deliver, wake
+from clusterkit.sagas.limits.poller import LimitPoller
+from clusterkit.sagas.limits.slot import Slot
+from clusterkit.store.limits.rows import Hosts, Request, Times, Waiter
+from clusterkit.store.limits.rule import LEASE
+from clusterkit.store.limits.transaction import is_any_busy, serve
+from clusterkit.store.schema import LIMITS, may_write, prepare_addition
+from clusterkit.structured_logging import LogThrottle, log
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from clusterkit.actors.limits import Limit
+    from clusterkit.entities.host import EntityHost
+    from clusterkit.store.clock_guard import ClockGuard
+    from clusterkit.store.engine import Transaction
+    from clusterkit.store.limits.ledger import Ledger
+    from clusterkit.store.limits.rows import Numbers, Wait
+
+logger = logging.getLogger("clusterkit.entities")
+
+MARGIN: Final = 1.5
+"""Seconds before the end of its lease at which a slot is lost, so its function can stop."""
+
+RENEW_BELOW: Final = 9.5
+"""A slot is renewed once it would be lost within so many seconds."""
+
+TICK: Final = 1.0
+"""Seconds between two looks at the held slots, and between two tries of a batch."""
+
+ASK_AGAIN: Final = 300.0
+"""Seconds after which the steps that wait in memory ask again. That mends a lost row."""
+
+LINGER: Final = 0.05
+"""Seconds for which a request that frees or gets no slot waits for another one's batch."""
+
+BATCH: Final = 200
+"""A transaction has at most so many urgent requests, other requests, and visits, each."""
+
+
+class Broker:
+    """One host's access to limits. It does nothing until a limit is used.
+
+    Attributes:
+        now: Returns the node's time, in any thread.
+        declared: The limit that a step has last used under each name.
+        busiest: The limits for metrics, as of the last poll; see `store.limits.usage`.
+        poller: Finds the limits that need a visit, and those that a deploy has changed.
+        is_sending: Whether requests are on their way.
+    """
+
+    def __init__(self, host: EntityHost, clock: ClockGuard) -> None:
+        self.runtime = host.runtime
+        self.now = trio.lowlevel.current_clock().current_time
+        self.is_sending = False
+        self.declared: WeakValueDictionary[str, Limit] = WeakValueDictionary()
+        self.busiest: list[dict[str, Any]] = []
+        self._host = host
+        self._clock = clock
+        self._context = copy_context()  # its tasks must not inherit that of a step
+        self._database = host.store.database()
+        self.poller = LimitPoller(host, self)
+        self._waking: set[Waiter] = set()
+        self._slots: dict[int, Slot] = {}  # by owner
+        self._held: dict[int, Slot] = {}
+        self._latest: dict[Waiter, Slot] = {}
+        # A flood of new steps must not delay the requests of those that hold a slot.
+        self._urgent: OrderedDict[object, Request] = OrderedDict()
+        self._unsent: OrderedDict[object, Request] = OrderedDict()
+        self._visits: OrderedDict[str, None] = OrderedDict()
+        self._reading = -inf, 0  # when the last batch began, and its time for leases
+        self._duration, self._gather_until = 0.0, -inf
+        self._all_closed = trio.lowlevel.ParkingLot()
+        self._long_lines: set[tuple[str, str]] = set()  # as of that batch
+        self._is_prepared = self._is_ticking = self._is_due = self._lingers = False
+        self._throttle = LogThrottle(self.now, silence=10.0)
+
+    def __repr__(self) -> str:
+        return f"<Broker slots={len(self._slots)} held={len(self._held)}>"
+
+    # For steps.
+
+    def ask(
+        self,
+        waiter: Waiter,
+        limit_key: str,
+        numbers: Numbers,
+        revision: int,
+        on_change: Callable[[], object],
+        *,
+        since: int = 0,
+        is_retry: bool = False,
+    ) -> Slot:
+        """Ask for a slot. With `revision`, no stale copy of the entity takes its place."""
+        owner = self._database.rng.getrandbits(62) + 1
+        request = Request(
+            "ask",
+            waiter,
+            owner,
+            limit_key,
+            revision,
+            numbers,
+            is_first=True,
+            since=since,
+            is_retry=is_retry,
+        )
+        slot = self._slots[owner] = self._latest[waiter] = Slot(
+            self, request, on_change
+        )
+        self.send(request)
+        return slot
+
+    def offer(self, waiter: Waiter) -> bool:
+        """Let a step take its offer, if it waits in memory; return whether it does."""
+        if (slot := self._latest.get(waiter)) is None or not slot.is_pending:
+            return False
+        self.send(slot.request, is_urgent=True)
+        return True
+
+    def withdraw(self, waiter: Waiter) -> None:
+        """Take a step out of its line, if it has no `Slot`."""
+        self.send(Request("withdraw", waiter))
+
+    # For the other parts of the host.
+
+    def look_up(self, transaction: Transaction) -> bool:
+        """Return whether the store has a busy limit; if so, call `watch`."""
+        return may_write(LIMITS, transaction) and is_any_busy(transaction)
+
+    def watch(self) -> None:
+        """Keep the queues of all limits moving, until they are idle."""
+        self.poller.start()
+
+    def send(self, request: Request, *, is_urgent: bool = False) -> None:
+        """Queue a request, in place of an unsent one of its try."""
+        if self.poller.latest and request.action == "ask":
+            request = self.poller.renewed(request)
+        key = request.owner or request
+        is_urgent |= request.action == "renew" or request.has_started
+        if is_urgent or request.offer or key in self._urgent:
+            self._unsent.pop(key, None)
+            self._urgent[key] = request
+        else:
+            self._unsent[key] = request
+        if is_urgent or not self._may_linger(request):
+            self._flush()
+        elif not self._lingers:
+            self._lingers = True
+            self.runtime.timers.call_after(LINGER, self._end_linger)
+        if self._slots and not self._is_ticking:
+            self._is_ticking = True
+            self._context.run(self.runtime.spawn, self._tick)
+
+    def visit(self, name: str) -> None:
+        """Include a limit in a batch, even without a request."""
+        if not self._host.has_ended:
+            self._visits[name] = None
+            self._flush()
+
+    def forget(self, slot: Slot) -> None:
+        """Stop serving a slot."""
+        del self._slots[slot.request.owner]
+        self._held.pop(slot.request.owner, None)
+        if not self._held:
+            self._all_closed.unpark_all()
+        if self._latest.get(slot.request.waiter) is slot:
+            del self._latest[slot.request.waiter]
+
+    def take_grants(self, grants: list[Any]) -> None:
+        """Let steps run. Each item has a `Waiter`'s fields, the owner, and `expires` or 0."""
+        for grant in grants:
+            match grant:
+                case [str(), str(), int(), str(), str(), int(owner), int(expires), *_]:
+                    if slot := self._slots.get(owner):
+                        self._hold(slot, expires)
+                    elif expires and owner not in self._urgent:
+                        # The try is closed, or was one of this node before its restart.
+                        park = Request("park", Waiter(*grant[:5]), owner, offer=expires)
+                        self.send(self._unsent.get(owner, park), is_urgent=True)
+
+    def report(self, error: Exception, **fields: str) -> None:
+        """Log why slots are not handed out."""
+        if (more := self._throttle.due(type(error).__name__)) is not None:
+            text = describe(error)
+            log(logger, logging.WARNING, "limits_wait", **fields, error=text, **more)
+
+    # Leases.
+
+    def _hold(self, slot: Slot, expires: int) -> None:
+        """Count a lease from the last batch, since a grant may have been long on its way."""
+        asked_at, now = self._reading
+        deadline = asked_at + min(expires - now, LEASE) / 1e6 - MARGIN
+        if slot.is_pending and (not expires or deadline - self.now() < RENEW_BELOW / 2):
+            self.send(slot.request, is_urgent=True)
+        elif expires and slot.state != "lost":
+            slot.deadline = max(slot.deadline, deadline)
+            self._held[slot.request.owner] = slot
+            self._gather_until = self.now() + min(self._duration, LINGER)
+            slot.become("held")
+
+    def _lose(self, slot: Slot) -> None:
+        if self._held.pop(slot.request.owner, None):
+            slot.become("lost")
+
+    async def _tick(self) -> None:
+        ask_at = self.now() + ASK_AGAIN
+        while self._slots:
+            first = min((slot.deadline for slot in self._held.values()), default=inf)
+            await trio.sleep_until(min(first, self.now() + TICK))
+            now = self.now()
+            for slot in list(self._held.values()):
+                if slot.deadline <= now:
+                    self._lose(slot)
+                elif slot.deadline - now < RENEW_BELOW:
+                    self.send(slot.request)
+            if now >= ask_at:
+                ask_at = now + ASK_AGAIN
+                for slot in self._slots.values():
+                    if slot.state == "waiting":
+                        self.send(slot.request)
+        self._is_ticking = False
+
+    # Batches.
+
+    def _may_linger(self, request: Request) -> bool:
+        if request.is_first and request.action == "ask":
+            line = request.waiter.name, request.limit_key
+            return line in self._long_lines and self.now() < self._reading[0] + LINGER
+        return request.action == "delivered"
+
+    def _end_linger(self) -> None:
+        self._lingers = False
+        if self._urgent or self._unsent:
+            self._flush()
+
+    def _flush(self) -> None:
+        self._is_due = True
+        if not self.is_sending:
+            self.is_sending = True
+            self._context.run(self._database.spawn_awaited, self._send_batches)
+
+    async def _send_batches(self) -> None:
+        batch: dict[str, list[Request]] = {}
+        in_doubt: dict[object, Wait] = {}
+        while batch := batch or (await self._next_batch() if self._is_due else {}):
+            try:
+                if self._is_prepared or await self._prepare():
+                    await self._send_batch(batch, in_doubt)
+                batch, in_doubt = {}, {}
+            except StoreError as error:
+                self._is_prepared &= isinstance(error, StoreDown)
+                self.report(error)
+                if self._host.has_ended:
+                    break
+                await trio.sleep(TICK)
+        self.is_sending = False
+
+    async def _next_batch(self) -> dict[str, list[Request]]:
+        # Short steps return their slots together. Waiting costs at most one transaction's time.
+        if self._long_lines and self._held and self.now() < self._gather_until:
+            with trio.move_on_at(self._gather_until):
+                await self._all_closed.park()
+        batch: dict[str, list[Request]] = {}
+        for _ in range(min(BATCH, len(self._visits))):
+            batch[self._visits.popitem(last=False)[0]] = []
+        for queue in (self._urgent, self._unsent):
+            for _ in range(min(BATCH, len(queue))):
+                _, request = queue.popitem(last=False)
+                batch.setdefault(request.waiter.name, []).append(request)
+        self._is_due = bool(self._visits or self._urgent or self._unsent)
+        return batch
+
+    async def _prepare(self) -> bool:
+        """Create or check the tables. If the store refuses that, refuse the waiting steps."""
+        store = str(self._database.location)
+        try:
+            await self._database.transact(
+                partial(prepare_addition, LIMITS, store=store)
+            )
+        except StoreError as error:
+            if isinstance(error, StoreDown) or self._database.is_down:
+                raise
+            self.report(error)
+            for slot in [slot for slot in self._slots.values() if slot.is_pending]:
+                self.forget(slot)
+                self._unsent.pop(slot.request.owner, None)
+                slot.become("refused")
+        else:
+            self._is_prepared = True
+        return self._is_prepared
+
+    async def _send_batch(
+        self, batch: dict[str, list[Request]], in_doubt: dict[object, Wait]
+    ) -> None:
+        """Run a transaction. `in_doubt` collects the slots that any attempt has handed out."""
+        clock, node = self._clock, self.runtime.name
+        nodes, kinds = self._host.directory.holders, self.runtime.router.placement.kinds
+        live = None if self._host.has_ended else Hosts({node, *nodes}, kinds)
+
+        def work(transaction: Transaction) -> tuple[dict[str, Ledger], Times, float]:
+            def times_of(now: int, wall: int) -> Times:
+                steady_for = clock.steady_for(wall, asked_at) * 1e6
+                is_steady = steady_for and clock.is_steady
+                behind = 0 if is_steady else max(0, clock.at_most() - wall)
+                return Times(now, wall, steady_for, behind)
+
+            asked_at = self.now()
+            ledgers, times = serve(transaction, batch, node, live, times_of)
+            in_doubt.update({w[:2]: w for n in ledgers.values() for w in n.served})
+            return ledgers, times, asked_at
+
+        ledgers, times, asked_at = await self._database.transact(work)
+        clock.see(times.wall, asked_at)
+        self._reading, self._duration = (asked_at, times.now), self.now() - asked_at
+        self._long_lines = {
+            (name, line.limit_key)
+            for name, ledger in ledgers.items()
+            # An offer needs a quick `ask`.
+            if all(wait.holder for wait in ledger.served)
+            for line in ledger.lines()
+            if line.waiting > line.running
+        }
+        self.watch()
+        served = {w[:2]: w for ledger in ledgers.values() for w in ledger.served}
+        deliver(self, served.values(), is_certain=True)
+        others = [wait for key, wait in in_doubt.copy().items() if key not in served]
+        deliver(self, others, is_certain=False)
+        for name, ledger in ledgers.items():
+            for request in batch[name]:
+                self._answer(request, ledger)
+            for waiter in ledger.upcoming:
+                if waiter not in self._waking:
+                    self._waking.add(waiter)
+                    self.runtime.spawn(self._wake_early, waiter)
+            due, expires = ledger.limit.due or inf, ledger.limit.expires or inf
+            self.poller.expect(name, min(due - times.wall, expires - times.now) / 1e6)
+
+    async def _wake_early(self, waiter: Waiter) -> None:
+        await wake(self, waiter)
+        await trio.sleep(TICK)  # its request is on the way
+        self._waking.discard(waiter)
+
+    def _answer(self, request: Request, ledger: Ledger) -> None:
+        if (slot := self._slots.get(request.owner)) is None:
+            return
+        if held := ledger.find(request.waiter, request.owner):
+            self._hold(slot, held.expires)
+        elif request.action == "renew":
+            self._lose(slot)
+        elif slot.is_pending:
+            slot.become("waiting")

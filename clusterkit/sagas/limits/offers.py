@@ -1,0 +1,75 @@
+"""Tells steps of the slots that this host has handed out to them.
+
+A grant goes to the broker of the step's node, and an offer to its entity. If either is lost,
+the lease ends, and the step gets an offer. `wake` also serves without a slot: the step asks
+again, and then waits in memory.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, Final
+
+import trio
+
+from clusterkit.actors.turn import WAKE
+from clusterkit.cluster.reserved_names import ENTITIES
+from clusterkit.entities.handover.protocol import MAX_KEYS
+from clusterkit.errors import ClusterError
+from clusterkit.names import OWNER
+from clusterkit.store.limits.rows import Request
+from clusterkit.store.limits.rule import LEASE
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from clusterkit.sagas.limits.broker import Broker
+    from clusterkit.store.limits.rows import Wait, Waiter
+
+TIMEOUT: Final = LEASE / 1e6
+
+RETRY: Final = 1.0
+"""Seconds between two calls for one offer, as while its entity moves."""
+
+
+def deliver(broker: Broker, served: Iterable[Wait], *, is_certain: bool) -> None:
+    """Send grants and offers. If their commit is not certain, each step asks the store."""
+    runtime = broker.runtime
+    grants: dict[str, list[Any]] = {}
+    for wait in served:
+        if wait.holder:
+            grant = [*wait.waiter, wait.holder, wait.expires * is_certain]
+            grants.setdefault(wait.node, []).append(grant)
+        else:
+            runtime.spawn(_offer, broker, wait)
+    broker.take_grants(grants.pop(runtime.name, []))
+    for node, items in grants.items():
+        for start in range(0, len(items), MAX_KEYS):
+            args = (items[start : start + MAX_KEYS],)
+            with suppress(ClusterError):  # the steps get offers when their leases end
+                runtime.cast_nowait(node, ENTITIES, "grant", args, {})
+
+
+async def _offer(broker: Broker, wait: Wait) -> None:
+    if (answer := await wake(broker, wait.waiter)) is not None:
+        request = Request(
+            "delivered", wait.waiter, 0, wait.limit_key, offer=wait.expires
+        )
+        broker.send(request if answer else request._replace(action="withdraw"))
+
+
+async def wake(broker: Broker, waiter: Waiter) -> bool | None:
+    """Let a step ask again; return whether it will, or None if no host has answered."""
+    kind, key, *step = waiter
+    entity, args, answer = f"{kind}/{key}", ("slot", *step), None
+    with trio.move_on_after(TIMEOUT):
+        while type(answer) is not bool:
+            try:
+                answer = await broker.runtime.call(
+                    OWNER, entity, WAKE, args, {}, TIMEOUT
+                )
+            except Exception as error:  # noqa: BLE001 - middleware may raise anything
+                broker.report(error, limit=waiter.name, entity=entity)
+            if type(answer) is not bool:
+                await trio.sleep(RETRY)
+    return answer if type(answer) is bool else None

@@ -1,0 +1,72 @@
+"""The steps that wait for a slot in the store: an offer wakes them, and an end withdraws them."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from clusterkit.sagas.lifecycle import State
+from clusterkit.store.limits.rows import Waiter
+from clusterkit.store.tasks.step_rows import OPEN
+
+if TYPE_CHECKING:
+    from collections.abc import Container
+
+    from clusterkit.durable.activation import DurableActivation
+    from clusterkit.durable.turn import Turn
+    from clusterkit.sagas.task_record import TaskRecord
+
+NOTE_PREFIX: Final = "limit "
+"""Precedes the name of a limit in the note `waits_for`."""
+
+
+def waiter_of(
+    activation: DurableActivation, task: int, step: str, limit: str
+) -> Waiter:
+    """Return how the store names a step in the line of a limit."""
+    return Waiter(activation.kind.name, activation.key, task, step, limit)
+
+
+def awaited_limit(record: TaskRecord, name: str) -> str | None:
+    """Return the name of the limit for which a stored step waits."""
+    step = record.open_steps.get(name)
+    note: str = step.notes.get("waits_for", "") if step and step.status == OPEN else ""
+    return note.removeprefix(NOTE_PREFIX) if note.startswith(NOTE_PREFIX) else None
+
+
+def answer_offer(turn: Turn, task: int, step: str, limit: str) -> bool | None:
+    """Let a turn wake the step that is offered a slot.
+
+    Returns:
+        Whether the step will take it; None if only another host can tell.
+    """
+    activation, tasks = turn.activation, turn.activation.tasks
+    if activation.durables.limits.offer(waiter_of(activation, task, step, limit)):
+        return True
+    if tasks is None or (record := tasks.records.by_id.get(task)) is None:
+        has_loaded = activation.kind.name in activation.durables.task_recoveries
+        is_gone = has_loaded and not (tasks and task in tasks.unknown_ids)
+        return False if is_gone else None
+    if (state := record.status.state) is State.PARKED:
+        is_awaited = awaited_limit(record, step) == limit
+        return is_awaited and tasks.parking.unpark(turn, record)
+    if tasks.is_on_standby and state is not State.STUCK:
+        return None  # it may wait on the other side of a partition
+    # A task that is stuck, or pauses before an attempt, asks again at its next start.
+    return state is State.RUNNING and step not in record.steps
+
+
+def withdraw_all(
+    activation: DurableActivation,
+    record: TaskRecord,
+    only: Container[str] | None = None,
+) -> None:
+    """Take a task's steps out of their lines. An unused offer would idle a slot for a lease.
+
+    `only` has the steps that a deploy has removed, if the task goes on.
+    """
+    for step in record.open_steps:
+        if (only is None or step in only) and (limit := awaited_limit(record, step)):
+            waiter = waiter_of(activation, record.id, step, limit)
+            activation.durables.limits.withdraw(waiter)
+            if only is not None:
+                activation.durables.limits.poller.note_dropped(waiter)

@@ -1,0 +1,76 @@
+"""`Slot`: one try's claim on a limit, from its request until it is given back."""
+
+from __future__ import annotations
+
+from math import inf
+from typing import TYPE_CHECKING, Literal, TypeAlias
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from clusterkit.sagas.limits.broker import Broker
+    from clusterkit.store.limits.rows import Request
+
+State: TypeAlias = Literal["asking", "waiting", "held", "lost", "refused", "closed"]
+
+
+class Slot:
+    """What a step sees of its row. `Broker.ask` makes it, and the step must `close` it.
+
+    Attributes:
+        request: What the broker sends for it next.
+        state: It is `asking` until its row is stored; only then may its task park. If it
+            is `lost`, its function must stop. It is `refused` without the tables.
+        deadline: When it is lost unless it is renewed, on the node's clock.
+    """
+
+    __slots__ = ("_broker", "_on_change", "deadline", "request", "state")
+
+    def __init__(
+        self, broker: Broker, request: Request, on_change: Callable[[], object]
+    ) -> None:
+        self._broker = broker
+        self._on_change: Callable[[], object] | None = on_change
+        self.request = request
+        self.state: State = "asking"
+        self.deadline = -inf
+
+    def __repr__(self) -> str:
+        return f"<Slot of {self.request.waiter.name!r} {self.state}>"
+
+    @property
+    def is_valid(self) -> bool:
+        """Whether it is held, even if the process was just frozen. Any thread may ask."""
+        return self.state == "held" and self._broker.now() < self.deadline
+
+    @property
+    def is_pending(self) -> bool:
+        """Whether it may still become held."""
+        return self.state in ("asking", "waiting")
+
+    def start(self) -> None:
+        """Note that the function has begun, so that its span of the rate begins."""
+        if self.state == "held" and self.request.numbers.rate:
+            self.request = self.request._replace(has_started=True)
+            self._broker.send(self.request)
+
+    def close(self, *, keeps_place: bool = False, is_used: bool = True) -> None:
+        """Give the slot back, or stop waiting. With `keeps_place`, the step gets an offer."""
+        if self.state not in ("closed", "refused"):
+            self.request = self.request._replace(
+                action="park" if keeps_place else "leave",
+                has_started=is_used and not self.is_pending,
+            )
+            self._broker.forget(self)
+            self._broker.send(self.request, is_urgent=not self.is_pending)
+        self.state = "closed"
+        self._on_change = None  # a reference cycle, which would keep the whole run
+
+    def become(self, state: State) -> None:
+        """Change the state, and tell the step."""
+        if state != self.state and self._on_change:
+            self.state = state
+            self.request = self.request._replace(
+                action="ask" if self.is_pending else "renew", is_first=False
+            )
+            self._on_change()

@@ -1,0 +1,260 @@
+"""`StepSlot`: how one try of a step waits for a slot of its limit, holds it, and returns it.
+
+The host's `Broker` gets the slot from the store. A short wait costs the entity no commit. A
+longer one is stored as an open step with the note `waits_for`, so that the task can be parked.
+`parked_steps` then wakes it. The note `numbers` has the step's numbers, and when it has first
+asked with them. So a retry does not replace those of a younger step.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from hashlib import sha256
+from math import ceil
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from clusterkit.clock import SECOND
+from clusterkit.entities.failures import Cause
+from clusterkit.runtime.patches import patch
+from clusterkit.sagas import attempts
+from clusterkit.sagas.concurrency.running_tries import WARN_AFTER
+from clusterkit.sagas.limits.parked_steps import (
+    NOTE_PREFIX,
+    awaited_limit,
+    waiter_of,
+)
+from clusterkit.sagas.limits.thread_work import start_noted
+from clusterkit.store.limits.rows import CHANGED, Numbers
+from clusterkit.trio_internals import THREAD_START
+
+if TYPE_CHECKING:
+    from clusterkit.actors.limits import Limit
+    from clusterkit.durable.turn import Turn
+    from clusterkit.sagas.steps.commits import StepCommits
+    from clusterkit.sagas.steps.runner import StepRunner
+    from clusterkit.store.tasks.step_rows import Step
+
+NOTE_AFTER: Final = 1.0
+"""Seconds after which a wait gets its note, and after which a running try loses it."""
+
+REFUSED_PAUSE: Final = 10.0
+"""Seconds after which a step asks again, if the store lacks the tables."""
+
+PATIENCE: Final = 15.0
+"""Seconds after which a try returns a slot that it cannot use, as behind a slow handler.
+They double each time, so the step of an entity that is always busy still runs."""
+
+EXECUTOR_POLL: Final = 0.05
+"""Seconds between two looks at the work that a try has left in an executor."""
+
+
+class SlotLost(Exception):
+    """The error that is stored for a try which has lost its slot."""
+
+
+class StepSlot:
+    """The request of one try. Its owner must call `close`.
+
+    Attributes:
+        futures: What the try has given to a thread or an executor, and may still run.
+    """
+
+    def __init__(self, runner: StepRunner, name: str, limit: Limit) -> None:
+        self.futures = runner.threads[name] = set()
+        self._runner = runner
+        self._name = name
+        self._limit = limit
+        self._is_late = self._has_started = False
+        activation, key = runner.tasks.activation, limit.key
+        if key and runner.outcomes.is_secret:  # operators see the stored keys
+            key = sha256(f"{limit.name}\0{key}".encode()).hexdigest()[:32]
+        self._declare()
+        numbers, step = _numbers(limit), runner.record.open_steps.get(name)
+        since, *former = step.notes.get("numbers", [0]) if step else [0]
+        if former and former != [*numbers]:
+            since = CHANGED
+        clock = activation.durables.tables.clock
+        self._numbers = [since if since > 0 else clock.at_least(), *numbers]
+        self._slot = activation.durables.limits.ask(
+            waiter_of(activation, runner.record.id, name, limit.name),
+            key,
+            numbers,
+            activation.gate.version,
+            self._on_change,
+            since=since,
+            is_retry=bool(step and step.tries),
+        )
+        self._timer = runner.runtime.timers.call_after(NOTE_AFTER, self._on_late)
+
+    def __repr__(self) -> str:
+        return f"<StepSlot of {self._name!r} {self._slot.state}>"
+
+    async def wait(self) -> None:
+        """Wait until the request is decided; `is_valid` tells how."""
+        runner, name, slot = self._runner, self._name, self._slot
+        while slot.is_pending and not runner.is_asked(name):
+            if self._is_late and not self._is_noted:
+                await self._store_note()
+                continue
+            # Without both rows, nothing would wake a parked task.
+            may_park = slot.state == "waiting" and self._is_noted
+            await runner.waits.wait_for_wake(name, may_park=may_park)
+        if slot.state == "refused":  # no failed try, which could end the task
+            if not self._is_noted:
+                await self._store_note()
+            await runner.waits.stay(name, trio.Event(), REFUSED_PAUSE)
+        runner.waits.resume(name)
+        record = runner.record
+        if record.stuck and slot.is_valid and record.deaths > record.status.deaths:
+            restore = partial(attempts.restore_deaths, runner.tasks, record)
+            await runner.commits.commit(restore)
+
+    @property
+    def is_valid(self) -> bool:
+        """Whether the function may begin."""
+        return self._slot.is_valid
+
+    def start(self, step: Step) -> Step:
+        """Note that the function begins; return its step, which no longer waits."""
+        self._has_started = True
+        self._runner.record.last_progress = self._runner.clock.now()
+        self._slot.start()
+        self._timer.cancel()
+        if self._is_noted:
+            timers = self._runner.runtime.timers
+            self._timer = timers.call_after(NOTE_AFTER, self._on_long_try)
+        return step.noted(waits_for=None, numbers=self._numbers)
+
+    def close(self) -> None:
+        """Leave the line, or return the slot as soon as the try has no work left."""
+        runner = self._runner
+        self._timer.cancel()
+        if self.futures:
+            self._close_after_work(runner.runtime.now() + WARN_AFTER)
+            return
+        is_deferred = not self._has_started and runner.waits.is_entity_leaving
+        asks_again = runner.record.is_running and (runner.run.is_cut or is_deferred)
+        self._slot.close(keeps_place=asks_again, is_used=self._has_started)
+
+    def _close_after_work(self, warn_at: float) -> None:
+        runtime = self._runner.runtime
+        if all(future.done() for future in self.futures.copy()):  # threads change it
+            self._slot.close()
+            return
+        if runtime.now() >= warn_at:
+            warn_at += WARN_AFTER
+            remedy = (
+                "a thread or process has outlived its try, and keeps the slot; give its "
+                "work a timeout of its own"
+            )
+            self._report("step_left_running", remedy=remedy)
+        runtime.timers.call_after(
+            EXECUTOR_POLL, partial(self._close_after_work, warn_at)
+        )
+
+    def _on_change(self) -> None:
+        if not self._slot.is_pending or self._is_noted:  # it may go on, or park
+            self._runner.waits.wake_step(self._name)
+        if self._slot.state == "lost" and self._has_started:
+            self._report("slot_lost")
+            self._restart_task()
+        elif self._slot.state == "held":
+            self._timer.cancel()
+            seconds = PATIENCE * 2**self._runner.unused_slots
+            give_up = partial(self._return_unused, self._runner.unused_slots + 1)
+            self._timer = self._runner.runtime.timers.call_after(seconds, give_up)
+
+    def _return_unused(self, times: int) -> None:
+        self._runner.unused_slots = times
+        self._slot.close(is_used=False)
+
+    def _restart_task(self) -> None:
+        """Cancel the function before another one gets its slot. That is no failed try."""
+        runner = self._runner
+        if runner.slots.get(self._name) is self and not runner.run.stopped.is_set():
+            runner.tasks.queue_turn(self._count_loss)  # it outlasts the run
+            runner.run.cut()
+
+    def _count_loss(self, _: object, turn: Turn) -> None:
+        """Store a growing pause, since the function may be what keeps the host from renewing."""
+        runner, name = self._runner, self._name
+        if name not in runner.record.steps and runner.record.is_running:
+            step = runner.waits.current(name, "step")
+            step = step.noted(waits_for=None, numbers=self._numbers)
+            error = SlotLost(
+                "its host could not renew the slot; does it block the loop?"
+            )
+            step = runner.outcomes.with_error(step, error, Cause.LOST_SLOT)
+            runner.outcomes.save(name, step, turn)
+
+    def _on_late(self) -> None:
+        self._is_late = True
+        if not self._is_noted:
+            self._runner.waits.wake_step(self._name)
+
+    @property
+    def _is_noted(self) -> bool:
+        return awaited_limit(self._runner.record, self._name) == self._limit.name
+
+    async def _store_note(self) -> None:
+        runner, name = self._runner, self._name
+        step = runner.waits.current(name, "step")._replace(retry=0)
+        step = step.noted(
+            waits_for=NOTE_PREFIX + self._limit.name,
+            numbers=self._numbers,
+            unbegun=(runner.request and runner.request.is_unbegun(name)) or None,
+        )
+        await runner.outcomes.commit(name, step)
+
+    def _on_long_try(self) -> None:
+        if (commits := self._runner.commits).is_alive:
+            commits.queue(partial(_remove_note, commits, self._name), trio.Event())
+
+    def _declare(self) -> None:
+        """Prepare for a limit that is new to this host; warn if it replaces another."""
+        limit = self._limit._unkeyed or self._limit  # noqa: SLF001
+        declared = self._runner.tasks.activation.durables.limits.declared
+        if (other := declared.get(limit.name)) is not limit:
+            declared[limit.name] = limit
+            patch(self._runner.runtime, *THREAD_START, start_noted)
+            if other is not None and _numbers(other) != _numbers(limit):
+                remedy = (
+                    f"{limit} replaces {other}, since the latest numbers count; define "
+                    "the limit once, or use two names"
+                )
+                self._report("limit_conflict", remedy=remedy)
+
+    def _report(self, event: str, remedy: str | None = None) -> None:
+        tasks, record = self._runner.tasks, self._runner.record
+        tasks.report_task(
+            event, record, step=self._name, limit=self._limit.name, remedy=remedy
+        )
+
+
+async def leave_former_limit(
+    commits: StepCommits, name: str, limit: Limit | None
+) -> None:
+    """Leave the line of a limit that a deploy has taken from a step, so that it moves on."""
+    former, activation = awaited_limit(commits.record, name), commits.tasks.activation
+    if former is not None and (limit is None or limit.name != former):
+        waiter = waiter_of(activation, commits.record.id, name, former)
+        activation.durables.limits.withdraw(waiter)
+        activation.durables.limits.poller.note_dropped(waiter)
+        await commits.commit(partial(_remove_note, commits, name))
+
+
+def _remove_note(commits: StepCommits, name: str, turn: Turn) -> None:
+    commits.tasks.steps.note(commits.record, [name], turn, waits_for=None)
+
+
+def _numbers(limit: Limit) -> Numbers:
+    starts, seconds = limit.rate or (0, 0)
+    return Numbers(
+        concurrency=limit.concurrency or 0,
+        rate=starts,
+        span=ceil(seconds * SECOND),
+        per_key=limit.per_key or 0,
+        per_host=limit.per_host or 0,
+    )

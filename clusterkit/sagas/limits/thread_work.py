@@ -1,0 +1,55 @@
+"""Notes the threads that a try with a slot or a timeout starts, since they may outlive it.
+
+trio waits for a thread, unless it is started with `abandon_on_cancel`. For those, the first
+such step wraps the function that starts them. `aio/executor_work.py` serves asyncio.
+"""
+
+from __future__ import annotations
+
+from concurrent.futures import Future
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from trio.lowlevel import current_task
+
+from clusterkit.sagas.steps.step_try import current_try
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+
+def try_futures(default: set[Future[Any]] | None = None) -> set[Future[Any]] | None:
+    """Return the work that the current try has begun, if that is noted."""
+    found = current_try()
+    return default if found is None else found.runner.threads.get(found.name, default)
+
+
+def run_as(future: Future[Any], function: Callable[..., Any], *args: Any) -> Any:
+    """Call a function unless a future is cancelled, and end that future afterwards."""
+    if not future.set_running_or_notify_cancel():
+        return None
+    try:
+        return function(*args)
+    finally:
+        future.set_result(None)
+
+
+def start_noted(
+    start_thread: Callable[..., None], function: Callable[[], Any], *rest: Any
+) -> None:
+    """Start a thread of trio, and note it for the current try."""
+    if (futures := try_futures()) is None or not _runs_below_try():
+        start_thread(function, *rest)
+        return
+    start_thread(partial(run_as, future := Future[Any](), function), *rest)
+    futures.add(future)
+    future.add_done_callback(futures.discard)
+
+
+def _runs_below_try() -> bool:
+    """Leave out the node's own tasks, which inherit the context of a try that starts them."""
+    found, task = current_try(), current_task()
+    top = found and found.runner._trying.get(found.name)  # noqa: SLF001
+    while task is not top and task.parent_nursery is not None:
+        task = task.parent_nursery.parent_task
+    return task is top

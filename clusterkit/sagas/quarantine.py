@@ -1,0 +1,108 @@
+"""`Quarantine`: the bound of the `TaskRoom` for *suspects*, which may have killed their hosts.
+
+A task loses no attempt while it waits. So one that has only run beside the culprit gets an
+attempt without it. A host has one suspect *on trial* at first, and one more for each that
+survives. The bound begins anew when no suspect is left.
+
+    waiting ── `admit` ──► admitted ── `begin` ──► on trial ── progress, or `TRIAL` ──► free
+"""
+
+from __future__ import annotations
+
+from enum import Enum, auto
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from clusterkit.sagas.waits.timers import TaskTimers
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from clusterkit.entities.host import EntityHost
+
+Task = tuple[str, int]
+"""The name of a task's entity, and the id of its record."""
+
+TRIAL: Final = 600.0
+"""Seconds after which a suspect that still runs has survived."""
+
+
+class Suspect(Enum):
+    """What further deaths mean for a suspect."""
+
+    KEPT = auto()  # it would be held at worst
+    AT_RISK = auto()  # it could give up, so no held work is tried during its trial
+
+
+class Quarantine:
+    """Says which suspects may ask for a place.
+
+    Args:
+        on_admit: Gets each suspect that has waited, and is admitted now.
+
+    Attributes:
+        at_risk: The admitted suspects that could give up, also after their trial.
+    """
+
+    def __init__(self, host: EntityHost, on_admit: Callable[[str, int], None]) -> None:
+        self.at_risk: set[Task] = set()
+        self._on_admit = on_admit
+        self._timers = TaskTimers(host)
+        self._bound = 1
+        self._admitted: dict[Task, bool] = {}  # whether its trial has begun
+        self._waiting: dict[Task, Suspect] = {}
+
+    def __repr__(self) -> str:
+        return f"<Quarantine {len(self._admitted)} of {self._bound}>"
+
+    def blocks(self, task: Task) -> bool:
+        """Return whether a task waits to be admitted."""
+        return task in self._waiting
+
+    def is_on_trial(self, task: Task) -> bool:
+        """Return whether a suspect is admitted, and has not survived yet."""
+        return task in self._admitted
+
+    def ask(self, task: Task, suspect: Suspect) -> None:
+        """Let a suspect wait, unless it is admitted."""
+        if task not in self._admitted:
+            self._waiting[task] = suspect
+            self._admit_next()
+
+    def begin(self, task: Task) -> None:
+        """Note that a suspect opens its attempt."""
+        self._admitted[task] = True
+        self._timers.start(task, TRIAL, partial(self._end_trial, task))
+
+    def leave(self, task: Task, *, has_progressed: bool = False) -> None:
+        """Forget a suspect that no longer is one, or that has no attempt on this host."""
+        self._waiting.pop(task, None)
+        self.at_risk.discard(task)
+        self._end_trial(task, has_survived=has_progressed)
+
+    def withdraw(self, task: Task) -> None:
+        """Forget a suspect, unless it has begun."""
+        if task in self._waiting or self._admitted.get(task) is False:
+            self.leave(task)
+
+    def forget_trials(self, name: str) -> None:
+        """Forget the suspects that have begun in an entity which ends."""
+        for task in [t for t in (*self._admitted, *self.at_risk) if t[0] == name]:
+            if self._admitted.get(task, True):
+                self.leave(task)
+
+    def _end_trial(self, task: Task, *, has_survived: bool = True) -> None:
+        if self._admitted.pop(task, False):
+            self._timers.cancel(task)
+            self._bound += has_survived
+        self._admit_next()
+
+    def _admit_next(self) -> None:
+        while self._waiting and len(self._admitted) < self._bound:
+            task = next(iter(self._waiting))
+            if self._waiting.pop(task) is Suspect.AT_RISK:
+                self.at_risk.add(task)
+            self._admitted[task] = False
+            self._on_admit(*task)
+        if not self._admitted:
+            self._bound = 1

@@ -1,0 +1,189 @@
+"""`Takeover`: decides when a host resumes tasks that another host may be running.
+
+In a partition, a host on each side owns the key, and each commit makes the activation
+on the other side stale. A host whose commit is refused as stale has *lost* to that
+*rival*. It writes nothing for the tasks as long as the entity's revision keeps rising.
+
+A task may commit nothing for a long time. A host that takes over from such a silent
+rival knows that the rival may be alive. It therefore raises the revision regularly, as
+a heartbeat. So each side takes a task at most twice, and without a rival a task costs
+the store nothing.
+
+If handlers write on both sides, they interrupt every attempt. Growing pauses then limit
+the wasted work.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, cast as typed
+
+import trio
+
+from clusterkit.entities.failures import LONGEST_PAUSE, retry_pause
+from clusterkit.errors import NewerState, StoreError
+from clusterkit.sagas.statements import TASK_RECORDS
+from clusterkit.sagas.task_record import is_unique, open_attempts
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from clusterkit.durable.host import DurableHost
+    from clusterkit.entities.kind import Kind
+    from clusterkit.sagas.durable_tasks import DurableTasks
+    from clusterkit.store.engine import Row
+
+HEARTBEAT: Final = 3.0
+SILENCE: Final = 10.0
+"""Seconds between two heartbeats, and without a commit until a host takes over."""
+
+TICK: Final = 0.4
+FIRST_POLL: Final = 0.8
+"""Seconds between two checks of an entity on this host, and until the first poll of the
+store. A rival whose handler has caused the loss takes the tasks over before that
+poll."""
+
+FREE_LOSSES: Final = 2
+"""Consecutive losses that cause no pause."""
+
+
+class _Conflict:
+    """What a host knows of an entity whose commit it has lost to a rival.
+
+    Attributes:
+        abandoned: The open attempts that no host runs any more.
+        is_waiting: Whether this host leaves the tasks alone.
+        has_rival: Whether it has seen an attempt of another host.
+        is_polling: Whether a poll waits for admission or the store.
+        version: The revision at its last poll.
+        due: The time of its next poll or heartbeat.
+        losses: How often it has lost the tasks since they have made progress here.
+        pause_end: The time before which it does not resume the tasks after a loss.
+    """
+
+    def __init__(self) -> None:
+        self.abandoned: set[Row] = set()
+        self.is_waiting = self.has_rival = self.is_polling = False
+        self.version: int | None = None
+        self.due = self.pause_end = 0.0
+        self.losses = 0
+
+
+class Takeover:
+    """Decides when a host resumes the tasks of one kind after a stale commit.
+
+    Args:
+        is_wanted: Returns whether an entity with records has to start on this host.
+    """
+
+    def __init__(
+        self, durables: DurableHost, kind: Kind, is_wanted: Callable[[str], bool]
+    ) -> None:
+        self._durables = durables
+        self._kind = kind
+        self._is_wanted = is_wanted
+        self._conflicts: dict[str, _Conflict] = {}
+        self._is_following = False
+
+    def __repr__(self) -> str:
+        return f"<Takeover for {len(self._conflicts)} of {self._kind.name}>"
+
+    def is_waiting(self, name: str) -> bool:
+        """Return whether this host must begin no attempt for an entity."""
+        return name in self._conflicts and self._conflicts[name].is_waiting
+
+    def has_conflict(self, name: str) -> bool:
+        """Return whether an entity has lately lost to a rival."""
+        return name in self._conflicts
+
+    def begin(self, name: str, own: set[Row]) -> None:
+        """Note that an entity was stale, which has ended its `own` attempts."""
+        conflict = self._conflicts.setdefault(name, _Conflict())
+        if not self._is_following:
+            self._is_following = True
+            self._durables.host.runtime.spawn(self._follow)
+        if not conflict.is_waiting:
+            conflict.is_waiting, conflict.version = True, None
+            conflict.abandoned = own or conflict.abandoned
+            now, rng = trio.current_time(), self._durables.host.runtime.kernel.rng
+            conflict.due, conflict.pause_end = now + FIRST_POLL, now
+            conflict.losses += 1
+            conflict.has_rival |= conflict.losses > 1
+            if conflict.losses > FREE_LOSSES:
+                conflict.pause_end += retry_pause(conflict.losses, rng)
+
+    def note_progress(self, name: str, age: float) -> None:
+        """Forget the losses of an entity whose task commits after its first moments."""
+        if age > FIRST_POLL and name in self._conflicts:
+            self._conflicts[name].losses = 0
+
+    def end_all(self) -> None:
+        """Resume all tasks, since a partition may have healed."""
+        for name in list(self._conflicts):
+            self._end(name)
+
+    def _end(self, name: str) -> None:
+        """Forget a conflict. The standby ends too, or it would hold back later tasks."""
+        self._take_over(name, self._conflicts.pop(name))
+
+    def _tasks(self, name: str) -> DurableTasks | None:
+        activation = self._kind.activations.get(name)
+        return typed("DurableTasks | None", activation and activation.tasks)
+
+    def _take_over(self, name: str, conflict: _Conflict) -> None:
+        conflict.is_waiting, conflict.due = False, 0.0
+        if (tasks := self._tasks(name)) is not None:
+            tasks.take_over()
+
+    async def _follow(self) -> None:
+        """Check all conflicts in one task. An overloaded host may have thousands."""
+        while self._conflicts:
+            now = trio.current_time()
+            for name, conflict in list(self._conflicts.items()):
+                if not conflict.is_polling:
+                    self._check(name, conflict, now)
+            await trio.sleep(TICK)
+        self._is_following = False
+
+    def _check(self, name: str, conflict: _Conflict, now: float) -> None:
+        tasks, host = self._tasks(name), self._durables.host
+        has_work = self._is_wanted(name) or (tasks and tasks.has_records())
+        is_recent = now < conflict.pause_end + LONGEST_PAUSE
+        if not (has_work and (conflict.is_waiting or conflict.has_rival or is_recent)):
+            self._end(name)
+        elif not conflict.is_waiting:
+            if tasks is not None and conflict.has_rival and now >= conflict.due:
+                conflict.due = now + HEARTBEAT
+                tasks.heartbeat()
+        elif now >= conflict.pause_end and tasks and tasks.has_fenced_rival():
+            self._take_over(name, conflict)
+        elif now >= max(conflict.pause_end, conflict.due):
+            conflict.is_polling = True
+            retries = host.admission.retries
+            retries.submit(host.runtime.spawn, self._poll, name, conflict)
+
+    async def _poll(self, name: str, conflict: _Conflict) -> None:
+        is_free = conflict.is_waiting and await self._is_free(name, conflict)
+        conflict.is_polling = False
+        if is_free and conflict.is_waiting:  # the conflict may have ended meanwhile
+            self._take_over(name, conflict)
+
+    async def _is_free(self, name: str, conflict: _Conflict) -> bool:
+        """Return whether no other host runs the tasks.
+
+        It reads the rows without starting the entity, because `init` may write.
+        """
+        try:
+            loaded = await self._durables.load(self._kind.name, name.partition("/")[2])
+        except NewerState:  # the start then fails too, and is logged and repeated
+            return True
+        except StoreError:  # the rival's heartbeats may have failed, too
+            conflict.version, conflict.due = None, trio.current_time() + FIRST_POLL
+            return False
+        attempts = open_attempts(loaded.rows[TASK_RECORDS])
+        are_abandoned = attempts <= conflict.abandoned and all(map(is_unique, attempts))
+        if loaded.version == conflict.version or are_abandoned:
+            conflict.abandoned = attempts
+            return True
+        conflict.has_rival, conflict.version = True, loaded.version
+        conflict.due = trio.current_time() + SILENCE
+        return False

@@ -1,0 +1,385 @@
+"""`TaskRecovery`: keeps an entity running on its owner while it has task records.
+
+A task record has no lease, so a running task costs the store nothing. A host remembers
+the entities that have ended on it with unfinished tasks, and starts them again. It
+finds all other records by sweeping the table. A sweep reads the whole table at once
+when the host starts or the set of hosts changes. Otherwise it pauses between pages, so
+its load on the store does not depend on the number of records. It skips the parked tasks,
+which `alarms` wakes, and starts no entity for a task that the `TaskRoom` has queued.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import Counter
+from contextvars import copy_context
+from functools import partial
+from math import inf
+from typing import TYPE_CHECKING, Final, cast as typed
+from zlib import crc32
+
+import trio
+
+from clusterkit.clock import simulated_clock
+from clusterkit.durable.starter import Starter
+from clusterkit.errors import StoreError
+from clusterkit.runtime.faults import describe
+from clusterkit.sagas.attempts import accept_place
+from clusterkit.sagas.recovery.takeover import Takeover
+from clusterkit.sagas.recovery.unknown_tasks import REMEDY
+from clusterkit.sagas.steps.simulated_restarts import SimulatedRestarts
+from clusterkit.sagas.stuck_count import StuckCount
+from clusterkit.sagas.waits.alarms import AlarmScheduler
+from clusterkit.sagas.waits.timers import TaskTimers
+from clusterkit.store.tasks.indexes import NOT_PARKED
+from clusterkit.store.tasks.record_rows import task_name
+from clusterkit.structured_logging import log
+
+if TYPE_CHECKING:
+    from clusterkit.durable.activation import DurableActivation
+    from clusterkit.durable.host import DurableHost
+    from clusterkit.entities.kind import Kind
+    from clusterkit.errors import NotSaved
+    from clusterkit.sagas.durable_tasks import DurableTasks
+    from clusterkit.sagas.task_record import TaskRecord
+    from clusterkit.store.engine import Row, Transaction
+    from clusterkit.structured_logging import Confidential
+
+logger = logging.getLogger("clusterkit.entities")
+
+PAGE: Final = 1000
+"""Number of task records that one query reads."""
+
+PAUSE: Final = 5.0
+IDLE_PAUSE: Final = 30.0
+"""Seconds between two pages; `IDLE_PAUSE` applies while the kind has no records."""
+
+COUNT_PAUSE: Final = 25.0
+"""The least seconds between two pages of `StuckCount`."""
+
+RETRY: Final = 1.0
+"""Seconds between two tries to start an entity, or to read a page."""
+
+_USE_UNDO: Final = (
+    "write a saga with undo=True under a new name, and give its steps undo=; remove this "
+    "one when its runs have ended"
+)
+
+_FIRST: Final = "", -1
+
+_PAGE: Final = f"""
+select key, id, name from ck_task where kind = :kind and (key, id) > (:key, :id)
+and {NOT_PARKED} order by key, id limit :page"""  # noqa: S608
+
+
+class TaskRecovery:
+    """Starts the entities of one kind that have task records, and should run on this host.
+
+    Attributes:
+        alarms: Wakes the parked tasks.
+        timers: The timers of the tasks that wait in memory.
+        takeover: Holds tasks back after another host has won a conflict of commits.
+        step_counts: What `steps.telemetry` has counted, by metric, task and further labels.
+        stuck_count: The stuck tasks and held steps of all hosts.
+        unrecorded: By entity, the ids of the records whose attempts have ended on this
+            host, although it could not commit that.
+        late_errors: By entity, the errors of transactions of `ExactlyOnce` that have
+            outlived it. Their keys are the ids of the step and of the transaction.
+        context: The context variables at the node's start. Each start of a saga gets these.
+        node_id: Differs for each start of each node.
+        store_file: `Database.path`, for steps that run in other threads.
+    """
+
+    def __init__(self, durables: DurableHost, kind: Kind) -> None:
+        self._durables = durables
+        self._kind = kind
+        self._runtime = runtime = durables.host.runtime
+        self._starter = Starter(durables.host, self._report_wait)
+        self._held: dict[tuple[str, int], int] = {}  # the last sweep that saw each
+        self._sweeps = 0
+        self._rows = PAGE  # expected in the next page
+        self._wanted: dict[str, None] = {}
+        self.unrecorded: dict[str, set[int]] = {}
+        self.late_errors: dict[str, dict[tuple[str, str], Exception]] = {}
+        self.store_file = durables.host.store.database().path
+        self.step_counts: Counter[tuple[str, ...]] = Counter()
+        self.stuck_count, self._counted_at = StuckCount(), -inf
+        self._is_counting = self._starts_stuck = False
+        self.alarms = AlarmScheduler(durables.host, kind.name)
+        self.timers = TaskTimers(durables.host)
+        self.takeover = Takeover(durables, kind, self._wanted.__contains__)
+        self.context = copy_context()
+        self.node_id = crc32(f"{runtime.name} {runtime.kernel.me.incarnation}".encode())
+        self._restarts: dict[tuple[str, int], SimulatedRestarts] = {}
+        self._is_trying = False
+        self._hosts_changed = trio.Event()
+        self._sees_timers = True
+
+    def __repr__(self) -> str:
+        return f"<TaskRecovery of {self._kind.name} held={len(self._held)}>"
+
+    def restarts_of(self, name: str, record: TaskRecord) -> SimulatedRestarts | None:
+        """Return the restarts of an entity's task, if it is a saga in a simulation."""
+        if record.spec.is_saga and self.context.get(simulated_clock) is not None:
+            return self._restarts.setdefault((name, record.id), SimulatedRestarts())
+        return None
+
+    # What entities report.
+
+    def note(self, name: str, record: int, *, held: bool) -> None:
+        """Note whether a running entity holds the task record with this id."""
+        if held:
+            self._held[name, record] = self._sweeps
+        else:
+            self._held.pop((name, record), None)
+
+    def restart(self, name: str) -> None:
+        """Restart an entity that has ended with task records, on whichever host owns it."""
+        self._want_later(name)
+        if self._runtime.router.owner(name) != self._runtime.name:
+            self._try(name)
+
+    def started(self, name: str) -> None:
+        """Note that an entity runs, and has loaded its task records."""
+        self._wanted.pop(name, None)
+
+    def resumed(self, name: str) -> None:
+        """Forget an entity, since it has no task records or belongs to another host."""
+        self.unrecorded.pop(name, None)
+        self.late_errors.pop(name, None)
+        self.started(name)
+        if self.tasks_of(name) is None:
+            self._durables.room.release_entity(name)
+
+    def offer_place(self, name: str, task: int) -> None:
+        """Let an entity open the attempt of a queued task; start the entity if need be."""
+        if (tasks := self.tasks_of(name)) is not None and not tasks.is_closing:
+            tasks.queue_turn(accept_place, task)
+        else:
+            self._want([name])
+
+    def tasks_of(self, name: str) -> DurableTasks | None:
+        """Return the tasks of an entity, if it runs here and has used any."""
+        activation = self._kind.activations.get(name)
+        return typed("DurableTasks | None", activation and activation.tasks)
+
+    def report_unknown(self, name: str, task: str) -> None:
+        """Log that an entity has a record for which its class has no durable task."""
+        self.report("task_unknown", entity=name, task=task, remedy=REMEDY)
+
+    def report_unseen_timers(self) -> None:
+        """Log once that the event loop does not show the timers of tasks."""
+        remedy = (
+            "this event loop hides the timers of a durable task, so parking cancels them; "
+            "use run.sleep() and timeout=, or the loop of asyncio or uvloop"
+        )
+        if self._sees_timers:
+            self._sees_timers = False
+            self.report("task_timers_unseen", remedy=remedy)
+
+    def _report_wait(self, name: str, error: str) -> None:
+        self.report("tasks_wait", entity=name, error=error)
+
+    def report(
+        self,
+        event: str,
+        *kind: str,
+        level: int = logging.WARNING,
+        raised: BaseException | Confidential | None = None,
+        **fields: object,
+    ) -> None:
+        """Log an event, unless the same was just logged for this `kind` of it."""
+        kind = self._kind.name, *kind
+        self._runtime.throttled_log.log(logger, level, event, kind, fields, raised)
+
+    # Starts.
+
+    def _want(self, names: list[str]) -> None:
+        for name in names:
+            if name not in self._wanted:
+                self._want_later(name)
+                self._try(name)
+
+    def _want_later(self, name: str) -> None:
+        self._wanted[name] = None
+        if not self._is_trying:
+            self._is_trying = True
+            self._runtime.spawn(self._try_regularly)
+
+    async def _try_regularly(self) -> None:
+        """Retry the starts. The pause keeps a task that crashes its entity from spinning."""
+        while self._wanted:
+            await trio.sleep(RETRY)
+            for name in list(self._wanted):
+                self._try(name)
+            self._starter.keep_backoffs(self._wanted)
+        self._is_trying = False
+
+    def _try(self, name: str) -> None:
+        owner = self._runtime.router.owner(name)
+        activation = self._kind.activations.get(name)
+        if activation is not None and activation.state == "running":
+            durable = typed("DurableActivation", activation)
+            activation.queue_callback(partial(self._check, durable))
+            self.started(name)
+        elif owner not in {None, self._runtime.name}:
+            # If the wake-up is lost, the owner's sweep finds the records.
+            self._durables.posts.wake(name)
+            self.resumed(name)
+        elif not self.takeover.is_waiting(name):
+            self._starter.start(name)
+
+    async def _check(self, activation: DurableActivation) -> None:
+        """Commit an empty turn. That ends the entity if another node has changed it."""
+
+        def restart_after(error: NotSaved | None) -> None:
+            if error is not None:
+                self._want_later(activation.name)
+
+        turn = activation.begin()
+        turn.observe(restart_after)
+        activation.end(turn)
+
+    # The sweep.
+
+    async def run(self) -> None:
+        """Log the deprecated options of the kind, and sweep until cancelled."""
+        for name, spec in self._kind.cls._clusterkit_tasks.items():  # noqa: SLF001
+            if spec.compensates:
+                fields = {"kind": self._kind.name, "task": name, "remedy": _USE_UNDO}
+                log(logger, logging.WARNING, "compensates_deprecated", **fields)
+        self._runtime.spawn(self._follow_hosts)
+        # Until it has joined, a host owns all keys, and would start the others' tasks.
+        await self._durables.host.discovery.wait_until_joined()
+        self._hosts_changed.set()
+        poll = self._durables.host.poll
+        while True:
+            if is_urgent := self._hosts_changed.is_set():
+                self._hosts_changed = trio.Event()
+                self.stuck_count = StuckCount(
+                    self.stuck_count.total, held=self.stuck_count.held
+                )
+                self._counted_at, self._starts_stuck = -inf, True
+            has_records = await self._sweep(is_urgent=is_urgent)
+            if is_urgent:
+                # A host that is gone may have had a commit under way.
+                until = trio.current_time() + PAUSE
+            else:
+                until = poll.next_time(PAUSE if has_records else IDLE_PAUSE)
+            with trio.move_on_at(until):
+                await self._hosts_changed.wait()
+
+    async def _count_stuck(self) -> None:
+        """Count a page. After a change of hosts, count all and start their entities here.
+
+        `stuck.wake_moved` says why. No sweep waits for a count.
+        """
+        if self._is_counting:
+            return
+        self._is_counting, runtime = True, self._runtime
+        read = self._durables.host.store.database().read_in_background
+        while True:
+            before = self.stuck_count
+            try:
+                count = await read(partial(before.advanced, self._kind.name))
+            except StoreError as error:
+                self.report("tasks_not_read", error=describe(error))
+                await trio.sleep(RETRY)
+                continue
+            if self.stuck_count is not before:  # the hosts have changed meanwhile
+                continue
+            self.stuck_count = count
+            if self._starts_stuck:
+                names = (f"{self._kind.name}/{key}" for key in count.keys)
+                self._want(
+                    [n for n in names if runtime.router.owner(n) == runtime.name]
+                )
+            self._starts_stuck &= any(count.after)
+            if not self._starts_stuck:
+                break
+        self._is_counting = False
+
+    async def _follow_hosts(self) -> None:
+        router = self._runtime.router
+        while True:
+            before = {host.node.id for host in router.placement.hosts}
+            await router.changed()
+            if any(host.node.id not in before for host in router.placement.hosts):
+                self.takeover.end_all()
+            self._hosts_changed.set()
+            self._forget_foreign()
+
+    def _forget_foreign(self) -> None:
+        """Leave the queued tasks of keys that have moved to the sweep of their new owner."""
+        owner, here = self._runtime.router.owner, {None, self._runtime.name}
+        for name in self._durables.room.queued_entities():
+            if name.startswith(f"{self._kind.name}/") and owner(name) not in here:
+                self.resumed(name)
+
+    async def _sweep(self, *, is_urgent: bool) -> bool:
+        """Compare the table with the records that are held; return whether it has any.
+
+        Unless it is urgent, a sweep pauses between pages. It then ends early if the
+        hosts change, so that an urgent one can begin.
+        """
+        self._sweeps += 1
+        page = await self._read(_FIRST)
+        has_records = bool(page)
+        self._compare(page)
+        while len(page) == PAGE:
+            if not is_urgent:
+                with trio.move_on_at(self._durables.host.poll.next_time(PAUSE)):
+                    await self._hosts_changed.wait()
+                    return True
+            page = await self._read(page[-1][:2])
+            self._compare(page)
+        self._want([name for (name, _), n in self._held.items() if n < self._sweeps])
+        return has_records
+
+    async def _read(self, after: Row) -> list[Row]:
+        def query(transaction: Transaction) -> tuple[list[Row], float, int, bool]:
+            page = _page(self._kind.name, after, transaction)
+            wait, now = self.alarms.seconds_to_first(transaction)
+            # Only parked steps need this soon. Otherwise it finds what former hosts have left.
+            has_limits = (wait < inf or is_count_due) and limits.look_up(transaction)
+            return page, wait, now, has_limits
+
+        limits, poll = self._durables.limits, self._durables.host.poll
+        if is_count_due := trio.current_time() >= self._counted_at + COUNT_PAUSE:
+            self._counted_at = trio.current_time()
+        while True:
+            try:
+                await self._durables.tables.prepare()
+                asked_at = trio.current_time()
+                page, wait, now, has_limits = await poll.read(query, self._rows)
+            except StoreError as error:
+                self.report("tasks_not_read", error=describe(error))
+            else:
+                self._rows = len(page) if after == _FIRST else PAGE
+                self._durables.tables.clock.see(now, asked_at)
+                self.alarms.table.set_clock(asked_at, now)
+                self.alarms.expect(wait)
+                if has_limits:
+                    limits.watch()
+                if is_count_due and (
+                    page or wait < inf or self.stuck_count != StuckCount()
+                ):
+                    self._runtime.spawn(self._count_stuck)
+                return page
+            await trio.sleep(RETRY)
+
+    def _compare(self, page: list[Row]) -> None:
+        runtime, specs = self._runtime, self._kind.cls._clusterkit_tasks  # noqa: SLF001
+        unheld, is_queued = {}, self._durables.room.is_queued
+        for key, id_, stored_name in page:
+            name, task = f"{self._kind.name}/{key}", task_name(stored_name)
+            if (name, id_) in self._held:
+                self._held[name, id_] = self._sweeps
+            elif task in specs and specs[task].durable and not is_queued(name, id_):
+                unheld[name] = runtime.router.owner(name) == runtime.name
+        self._want([name for name, is_owned in unheld.items() if is_owned])
+
+
+def _page(kind: str, after: Row, transaction: Transaction) -> list[Row]:
+    key, id_ = after
+    return transaction.execute_by_index(_PAGE, kind=kind, key=key, id=id_, page=PAGE)

@@ -1,0 +1,196 @@
+"""Logs and ends the stored tasks of a kind for which its class has no durable task.
+
+Only a deploy causes those, so there is no periodic search. Each host searches at its start.
+An old host may store more until it stops, so one host searches again after a host has left.
+A search reads the parked tasks only if an index of their names has an unknown one.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import Counter
+from functools import partial
+from inspect import Signature
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from clusterkit.actors.tasks.methods import TaskSpec
+from clusterkit.errors import StoreError
+from clusterkit.runtime.faults import describe
+from clusterkit.sagas import lines, statements
+from clusterkit.sagas.children import outbox
+from clusterkit.sagas.lifecycle import TaskStatus
+from clusterkit.sagas.limits.parked_steps import withdraw_all
+from clusterkit.sagas.steps.stored_steps import StoredSteps
+from clusterkit.sagas.task_outcome import keep_outcome
+from clusterkit.sagas.task_record import TaskRecord, rows_for
+from clusterkit.store.schema import OUTCOMES, TASKS, may_write
+from clusterkit.store.tasks.indexes import IS_PARKED, NOT_PARKED, PARKED_INDEX
+from clusterkit.store.tasks.record_rows import task_name
+from clusterkit.store.tasks.step_rows import id_range
+from clusterkit.structured_logging import log
+
+if TYPE_CHECKING:
+    from clusterkit.durable.turn import Turn
+    from clusterkit.entities.host import EntityHost
+    from clusterkit.entities.kind import Kind
+    from clusterkit.store.engine import Row, Transaction
+
+logger = logging.getLogger("clusterkit.entities")
+
+REMEDY: Final = "it waits for a host whose class has it; `tasks cancel` removes it"
+
+PAGE: Final = 1000
+PAUSE: Final = 0.2
+RETRY: Final = 30.0
+"""The records of a page, and the seconds after a page and after a failed search."""
+
+_GONE: Final = TaskSpec("", trio.sleep, Signature(), True, 0, 1, is_public=True)  # noqa: FBT003
+"""Stands in for a definition that is gone, and never runs. Somebody may await its result."""
+
+_PAGE: Final = """select key, id, name from ck_task where kind = :kind
+and (key, id) > (:key, :id) and {wanted} order by key, id limit :page"""
+_NEXT_NAME: Final = f"""select name from ck_task where kind = :kind and {IS_PARKED}
+and name > :name order by name limit 1"""  # noqa: S608
+
+
+async def unknown_ids(turn: Turn) -> list[int]:
+    """Return the ids of the stored tasks that the class of a turn's entity lacks.
+
+    A class without durable tasks has loaded none, so this may raise `StoreError`. The
+    commit's check of the revision covers that read.
+    """
+    activation = turn.activation
+    tables, kind = activation.durables.tables, activation.kind.name
+    if kind in activation.durables.task_recoveries:
+        return activation.tasks.unknown_ids if activation.tasks else []
+    if not await tables.may_write(TASKS):
+        return []
+    records = await tables.read(statements.TASK_RECORDS, kind, activation.key)
+    return [record[0] for record in records]
+
+
+async def end_unknown(turn: Turn, only: int | None = None) -> bool:
+    """Let a turn cancel those tasks and all waiting runs, or one; return whether there was any.
+
+    Raises:
+        StoreError: The store does not answer, or refuses.
+    """
+    activation, ids = turn.activation, await unknown_ids(turn)
+    tables, entity = activation.durables.tables, (activation.kind.name, activation.key)
+    if only is not None and only not in ids:
+        has_table = await tables.may_write(TASKS)
+        return has_table and await lines.cancel_run(turn, only)
+    if only is None and (ids or _may_have_lines(turn)):
+        await lines.cancel_stored(turn)
+    if not ids:
+        return False
+    await activation.gate.wait_for_ended()  # an earlier turn may have ended them
+    rows = await tables.read(statements.TASK_RECORDS, *entity)
+    rows = [row for row in rows if row[0] in ids and only in (None, row[0])]
+    steps = await tables.read(statements.STEPS, *entity)
+    for row in rows:
+        record = TaskRecord.from_row(_GONE._replace(name=task_name(row[1])), row)
+        id_ = record.id
+        StoredSteps().load({id_: record}, steps)
+        if record.undoes and record.has_steps:
+            remedy = (
+                "its steps stay; keep a saga in its class until its runs have ended"
+            )
+            fields = {
+                "actor": activation.name,
+                "task": record.spec.name,
+                "remedy": remedy,
+            }
+            log = activation.runtime.throttled_log.log_actor
+            turn.after_commit(partial(log, logging.WARNING, "undos_dropped", fields))
+        if await tables.may_write(OUTCOMES):
+            keep_outcome(turn, record, "cancelled", None)
+        outbox.tell_parent(turn, record.parent, outbox.WAS_CANCELLED)
+        outbox.cancel_children(turn, record)
+        turn.add(statements.DELETED, (id_,))
+        turn.add(statements.STEPS_DELETED, id_range(id_))
+        turn.add(statements.ALARM_DELETED, (str(id_),))
+        turn.after_commit(partial(withdraw_all, activation, record))
+        turn.after_commit(partial(ids.remove, id_))
+        if (
+            only
+            and record.line.length
+            and (head := await lines.take_next(turn, record))
+        ):
+            [head_row] = rows_for({head: TaskStatus()})[statements.INSERTED]
+            turn.add(statements.INSERTED, head_row)
+            ids.append(head.id)
+    return bool(rows)
+
+
+def _may_have_lines(turn: Turn) -> bool:
+    """A deploy may have taken the option, and 0.4.0 may have removed the head of a line."""
+    tasks, specs = turn.activation.tasks, turn.activation.kind.cls._clusterkit_tasks  # noqa: SLF001
+    return any(spec.has_queue for spec in specs.values()) or any(
+        record.bars_old_hosts for record in (tasks.records if tasks else ())
+    )
+
+
+async def report_unknown_tasks(host: EntityHost, kind: Kind) -> None:
+    """Search now and after each departure of a host, until cancelled."""
+    router, is_due = host.runtime.router, True
+    while True:
+        before = {one.node.id for one in router.placement.hosts}
+        try:
+            await (_search(host, kind) if is_due else router.changed())
+        except StoreError as error:  # the host's polls warn of an outage
+            log(logger, logging.DEBUG, "tasks_not_read", error=describe(error))
+            await trio.sleep(RETRY)
+            continue
+        gone = before.difference(one.node.id for one in router.placement.hosts)
+        is_due = bool(gone) and router.owner(f"{kind.name}/") == host.runtime.name
+
+
+async def _search(host: EntityHost, kind: Kind) -> None:
+    """Log each unknown task once, with the number of its records and one of their keys."""
+    known = {name for name, spec in kind.cls._clusterkit_tasks.items() if spec.durable}  # noqa: SLF001
+    counts, entities, key, id_ = Counter[str](), {}, "", -1
+    wanted = None
+    while True:
+        read = partial(_page, kind.name, known, wanted, key, id_)
+        page, wanted = await host.poll.read(read, PAGE)
+        for key, id_, name in page:  # noqa: B007 - the next page begins there
+            if (task := task_name(name)) not in known:
+                counts[task] += 1
+                entities[task] = f"{kind.name}/{key}"
+        if len(page) < PAGE:
+            break
+        await trio.sleep(PAUSE)
+    for task, n in counts.items():
+        fields = {"entity": entities[task], "task": task, "n": n, "remedy": REMEDY}
+        log(logger, logging.WARNING, "task_unknown", **fields)
+
+
+def _page(
+    kind: str,
+    known: set[str],
+    wanted: str | None,
+    key: str,
+    id_: int,
+    transaction: Transaction,
+) -> tuple[list[Row], str | None]:
+    """Return a page, and the condition for its rows. The first page chooses that."""
+    if not may_write(TASKS, transaction):
+        return [], None
+    if wanted is None:
+        wanted = NOT_PARKED if _are_parked_known(kind, known, transaction) else "true"
+    query = _PAGE.format(wanted=wanted)
+    page = transaction.execute_by_index(query, kind=kind, key=key, id=id_, page=PAGE)
+    return page, wanted
+
+
+def _are_parked_known(kind: str, known: set[str], transaction: Transaction) -> bool:
+    if not PARKED_INDEX.is_valid(transaction):
+        return False
+    name = ""
+    while rows := transaction.execute_by_index(_NEXT_NAME, kind=kind, name=name):
+        if task_name(name := rows[0][0]) not in known:
+            return False
+    return True

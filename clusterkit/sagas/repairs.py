@@ -1,0 +1,117 @@
+"""What reaches a durable task from outside: its alarm, a slot, an operator's retry or cancel.
+
+Each is a `WAKE` with an action and the id of the task record. It starts the entity, and runs
+as a turn that middleware does not see.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final, Literal
+
+from clusterkit.actors.turn import WAKE
+from clusterkit.durable import dispatch
+from clusterkit.errors import StoreError
+from clusterkit.names import OWNER
+from clusterkit.sagas import attempts
+from clusterkit.sagas.concurrency.cancelled_steps import reopen_overdue
+from clusterkit.sagas.lifecycle import State
+from clusterkit.sagas.limits.parked_steps import answer_offer
+from clusterkit.sagas.recovery.unknown_tasks import end_unknown
+from clusterkit.sagas.statements import ALARM_DELETED
+from clusterkit.sagas.steps import divergence
+from clusterkit.sagas.steps.runner import runner_of
+from clusterkit.sagas.undo.requests import skip
+from clusterkit.wire import messages as m
+
+if TYPE_CHECKING:
+    from clusterkit.durable.activation import DurableActivation
+    from clusterkit.durable.turn import Turn
+    from clusterkit.runtime.runtime import Runtime
+    from clusterkit.sagas.durable_tasks import DurableTasks
+    from clusterkit.sagas.task_record import TaskRecord
+    from clusterkit.wire.messages import Record
+
+_DONE: Final = "done"
+_NOTHING: Final = "nothing"
+
+
+async def request(
+    runtime: Runtime,
+    entity: str,
+    action: Literal["retry", "cancel"],
+    task: int,
+    timeout: float,
+) -> bool:
+    """Let a task try again now, or cancel it; return whether that has changed something.
+
+    Raises:
+        CallError: As for any call.
+    """
+    answer = await runtime.call(OWNER, entity, WAKE, (action, task), {}, timeout)
+    return bool(answer == _DONE)
+
+
+async def handle(activation: DurableActivation, message: Record, origin: Any) -> None:
+    """Carry out a `WAKE` with arguments as a turn, and answer after its commit."""
+    turn = activation.begin()  # without the message, it creates no state
+    answer: object = _NOTHING
+    tasks = activation.tasks
+    match message[m.ARGS]:
+        case ["slot", int(task), str(step), str(limit)]:
+            answer = answer_offer(turn, task, step, limit)
+        case ["cancel", int(task)] if not (tasks and task in tasks.records.by_id):
+            try:
+                answer = _DONE if await end_unknown(turn, task) else _NOTHING
+            except StoreError as error:  # as if the commit had failed
+                activation.gate.fail(error)
+        case [str(action), int(task)] if activation.kind.name in (
+            activation.durables.task_recoveries
+        ):
+            answer = _DONE if _act(turn, action, task) else _NOTHING
+    turn.record, turn.origin, turn.is_call = message, origin, True
+    dispatch.keep_answer(turn, answer)
+    activation.end(turn)
+
+
+def _act(turn: Turn, action: str, task: int) -> bool:
+    tasks = turn.activation.tasks
+    record = None if tasks is None else tasks.records.by_id.get(task)
+    if tasks is None or record is None:
+        # A task that this class lacks keeps its alarm, for a host whose class has it.
+        if action == "alarm" and not (tasks and task in tasks.unknown_ids):
+            turn.add(ALARM_DELETED, (str(task),))
+        return False
+    if action == "alarm":
+        if not record.is_parked:  # it may be left over from a restore of the store
+            turn.add(ALARM_DELETED, (str(task),))
+        return tasks.parking.unpark(turn, record)
+    is_ending = record.is_undoing or (record.finals and record.status.asked)
+    if action == "cancel" and record.is_running and is_ending:
+        if has_skipped := skip(tasks, turn, record):
+            _retry(tasks, turn, record)
+        return has_skipped
+    if action == "cancel":
+        return tasks.cancel_record(turn, record)
+    return action == "retry" and _retry(tasks, turn, record)
+
+
+def _retry(tasks: DurableTasks, turn: Turn, record: TaskRecord) -> bool:
+    """End the pauses of a task's failing steps, and the pause before its next attempt."""
+    now = turn.activation.durables.tables.now()
+    steps = record.open_steps if record.is_running else {}
+    failing = {n: step for n, step in steps.items() if step.is_failing}
+    for name, step in failing.items():
+        tasks.steps.save(turn, record, name, step._replace(retry=now))
+    is_stuck = reopen_overdue(tasks, turn, record) or record.status.state is State.STUCK
+    if record.stuck is not None:  # it need not wait for a suspect at risk
+        record.stuck = record.stuck.noted(next_try=None)
+    if record.is_running:
+        divergence.accept(tasks, turn, record)
+    if failing or is_stuck:
+        tasks.parking.unpark(turn, record)
+        if (runner := runner_of(record.run)) is not None:
+            turn.after_commit(runner.waits.wake)
+    is_paused = record.status.is_paused
+    if is_paused:
+        attempts.end_pause(tasks, turn, record)
+    return is_paused or is_stuck or bool(failing)

@@ -1,0 +1,202 @@
+"""`ResultWaits`: the requests that wait on one host for the results of public tasks.
+
+Only the store says what the result is, so a wait starts no entity and keeps none in memory.
+One statement sees the outcome, the task records and the posts as of the same moment. A commit
+turns a post into a record, and a record into an outcome. So no read falls between two of them.
+"""
+
+from __future__ import annotations
+
+from functools import cached_property, partial
+from itertools import groupby
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from clusterkit.durable.posts.post import SET_ASIDE
+from clusterkit.entities.failures import MAX_TRIES
+from clusterkit.errors import NoSuchRun
+from clusterkit.sagas.task_record import RUN_KEY
+from clusterkit.sagas.task_result import Result
+from clusterkit.store.batch import BatchQueue
+from clusterkit.store.engine import OneStatement
+from clusterkit.store.schema import HAS_EXPIRED
+from clusterkit.store.statements import execute_for, to_json
+from clusterkit.store.tasks.record_rows import NEWER, UNDOES, WITH_STEPS
+
+if TYPE_CHECKING:
+    from clusterkit.durable.host import DurableHost
+    from clusterkit.store.engine import Row, Transaction
+
+
+HOLD: Final = 20.0
+"""Seconds for which the owner of the key holds a request. Its own commit ends that early."""
+
+POLL: Final = 1.0
+"""The same for another host, which learns of no commit; and the pause after a failure."""
+
+TaskName = tuple[str, str, str, str]
+"""The kind and the key of an entity, and the name and the key of its task."""
+
+LARGE: Final = 64 * 1024
+"""Bytes from which a result is read only as the first of a batch."""
+
+_WANTED: Final = "wanted.kind, wanted.key, wanted.name, wanted.task_key"
+_NAME: Final = f"replace(replace(replace(name, '{WITH_STEPS}', ''), '{NEWER}', ''), '{UNDOES}', '')"
+_STORED: Final = f"task.kind, task.key, {_NAME}, task_key"
+_ENTITIES: Final = "(select distinct kind, key from wanted) entity"
+_RECORDS: Final = """ck_task task
+  where task.kind = entity.kind and task.key = entity.key and task.id >= 0"""
+
+# No index has the names of tasks. So a batch reads each entity's records once, into a set.
+# PostgreSQL would build one for `in` only if it expected few rows.
+_IN_SET: Final = (
+    f"({_WANTED}) in (select {_STORED} from {_ENTITIES} cross join {_RECORDS})"  # noqa: S608
+)
+_IN_JSON: Final = f"""(select jsonb_object_agg(stored, true) from {_ENTITIES},
+  lateral (select row({_STORED})::text stored from {_RECORDS} offset 0) records)
+  ? row({_WANTED})::text"""  # noqa: S608
+
+# A post begins with one byte for its array, and the name of its handler.
+_EVENT: Final = "substr(data, 2, length(wanted.event) / 2)"
+
+# A release without the public task uses up a post's tries, and leaves no outcome for it.
+_IS_RUN: Final = f"(due < {SET_ASIDE} or tries >= {MAX_TRIES} and posted > found.at)"
+
+_HAS_NO_POST: Final = f"""(select 1 from ck_post
+  where wanted.task_key = '' and kind = wanted.kind and key = wanted.key
+  and {_IS_RUN} and <event> = wanted.event limit 1) is null"""  # noqa: S608
+
+_IS_LATEST: Final = f"""found.kind = wanted.kind and found.key = wanted.key
+  and found.name = wanted.name and found.task_key = wanted.task_key
+  and case when {HAS_EXPIRED.replace(":past", "wanted.past")} or <has_record> then false else {_HAS_NO_POST} end"""
+
+_COLUMNS: Final = f"""outcome, error_type, error_message,
+  case when n = 1 or length(result) < {LARGE} then result end, length(result)"""
+
+_LATEST: Final = {
+    "postgresql": f"""with wanted (kind, key, name, task_key, event, past, n) as (select *
+  from unnest(:kinds::text[], :keys::text[], :names::text[], :task_keys::text[], :events::text[],
+  :pasts::bigint[]) with ordinality)
+select n, latest.* from wanted,
+lateral (select {_COLUMNS} from ck_task_outcome found where {_IS_LATEST} offset 0) latest
+""".replace("<event>", f"encode({_EVENT}, 'hex')").replace("<has_record>", _IN_JSON),  # noqa: S608
+    "sqlite": f"""with wanted (kind, key, name, task_key, event, past, n) as (
+  select {", ".join(f"json_extract(value, '$[{n}]')" for n in range(6))}, key + 1
+  from json_each(:wanted))
+select n, {_COLUMNS} from wanted cross join ck_task_outcome found where {_IS_LATEST}
+""".replace("<event>", f"lower(hex({_EVENT}))").replace("<has_record>", _IN_SET),  # noqa: S608
+}
+
+_OF_ENTITY: Final = "where kind = :kind and key = :key"
+_TRACES: Final = f"""select run from (
+  select task_key as run from ck_task_outcome {_OF_ENTITY} and name = :name
+    and task_key <runs> and not {HAS_EXPIRED}
+  union all select task_key from ck_task {_OF_ENTITY}
+  union all select <text> from (select {RUN_KEY} as tail from ck_task {_OF_ENTITY} and id >= 0
+    union all select substr(data, length(data) - 35) from ck_post {_OF_ENTITY}
+    and (due < {SET_ASIDE} or tries >= {MAX_TRIES})) tails
+) traces where run <runs>"""  # noqa: S608
+"""Those of some keys that have an outcome, a waiting run, a record or a post. A post ends with it."""
+
+_TRACE_WORDS: Final = {
+    "postgresql": ("encode(tail, 'escape')", "= any (:runs::text[])"),
+    "sqlite": ("cast(tail as text)", "in (select value from json_each(:runs))"),
+}
+
+
+class ResultWaits:
+    """Reads results in batches, and reads again when this host has committed an outcome."""
+
+    def __init__(self, durables: DurableHost) -> None:
+        self._host, self._tables = durables.host, durables.tables
+        self._waiting: dict[TaskName, dict[trio.CancelScope, None]] = {}
+
+    def __repr__(self) -> str:
+        return f"<ResultWaits for {len(self._waiting)} tasks>"
+
+    @cached_property
+    def _reads(self) -> BatchQueue[TaskName, Result | None]:
+        return BatchQueue(self._tables.database, self._read_batch)
+
+    @cached_property
+    def _traces(self) -> BatchQueue[TaskName, bool]:
+        return BatchQueue(self._tables.database, self._trace_batch)
+
+    def wake(self, task: TaskName) -> None:
+        """Note that an outcome of a task is committed."""
+        for scope in self._waiting.get(task, ()):
+            scope.cancel()
+
+    async def wait(
+        self, task: TaskName, seconds: float, *, is_run: bool = False
+    ) -> Result | None:
+        """Return the result of the latest run; None after some time, or if the hosts change.
+
+        Raises:
+            StoreError: The store does not answer, or refuses.
+            NoSuchRun: The key `is_run`, that of a run, and the store has no trace of it.
+        """
+        router, deadline = self._host.runtime.router, trio.current_time() + seconds
+        placement = router.placement
+        await self._tables.prepare()
+        while True:
+            scope = trio.CancelScope(deadline=deadline)
+            scopes = self._waiting.setdefault(task, {})
+            scopes[scope] = None  # before the read, which may miss a commit
+            try:
+                if (result := await self._reads.submit(task)) is not None:
+                    return result
+                if is_run and not await self._traces.submit(task):
+                    raise NoSuchRun(
+                        f"the store has no result of {task[2]} for {task[3]}: it has expired "
+                        "or was erased, or a host of 0.4.0 has run it; the task may well "
+                        "have succeeded"
+                    )
+                if router.placement is placement:
+                    with scope:
+                        await router.changed()
+            finally:
+                del scopes[scope]
+                if not scopes:
+                    del self._waiting[task]
+            if trio.current_time() >= deadline or router.placement is not placement:
+                return None
+
+    async def _trace_batch(self, tasks: list[TaskName]) -> list[bool]:
+        read = partial(_have_traces, tasks, self._tables.clock.surely_past())
+        return (await self._tables.database.request(read, "read"))[0]
+
+    async def _read_batch(self, tasks: list[TaskName]) -> list[Result | None]:
+        encode, past = self._host.store.encode, self._tables.clock.surely_past()
+        wanted = [(*task, encode(task[2]).hex(), past) for task in tasks]
+        work = OneStatement(_select_latest, wanted)
+        rows, _ = await self._tables.database.request(work, "read")
+        results: list[Result | None] = [None] * len(tasks)
+        for n, outcome, error_type, message, data, size in sorted(rows):
+            if size and data is None:
+                return results[: n - 1]
+            results[n - 1] = Result(outcome, error_type, message, data or b"")
+        return results
+
+
+def _have_traces(
+    tasks: list[TaskName], past: int, transaction: Transaction
+) -> list[bool]:
+    """Read each line once, however many of its runs are awaited."""
+    engine, found = transaction.dialect.engine, set[TaskName]()
+    text, runs = _TRACE_WORDS[engine]
+    query = _TRACES.replace("<text>", text).replace("<runs>", runs)
+    for (kind, key, name), group in groupby(sorted(tasks), lambda task: task[:3]):
+        keys = tuple(task[3] for task in group)
+        values = to_json(keys) if engine == "sqlite" else keys
+        rows = transaction.execute(
+            query, kind=kind, key=key, name=name, runs=values, past=past
+        )
+        found.update((kind, key, name, run) for (run,) in rows)
+    return [task in found for task in tasks]
+
+
+def _select_latest(wanted: list[Row], transaction: Transaction) -> list[Row]:
+    names = "kinds keys names task_keys events pasts"
+    return execute_for(_LATEST, names, wanted, transaction)

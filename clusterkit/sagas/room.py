@@ -1,0 +1,305 @@
+"""`TaskRoom`: bounds the durable tasks that work on a host.
+
+A task needs a *place* to open an attempt. Without one it is *queued*: its record is stored,
+but no attempt is open. So it can be cancelled, the death of its host does not count against
+it, and its entity can leave memory.
+
+    queued ── a place is free ──► offered ── its entity opens the attempt ──► working
+
+A task gives its place up while it only waits in steps. When such a wait ends in memory, it
+takes a place beyond the bounds. It may hold a lock or a slot that the working tasks need.
+
+`max_tasks` never gives way. Two further bounds apply where the host would otherwise fail:
+near `max_entities`, and after a task has lost several hosts. Those grow if the queue does not
+move, since tasks may wait for one another; but the first always leaves entities for calls.
+A task that may be what kills the hosts also waits for the `Quarantine`. It is queued meanwhile,
+and other tasks pass it.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import Counter
+from functools import partial
+from heapq import heappop, heappush
+from math import inf
+from typing import TYPE_CHECKING, Final
+
+from clusterkit.sagas.quarantine import Quarantine, Suspect
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from clusterkit.entities.host import EntityHost
+    from clusterkit.runtime.process.timers import Timer
+    from clusterkit.store.engine import Transaction
+
+logger = logging.getLogger("clusterkit.entities")
+
+ENTITY_SHARE: Final = 0.9
+STALLED_SHARE: Final = 0.98
+"""The share of `max_entities` that working tasks may keep in memory; the second if they stall.
+The rest is for calls to other entities."""
+
+AFTER_DEATHS: Final = 1000
+LEAST_AFTER_DEATHS: Final = 64
+"""Further tasks that may work once a task has lost two hosts, and the least after more losses."""
+
+REVIEW: Final = 60.0
+"""Seconds of queueing between two log lines, and between two changes of a bound."""
+
+STALLED: Final = 0.01
+"""A bound gives way if fewer queued tasks than this share of the working ones begin in that time."""
+
+GROWTH: Final = 1.1
+"""Otherwise the bound after deaths grows by this factor, as the host has survived."""
+
+MAX_OFFERS: Final = 1000
+OFFER_TIME: Final = 10.0
+"""The places that wait for their entities at a time, and the seconds for which each does. An
+entity that comes later asks again."""
+
+_REMEDIES: Final = {
+    "max_tasks": "add hosts, or raise max_tasks",
+    "max_entities": "add hosts, give the steps a Limit, or raise max_entities",
+    "deaths": "hosts have died with these tasks; if memory ran out, lower max_tasks",
+    "quarantine": "hosts have died with these tasks, so they begin a few at a time",
+}
+
+
+class TaskRoom:
+    """Gives places to the tasks of one host, oldest first.
+
+    A task is known by the name of its entity and the id of its record, which is its start time.
+
+    Args:
+        wake: Makes the entity of a task call `take` again.
+
+    Attributes:
+        queued: The number of queued tasks by kind.
+        quarantine: The bound for suspects.
+    """
+
+    def __init__(self, host: EntityHost, wake: Callable[[str, int], None]) -> None:
+        self._runtime = runtime = host.runtime
+        self._wake = wake
+        self.queued: Counter[str] = Counter()
+        self.quarantine = Quarantine(host, self._line_up)
+        self._queue: dict[str, set[int]] = {}
+        self._heap: list[tuple[int, str]] = []  # also those that have left the queue
+        self._places: dict[str, set[int]] = {}  # of the working and the offered tasks
+        self._count = 0
+        self._offers: dict[tuple[str, int], Timer] = {}
+        self._is_offer_due = False
+        self._max_tasks = runtime.config.max_tasks
+        self._review_timer: Timer | None = None
+        self._begun = 0  # from the queue, since the last review
+        self._reset_bounds()
+        host.store.database().add_clock_user(self)
+
+    def __repr__(self) -> str:
+        return f"<TaskRoom places={self._count} queued={self.queued.total()}>"
+
+    @property
+    def has_suspect_at_risk(self) -> bool:
+        """Whether a task that could give up is on trial. No held work is tried then."""
+        return any(map(self.quarantine.is_on_trial, self.quarantine.at_risk))
+
+    # Places.
+
+    def take(self, name: str, task: int, suspect: Suspect | None = None) -> bool:
+        """Return whether a task may open an attempt. If not, it is queued, and woken later."""
+        if suspect is not None:
+            self.quarantine.ask((name, task), suspect)
+            if self.quarantine.blocks((name, task)):
+                self._release_place(name, task)
+                self._enqueue(name, task)
+                return False
+        elif self._queue and self.quarantine.blocks((name, task)):
+            self.release(name, task)  # a child's outcome has cleared it
+        if task in self._places.get(name, ()):
+            if self._end_offer(name, task):
+                self._begun += 1
+        elif not self._heap and not self._reached_bound(name):
+            self.occupy(name, task)
+        else:
+            if self._enqueue(name, task):
+                self._line_up(name, task)
+            return False
+        if suspect is not None:
+            self.quarantine.begin((name, task))
+        return True
+
+    def occupy(self, name: str, task: int) -> None:
+        """Give a task a place, whatever the bounds say."""
+        places = self._places.setdefault(name, set())
+        self._count += task not in places
+        places.add(task)
+
+    def release(self, name: str, task: int) -> None:
+        """Take a task's place back, or remove the task from the queue."""
+        self._release_place(name, task)
+        if self._queue:
+            self._unqueue(name, task)
+        self.quarantine.withdraw((name, task))
+
+    def _release_place(self, name: str, task: int) -> None:
+        if _discard(self._places, name, task):
+            self._count -= 1
+        if self._offers:
+            self._end_offer(name, task)
+        if self._heap:
+            self._offer_soon()
+
+    def release_entity(self, name: str, *, keep_queued: bool = False) -> None:
+        """Release all tasks of an entity."""
+        queued = () if keep_queued else self._queue.get(name, ())
+        for task in (*queued, *self._places.get(name, ())):
+            self.release(name, task)
+        self.quarantine.forget_trials(name)
+
+    def _reached_bound(self, name: str) -> str:
+        """Return the bound that leaves no place for a task of this entity; "" if none does."""
+        if self._count >= self._max_tasks:
+            return "max_tasks"
+        if self._count >= self._after_deaths:
+            return "deaths"
+        is_full = len(self._places) >= self._max_entities and name not in self._places
+        return "max_entities" if is_full else ""
+
+    # The queue.
+
+    def is_queued(self, name: str, task: int) -> bool:
+        """Return whether a task waits for an offer."""
+        return task in self._queue.get(name, ())
+
+    def is_offered(self, name: str, task: int) -> bool:
+        """Return whether a place waits for a task."""
+        return (name, task) in self._offers
+
+    def offered_to(self, name: str) -> list[int]:
+        """Return the tasks of an entity for which a place waits."""
+        return [t for t in self._places.get(name, ()) if self.is_offered(name, t)]
+
+    def queued_entities(self) -> list[str]:
+        """Return the names of the entities that have queued tasks."""
+        return list(self._queue)
+
+    def _enqueue(self, name: str, task: int) -> bool:
+        """Count a task as queued; return False if it is already."""
+        if self.is_queued(name, task):
+            return False
+        if not self._queue:
+            self._review_later()
+        self._queue.setdefault(name, set()).add(task)
+        self.queued[name.partition("/")[0]] += 1
+        return True
+
+    def _line_up(self, name: str, task: int) -> None:
+        """Let a queued task get an offer."""
+        if self.is_queued(name, task):
+            heappush(self._heap, (task, name))
+            self._offer_soon()
+
+    def _unqueue(self, name: str, task: int) -> None:
+        if _discard(self._queue, name, task):
+            self.queued[name.partition("/")[0]] -= 1
+            if not self._queue:
+                self._heap.clear()
+
+    def _oldest(self) -> tuple[str, int] | None:
+        """Return the queued task that is next; None if only suspects wait."""
+        while self._heap:
+            task, name = self._heap[0]
+            if self.is_queued(name, task) and not self.quarantine.blocks((name, task)):
+                return name, task
+            heappop(self._heap)
+        return None
+
+    def _offer_soon(self) -> None:
+        if self._heap and not self._is_offer_due:
+            self._is_offer_due = True
+            self._runtime.timers.call_after(0, self._offer)
+
+    def _offer(self) -> None:
+        """Offer the free places. A host that shuts down leaves its queue to the next."""
+        self._is_offer_due, runtime = False, self._runtime
+        while len(self._offers) < MAX_OFFERS and runtime.ending is None:
+            if (oldest := self._oldest()) is None or self._reached_bound(oldest[0]):
+                return
+            self._unqueue(*oldest)
+            self.occupy(*oldest)
+            lapse = partial(self.release, *oldest)
+            self._offers[oldest] = runtime.timers.call_after(OFFER_TIME, lapse)
+            self._wake(*oldest)
+
+    def _end_offer(self, name: str, task: int) -> bool:
+        if (timer := self._offers.pop((name, task), None)) is not None:
+            timer.cancel()
+            self._offer_soon()
+        return timer is not None
+
+    def until_due(self, transaction: Transaction) -> float:
+        """Return 0 while a queued task is about to begin; see `ClockUser`."""
+        return 0.0 if self._offers or self._is_offer_due else inf
+
+    def clock_skipped(self, seconds: float) -> None:
+        """Do nothing, since no place depends on the store's clock."""
+
+    # The bounds that give way.
+
+    def _reset_bounds(self) -> None:
+        self._max_entities = ENTITY_SHARE * self._runtime.config.max_entities
+        self._after_deaths: float = inf
+        self._deaths = 1
+
+    def note_deaths(self, deaths: int) -> None:
+        """Let fewer tasks work, since one has lost several hosts. Memory may be the cause."""
+        if deaths > self._deaths:
+            more = max(AFTER_DEATHS // 4 ** (deaths - 2), LEAST_AFTER_DEATHS)
+            self._deaths = deaths
+            self._after_deaths = min(self._after_deaths, self._count + more)
+            self._review_later()
+
+    def _review_later(self) -> None:
+        if self._review_timer is not None:
+            self._review_timer.cancel()
+        self._begun = 0
+        self._review_timer = self._runtime.timers.call_after(REVIEW, self._review)
+
+    def _review(self) -> None:
+        """Log a queue that has lasted, and widen its bound. Without a queue, reset the bounds."""
+        if not self._queue:
+            self._reset_bounds()
+            return
+        if (
+            len(self._heap) > 2 * self.queued.total()
+        ):  # most were cancelled, or have moved
+            self._heap = sorted((t, n) for n, ids in self._queue.items() for t in ids)
+        oldest = self._oldest()
+        if bound := self._reached_bound(oldest[0]) if oldest else "quarantine":
+            fields = {
+                "queued": self.queued.total(),
+                "working": self._count,
+                "begun": self._begun,
+                "bound": bound,
+                "remedy": _REMEDIES[bound],
+            }
+            log = self._runtime.throttled_log.log
+            log(logger, logging.WARNING, "tasks_queued", (), fields)
+        is_stalled = self._begun < STALLED * self._count
+        self._after_deaths *= 2 if is_stalled and bound == "deaths" else GROWTH
+        if is_stalled and bound == "max_entities":
+            self._max_entities = STALLED_SHARE * self._runtime.config.max_entities
+        self._review_later()
+        self._offer_soon()
+
+
+def _discard(tasks: dict[str, set[int]], name: str, task: int) -> bool:
+    """Remove a task from those of its entity; return whether it was there."""
+    if task not in (ids := tasks.get(name, set())):
+        return False
+    ids.remove(task)
+    if not ids:
+        del tasks[name]
+    return True

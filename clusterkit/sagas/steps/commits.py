@@ -1,0 +1,163 @@
+"""`StepCommits`: the turns and commits that one run of a task waits for."""
+
+from __future__ import annotations
+
+from functools import partial
+from math import inf
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from clusterkit.actors.runner import Event
+    from clusterkit.durable.turn import Turn
+    from clusterkit.errors import NotSaved
+    from clusterkit.runtime.process.tasks.run import Run
+    from clusterkit.sagas.durable_tasks import DurableTasks
+    from clusterkit.sagas.task_record import TaskRecord
+
+SLOW_CHECK: Final = 1.0
+"""Seconds after which the answer to a check of the revision may be outdated."""
+
+AT_ONCE: Final = 0.005
+"""Seconds after a commit within which a step begins without a check of the revision."""
+
+
+class StepCommits:
+    """Queues the turns of a run, and knows whether its entity is still the current one.
+
+    Attributes:
+        tasks: The tasks of its entity.
+        record: The record of its task, which has the stored steps.
+        run: The run of that task.
+        new_event: Makes an event for `begin_turn`, which the task's own loop can await.
+        ask: Runs a function of trio for the task, whatever its loop.
+        ends_if_asked: Whether the run is that of the method of a saga with `undo=True`.
+        is_stopped: Whether such a method has ended or is cancelled, so that no verb goes on.
+    """
+
+    def __init__(self, tasks: DurableTasks, record: TaskRecord, run: Run) -> None:
+        self.tasks = tasks
+        self.record = record
+        self.run = run
+        self._runtime = tasks.activation.runtime
+        self._loop = tasks.server._clusterkit_runner  # noqa: SLF001
+        self.new_event: Callable[[], Event] = self._loop.new_event
+        self.ask = partial(self._loop.ask, tasks.server)
+        self.ends_if_asked = self.is_stopped = False
+        self._commits: dict[Event, None] = {}
+        self._is_refused = False  # whether `begin_turn` has found the task ended
+        self._confirmed_at = -inf  # when the last confirmed turn began
+        self._current_until = -inf  # until when that turn can stand for a check
+
+    def __repr__(self) -> str:
+        return f"<StepCommits of {self.record.label} awaited={len(self._commits)}>"
+
+    @property
+    def is_alive(self) -> bool:
+        """Whether the run has neither ended nor been cancelled."""
+        return not self.run.is_cancelled and self.run.outcome is None
+
+    def require_alive(self) -> None:
+        """Raise `NoTurn` if the task is over."""
+        # Not `record.is_running`: the turn that has cancelled the task may yet be undone.
+        if not self.is_alive or self._is_refused or self.is_stopped:
+            raise self.run.no_turn()
+
+    def begin_turn(self, settled: Event, *, outlasts_stop: bool = False) -> Turn | None:
+        """Begin a turn, and set an event after its commit; None if the task is over."""
+
+        def settle(error: NotSaved | None) -> None:
+            if error is not None:  # the entity restarts
+                self.run.cut()
+            self._confirmed_at = began
+            settled.set()
+
+        if self.run not in self.tasks.records_of_runs or not self.record.is_running:
+            self._is_refused = True
+            settled.set()
+            return None
+        self.is_stopped |= self.ends_if_asked and self.record.is_undoing
+        if self.is_stopped and not outlasts_stop:
+            settled.set()
+            return None
+        turn, began = self.tasks.begin_turn(self.run.name), self._runtime.now()
+        turn.observe(settle)
+        return turn
+
+    def queue(
+        self,
+        change: Callable[[Turn], None],
+        settled: Event,
+        *,
+        outlasts_stop: bool = False,
+    ) -> None:
+        """Call a function in a turn, and set an event after its commit."""
+
+        async def run_turn() -> None:
+            turn = self.begin_turn(settled, outlasts_stop=outlasts_stop)
+            if turn is not None:
+                change(turn)
+                turn.activation.end(turn)
+
+        self.tasks.activation.queue_callback(run_turn, self.run.name)
+
+    async def commit(
+        self, change: Callable[[Turn], None], *, outlasts_stop: bool = False
+    ) -> None:
+        """Call a function in a turn, and wait for its commit. A cancellation leaves it queued."""
+        if not (outlasts_stop and self.is_alive):
+            self.require_alive()
+        self.queue(change, settled := self.new_event(), outlasts_stop=outlasts_stop)
+        await self.wait_for(settled)
+        self.note_current()
+
+    @property
+    def is_current(self) -> bool:
+        """Whether the turn that the task has just waited for proves all that `check` would.
+
+        A commit compares the revision, too. But no later turn may be unconfirmed, since it
+        may have cancelled the task, or changed what the step sees.
+        """
+        activation = self.tasks.activation
+        return (
+            self._runtime.now() <= self._current_until
+            and self.is_alive
+            and not self.is_stopped
+            and not self._loop.is_cancelling()  # an ending loop does not tell the run
+            and activation.state == "running"
+            and activation.turn is None
+            and activation.is_settled
+            and not activation.has_failed_to_save()
+        )
+
+    async def check(self) -> None:
+        """Wait until the store confirms that no other host has changed the entity.
+
+        That host may have finished the step.
+        """
+        for _ in range(2):
+            began = self._runtime.now()
+            await self.commit(lambda _: None)
+            if self._runtime.now() - began <= SLOW_CHECK:
+                break
+
+    async def wait_for(self, settled: Event) -> None:
+        """Wait for the event of `begin_turn`; raise `NoTurn` if the task is over."""
+        self._commits[settled] = None
+        try:
+            if self.is_alive:
+                await settled.wait()
+        finally:
+            del self._commits[settled]
+        self.require_alive()
+
+    def note_current(self) -> None:
+        """Note that the task has just waited for a turn that the store has confirmed."""
+        outdated = self._confirmed_at + SLOW_CHECK
+        self._current_until = min(self._runtime.now() + AT_ONCE, outdated)
+
+    def refuse(self) -> None:
+        """End the waits for commits, since the run is over."""
+        for settled in self._commits:
+            settled.set()

@@ -1,0 +1,366 @@
+"""Notices that a task does not repeat what it did at an earlier start.
+
+A deploy may change a task's path, so a run is compared only with the steps that its own
+node has stored since that started. The note `origin` of a step says so. A step at which a saga
+has diverged gets the note `diverged`. All nodes compare it, until a run repeats it.
+
+So does a step that a bug has led to, as under `finally`. Otherwise an order could be refunded
+for a bad deploy, and shipped after its rollback.
+
+The steps of other nodes are compared only for *moved work*: a step's function and arguments
+have gone to another step, as when a new process iterates over a set in another order.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from functools import partial
+from itertools import pairwise
+from typing import TYPE_CHECKING, Any, Final, NoReturn, TypeAlias
+
+import trio
+
+from clusterkit.actors.secrecy import is_secret
+from clusterkit.entities.failures import makes_stuck
+from clusterkit.errors import ConfigError
+from clusterkit.runtime.crash_barrier import leaves
+from clusterkit.runtime.sure_bugs import is_sure_bug
+from clusterkit.sagas.concurrency.cancelled_steps import OVERDUE_AFTER
+from clusterkit.sagas.steps.arguments import digest
+from clusterkit.sagas.steps.function import function_name
+from clusterkit.sagas.steps.numbered_steps import NumberedSteps
+from clusterkit.store.tasks.step_rows import CANCELLED, FAILED, REJECTED
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Iterable, Sequence
+
+    from clusterkit.durable.turn import Turn
+    from clusterkit.sagas.durable_tasks import DurableTasks
+    from clusterkit.sagas.steps.cancel_request import CancelRequest
+    from clusterkit.sagas.steps.commits import StepCommits
+    from clusterkit.sagas.steps.simulated_restarts import (
+        SimulatedRestarts,
+    )
+    from clusterkit.sagas.task_record import TaskRecord
+    from clusterkit.sagas.waits.step_waits import StepWaits
+    from clusterkit.store.tasks.step_rows import Step
+
+_Start: TypeAlias = "Callable[[], Awaitable[Any]]"
+
+REMEDY: Final = (
+    "code outside of steps runs at each start, so take the time, random values and each "
+    "decision from a step"
+)
+
+_SECRET_KEY: Final = os.urandom(16)
+"""Keeps a reader of the store from guessing a secret argument by its digest."""
+
+
+class DivergenceCheck:
+    """Compares one run with the stored steps.
+
+    Attributes:
+        stuck_by: The first error of `make_stuck`.
+        failures: The unreached failures of branches, after which the method has gone on.
+            Each has its time.
+    """
+
+    def __init__(
+        self, commits: StepCommits, waits: StepWaits, restarts: SimulatedRestarts | None
+    ) -> None:
+        self.stuck_by: BaseException | None = None
+        self._commits, self._waits, self._restarts = commits, waits, restarts
+        tasks, record, self._run = commits.tasks, commits.record, commits.run
+        self._tasks, self._record = tasks, record
+        self._is_secret = is_secret(type(tasks.server), commits.run.name)
+        self._method_task: object = None  # of trio or asyncio; others are branches
+        self._node = tasks.recovery.node_id
+        self._current_task = tasks.server._clusterkit_runner.current_task  # noqa: SLF001
+        self._origins: dict[str, tuple[object, int, str]] = {}  # of unfinished steps
+        self._digests: dict[str, str] = {}
+        self._expected: dict[str, Step] = {}  # the method's own steps, until reached
+        self._of_branches: list[Step] = []  # the finished ones that they have reached
+        self._required: dict[str, None] = {}  # the diverged ones, until reached
+        self._foreign: dict[str, str] = {}  # the digests of other nodes, until reached
+        # By function and digest: the step that no longer has that work, and that gets it.
+        self._vacated: dict[tuple[str, str], str] = {}
+        self._claimed: dict[tuple[str, str], str] = {}
+        self._numbered: NumberedSteps | None = None
+        self._handled: list[tuple[str, Exception]] = []  # steps under an error
+        self._outer_error: BaseException | None = None  # if run in an `except`
+        is_unwinding = record.undoes and not commits.ends_if_asked  # it is no replay
+        for name, step in () if is_unwinding else record.all_steps().items():
+            if "diverged" in step.notes and record.spec.is_saga:
+                self._required[name] = None
+            node, is_own, arguments = step.notes.get("origin", (None, 0, ""))
+            if node == self._node or "diverged" in step.notes:
+                self._digests[name] = arguments
+                if is_own and step.status != CANCELLED:
+                    self._expected[name] = step
+            elif arguments and record.acted(name):
+                self._foreign[name] = arguments
+        is_replay = record.spec.is_saga and not is_unwinding
+        self.failures = self._past_failures() if is_replay else {}
+
+    def __repr__(self) -> str:
+        return f"<DivergenceCheck expected={len(self._expected)}>"
+
+    def _past_failures(self) -> dict[str, int]:
+        """Return `failures`.
+
+        One of another node must have ended other branches: a step is cancelled, and no outcome
+        of a branch has followed.
+        """
+        failed = {
+            name: step.began + step.took
+            for name, step in self._record.steps.items()
+            if step.status in (FAILED, REJECTED) and _is_own(step) is False
+        }
+        steps = self._record.all_steps() if failed else {}
+        gone_on = max((s.began for s in steps.values() if _is_own(s)), default=0)
+        cut = {n for n, s in steps.items() if "cancelled" in s.notes}
+        has_cut = any(steps[n].verb != "sleep" for n in cut)
+        ends = sorted((s.began + s.took, n) for n, s in steps.items() if n not in cut)
+        last = {n for (_, n), (_, then) in pairwise(ends) if _is_own(steps[then])}
+        return {
+            name: end
+            for name, end in failed.items()
+            if end <= gone_on and (name in self._digests or (has_cut and name in last))
+        }
+
+    def _pass_failures(self, name: str, *, is_own: bool) -> None:
+        """Forget a failure that is reached, and those that the method has gone on without."""
+        self.failures.pop(name, None)
+        if is_own and (step := self._record.step(name)):
+            self.failures = {n: t for n, t in self.failures.items() if t > step.began}
+
+    def unreached_failure(self, began: float) -> str | None:
+        """Return one of the `failures`, for a new step that has waited since a time.
+
+        On trio, branches pass a semaphore in another order at each start. So one that a failure
+        had prevented may come first, and would act after the compensation.
+
+        A deploy may have removed the failure of another node, or put the new step before it. So
+        that one counts only while a branch waits for a semaphore.
+        """
+        name = next(filter(self._digests.__contains__, self.failures), None)
+        if name is None and self._waits.volatile.has_queued_branch():
+            name = next(iter(self.failures), None)
+        waited = self._tasks.activation.runtime.now() - began
+        if name and waited >= OVERDUE_AFTER and not self._waits.volatile.has_timer():
+            self._diverge(
+                [name],
+                "has failed, but this start comes to a new step of a branch before it; "
+                "use limit= in place of a semaphore",
+            )
+        return name
+
+    @property
+    def is_in_method(self) -> bool:
+        """Whether the calling code is the method itself, and no branch."""
+        return self._current_task() is self._method_task
+
+    async def follow(
+        self, start: _Start, admit: _Start, request: CancelRequest | None
+    ) -> Any:
+        """Await the method of the task once it is admitted, and compare its end."""
+        await admit()
+        method = start()
+        self._method_task, self._outer_error = self._current_task(), sys.exception()
+        try:
+            result = await method
+        except Exception as error:
+            bugs = _bugs_in(error)
+            causes = {
+                id(one) for bug in bugs for one in (bug, *_bugs_in(bug.__context__))
+            }
+            if names := [n for n, one in self._handled if id(one) in causes]:
+                self._mark(names, diverged="bug")
+            await self._waits.defer_end()
+            if not bugs:
+                self._check_end()
+            if request and request.ends_as_cancelled(error):
+                raise self._run.no_turn() from None
+            if request and request.has_caused(error):
+                self._run.has_compensated = True
+            raise
+        finally:
+            self._method_task, self._handled = None, []
+        await self._waits.defer_end()
+        self._check_end()
+        return result
+
+    def enter(self, name: str, function: object, args: Sequence[Any]) -> None:
+        """Compare a step that the run has come to; see `report`."""
+        record, is_own = self._record, self.is_in_method
+        arguments = digest(function, args, _SECRET_KEY if self._is_secret else b"")
+        self._expected.pop(name, None)
+        self._required.pop(name, None)
+        if self.failures:
+            self._pass_failures(name, is_own=is_own)
+        if record.spec.is_saga and sys.exception() is not self._outer_error:
+            self._enter_handler(name)
+        is_same = not self._restarts or self._restarts.repeats(
+            name, record.steps.get(name), [function, *args]
+        )
+        if (step := record.acted(name)) is None:
+            self._origins[name] = self._node, int(is_own), arguments
+            step = record.open_steps.get(name)
+        elif self._digests.get(name, arguments) != arguments or not is_same:
+            self._diverge([name], "gets other arguments than when it ran")
+            return
+        elif not is_own:
+            self._of_branches.append(step)
+        if self._foreign or self._vacated:
+            self._check_moved(name, function, args, arguments)
+        if step is None:
+            if is_own and self._expected:
+                self._check_skipped(f"begins the new step {name!r}")
+        elif "diverged" in step.notes:
+            self._mark([name], diverged=None)
+
+    def _check_moved(
+        self, name: str, function: object, args: Sequence[Any], arguments: str
+    ) -> None:
+        """Notice work that has moved. A deploy may change arguments in any other way."""
+        former = self._foreign.pop(name, "")
+        if self._is_secret or arguments == (former or self._digests.get(name)):
+            return  # the digests of a secret task differ in each process
+        called = "" if function is None else function_name(function, self._tasks.server)
+        works = [(called, arguments)]
+        self._claimed[works[0]] = name
+        if former:
+            # A child's digest includes its task, and a local function has no note.
+            noted = called and self._record.notes_of(name).get("function", called)
+            works.append((noted, former))
+            self._vacated[works[1]] = name
+        for work in works:
+            if work in self._claimed and work in self._vacated:
+                self._moved(self._vacated.pop(work), self._claimed[work])
+                return
+        numbered = self._numbered = self._numbered or NumberedSteps()
+        moved = None
+        if former:
+            moved = numbered.add_changed(name, *works[1])
+        elif not self._record.acted(name):
+            moved = numbered.add_unfinished(name, called, function, args)
+        if not self._foreign:
+            numbered.forget_unfinished()
+        if moved:
+            self._moved(*moved)
+
+    def _enter_handler(self, name: str) -> None:
+        """Note a step under `except` or `finally`. For a sure bug, none begins."""
+        for error in _bugs_in(sys.exception()):
+            self._handled.append((name, error))
+            if is_sure_bug(error, type(self._tasks.server), type(self._run)):
+                self.make_stuck(error)
+
+    def check_required(self) -> None:
+        """Compare the steps that not even a branch may skip, once the stored ones have returned.
+
+        A simulated restart follows a step that the saga has awaited alone, so that is one.
+        """
+        if not self._digests:
+            return
+        last = self._restarts.last if self._restarts else None
+        name = next(iter(self._required), None if last in self._expected else last)
+        if (
+            name in self._digests
+            and self._commits.is_alive
+            and not self._waits.volatile.has_timer()
+        ):
+            self._diverge([name], "is stored, but this start does not come to it")
+
+    def _check_end(self) -> None:
+        if not self._commits.is_alive:
+            return
+        if self._expected:
+            self._check_skipped("ends")
+        self.check_required()
+
+    def _check_skipped(self, then: str) -> None:
+        skipped, self._expected = self._expected, {}
+        names = sorted(skipped, key=lambda name: skipped[name].began)
+        end = skipped[names[0]].began + skipped[names[0]].took
+        # The outcome of a branch beside it may have cancelled the method on its way there.
+        if not any(one.began < end < one.began + one.took for one in self._of_branches):
+            self._diverge(names, f"is stored, but this start skips it and {then}")
+
+    def _moved(self, finished: str, other: str) -> None:
+        what = (
+            f"has run with the arguments that {other!r} now gets; "
+            "name each step by its item, and not by its place"
+        )
+        self._diverge([finished], what)
+
+    def _diverge(self, names: list[str], what: str) -> None:
+        remedy = REMEDY
+        if self._waits.volatile.has_timer():
+            remedy += (
+                "; a timer of the loop begins anew, so use run.sleep() or timeout="
+            )
+        if self._record.notes_of(names[0]).get("diverged") == "bug":
+            remedy = (
+                "it ran under `except` or `finally` for a bug; check its effect, then "
+                "`tasks retry` or `tasks cancel`"
+            )
+        elif self._record.spec.is_saga:
+            self._mark(names, diverged=True)
+        self.report(names[0], what, remedy)
+
+    def _mark(self, names: Iterable[str], **notes: Any) -> None:
+        change = partial(self._tasks.steps.note, self._record, names, **notes)
+        self._commits.queue(change, trio.Event())
+
+    def report(self, name: str, what: str, remedy: str = REMEDY) -> None:
+        """Make a saga stuck, and raise `NoTurn`. A plain task logs `task_diverged`, and goes on.
+
+        Args:
+            name: The step at which that shows.
+            what: Completes "the step 'a' of the task b ...". It quotes no value.
+            remedy: What the author of the task should change.
+        """
+        record = self._record
+        if self._is_secret or not record.spec.is_saga:  # secrets hide an error's text
+            self._tasks.report_task(
+                "task_diverged", record, step=name, reason=f"it {what}", remedy=remedy
+            )
+        if record.spec.is_saga:
+            self.make_stuck(ConfigError(f"{record.label_of(name)} {what}; {remedy}"))
+
+    def make_stuck(self, error: BaseException) -> NoReturn:
+        """Cancel the run, and let it end as stuck, whatever the task catches or returns."""
+        if self.stuck_by is None:
+            self.stuck_by = error
+        self._run.cancel()
+        raise self._run.no_turn()
+
+    def noted(self, name: str, step: Step) -> Step:
+        """Return a step that is about to be stored, with its origin."""
+        origin = (
+            self._origins.get(name) if step.is_open else self._origins.pop(name, None)
+        )
+        return step.noted(origin=origin, diverged=None) if origin else step
+
+
+def accept(tasks: DurableTasks, turn: Turn, record: TaskRecord) -> None:
+    """Let a saga that has diverged take its new path, since an operator has asked for it."""
+    steps = record.all_steps()
+    if any("diverged" in step.notes for step in steps.values()):
+        names = [name for name, step in steps.items() if "origin" in step.notes]
+        tasks.steps.note(record, names, turn, origin=None, diverged=None)
+        if restarts := tasks.recovery.restarts_of(tasks.activation.name, record):
+            restarts.left = 0
+
+
+def _is_own(step: Step) -> bool | None:
+    """Return whether the method itself has run a step, and no branch; None if that is unknown."""
+    return bool(step.notes["origin"][1]) if "origin" in step.notes else None
+
+
+def _bugs_in(error: BaseException | None) -> list[Exception]:
+    """Return the errors in a group that make a saga stuck, unless it catches them."""
+    errors = () if error is None else leaves(error)
+    return [e for e in errors if isinstance(e, Exception) and makes_stuck(e)]

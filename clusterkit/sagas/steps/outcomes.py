@@ -1,0 +1,273 @@
+"""`StepOutcomes`: turns the result or the error of a try into a stored step, and reads it back."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Any, TypeAlias
+
+from clusterkit.actors.durable import state_codec
+from clusterkit.actors.logs import entry_codec, logs_of
+from clusterkit.actors.secrecy import is_secret
+from clusterkit.durable.encoded_answer import encode_error, error_in
+from clusterkit.entities.failures import Cause, Tally, after_step, cause_of
+from clusterkit.errors import (
+    ConfigError,
+    DecodeError,
+    KeyReused,
+    Rejected,
+    StepFailed,
+    rebuilt,
+)
+from clusterkit.runtime.crash_barrier import leaves
+from clusterkit.runtime.faults import ungrouped
+from clusterkit.sagas.steps.quota import refusal_of
+from clusterkit.sagas.steps.telemetry import (
+    report_changes,
+    report_step,
+)
+from clusterkit.sagas.steps.time_arguments import requested_retry
+from clusterkit.sagas.task_result import stored_error, stored_line
+from clusterkit.store.tasks.step_rows import (
+    CANCELLED,
+    DONE,
+    FAILED,
+    LAST_FAILURES,
+    OPEN,
+    REJECTED,
+    TIMED_OUT,
+    Step,
+    time_after,
+)
+from clusterkit.wire.state.condition import ConditionCodec
+from clusterkit.wire.state.result import ResultCodec, result_codec
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
+    from clusterkit.durable.turn import Turn
+    from clusterkit.sagas.concurrency.delayed_steps import DelayedSteps
+    from clusterkit.sagas.concurrency.expired_timers import (
+        ExpiredTimers,
+    )
+    from clusterkit.sagas.concurrency.step_order import StepOrder
+    from clusterkit.sagas.steps.commits import StepCommits
+    from clusterkit.sagas.steps.divergence import DivergenceCheck
+
+
+Codec: TypeAlias = ResultCodec | ConditionCodec
+
+
+class StepOutcomes:
+    """Writes and reads the steps of one run.
+
+    `save` adds the notes by which a later run repeats this one. It gets them from `order`,
+    `delayed`, `expired` and `divergence`.
+
+    Attributes:
+        is_secret: Whether the task's values and errors stay out of logs.
+        holds: The errors that hold a step for an operator and are not stored yet, by step.
+    """
+
+    def __init__(
+        self,
+        commits: StepCommits,
+        order: StepOrder,
+        delayed: DelayedSteps,
+        expired: ExpiredTimers,
+        divergence: DivergenceCheck,
+    ) -> None:
+        self._tasks, self._record = commits.tasks, commits.record
+        self._commits, self._order, self._delayed = commits, order, delayed
+        self._expired, self._divergence = expired, divergence
+        self._runtime = self._tasks.activation.runtime
+        self._clock = self._tasks.activation.durables.tables.clock
+        self.is_secret = is_secret(type(self._tasks.server), commits.run.name)
+        self.holds: dict[str, Exception] = {}
+
+    def codec_for(self, verb: str, function: Callable[..., Any]) -> Codec:
+        """Return `codec_in` for the class of its entity."""
+        return codec_in(
+            type(self._tasks.server), verb, function, is_secret=self.is_secret
+        )
+
+    def encode(self, name: str, codec: Codec, value: Any) -> bytes:
+        """Encode the result of a step. If that fails, a saga waits, since the step has acted."""
+        try:
+            return codec.encode(value)
+        except Exception as error:
+            if self._record.spec.is_saga:
+                self.holds.setdefault(name, error)
+            raise
+
+    def commit(self, name: str, step: Step, **fields: Any) -> Awaitable[None]:
+        """`save` a step in a turn of its own, and wait for the commit."""
+        return self._commits.commit(partial(self.save, name, step, **fields))
+
+    def conclude(
+        self,
+        name: str,
+        step: Step,
+        outcome: bytes | BaseException,
+        turn: Turn,
+        *,
+        is_last_try: bool = False,
+        tries: int | None = None,
+        fails_on: Any = None,
+    ) -> None:
+        """Store the result or the error of a try; see `TaskRun.step` for the last options."""
+        if name in self.holds:
+            self._hold(name, step, self.holds.pop(name), turn)
+            return
+        if (
+            step.verb == "step"
+            and isinstance(outcome, bytes)
+            and (refusal := refusal_of(self._record, outcome))
+        ):
+            if self._record.spec.is_saga:
+                self._hold(name, step, refusal, turn)
+                return
+            step, outcome = step.noted(full=True), refusal
+        if isinstance(outcome, bytes):
+            step = step.noted(no_try=None) if "no_try" in step.notes else step
+            self.save(name, step, turn, status=DONE, retry=0, result=outcome)
+            return
+        errors = leaves(outcome)
+        error = errors[0] if len(errors) == 1 else ungrouped(outcome)
+        try:
+            retry = requested_retry(errors, self._clock.now())
+        except ConfigError as mistake:
+            retry, error = 0, mistake.with_traceback(error.__traceback__)
+        cause = cause_of(error, type(self._tasks.server), type(self._commits.run))
+        named = (isinstance(one, fails_on) for one in errors)
+        is_named = None if fails_on is None else any(named)
+        step = self.with_error(step, error, cause, tries, is_named=is_named)
+        if isinstance(error, Rejected) and cause is Cause.REFUSED:
+            if self.is_secret:
+                error = rebuilt(type(error), (), {"code": error.code})
+            fault = encode_error(self._runtime, self._runtime.here, error)
+            copy = error_in(self._runtime, fault)
+            report_changes(self._tasks, self._record, name, error, copy)
+            step = step._replace(status=REJECTED, result=fault)
+        elif is_last_try or any(isinstance(each, KeyReused) for each in errors):
+            step = step._replace(status=FAILED, retry=0)
+        elif retry and step.is_open:
+            step = step._replace(retry=retry)
+        self.save(name, step, turn, error)
+
+    def _hold(self, name: str, step: Step, error: BaseException, turn: Turn) -> None:
+        """Store that a step waits for an operator. Its task does not see the error."""
+        self.save(name, self.with_error(step, error, Cause.UNSAFE), turn, error)
+
+    def with_error(
+        self,
+        step: Step,
+        error: BaseException,
+        cause: Cause,
+        tries: int | None = None,
+        *,
+        is_named: bool | None = None,
+    ) -> Step:
+        """Return a step after one more failed try, as `after_step` decides."""
+        # The note has differences, since release 0.4.0 only raises `tries`.
+        unused, quiet, losses = step.notes.get("spared", (0, 0, 0))
+        tally = Tally(step.tries, step.tries - unused, step.tries - quiet, losses)
+        now, rng = self._clock.now(), self._runtime.kernel.rng
+        used = tally.used
+        tally, pause = after_step(cause, tally, rng, tries, is_named=is_named)
+        spared = [tally.failed - tally.used, tally.failed - tally.errors, tally.losses]
+        failed = [*step.notes.get("failed", ()), max(now - step.began, 0) // 1000]
+        step = step.noted(
+            at=stored_line(error),
+            failed=failed[-LAST_FAILURES:],
+            spared=spared if any(spared) and pause is not None else None,
+            no_try=(tally.used == used and pause is not None) or None,
+        )
+        error_type, message = stored_error(error, is_secret=self.is_secret)
+        step = step._replace(
+            tries=tally.failed, error_type=error_type, error_message=message
+        )
+        if pause is None:
+            return step._replace(status=FAILED, retry=0)
+        return step._replace(retry=time_after(now, pause))
+
+    def save(
+        self,
+        name: str,
+        step: Step,
+        turn: Turn,
+        error: BaseException | None = None,
+        **fields: Any,
+    ) -> None:
+        """Let a turn store a step with new `fields`; `error` is that of the try before it."""
+        if not self._record.has_ended:  # or this turn has deleted the entity
+            step = step._replace(took=max(self._clock.now() - step.began, 0), **fields)
+            rows = self._tasks.steps.count_unwritten(self._record)
+            step = self._order.noted(name, step, rows)
+            if name in self._delayed.after:
+                step = step.noted(after=self._delayed.after[name])
+            if name in self._expired.notes:
+                step = step.noted(expired=self._expired.notes[name])
+            step = self._divergence.noted(name, step)
+            self._tasks.steps.save(turn, self._record, name, step)
+            turn.after_commit(partial(report_step, self._commits, name, step, error))
+
+    def decode(
+        self, name: str, verb: str, function: Callable[..., Any], codec: Codec | None
+    ) -> tuple[Any, Exception | None]:
+        """Return the result and the error of a finished step; `codec` is that of its try."""
+        step = self._record.steps[name]
+        if step.status == DONE and verb == "child" and not step.result:
+            raise DecodeError(
+                "the child is done, but its result was too large or could not be stored"
+            )
+        if step.status == DONE:
+            if "secret" in step.notes:  # the class of its child has secrets
+                codec = result_codec(function, is_secret=True)
+            return (codec or self.codec_for(verb, function)).decode(step.result), None
+        if step.status == FAILED:
+            return None, StepFailed(name, step.error_type, step.error_message)
+        if step.status == TIMED_OUT and verb == "until":
+            return None, None
+        if step.status == REJECTED and step.result[1:]:
+            error = error_in(self._runtime, step.result)
+            if isinstance(error, Rejected):
+                return None, error
+        raise DecodeError(f"run.{verb} cannot read a {step.verb} that is {step.status}")
+
+    def leave(self, name: str, turn: Turn) -> None:
+        """Note that the task has stopped waiting for a step; its deadline stays."""
+        if (step := self._record.open_steps.get(name)) and step.status == OPEN:
+            self.save(name, step._replace(status=CANCELLED), turn)
+
+    def store_again(self, name: str, turn: Turn) -> None:
+        """Let a turn note that a finished step can be read again."""
+        self._tasks.steps.save(turn, self._record, name, self._record.steps[name])
+
+
+def codec_in(
+    cls: type, verb: str, function: Callable[..., Any], *, is_secret: bool
+) -> Codec:
+    """Return the codec of a verb's results, or raise `ConfigError`."""
+    codec = result_codec(function, is_secret=is_secret, needs_annotation=verb == "step")
+    if verb != "until" or not codec.is_plain:
+        return codec
+    logs = ((name, entry_codec(cls, name)) for name in logs_of(cls))
+    return ConditionCodec(codec, (("state", state_codec(cls)), *logs))
+
+
+def check_tries(tries: object, fails_on: object) -> None:
+    """Raise `ConfigError` unless these options of a step are valid."""
+    if tries is not None and (type(tries) is not int or tries < 1):
+        raise ConfigError(f"tries must be 1 or more, or None, not {tries!r:.100}")
+    classes = fails_on if isinstance(fails_on, tuple) else (fails_on,)
+    if fails_on is not None and not all(
+        isinstance(one, type) and issubclass(one, Exception) for one in classes
+    ):
+        raise ConfigError(
+            f"fails_on must be a class of errors or a tuple of them, not {fails_on!r:.100}"
+        )
+
+
+def has_mistake(error: BaseException) -> bool:
+    """Return whether an error ends the tries of a step in a task that is no saga."""
+    return any(isinstance(e, ConfigError) and not e.may_pass for e in leaves(error))

@@ -1,0 +1,84 @@
+"""`StepQuota`: how much a task may store, and the reserve with which a full one compensates."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final
+
+import trio
+
+from clusterkit.errors import ConfigError, EncodeError
+from clusterkit.wire.state.result import MAX_RESULT
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from clusterkit.sagas.task_record import TaskRecord
+
+MAX_STEPS: Final = 10_000
+"""The steps that make a task full; it may have as many children beside them. Each load
+of its entity reads them."""
+
+RESERVE: Final = 1000
+"""The steps that a full task may begin after its first refusal."""
+
+SMALL_RESULT: Final = 1024
+"""The bytes of a result for which a task always has room."""
+
+
+class StepQuota:
+    """Admits the steps of one run. Each run meets the refusal anew, so it takes the same path.
+
+    Args:
+        ask: See `StepCommits`.
+
+    Attributes:
+        was_refused: Whether the run has got a refusal, which opens the reserve.
+        reserved: The steps that it has come to since then.
+    """
+
+    def __init__(self, record: TaskRecord, ask: Callable[..., Any]) -> None:
+        self._record = record
+        self._ask = ask
+        steps = [s for s in record.all_steps().values() if "undoes" not in s.notes]
+        children = sum(step.verb == "child" for step in steps)
+        self._counts = [len(steps) - children, children]
+        self.was_refused = False
+        self.reserved: dict[str, None] = {}
+
+    def __repr__(self) -> str:
+        return f"<StepQuota of {self._record.label} steps={sum(self._counts)}>"
+
+    async def admit(self, name: str, *, is_child: bool) -> None:
+        """Count a step that the run comes to; raise `ConfigError` if it has no room."""
+        record = self._record
+        if name not in record.steps and name not in record.open_steps:
+            if not self._has_room(self._counts[is_child]):
+                try:  # branches that begin beside this one must not use up the reserve
+                    await self._ask(trio.lowlevel.cancel_shielded_checkpoint)
+                finally:
+                    self.was_refused = True
+                raise ConfigError(
+                    f"{record.label_of(name)} cannot begin: a task has at most "
+                    f"{MAX_STEPS:,} {'children' if is_child else 'steps'} and "
+                    f"{MAX_RESULT >> 20} MiB of results, and then "
+                    f"{RESERVE:,} small steps to compensate; let it return, and start it "
+                    "again in its hook"
+                )
+            self._counts[is_child] += 1
+        if self.was_refused:
+            self.reserved[name] = None
+
+    def _has_room(self, count: int) -> bool:
+        if self.was_refused:
+            return max(len(self.reserved), count - MAX_STEPS) < RESERVE
+        return count < MAX_STEPS and self._record.result_bytes < MAX_RESULT
+
+
+def refusal_of(record: TaskRecord, result: bytes) -> EncodeError | None:
+    """Return the error for a result for which a task has no room."""
+    if len(result) <= SMALL_RESULT or record.result_bytes < MAX_RESULT:
+        return None
+    return EncodeError(
+        f"the task has {MAX_RESULT >> 20} MiB of results already, so a further one may "
+        f"have {SMALL_RESULT:,} bytes; keep their content elsewhere, and return references"
+    )

@@ -1,0 +1,53 @@
+"""`Replay`: follows one run of a task through the steps that are stored."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from clusterkit.errors import ConfigError
+from clusterkit.store.tasks.step_rows import NEVER
+
+if TYPE_CHECKING:
+    from clusterkit.sagas.task_record import TaskRecord
+
+
+class Replay:
+    """Which steps a run has reached, and whether it may begin a new one.
+
+    Attributes:
+        unreached: The stored steps that the run has not come to.
+        reached_at: For each open verb, the earliest time at which an earlier attempt may have
+            reached it; `NEVER` in the first attempt. A try that dies with its host stores none.
+    """
+
+    def __init__(self, record: TaskRecord, attempt: int) -> None:
+        self._record = record
+        self._names: dict[str, None] = {}
+        self.unreached = dict.fromkeys(record.all_steps())
+        self.reached_at: dict[str, int] = {}
+        self._last_end = record.id if attempt > 1 else NEVER  # of the steps so far
+
+    def __repr__(self) -> str:
+        return f"<Replay of {self._record.label} unreached={len(self.unreached)}>"
+
+    def enter(self, name: str) -> None:
+        """Note that the run has come to a step.
+
+        Raises:
+            ConfigError: It has used this name before.
+        """
+        record = self._record
+        if name in self._names:
+            raise ConfigError(
+                f"{record.label_of(name)} is used twice; give each step a name of its own. In a loop, put "
+                "the item into the name"
+            )
+        self._names[name] = None
+        self.unreached.pop(name, None)
+        self.reached_at[name] = self._last_end
+
+    def leave(self, name: str) -> None:
+        """Note that the verb of a step has ended."""
+        del self.reached_at[name]
+        if step := self._record.steps.get(name):
+            self._last_end = max(self._last_end, step.began + step.took)

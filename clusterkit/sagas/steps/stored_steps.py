@@ -1,0 +1,157 @@
+"""`StoredSteps`: loads the steps of one entity's tasks, and writes them with its commits."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from clusterkit.durable.answers.statements import ANSWERED, FORGOTTEN
+from clusterkit.durable.turn import Turn
+from clusterkit.errors import DecodeError
+from clusterkit.sagas import attempts
+from clusterkit.sagas.lifecycle import State, TaskStatus
+from clusterkit.sagas.statements import (
+    STEPS,
+    STEPS_DELETED,
+    TASK_RECORDS,
+)
+from clusterkit.sagas.waits.parking import tasks_of
+from clusterkit.store.tasks.step_rows import (
+    CANCELLED,
+    OPEN,
+    STUCK,
+    Step,
+    id_range,
+    parse_id,
+    parse_step,
+    step_id,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Container, Iterable, Mapping, Sequence
+
+    from clusterkit.durable.activation import DurableActivation
+    from clusterkit.durable.tables import Loaded
+    from clusterkit.sagas.task_record import TaskRecord
+    from clusterkit.store.engine import Row
+    from clusterkit.store.statements import CommitStatement
+
+
+class StoredSteps:
+    """The steps of one activation that await their commit. Task records hold all steps.
+
+    Attributes:
+        arriving: Those of them that hold the outcome of a child.
+    """
+
+    def __init__(self) -> None:
+        self.arriving: set[tuple[TaskRecord, str]] = set()
+        self._unwritten: dict[TaskRecord, dict[str, Step | None]] = {}  # by row id
+
+    def __repr__(self) -> str:
+        return f"<StoredSteps of {len(self._unwritten)} tasks>"
+
+    def load(self, records: Mapping[int, TaskRecord], rows: Sequence[Row]) -> None:
+        """Give task records their steps, from the rows of `STEPS`."""
+        for row_id, data in rows:
+            task, name, is_open = parse_id(row_id)
+            if (record := records.get(task)) is None:
+                continue
+            try:
+                step = parse_step(data)
+            except DecodeError:  # a finished step must not run again
+                step = Step(OPEN if is_open else "damaged", "step", 0)
+            if is_open and name == STUCK:
+                record.stuck = step
+                continue
+            (record.open_steps if is_open else record.steps)[name] = step
+            if is_open and "final" in step.notes:
+                record.finals[name] = None
+            record.result_bytes += len(step.result)
+            record.trace = step.notes.get("trace", record.trace)
+
+    def save(self, turn: Turn, record: TaskRecord, name: str, step: Step) -> None:
+        """Let the commit of a turn write a step. The turn must end next, without an undo."""
+        tasks = tasks_of(turn.activation)
+        is_deleted = turn.activation.gate.is_deleted and turn.activation.is_missing()
+        if is_deleted or "deleted" in record.notes_of(name):
+            step = step.noted(deleted=True)  # `_store_state` replaces the tombstone
+        rows, is_open = self._unwritten.setdefault(record, {}), step.is_open
+        rows[step_id(record.id, name, is_open=is_open)] = step
+        turn.size += len(step.result)
+        turn.add_source(tasks)
+        if not record.has_steps:
+            tasks.rewrite(turn, record)  # its row gets another name
+            self._store_state(turn)
+        if is_open:
+            record.open_steps[name] = step
+            if "final" in step.notes:
+                record.finals[name] = None
+        else:
+            record.finals.pop(name, None)
+            record.result_bytes += 0 if name in record.steps else len(step.result)
+            record.steps[name] = step
+            if record.open_steps.pop(name, None) is not None:
+                rows[step_id(record.id, name, is_open=True)] = None
+            # An open step is no progress: each start may store it again.
+            attempts.note_progress(tasks, turn, record)
+
+    def note(
+        self, record: TaskRecord, names: Iterable[str], turn: Turn, **notes: object
+    ) -> None:
+        """Let a turn change the notes of stored steps; see `Step.noted`."""
+        for name in names:
+            if (step := record.step(name)) and (changed := step.noted(**notes)) != step:
+                self.save(turn, record, name, changed)
+
+    def count_unwritten(self, record: TaskRecord) -> int:
+        """Return how many rows of a task's steps await the next commit."""
+        return len(self._unwritten.get(record, ()))
+
+    def save_stuck(self, changes: Mapping[TaskRecord, TaskStatus]) -> None:
+        """Let the commit that begins write the errors of stuck tasks, or cancel them."""
+        for record, status in changes.items():
+            if record.stuck is not None and record.stuck.is_failing:
+                stays = status.state is State.STUCK or status.is_paused
+                step = record.stuck._replace(status=OPEN if stays else CANCELLED)
+                finished = None if stays else len(record.steps)
+                self.save_history(record, step.noted(finished=finished))
+
+    def save_history(self, record: TaskRecord, step: Step) -> None:
+        """Let the commit that changes the status of a task write its step `STUCK`."""
+        record.stuck = step
+        rows = self._unwritten.setdefault(record, {})
+        rows[step_id(record.id, STUCK, is_open=True)] = step
+
+    def _store_state(self, turn: Turn) -> None:
+        """Let a turn write the state, with the version of this release.
+
+        A raised version then keeps older hosts away. And a key without a state is a
+        tombstone, which the store sweeps.
+        """
+        if not turn.changes_value:
+            turn.changes_value, turn.value = True, turn.activation.kept.row
+            tasks_of(turn.activation).parking.rewriting = turn
+
+    def take_rows(
+        self, removed: Container[TaskRecord]
+    ) -> dict[CommitStatement, list[Row]]:
+        """Return the rows for the commit that begins, which removes some task records."""
+        unwritten, self._unwritten = self._unwritten, {}
+        rows: dict[CommitStatement, list[Row]] = {ANSWERED: []}
+        for record, steps in unwritten.items():
+            for row_id, step in () if record in removed else steps.items():
+                if step is None:
+                    rows.setdefault(FORGOTTEN, []).append((row_id,))
+                else:
+                    rows[ANSWERED].append((row_id, step.expires, step.encode()))
+        return rows
+
+
+def remove_orphans(activation: DurableActivation, loaded: Loaded) -> None:
+    """Remove the loaded steps that have no task record. Release 0.2.0 deletes only that."""
+    tasks = {parse_id(row_id)[0] for row_id, _ in loaded.rows[STEPS]}
+    if orphans := tasks.difference(row[0] for row in loaded.rows[TASK_RECORDS]):
+        turn = Turn(activation)
+        for task in sorted(orphans):
+            turn.add(STEPS_DELETED, id_range(task))
+        activation.gate.add(turn)

@@ -1,0 +1,46 @@
+"""Lets a `cancel` in a call remove the stored posts that would start its task."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from clusterkit.durable.posts.post import SET_ASIDE, event_of, run_key_of
+from clusterkit.durable.posts.statements import POSTED, TAKEN
+from clusterkit.sagas.task_outcome import NEVER_BEGUN, keep_unstarted
+from clusterkit.store.statements import LoadSubquery
+
+if TYPE_CHECKING:
+    from clusterkit.actors.tasks.methods import TaskSpec
+    from clusterkit.durable.turn import Turn
+    from clusterkit.sagas.durable_tasks import DurableTasks
+
+_WAITING: Final = LoadSubquery(
+    {"id": int, "due": int, "head": bytes, "tail": bytes},
+    f"""select id, due, substr(data, 1, 256) as head,
+    substr(data, case when length(data) > 38 then length(data) - 37 else 1 end) as tail
+    from ck_post where kind = wanted.kind and key = wanted.key and due < {SET_ASIDE}""",  # noqa: S608
+)
+
+
+async def withdraw(tasks: DurableTasks, turn: Turn, spec: TaskSpec, key: str) -> None:
+    """Let a turn remove these posts, or the one with a key. Their runs count as cancelled."""
+    activation = turn.activation
+    await activation.gate.wait_for_ended()  # an earlier turn may have delivered one
+    tables, entity = activation.durables.tables, (activation.kind.name, activation.key)
+    read = partial(tables.read, _WAITING, *entity)
+
+    def cancels(data: bytes) -> bool:
+        is_meant = event_of(data) == spec.name and key in ("", run_key_of(data))
+        if is_meant:
+            keep_unstarted(turn, spec, run_key_of(data), NEVER_BEGUN)
+        return is_meant
+
+    for own in [(s, row) for s, row in turn.rows if s is POSTED and row[:2] == entity]:
+        if cancels(own[1][-1]):  # this turn has posted it
+            turn.rows.remove(own)
+    for id_, due, head, tail in await turn.ask_store(f"{spec.name}.cancel()", read):
+        if cancels(head + tail):
+            turn.add(TAKEN, (due, id_))
+            tasks.withdrawn.add(id_)  # the inbox may have read it
+            turn.after_undo(partial(tasks.withdrawn.discard, id_))

@@ -1,0 +1,192 @@
+"""Keeps a task that has met a bug, and starts it again until a deploy mends it.
+
+A *stuck* task waits in the store like a parked one, but no change of the state wakes it. Its
+alarm does, or an operator, or a move to another host.
+
+Its error is stored like a failing step, so the same index finds it. A task that is ending
+keeps that state, or a host would run its method again. It waits for its hook in memory.
+
+A task is *held* if no move wakes it. That is so for a saga that has used up its deaths, which
+gets rare single attempts, and for a hook that must not run again without an operator.
+"""
+
+from __future__ import annotations
+
+import logging
+from functools import partial
+from typing import TYPE_CHECKING, Literal
+
+from clusterkit.actors.limits import is_limit_error
+from clusterkit.actors.secrecy import as_logged, is_secret
+from clusterkit.clock import SECOND
+from clusterkit.entities.failures import (
+    STUCK_PAUSE,
+    Cause,
+    HostDied,
+    after_stuck,
+    hold_pause,
+    makes_stuck,
+)
+from clusterkit.errors import DecodeError
+from clusterkit.runtime.faults import describe, error_line
+from clusterkit.runtime.process.crash_hints import hint_for
+from clusterkit.runtime.process.tasks.run import failures_in
+from clusterkit.sagas import attempts
+from clusterkit.sagas.lifecycle import Event
+from clusterkit.sagas.limits.parked_steps import withdraw_all
+from clusterkit.sagas.steps.runner import runner_of
+from clusterkit.sagas.task_result import stored_error, stored_line
+from clusterkit.store.tasks.step_rows import NEVER, OPEN, Step, time_after
+from clusterkit.text.tasks import retry_hint
+from clusterkit.wire.state.rename_detector import RenamedField
+
+if TYPE_CHECKING:
+    from clusterkit.durable.turn import Turn
+    from clusterkit.runtime.process.tasks.run import Run
+    from clusterkit.sagas.durable_tasks import DurableTasks
+    from clusterkit.sagas.task_record import TaskRecord
+
+
+def bug_of(run: Run) -> BaseException | None:
+    """Return the error for which a run that has stopped makes its task stuck."""
+    if (runner := runner_of(run)) is None:
+        return None
+    if runner.divergence.stuck_by is not None or run.error is None:
+        return runner.divergence.stuck_by
+    sticks = makes_stuck if run.spec.is_saga else is_limit_error
+    return next(filter(sticks, failures_in(run.error)), None)
+
+
+def check_arguments(tasks: DurableTasks, turn: Turn, record: TaskRecord) -> None:
+    """Make a task stuck if its arguments do not fit, unless that has to reach its hook."""
+    activation = tasks.activation
+    try:
+        record.spec.check(
+            *record.decode(activation.host.store, activation.kind.retired)
+        )
+    except (DecodeError, TypeError) as error:
+        if is_renamed := isinstance(error, RenamedField):
+            tasks.report_task("tasks_wait", record, error=describe(error))
+        if is_renamed or record.can_be_stuck:
+            stick(tasks, turn, record, error, "task")
+
+
+def wake_moved(tasks: DurableTasks, turn: Turn) -> None:
+    """Wake the tasks that have got stuck on another node, since this may have other code."""
+    for record in () if tasks.is_on_standby else tasks.records.heads():
+        step = record.stuck
+        if (
+            step
+            and step.is_failing
+            and not step.is_held
+            and step.notes.get("node") != tasks.recovery.node_id
+        ):
+            tasks.parking.unpark(turn, record)
+
+
+def _has_diverged(record: TaskRecord) -> bool:
+    steps = record.open_steps | record.steps if record.is_running else {}
+    return any("diverged" in s.notes or "overdue" in s.notes for s in steps.values())
+
+
+def stick(
+    tasks: DurableTasks,
+    turn: Turn,
+    record: TaskRecord,
+    error: BaseException,
+    part: Literal["task", "hook"],
+) -> None:
+    """Let a turn make a task stuck. Its open attempt does not count."""
+    now, last = tasks.activation.durables.tables.now(), record.stuck or Step("", "", 0)
+    is_unsafe = turn.intent is not None and turn.intent.refusal is not None
+    tries, pause = after_stuck(
+        Cause.UNSAFE if is_unsafe else Cause.BUG,
+        last.tries,
+        (now - last.retry) / SECOND,
+        tasks.activation.runtime.kernel.rng,
+    )
+    began = now if tries == 1 else last.began
+    step = Step(OPEN, part, began, tries=tries, retry=time_after(now, pause))
+    _store(tasks, turn, record, error, step)
+
+
+def hold(tasks: DurableTasks, turn: Turn, record: TaskRecord) -> None:
+    """Let a turn make a saga stuck that may be what kills its hosts."""
+    now, last = tasks.activation.durables.tables.now(), record.stuck
+    steps = len(record.steps)  # after progress, its pauses begin anew
+    if last is None or last.notes.get("steps") != steps:
+        last = Step(OPEN, "task", now)
+    pause = hold_pause((now - last.began) / SECOND, tasks.activation.runtime.kernel.rng)
+    step = Step(OPEN, "task", last.began, tries=last.tries + 1, retry=NEVER)
+    step = step.noted(next_try=time_after(now, pause), steps=steps)
+    tasks.apply(turn, record, Event.HOLD)
+    _store(tasks, turn, record, HostDied("its host has died in each attempt"), step)
+
+
+def put_off(tasks: DurableTasks, turn: Turn, record: TaskRecord) -> None:
+    """Let a turn delay the attempt of a held saga, unless that is safe or an operator's wish."""
+    step, now = record.stuck, tasks.activation.durables.tables.now()
+    if (
+        step
+        and "next_try" in step.notes
+        and step.notes["steps"] == len(record.steps)
+        and not attempts.admit_held_try(tasks.activation.durables)
+    ):
+        next_try = max(step.next_try, time_after(now, STUCK_PAUSE))
+        step = step._replace(status=OPEN).noted(next_try=next_try)
+        _wait(tasks, turn, record, step)
+
+
+def _wait(tasks: DurableTasks, turn: Turn, record: TaskRecord, step: Step) -> None:
+    """Let a task that has no open attempt wait for the next try of its step `STUCK`."""
+    turn.after_undo(partial(setattr, record, "stuck", record.stuck))
+    record.stuck, record.alarm = step, step.next_try
+    tasks.apply(turn, record, Event.STICK)
+    pause = (step.next_try - tasks.activation.durables.tables.now()) / SECOND
+    turn.after_commit(partial(tasks.recovery.alarms.expect, pause))
+
+
+def _store(
+    tasks: DurableTasks,
+    turn: Turn,
+    record: TaskRecord,
+    error: BaseException,
+    step: Step,
+) -> None:
+    """Let a turn store the error of a stuck task in that step, and log it."""
+    activation, cls, name = tasks.activation, type(tasks.server), record.spec.name
+    line, has_died = stored_line(error), isinstance(error, HostDied)
+    error_type, message = stored_error(error, is_secret=is_secret(cls, name))
+    step = step._replace(error_type=error_type, error_message=message).noted(
+        at=line,
+        node=tasks.recovery.node_id,
+        diverged=_has_diverged(record) or None,
+    )
+    if record.status.is_open:
+        tasks.apply(turn, record, Event.RELEASE)
+    _wait(tasks, turn, record, step)
+    turn.after_commit(partial(setattr, record, "run", None))
+    turn.after_commit(partial(withdraw_all, activation, record))
+    if record.run is not None:
+        record.run.is_cut = True  # its outcome does not count
+    retry = retry_hint(activation.name)
+    if "diverged" in step.notes:
+        retry += ", which accepts its new path, so a step may act again"
+    report = partial(
+        tasks.report_task,
+        "task_stuck",
+        record,
+        step.error_type,
+        level=logging.ERROR,
+        # The log of a crash has the traceback already.
+        raised=None if turn.crash or has_died else as_logged(error, cls, name),
+        message_id=turn.message_id if step.is_held and not has_died else None,
+        tries=step.tries,
+        error=error_line(step.error_type, step.error_message),
+        at=line,
+        hint=hint_for(error, cls) if step.error_message else None,
+        remedy=f"remove the cause, then {retry}"
+        if step.is_held
+        else f"mend the {step.verb} or roll back; it goes on within ten minutes, or at {retry}",
+    )
+    turn.after_commit(report)  # on a stale host, a hook fails without a bug

@@ -1,0 +1,185 @@
+"""Writes the row of `ck_task_outcome` that a durable task leaves when it ends.
+
+A run with a key leaves its row under that key, and a `COPY` as the task's latest result.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from heapq import nlargest
+from typing import TYPE_CHECKING, Final
+
+from clusterkit.actors.secrecy import is_secret
+from clusterkit.sagas.lifecycle import ERASE
+from clusterkit.sagas.task_result import Result, failure_of
+from clusterkit.store.schema import COPY, OUTCOMES
+from clusterkit.store.statements import CommitStatement, matching_ctids, to_json
+from clusterkit.store.tasks.step_rows import CANCELLED, DECLARED, Step
+
+if TYPE_CHECKING:
+    from clusterkit.actors.tasks.methods import TaskSpec
+    from clusterkit.durable.turn import Turn
+    from clusterkit.sagas.task_record import TaskRecord
+
+DONE_LIFE: Final = 86_400_000_000
+OTHER_LIFE: Final = 30 * DONE_LIFE
+"""Microseconds for which the outcome `done` stays, and any other."""
+
+NEVER_BEGUN: Final = Result("cancelled", "", "", b"")
+"""The result of a waiting run or a stored post that is cancelled."""
+
+LAST_STEPS: Final = 50
+"""The most steps that an outcome lists."""
+
+_NOTES: Final = "at", "child", "failed", "skipped"
+_KEY: Final = {"name": str, "task_key": str}
+_ERROR: Final = {"error_type": str, "error_message": str}
+_VALUES: Final = {
+    "id": int,
+    "outcome": str,
+    "at": int,
+    "expires": int,
+    **_ERROR,
+    "steps": bytes,
+}
+_NAMES: Final = ", ".join(["kind", "key", *_KEY, *_VALUES])
+
+_REFUSED: Final = b"[ ]"
+"""The column `steps` for a refused post. Such a row replaces no result of a run."""
+
+_KEPT: Final = CommitStatement(
+    "outcome_kept",
+    _KEY | _VALUES | {"result": bytes},
+    f"""insert into ck_task_outcome ({_NAMES}, result)
+    select {_NAMES}, case when length(result) > 0 then result end from given where true
+    on conflict (kind, key, name, task_key) do update set result = excluded.result,
+    {", ".join(f"{name} = excluded.{name}" for name in _VALUES)}
+    where length(excluded.steps) <> {len(_REFUSED)} or ck_task_outcome.steps = excluded.steps
+    or ck_task_outcome.expires <= excluded.at""",  # noqa: S608
+    unique=len(_KEY),
+)
+
+_IS_GIVEN: Final = " and ".join(
+    f"found.{n} = given.{n}" for n in ("kind", "key", *_KEY)
+)
+
+_REMOVED: Final = CommitStatement(
+    "outcome_removed",
+    _KEY,
+    f"delete from ck_task_outcome where {matching_ctids('ck_task_outcome', _IS_GIVEN)}",  # noqa: S608
+    sqlite="""delete from ck_task_outcome where (kind, key, name, task_key) in
+    (select kind, key, name, task_key from given)""",
+)
+
+
+def keep_outcome(
+    turn: Turn,
+    record: TaskRecord,
+    outcome: str | None,
+    error: BaseException | None,
+    data: bytes = b"",
+) -> None:
+    """Let the turn that ends a task replace the outcome of its run before.
+
+    The next run of that task begins after this commit, so no commit writes and removes a row.
+    """
+    activation, key = turn.activation, (record.spec.name, record.key)
+    if OUTCOMES in activation.durables.tables.missing or not record.spec.durable:
+        return
+    if record.status.asked == ERASE:  # its key names the erased parent
+        return
+    steps, is_awaited = _last_steps(record), has_result(record)
+    if not (steps or is_awaited) and outcome != "failed":
+        turn.add(_REMOVED, key)
+        return
+    result = Result(str(outcome), "", "", data if outcome == "done" else b"")
+    if error is not None:
+        hides = is_secret(activation.kind.cls, record.spec.name)
+        result = failure_of(activation, error, hides=hides)
+    kept = result if is_awaited else result._replace(data=b"")
+    if record.run_key and not record.key:
+        _keep(turn, key, COPY, kept)
+        key = record.spec.name, record.run_key
+    _keep(turn, key, record.id, kept, to_json(steps).encode())
+
+
+def has_result(record: TaskRecord) -> bool:
+    """Return whether `ActorRef.result` can await a task."""
+    return record.spec.is_public and record.parent is None
+
+
+def keep_refusal(
+    turn: Turn, event: str, run_key: str, error: BaseException, *, is_refused: bool
+) -> None:
+    """Let a post that is set aside count as a failed run, if it would have started a task.
+
+    Otherwise its sender would wait for ever. But a finished run's result outlasts a refusal.
+    """
+    activation = turn.activation
+    spec = activation.kind.cls._clusterkit_tasks.get(event)  # noqa: SLF001
+    if spec and spec.is_public:
+        result = failure_of(
+            activation, error, hides=is_secret(activation.kind.cls, event)
+        )
+        keep_unstarted(turn, spec, run_key, result, is_refused=is_refused)
+
+
+def keep_unstarted(
+    turn: Turn,
+    spec: TaskSpec,
+    run_key: str,
+    result: Result,
+    *,
+    is_refused: bool = False,
+) -> None:
+    """Store the result of a post that starts no run. It is the latest, unless one runs."""
+    tasks, now = turn.activation.tasks, turn.activation.durables.tables.now()
+    latest = (spec.name, ""), COPY if run_key else now, result
+    if is_refused:  # a run that has ended may share this commit
+        if not (tasks and tasks.records.queue_of(spec, "")):
+            _keep(turn, *latest, _REFUSED)
+    elif not (tasks and tasks.is_running(spec, "")):
+        _keep(turn, *latest)
+    if run_key:
+        _keep(turn, (spec.name, run_key), now, result)
+
+
+def keep_cancelled(turn: Turn, name: str, run_key: str, id: int) -> None:
+    """Store the result of a waiting run. That of the run before it will be the latest."""
+    _keep(turn, (name, run_key), id, NEVER_BEGUN)
+
+
+def _keep(
+    turn: Turn, key: tuple[str, str], id: int, result: Result, steps: bytes = b"[]"
+) -> None:
+    activation, durables = turn.activation, turn.activation.durables
+    life = DONE_LIFE if result.outcome == "done" else OTHER_LIFE
+    times = durables.tables.clock.now(), durables.tables.clock.at_most() + life
+    message = result.error_message.replace("\0", "\\x00")  # PostgreSQL refuses a NUL
+    details = result.error_type, message, steps
+    turn.add(_KEPT, (*key, id, result.outcome, *times, *details, result.data))
+    task = activation.kind.name, activation.key, *key
+    turn.after_commit(partial(durables.results.wake, task))
+
+
+def _last_steps(record: TaskRecord) -> list[list[object]]:
+    """Return the name and the header of skipped undos and the latest steps, the earliest first."""
+    left = {
+        name: step._replace(status=CANCELLED)
+        for name, step in record.open_steps.items()
+        if name not in record.steps and step.status != DECLARED
+    }
+    # The row `END` may have the error of a child, which its erasure would miss here.
+    steps = (s for s in reversed((record.steps | left).items()) if s[1].verb != "end")
+    last = nlargest(
+        LAST_STEPS, steps, key=lambda s: ("skipped" in s[1].notes, s[1].began)
+    )
+    last.sort(key=lambda item: item[1].began, reverse=True)
+    return [[name, *_shown(step)] for name, step in reversed(last)]
+
+
+def _shown(step: Step) -> list[object]:
+    """Leave the text of a child's error to the child's outcome, which its erasure removes."""
+    step = step._replace(error_message="") if step.verb == "child" else step
+    notes = {n: step.notes[n] for n in _NOTES if n in step.notes}
+    return [*step.header, notes] if notes else [*step.header]

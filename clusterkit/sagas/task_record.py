@@ -1,0 +1,384 @@
+"""`TaskRecord`: the state of a task, from the turn that starts it to that of its hook.
+
+The record of a durable task is also a row of `ck_task`. `lifecycle` has the rules by which its
+status changes.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from contextvars import copy_context
+from struct import Struct
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from clusterkit.actors.tasks.run import label
+from clusterkit.errors import DecodeError
+from clusterkit.sagas.lifecycle import (
+    ENDED,
+    RUNNING,
+    State,
+    TaskStatus,
+    started,
+)
+from clusterkit.sagas.statements import (
+    ALARM_DELETED,
+    ALARM_SET,
+    DELETED,
+    INSERTED,
+    STEPS_DELETED,
+    UPDATED,
+)
+from clusterkit.store.tasks.record_rows import (
+    CHILD,
+    NEWER,
+    PARKED,
+    UNDOES,
+    WITH_STEPS,
+    Parent,
+    is_child,
+    is_newer,
+)
+from clusterkit.store.tasks.step_rows import END, id_range
+from clusterkit.wire.state.rename_detector import RenameDetector, refuse_renamed_keys
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+    from clusterkit.actors.tasks.methods import TaskSpec
+    from clusterkit.runtime.process.tasks.run import Run
+    from clusterkit.store.engine import Row
+    from clusterkit.store.statements import CommitStatement
+    from clusterkit.store.store import Store
+    from clusterkit.store.tasks.step_rows import Step
+    from clusterkit.wire.state.schema import Retired
+
+    Arguments = tuple[Sequence[Any], Mapping[str, Any]]
+
+_COLUMNS: Final = 4
+"""Number of leading fields of `TaskStatus` that are columns. The others, the extras,
+are packed into the third item of the column `data`."""
+
+_EXTRAS: Final = Struct(">II??")
+_PAIR, _TRIPLE, _BYTES = b"\x92", b"\x93", bytes([0xC4, _EXTRAS.size])
+"""The encoded headers of arrays of two and three items, and of the extras. The extras are
+spliced in as bytes, since a host may be unable to decode the arguments before them."""
+
+_TAIL: Final = re.compile(
+    rb"\xc4\x4a(run-[0-9a-f]{32}|-{36})([0-4])([01])([0-9a-f]{8})([0-9a-f]{16})\xc4\x0a"
+)
+_TAIL_SIZE: Final = 76
+"""A longer third item: the fields of `Tail` as text, and then the bytes of the short form.
+Release 0.4.0 changes those, and keeps the rest."""
+
+RUN_KEY: Final = f"""case when name <> replace(name, '{NEWER}', '') and task_key = ''
+  and length(data) > {_TAIL_SIZE} then substr(data, length(data) - {_TAIL_SIZE - 3}, 36) end"""
+"""In SQL, the bytes where a record has the key that its post has returned."""
+
+TAIL: Final = f"""case when length(data) > {_TAIL_SIZE}
+  then substr(data, length(data) - {_TAIL_SIZE - 1}) end"""
+"""In SQL, the bytes for `parse_tail`."""
+
+
+class Line(NamedTuple):
+    """The runs that wait behind a record: how many, and the id of the latest; see `lines`."""
+
+    length: int = 0
+    last_id: int = 0
+
+
+NO_LINE: Final = Line()
+
+
+class Tail(NamedTuple):
+    """What the column `data` has in the longer form; see `TaskRecord` and `TaskStatus`."""
+
+    run_key: str = ""
+    asked: int = 0
+    has_key_ids: bool = False
+    line: Line = NO_LINE
+
+
+_NO_TAIL: Final = Tail()
+
+
+def tail_of(data: bytes) -> Tail:
+    """Return the tail of the column `data`."""
+    return parse_tail(data[-_TAIL_SIZE:]) if _has_extras(data) else _NO_TAIL
+
+
+def parse_tail(end: bytes) -> Tail:
+    """Return the tail in the last bytes of that column."""
+    if not (found := _TAIL.match(end)):
+        return _NO_TAIL
+    line = Line(int(found[4], 16), int(found[5], 16))
+    return Tail(found[1].decode().strip("-"), int(found[2]), found[3] == b"1", line)
+
+
+def status_of(row: Row) -> TaskStatus:
+    """Return the status in a row of `TASK_RECORDS`."""
+    _, _, _, *columns, data = row
+    extras = _EXTRAS.unpack(data[-_EXTRAS.size :]) if _has_extras(data) else ()
+    return TaskStatus(*columns, *extras)._replace(asked=tail_of(data).asked)
+
+
+def open_attempts(rows: Sequence[Row]) -> set[Row]:
+    """Return the ids of the open attempts in rows of `TASK_RECORDS`."""
+    every = {row[0]: status_of(row) for row in rows}
+    return {attempt_of(id_, one) for id_, one in every.items() if one.is_open}
+
+
+def attempt_of(record: int, status: TaskStatus) -> Row:
+    """Return a value that tells an attempt from those of other hosts, if it `is_unique`."""
+    return record, *status[:_COLUMNS]
+
+
+def is_unique(attempt: Row) -> bool:
+    """Return whether an attempt has its own number; one that only runs the hook has not."""
+    _, state, *_ = attempt
+    return bool(state == RUNNING)
+
+
+def _has_extras(data: bytes) -> bool:
+    return data.startswith(_TRIPLE) and data.endswith(_BYTES, 0, -_EXTRAS.size)
+
+
+def _with_extras(data: bytes, status: TaskStatus, record: TaskRecord) -> bytes:
+    """Return the column `data` for a status; the same object if it does not change."""
+    extras = _EXTRAS.pack(*status[_COLUMNS:-2])
+    tail = record.run_key, status.asked, record.has_key_ids, record.stored_line
+    if tail != tail_of(data):
+        if _has_extras(data):
+            is_long = _TAIL.match(data[-_TAIL_SIZE:])
+            data = data[: -_TAIL_SIZE if is_long else -len(_BYTES + extras)]
+        key = record.run_key.encode().ljust(36, b"-")
+        item = b"\xc4\x4a%s%d%d%08x%016x" % (key, *tail[1:3], *record.stored_line)
+        return _TRIPLE + data[1:] + item + _BYTES + extras
+    if _has_extras(data):
+        return data if data.endswith(extras) else data[: -_EXTRAS.size] + extras
+    if data.startswith(_PAIR) and any(extras):
+        return _TRIPLE + data[1:] + _BYTES + extras
+    return data
+
+
+class TaskRecord:
+    """The record of one start of a task.
+
+    Args:
+        id: Orders the records of an entity.
+        arguments: The column `data` of a durable task; otherwise the values themselves.
+
+    Attributes:
+        status: As the turns so far have left it.
+        committed: As its last commit has left it; None before the first. In a shutdown the
+            store may have released its attempt.
+        alarm: The store's time for its alarm, once this host has parked it.
+        steps: Its finished steps by name, as the turns so far have left them.
+        open_steps: Likewise, those that wait or are being retried.
+        stuck: Its step `STUCK`, if it has ever been stuck or has kept its deaths.
+        result_bytes: The size of the results in `steps`.
+        parent: The step that awaits it, if it is a child. Its first stored argument is then
+            its `trace`.
+        ancestor: For a child with `queue=True`, the run that has its line; see `task_queues`.
+        trace: The W3C `traceparent` for the spans of a parent or a child; "" without one.
+        last_progress: The store's time when this activation last got a child's outcome, or a slot.
+        is_suspect: Whether the quarantine has admitted its attempt, and waits for its progress.
+        run_key: The key that its post has returned, or that its parent has derived; or "".
+        has_key_ids: Whether its message ids stem from that key, and not from `id`.
+        bars_old_hosts: Whether its name has `NEWER`.
+        finals: The steps with `final=True` that have begun, and have no outcome.
+        undoes: Whether it has `undo=True`, or had that under an earlier release.
+        line: The runs that wait behind it, as the turns so far have left them.
+        stored_line: The same, as the turns of the commits so far have left them.
+        progress_attempt: The last attempt in which this activation got a new outcome.
+        context: The context variables for its run, unless it is a saga.
+        run: Its run on this host, once that has begun.
+    """
+
+    def __init__(
+        self, spec: TaskSpec, key: str, id: int, arguments: bytes | Arguments
+    ) -> None:
+        self.spec = spec
+        self.key = key
+        self.id = id
+        self.arguments = arguments
+        self.status = started(spec.attempts)
+        self.committed: TaskStatus | None = None
+        self.alarm = self.result_bytes = 0
+        self.steps: dict[str, Step] = {}
+        self.open_steps: dict[str, Step] = {}
+        self.stuck: Step | None = None
+        self.parent: Parent | None = None
+        self.trace = ""
+        self.last_progress = self.progress_attempt = self.ancestor = 0
+        self.run_key = ""
+        self.line = self.stored_line = NO_LINE
+        self.is_suspect = self.has_key_ids = self.bars_old_hosts = False
+        self.undoes = spec.undoes
+        self.finals: dict[str, None] = {}
+        self.context = copy_context()
+        self.run: Run | None = None
+
+    @classmethod
+    def from_row(cls, spec: TaskSpec, row: Row) -> TaskRecord:
+        """Return the record in a row of `TASK_RECORDS`, without its status and its steps."""
+        id_, name, key, *_, data = row
+        record = cls(spec, key, id_, data)
+        record.parent = Parent.parse(key) if is_child(name) else None
+        record.run_key, _, record.has_key_ids, record.line = tail_of(data)
+        record.stored_line, record.bars_old_hosts = record.line, is_newer(name)
+        record.undoes |= UNDOES in name
+        return record
+
+    def __repr__(self) -> str:
+        return f"<TaskRecord of {self.label} {self.status}>"
+
+    @property
+    def label(self) -> str:
+        """The task and its key or parent, as messages name them."""
+        if parent := self.parent:
+            return f"{self.spec.name} (child {parent.step:.100} of {parent.entity})"
+        return label(self.spec.name, self.key)
+
+    def label_of(self, step: str) -> str:
+        """Return how messages name one of its steps."""
+        return f"the step {step!r} of the task {self.label}"
+
+    def step(self, name: str) -> Step | None:
+        """Return a stored step, finished or open."""
+        return self.steps.get(name) or self.open_steps.get(name)
+
+    def open_child(self, name: str) -> Step | None:
+        """Return a step whose child was started, and has no outcome yet."""
+        step = self.open_steps.get(name)
+        return step if step and "child" in step.notes else None
+
+    @property
+    def id_source(self) -> str | int:
+        """What the message ids of its steps and its hook stem from."""
+        return self.run_key if self.has_key_ids else self.id
+
+    def acted(self, name: str) -> Step | None:
+        """Return a step that no start repeats: it is finished, or has started its child."""
+        return self.steps.get(name) or self.open_child(name)
+
+    def all_steps(self) -> dict[str, Step]:
+        """Return a new dict with the `step` of each name."""
+        return self.open_steps | self.steps
+
+    def notes_of(self, name: str) -> Mapping[str, Any]:
+        """Return the notes of a step; none if it is not stored."""
+        return step.notes if (step := self.step(name)) else {}
+
+    @property
+    def deaths(self) -> int:
+        """The deaths of its hosts without progress, also those from before a wait for a slot."""
+        kept, steps = self.stuck.notes.get("deaths", (0, 0)) if self.stuck else (0, 0)
+        counts = self.is_running and steps == len(self.steps)
+        return max(self.status.deaths, kept if counts else 0)
+
+    @property
+    def is_running(self) -> bool:
+        """Whether no turn has cancelled or removed it so far."""
+        return self.status.stored_state in (RUNNING, PARKED)
+
+    @property
+    def asked(self) -> int:
+        """The level at which a commit has asked it to end; or 0."""
+        return self.committed.asked if self.committed else 0
+
+    @property
+    def is_undoing(self) -> bool:
+        """Whether only its undos and its hook are left. A cancel waits for `finals`."""
+        is_cancelled = bool(self.status.asked) and not self.finals
+        return self.undoes and (is_cancelled or END in self.steps)
+
+    @property
+    def is_wanted(self) -> bool:
+        """Whether it `is_running`, and was not asked to end."""
+        return self.is_running and not self.status.asked
+
+    @property
+    def is_parked(self) -> bool:
+        """Whether it is parked or stuck, and no turn has woken it so far."""
+        return self.status.stored_state == PARKED
+
+    @property
+    def has_ended(self) -> bool:
+        """Whether a turn has removed it."""
+        return self.status is ENDED
+
+    @property
+    def has_steps(self) -> bool:
+        """Whether it has stored a step."""
+        return bool(self.steps or self.open_steps)
+
+    @property
+    def has_begun(self) -> bool:
+        """Whether it has had an attempt. One that was parked gets its number back, even 0."""
+        return self.status.attempt > 0 or self.has_steps
+
+    @property
+    def is_in_line(self) -> bool:
+        """Whether it is parked until the older runs of its line have ended."""
+        return self.status.state is State.PARKED and not self.has_begun
+
+    @property
+    def can_be_stuck(self) -> bool:
+        """Whether a failing hook or unfit arguments keep it, since it can repeat its outcome."""
+        return self.spec.is_saga or self.has_steps
+
+    def decode(self, store: Store, retired: Retired | None = None) -> Arguments:
+        """Return the arguments of the task.
+
+        Pass the kind's `retired` fields if another release may have written the record.
+
+        Raises:
+            RenamedField: A field was renamed, so a value would be lost.
+            DecodeError: This node lacks the class of one, or the row is damaged.
+        """
+        if not isinstance(self.arguments, bytes):
+            return self.arguments
+        findings = None if retired is None else RenameDetector(retired)
+        items = store.decode("task", self.spec.name, self.arguments, findings)
+        if type(items) is not list or [*map(type, items[:2])] != [list, dict]:
+            raise DecodeError(f"the record of the task {self.label} holds no arguments")
+        if self.parent is not None and items[0]:
+            self.trace = items[0].pop(0) or self.trace
+        if retired is not None:
+            refuse_renamed_keys(self.spec.function, 2, items[0], items[1], retired)
+        return items[0], items[1]
+
+
+def rows_for(
+    changes: Mapping[TaskRecord, TaskStatus],
+) -> dict[CommitStatement, list[Row]]:
+    """Return the rows that write these changes. The commit before must be confirmed."""
+    rows: dict[CommitStatement, list[Row]] = defaultdict(list)
+    for record, status in changes.items():
+        if not isinstance(before := record.arguments, bytes):  # it is not durable
+            continue
+        has_rows = record.has_steps or record.stuck is not None
+        if status is ENDED:
+            rows[DELETED].append((record.id,))
+            if has_rows:
+                rows[STEPS_DELETED].append(id_range(record.id))
+        else:
+            name = record.spec.name + UNDOES * record.undoes
+            name += NEWER * record.bars_old_hosts
+            name += CHILD * bool(record.parent) + WITH_STEPS * has_rows
+            columns = status[:_COLUMNS]
+            data = record.arguments = _with_extras(before, status, record)
+            if record.committed is not None:
+                rows[UPDATED].append(
+                    (record.id, name, *columns, b"" if data is before else data)
+                )
+            else:
+                rows[INSERTED].append((record.id, name, record.key, *columns, data))
+        was_parked = record.committed and record.committed.stored_state == PARKED
+        is_parked = status.stored_state == PARKED
+        if is_parked and record.alarm:
+            rows[ALARM_SET].append((str(record.id), record.alarm))
+        elif was_parked and not is_parked:
+            rows[ALARM_DELETED].append((str(record.id),))
+    return rows

@@ -1,0 +1,62 @@
+"""Which steps may have acted, and which undos are due. Both follow from the rows alone."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Literal
+
+from clusterkit.store.tasks.step_rows import DONE, END, REJECTED, Step
+
+if TYPE_CHECKING:
+    from clusterkit.sagas.task_record import TaskRecord
+
+
+def next_number(record: TaskRecord) -> int:
+    """Return the place in the order for an undo or a final step that begins now."""
+    return len(record.steps) + len(record.open_steps) + 1
+
+
+def may_have_acted(record: TaskRecord, name: str) -> bool:
+    """Return whether a step that is declared or marked may have left an effect."""
+    step = record.steps.get(name)
+    if step is None or step.status == DONE:
+        return True
+    if step.verb == "child":  # one that compensates has undone its own steps
+        return "compensates" not in step.notes or "has_final" in step.notes
+    # A refusal says nothing about an earlier try, whose answer may have been lost.
+    return not (step.status == REJECTED and step.tries == 1 and "first" in step.notes)
+
+
+def was_awaited(step: Step | None) -> bool:
+    """Return whether a step is done, and its task had not given it up."""
+    return step is not None and step.status == DONE and "cancelled" not in step.notes
+
+
+def final_outcome(record: TaskRecord) -> Literal["done", "unknown"] | None:
+    """Return `TaskRun.final_outcome`."""
+    statuses = {step.status for step in _acted_finals(record)}
+    return "unknown" if statuses - {DONE} else "done" if statuses else None
+
+
+def _acted_finals(record: TaskRecord) -> list[Step]:
+    steps = record.all_steps().items() if record.undoes else ()
+    return [
+        s for name, s in steps if "final" in s.notes and may_have_acted(record, name)
+    ]
+
+
+def due_undos(record: TaskRecord) -> list[str]:
+    """Return the names of the undos that have to run, the newest first."""
+    has_returned = END in record.steps and record.steps[END].status == DONE
+    places = (step.notes["final"] for step in _acted_finals(record))
+    number, finished = max(places, default=(0, 0))
+    due = []
+    for name, row in record.open_steps.items():
+        if (of := row.notes.get("undoes")) is None or not may_have_acted(record, of):
+            continue
+        step = record.step(of) or row
+        # A step without the note `order` has run alone.
+        is_before = step.notes.get("order", -1) < finished
+        is_kept = was_awaited(step) and is_before and row.notes["number"] < number
+        if "dropped" in row.notes or not (has_returned or is_kept):
+            due.append((row.notes["number"], step.began, name))
+    return [name for *_, name in sorted(due, reverse=True)]

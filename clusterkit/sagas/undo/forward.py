@@ -1,0 +1,309 @@
+"""`ForwardRun`: declares the undos of a saga while its method runs, and stores how that ends."""
+
+from __future__ import annotations
+
+from functools import partial
+from math import inf
+from typing import TYPE_CHECKING, Any, Final
+
+import trio
+
+from clusterkit.actors.class_keywords import check_bool
+from clusterkit.actors.runner import Shield
+from clusterkit.entities.failures import makes_stuck
+from clusterkit.errors import ConfigError, StepFailed
+from clusterkit.runtime.process.tasks.run import NoTurn, failures_in
+from clusterkit.sagas.children.outbox import failure
+from clusterkit.sagas.concurrency.running_tries import WARN_AFTER
+from clusterkit.sagas.limits.step_slot import EXECUTOR_POLL
+from clusterkit.sagas.undo import unwinding
+from clusterkit.sagas.undo.declaration import declared, with_options
+from clusterkit.sagas.undo.effects import (
+    may_have_acted,
+    next_number,
+    was_awaited,
+)
+from clusterkit.sagas.undo.final_steps import FinalSteps
+from clusterkit.store.rows import check_text
+from clusterkit.store.tasks.step_rows import DONE, END, FAILED, MAX_NAME, UNDO, Step
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Mapping, Sequence
+    from concurrent.futures import Future
+
+    from clusterkit.durable.turn import Turn
+    from clusterkit.sagas.steps.outcomes import Codec
+    from clusterkit.sagas.steps.runner import StepRunner
+    from clusterkit.sagas.steps.step_call import StepCall
+
+LAST_TRY: Final = 60.0
+"""Seconds that a try without a `timeout` has to end, once its verb is cancelled.
+After as long, an operator may skip an undo that hangs."""
+
+
+class ForwardRun:
+    """One run of the method of a saga with `undo=True`.
+
+    Attributes:
+        undeclared: The row for each undo that the run has come to, until it is stored.
+        shields: The steps with an undo that are in a try or wait for one, and the final steps.
+        threads: What those tries have given to threads and executors, by step.
+        returned: The steps whose results the method has got.
+        finals: Its steps with `final=True`.
+    """
+
+    def __init__(self, runner: StepRunner) -> None:
+        self._runner = runner
+        self._commits, self._record = runner.commits, runner.record
+        self.undeclared: dict[str, Step] = {}
+        self.shields: dict[str, Shield] = {}
+        self.threads: dict[str, set[Future[Any]]] = {}
+        self.returned: set[str] = set()
+        self.finals = FinalSteps(runner)
+        self._untried: set[str] = set()  # this run has declared or marked them
+        self._begun: set[str] = set()  # the shielded steps that are in a try
+        self._outlasted: set[str] = set()  # a cancellation has waited for them
+        self._number = 0  # that of the last stored undo or final step that it came to
+        self._is_ending = False
+        self._quiet_by = inf  # when the undos no longer wait for threads
+
+    def __repr__(self) -> str:
+        return f"<ForwardRun of {self._record.label} shields={len(self.shields)}>"
+
+    async def step(
+        self, name: str, call: StepCall, undo: object, final: object
+    ) -> None:
+        """Make the tries of a step, until it has an outcome."""
+        check_bool(final, "final")
+        if final and undo is not None:
+            raise ConfigError(f"the step {name!r} is final, so it can have no undo")
+        runner, record = self._runner, self._record
+        await self.enter(name, undo, call.args, {}, call)
+        try:
+            if name in record.finals or (final and name not in record.steps):
+                if trio.lowlevel.in_trio_task() and name not in record.finals:
+                    await trio.lowlevel.checkpoint_if_cancelled()
+                finish = partial(runner.finish_step, name, call, self._try_final)
+                with self.finals.running(name):
+                    await self._shield(name, inf, finish)
+            else:
+                try_step = runner.try_step if undo is None else self._try_shielded
+                await runner.finish_step(name, call, try_step)
+        except BaseException as error:  # it may be a cancellation
+            has_waited = name in self._outlasted or "left" in record.notes_of(name)
+            if has_waited and not isinstance(error, Exception | NoTurn):
+                self._commits.require_alive()
+                self._begun.add(name)
+                await self._shield(name, LAST_TRY, partial(self._leave, name))
+            raise
+
+    async def _leave(self, name: str) -> None:
+        """Store where the cancellation of a step took effect, so that a replay repeats it.
+
+        A replay has no try to wait for, and would miss what has happened meanwhile.
+        """
+        record, steps = self._record, self._runner.tasks.steps
+
+        def note(turn: Turn) -> None:
+            step = record.step(name) or self._runner.waits.current(name, "step")
+            steps.save(turn, record, name, step.noted(left=len(record.steps)))
+
+        if "left" not in record.notes_of(name):
+            await self._commits.commit(note)
+        await self._runner.order.settle(name, record.notes_of(name)["left"])
+
+    async def enter(
+        self,
+        name: str,
+        undo: object,
+        args: Sequence[Any],
+        kwargs: Mapping[str, Any],
+        call: StepCall | None = None,
+    ) -> None:
+        """Check the undo of a verb. Declare it now if a deploy has added or renamed it."""
+        if name == END or name.startswith(UNDO):
+            raise ConfigError(f"the name {name!r} is reserved; give the step another")
+        record = self._record
+        stored = record.step(UNDO + name)
+        if stored or "final" in record.notes_of(name):
+            notes = record.notes_of(name)
+            self._number = stored.notes["number"] if stored else notes["final"][0]
+        if undo is None:
+            return
+        check_text(UNDO + name, "the name of a step with its undo", MAX_NAME)
+        row = declared(self._runner, undo, args, kwargs)
+        if stored is None or stored.notes["undo"] != row.notes["undo"]:
+            has_begun = (
+                stored or record.acted(name) or "failed" in record.notes_of(name)
+            )
+            row = with_options(row, call) if call else row
+            self.undeclared[name] = row.noted(
+                number=self._number if has_begun else None
+            )
+            if has_begun:
+                await self._commits.commit(partial(self.declare, name))
+
+    async def declare_now(self, name: str) -> None:
+        """Before the first try of a step, commit its undo, or that it is final."""
+        if name in self.undeclared:
+            await self._commits.commit(partial(self.declare, name))
+            self._untried.add(name)
+        elif self.finals.is_new(name) and not self.shields[name].is_hurried:
+            self._begun.add(name)  # a cancellation would leave the turn queued
+            await self._commits.commit(partial(self.finals.mark, name))
+            self._untried.add(name)
+
+    def declare(self, name: str, turn: Turn) -> None:
+        """Let a turn store the undo of a step, unless it is stored."""
+        if (row := self.undeclared.pop(name, None)) is not None:
+            number = row.notes.get("number", next_number(self._record))
+            row = row.noted(undoes=name, number=number)
+            self._runner.tasks.steps.save(turn, self._record, UNDO + name, row)
+
+    def begin_try(self, name: str, step: Step) -> Step | None:
+        """Return the step of a try; None if that may not begin."""
+        if name not in self.shields:
+            return step
+        is_wanted = not (self.finals.is_new(name) or self.shields[name].is_hurried)
+        if not (is_wanted or name in self._record.finals):
+            return None
+        is_first = name in self._untried
+        self._untried.discard(name)
+        self._begun.add(name)
+        return step.noted(first=is_first or None)
+
+    async def _try_final(self, name: str, call: StepCall, codec: Codec) -> None:
+        if self.finals.is_new(name):
+            self._begun.discard(name)
+            if self.shields[name].is_hurried:
+                self.shields[name].cancel()
+            await self.finals.admit(name)
+        await self._runner.try_step(name, call, codec)
+
+    async def _try_shielded(self, name: str, call: StepCall, codec: Codec) -> None:
+        seconds = LAST_TRY if call.seconds == inf else inf
+        await self._shield(
+            name, seconds, partial(self._runner.try_step, name, call, codec)
+        )
+
+    async def _shield(
+        self, name: str, seconds: float, work: Callable[[], Awaitable[object]]
+    ) -> None:
+        """Run the work of a step. Once that has begun, a cancellation waits for `seconds`."""
+        runner, ended = self._runner, trio.Event()
+        shield = self.shields[name] = Shield(partial(self._hurry, name, seconds, ended))
+        try:
+            await runner.tasks.server._clusterkit_runner.run_shielded(work, shield)  # noqa: SLF001
+        finally:
+            del self.shields[name]
+            ended.set()
+            self._begun.discard(name)
+            if work_left := runner.threads.get(name):
+                self.threads[name] = work_left
+            if "final" in self._record.notes_of(name) and self._record.is_undoing:
+                self.stop()  # a cancel has waited for it
+            self._cut_when_quiet()
+        self._commits.require_alive()
+
+    def _hurry(
+        self, name: str, seconds: float, ended: trio.Event, shield: Shield
+    ) -> None:
+        """Limit the time of some work. A task does so, since the node's end must cancel it, too."""
+
+        async def limit() -> None:
+            try:
+                with trio.move_on_after(seconds):
+                    await ended.wait()
+            finally:
+                shield.cancel()
+
+        has_begun = name in self._begun or name in self._record.finals
+        if has_begun and self._runner.runtime.nursery:
+            self._outlasted.add(name)
+            self._runner.runtime.spawn(limit)
+        else:
+            shield.cancel()
+
+    async def follow(self, method: Awaitable[Any]) -> Any:
+        """Await the method. If anything is left to undo, store its end and await the cut."""
+        commits, end = self._commits, None
+        try:
+            result = await method
+            if not commits.is_alive:  # it has swallowed a cut, so its result is void
+                return result
+            data = unwinding.result_codec_of(self._runner).encode(result)
+            await self.finals.close()
+            if not commits.is_stopped and not self._dropped(self.returned):
+                return result
+            end = Step(DONE, "end", 0, result=data)
+        except (Exception, NoTurn, BaseExceptionGroup) as error:  # it ends the saga
+            errors = failures_in(error)
+            is_bug = not errors or any(map(makes_stuck, errors))
+            if not commits.is_alive or (is_bug and not commits.is_stopped):
+                raise
+            if not is_bug:
+                end = self._failed(errors[0])
+        if end is not None and not commits.is_stopped:
+            await self.finals.close()
+            commits.is_stopped = True
+            store = partial(self._store_end, end, {*self.returned})
+            commits.queue(store, trio.Event(), outlasts_stop=True)
+        await commits.new_event().wait()
+        raise commits.run.no_turn()
+
+    def _failed(self, error: BaseException) -> Step:
+        hides = self._runner.outcomes.is_secret
+        end = failure(self._runner.tasks.activation, error, hides=hides)
+        if isinstance(error, StepFailed):
+            end = end._replace(error_type=error.type, error_message=error.message)
+            end = end.noted(step=error.step)
+        return end._replace(verb="end")
+
+    def _dropped(self, returned: set[str]) -> list[str]:
+        """Return the steps that may have acted, and whose results the method has not got.
+
+        A step that is done and that this run has not come to stays: a deploy has removed it.
+        """
+        record, unreached = self._record, self._runner.replay.unreached
+        names = (row.notes.get("undoes") for row in record.open_steps.values())
+        return [
+            name
+            for name in filter(None, names)
+            if name not in returned and may_have_acted(record, name)
+            if not (name in unreached and was_awaited(record.steps.get(name)))
+        ]
+
+    def _store_end(self, end: Step, returned: set[str], turn: Turn) -> None:
+        record, steps = self._record, self._runner.tasks.steps
+        for name in [*record.finals]:  # a deploy has removed them
+            steps.save(
+                turn, record, name, record.open_steps[name]._replace(status=FAILED)
+            )
+        if not record.status.asked:  # or a cancel has come first
+            dropped = self._dropped(returned) if end.status == DONE else ()
+            steps.note(record, [UNDO + name for name in dropped], turn, dropped=True)
+            steps.save(turn, record, END, end._replace(began=self._runner.clock.now()))
+        turn.after_commit(self.stop)
+
+    def stop(self) -> None:
+        """End the run, now that its end is committed. Its shielded tries finish first."""
+        runner = self._runner
+        if not self._is_ending:
+            self._commits.is_stopped = self._is_ending = True
+            if self.shields or self.threads:  # their children need not wait for them
+                runner.tasks.queue_turn(unwinding.give_up_steps, self._record)
+            for shield in [*self.shields.values()]:
+                shield.hurry()
+            self._cut_when_quiet()
+
+    def _cut_when_quiet(self) -> None:
+        runner = self._runner
+        if not self._is_ending or self.shields or runner.run.is_cut:
+            return
+        deadline = self._quiet_by = min(
+            self._quiet_by, runner.runtime.now() + WARN_AFTER
+        )
+        if any(runner.awaits_threads(*each, deadline) for each in self.threads.items()):
+            runner.runtime.timers.call_after(EXECUTOR_POLL, self._cut_when_quiet)
+        else:
+            runner.run.cut()

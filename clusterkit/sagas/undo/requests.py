@@ -1,0 +1,75 @@
+"""What a cancel does to a saga with `undo=True`, and what an operator's further cancel does."""
+
+from __future__ import annotations
+
+import logging
+from functools import partial
+from typing import TYPE_CHECKING
+
+from clusterkit.sagas.children import last_wait
+from clusterkit.sagas.lifecycle import HURRY, State
+from clusterkit.sagas.limits.parked_steps import withdraw_all
+from clusterkit.sagas.steps.runner import runner_of
+from clusterkit.sagas.steps.step_try import step_message_id
+from clusterkit.sagas.undo.forward import LAST_TRY
+from clusterkit.store.tasks.step_rows import DECLARED, DONE, FAILED
+
+if TYPE_CHECKING:
+    from clusterkit.durable.turn import Turn
+    from clusterkit.sagas.durable_tasks import DurableTasks
+    from clusterkit.sagas.task_record import TaskRecord
+
+
+def cancel(tasks: DurableTasks, turn: Turn, record: TaskRecord) -> None:
+    """Let a turn store a cancel. An end that is stored stands, but its key is free again."""
+    was_undoing = record.is_undoing
+    tasks.set_status(turn, record, record.status.with_level(HURRY))
+    if record.is_undoing and not was_undoing:
+        tasks.parking.unpark(turn, record)
+        turn.after_commit(partial(_stop_method, record))
+
+
+def _stop_method(record: TaskRecord) -> None:
+    if (runner := runner_of(record.run)) and runner.forward:
+        runner.forward.stop()
+        last_wait.interrupt(runner.run)
+
+
+def skip(tasks: DurableTasks, turn: Turn, record: TaskRecord) -> bool:
+    """Let a turn give up the undo or final step that keeps a saga from its end.
+
+    One that neither fails nor hangs is not skipped, so a repeated cancel drops no refund.
+    Returns whether there is one.
+    """
+    names = [*record.finals] or [
+        name
+        for name, row in record.open_steps.items()
+        if "undoes" in row.notes and row.status != DECLARED
+    ]
+    names = [name for name in names if _is_in_trouble(record, name)]
+    withdraw_all(tasks.activation, record, names)
+    for name in names:
+        row = record.open_steps[name]._replace(retry=0).noted(skipped=True)
+        if name in record.finals:
+            row = row._replace(status=FAILED, error_type=row.error_type or "Cancelled")
+        else:
+            row = row._replace(status=DONE, result=b"null")
+        tasks.steps.save(turn, record, name, row)
+        key = step_message_id(tasks, record, row.notes.get("undoes", name))
+        report = partial(tasks.report_task, "undo_skipped", record, name, step=name)
+        turn.after_commit(partial(report, message_id=key, level=logging.ERROR))
+    if names:
+        tasks.parking.unpark(turn, record)
+        if record.run is not None:
+            turn.after_commit(record.run.cut)
+    return bool(names)
+
+
+def _is_in_trouble(record: TaskRecord, name: str) -> bool:
+    """Return whether a step fails or hangs, or its saga is stuck or has died with its host."""
+    status, runner = record.status, runner_of(record.run)
+    if record.open_steps[name].tries or status.deaths or status.state is State.STUCK:
+        return True
+    if runner is None or name not in runner.open_tries:
+        return False
+    return runner.runtime.now() >= runner.open_tries[name].started + LAST_TRY

@@ -1,0 +1,89 @@
+"""The run that undoes the steps of a saga. It reads only rows, and never calls the method."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Any, cast
+
+from clusterkit.actors.callables import result_of
+from clusterkit.durable.encoded_answer import error_in
+from clusterkit.entities.failures import DeadlinePassed
+from clusterkit.errors import KeyReused, Rejected, StepFailed
+from clusterkit.runtime.crash_barrier import leaves
+from clusterkit.runtime.faults import describe
+from clusterkit.sagas.children.outbox import cancel_child
+from clusterkit.sagas.lifecycle import HURRY
+from clusterkit.sagas.limits.parked_steps import withdraw_all
+from clusterkit.sagas.undo.declaration import call_of, limit_of
+from clusterkit.sagas.undo.effects import due_undos
+from clusterkit.store.tasks.step_rows import CANCELLED, DECLARED, DONE, END, OPEN
+from clusterkit.wire.state.result import ResultCodec, result_codec
+
+if TYPE_CHECKING:
+    from clusterkit.durable.turn import Turn
+    from clusterkit.runtime.process.tasks.run import Run
+    from clusterkit.sagas.durable_tasks import DurableTasks
+    from clusterkit.sagas.steps.runner import StepRunner
+    from clusterkit.sagas.task_record import TaskRecord
+
+
+class UndoRefused(Exception):
+    """The error of an undo that has raised what would end any other step."""
+
+
+async def unwind(_: object, run: Run) -> Any:
+    """Wait for the children, undo the steps, and end as the method has."""
+    runner = cast("StepRunner", run.steps)
+    record, end = runner.record, runner.record.steps.get(END)
+    await runner.commits.commit(partial(give_up_steps, runner.tasks, record=record))
+    for name in [*filter(record.open_child, record.open_steps)]:
+        runner.waits.enter(name)
+        try:
+            while name not in record.steps:
+                await runner.waits.wait_for_wake(name)
+        finally:
+            runner.waits.leave(name)
+    for name in due_undos(record):
+        if (row := record.open_steps[name]).status == DECLARED:
+            began = runner.clock.at_most()
+            await runner.outcomes.commit(name, row._replace(status=OPEN, began=began))
+        limit, timeout = limit_of(runner, row), row.notes.get("timeout")
+        await run.step(name, _undo, runner, name, limit=limit, timeout=timeout)
+    if end is None:
+        raise run.no_turn()  # its outcome is `cancelled`
+    if end.status == DONE:
+        return result_codec_of(runner).decode(end.result)
+    if end.result and isinstance(
+        error := error_in(runner.runtime, end.result), Rejected
+    ):
+        raise error
+    if end.error_type == DeadlinePassed.__name__ and "step" not in end.notes:
+        raise DeadlinePassed(end.error_message)
+    raise StepFailed(end.notes.get("step", END), end.error_type, end.error_message)
+
+
+async def _undo(runner: Any, name: str) -> None:
+    try:
+        await result_of(call_of(runner, runner.record.open_steps[name])())
+    except Exception as error:
+        if any(isinstance(one, Rejected | KeyReused) for one in leaves(error)):
+            raise UndoRefused(describe(error)) from error
+        raise
+
+
+def result_codec_of(runner: StepRunner) -> ResultCodec:
+    """Return the codec for what the saga's method returns."""
+    method = runner.record.spec.function
+    return result_codec(method, is_secret=runner.outcomes.is_secret)
+
+
+def give_up_steps(tasks: DurableTasks, turn: Turn, record: TaskRecord) -> None:
+    """Let a turn cancel the open children, and end the waits and pauses of other steps."""
+    steps = record.open_steps.items() if record.is_running else ()
+    own = {name: step for name, step in steps if "undoes" not in step.notes}
+    withdraw_all(tasks.activation, record, own)
+    for name, step in own.items():
+        if "child" in step.notes:
+            cancel_child(turn, record, name, HURRY)
+        elif step.status == OPEN:
+            tasks.steps.save(turn, record, name, step._replace(status=CANCELLED))

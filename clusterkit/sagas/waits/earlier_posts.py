@@ -1,0 +1,160 @@
+"""`EarlierPosts`: makes a deadline wait for the posts that were written before it.
+
+Such a post may meet a condition, or carry the outcome of a child. So while a run has an open
+`until` or child, each of its deadlines that is due costs a read of the store. A post that is
+retried or held counts, and one that is set aside does not.
+
+    due ──► read ──► no earlier post ──► the mailbox ──► the deadline passes
+             ▲  │
+             └──┘ after a pause
+
+The way through the mailbox puts the deadline behind the conditions that the last post has woken.
+"""
+
+from __future__ import annotations
+
+import shlex
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from clusterkit.clock import SECOND
+from clusterkit.durable.posts.reads import HAS_FAILED
+from clusterkit.errors import StoreError
+from clusterkit.runtime.faults import describe
+from clusterkit.store.statements import LoadSubquery
+from clusterkit.store.tasks.step_rows import NEVER
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Container
+
+    from clusterkit.sagas.durable_tasks import DurableTasks
+    from clusterkit.sagas.task_record import TaskRecord
+    from clusterkit.store.tasks.step_rows import Step
+
+SHORTEST_PAUSE: Final = 0.25
+LONGEST_PAUSE: Final = 60.0
+"""Seconds between two reads. Within these bounds, it is an eighth of the delay so far."""
+
+WARN_AFTER: Final = 60.0
+"""Seconds of delay from which each read is logged."""
+
+_POSTED: Final = "posted from ck_post where kind = wanted.kind and key = wanted.key"
+OLDEST_POSTS: Final = LoadSubquery(
+    {"posted": int},
+    f"""select * from (select {_POSTED} and due = 0 order by id limit 1) as fresh union all
+    select * from (select {_POSTED} and {HAS_FAILED} order by posted limit 1) as failed""",  # noqa: S608
+)
+"""When the first new post to an entity was written, and the first that has failed."""
+
+
+class EarlierPosts:
+    """Postpones the deadlines of one run, and lets them pass in their order.
+
+    Args:
+        waiting: The verbs that have begun to wait.
+
+    Attributes:
+        is_used: Whether the run has come to an `until` or a child.
+    """
+
+    def __init__(
+        self, tasks: DurableTasks, record: TaskRecord, waiting: Container[str]
+    ) -> None:
+        self.is_used = False
+        self._tasks = tasks
+        self._record = record
+        self._waiting = waiting
+        self._receivers: set[str] = set()  # the open verbs that a post can end
+        self._postponed: dict[str, tuple[int, Callable[[], None]]] = {}
+        self._passed: set[str] = set()
+        self._next_read = 0  # the store's time; 0 if no read is planned or under way
+
+    def __repr__(self) -> str:
+        return f"<EarlierPosts postponed={len(self._postponed)}>"
+
+    def add_receiver(self, name: str) -> None:
+        """Note that an `until` or a child begins."""
+        self.is_used = True
+        self._receivers.add(name)
+
+    def leave(self, name: str) -> None:
+        """Note that a verb has ended."""
+        self._receivers.discard(name)
+        self._passed.discard(name)
+        self._postponed.pop(name, None)
+
+    def may_precede(self, name: str, step: Step) -> bool:
+        """Return whether a deadline that is due must wait. A duration of 0 never does."""
+        return name in self._postponed or (
+            bool(self._receivers)
+            and name not in self._passed
+            and step.deadline != step.began
+        )
+
+    def postpone(self, name: str, step: Step, resume: Callable[[], None]) -> None:
+        """Call a function once no post from before a step's deadline is left."""
+        self._postponed[name] = step.deadline, resume
+        if not self._next_read:
+            self._read_after(0)
+
+    def next_read(self, name: str) -> int:
+        """Return the earliest time at which a postponed deadline passes; 0 for other verbs."""
+        return self._next_read if name in self._postponed else 0
+
+    def _read_after(self, pause: float) -> None:
+        activation = self._tasks.activation
+        self._next_read = activation.durables.tables.now() + round(pause * SECOND)
+        read = partial(activation.runtime.spawn, self._read)
+        self._tasks.recovery.timers.start(self, pause, read)
+
+    async def _read(self) -> None:
+        activation, due = self._tasks.activation, self._postponed.copy()
+        tables, first = activation.durables.tables, NEVER
+        if due and self._receivers:
+            try:
+                rows = await tables.read(
+                    OLDEST_POSTS, activation.kind.name, activation.key
+                )
+            except StoreError as error:
+                self._tasks.recovery.report("tasks_not_read", error=describe(error))
+                self._read_after(SHORTEST_PAUSE)
+                return
+            first = min((posted for (posted,) in rows), default=NEVER)
+        free = sorted((end, name) for name, (end, _) in due.items() if end < first)
+        if free:
+            activation.queue_callback(partial(self._release, free, due), "deadline")
+        else:
+            self._read_again(due)
+
+    async def _release(self, free: list[tuple[int, str]], read: Container[str]) -> None:
+        if self._has_unchecked_condition():
+            self._read_after(SHORTEST_PAUSE)
+            return
+        for _, name in free:
+            if postponed := self._postponed.pop(name, None):
+                self._passed.add(name)
+                postponed[1]()
+        self._read_again(read)
+
+    def _has_unchecked_condition(self) -> bool:
+        """Return whether a stored `until` has yet to see the state in this start."""
+        steps = self._record.open_steps
+        return any(
+            name in steps and steps[name].verb == "until" and name not in self._waiting
+            for name in self._receivers
+        )
+
+    def _read_again(self, read: Container[str]) -> None:
+        """Plan the next read, unless no deadline is left. The last was for those in `read`."""
+        activation = self._tasks.activation
+        if ends := [end for name, (end, _) in self._postponed.items() if name in read]:
+            activation.wake_for_posts()
+            delay = (activation.durables.tables.now() - min(ends)) / SECOND
+            if delay >= WARN_AFTER:
+                remedy = f"an earlier post may meet it; see `posts --of {shlex.quote(activation.name)}`"
+                self._tasks.report_task("deadline_waits", self._record, remedy=remedy)
+            self._read_after(min(max(delay / 8, SHORTEST_PAUSE), LONGEST_PAUSE))
+        elif self._postponed:
+            self._read_after(0)
+        else:
+            self._next_read = 0

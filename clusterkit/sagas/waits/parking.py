@@ -1,0 +1,149 @@
+"""`Parking`: lets the tasks of one entity wait in the store, and wakes their conditions.
+
+A task that only waits is *parked* when its entity goes idle. Its method is cancelled, its
+record gets the state `PARKED`, and an alarm stands for its first deadline. It starts from its
+top again when the alarm is due, or when a turn changes what its conditions may read. That
+turn's own commit unparks it, so a host that dies cannot lose the wake-up.
+
+A task stays in memory while it has `volatile_state`.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from clusterkit.clock import SECOND
+from clusterkit.sagas import attempts
+from clusterkit.sagas.lifecycle import Event, State, allows
+from clusterkit.sagas.steps.runner import runner_of
+from clusterkit.sagas.waits.conditions import Conditions
+from clusterkit.store.logs.rows import MOVED
+from clusterkit.store.tasks.step_rows import OPEN
+
+if TYPE_CHECKING:
+    from clusterkit.durable.activation import DurableActivation
+    from clusterkit.durable.turn import Turn
+    from clusterkit.sagas.durable_tasks import DurableTasks
+    from clusterkit.sagas.steps.runner import StepRunner
+    from clusterkit.sagas.task_record import TaskRecord
+
+
+LARGE_BATCH: Final = 250
+"""Steps above which a task stays in memory between its children's outcomes, or its slots. Each
+makes a parked task replay all its steps, so the cost would be quadratic."""
+
+DAY: Final = 86_400 * SECOND
+"""A parked task wakes within this time. So it notices a change of its conditions by a deploy,
+and a change of its state by an older host."""
+
+
+def may_park(runner: StepRunner) -> bool:
+    """Return whether a task only waits, and a new start would be cheap and lose nothing."""
+    return (
+        runner.record.is_running
+        and not _is_amid_batch(runner)
+        and runner.waits.is_at_rest
+        and not runner.waits.would_lose()
+    )
+
+
+def _is_amid_batch(runner: StepRunner) -> bool:
+    """Return whether a large task has got an outcome or a slot within a day, and awaits more."""
+    record, names = runner.record, (*runner.waits.open, *runner.cancelled.children)
+    return (
+        len(names) + len(record.steps) > LARGE_BATCH
+        and runner.clock.now() - record.last_progress < DAY
+        and any("waits_for" in record.notes_of(name) for name in names)
+    )
+
+
+class Parking:
+    """Parks and wakes the tasks of one activation.
+
+    Attributes:
+        conditions: Those that wait in memory.
+        selected: The tasks to park, each with the time when its first wait ends.
+        rewriting: The turn that is about to end, if it writes the state without a change.
+    """
+
+    def __init__(self, activation: DurableActivation) -> None:
+        self.conditions = Conditions(activation)
+        self.selected: dict[TaskRecord, int] = {}
+        self.rewriting: Turn | None = None
+        self._activation = activation
+        self._parked: list[TaskRecord] = []  # only those with a condition
+
+    def __repr__(self) -> str:
+        return f"<Parking parked={len(self._parked)}>"
+
+    def load(self) -> None:
+        """Note the loaded tasks that a change has to unpark."""
+        self._parked = [
+            record
+            for record in tasks_of(self._activation).records
+            if record.status.state is State.PARKED
+            and any(
+                s.verb == "until" and s.status == OPEN
+                for s in record.open_steps.values()
+            )
+        ]
+
+    def keeps_entity(self) -> bool:
+        """Return whether there is a task that is neither parked nor queued, and cannot be parked."""
+        tasks = tasks_of(self._activation)
+        return bool(self.conditions.unchecked) or not all(
+            may_park(runner)
+            if (runner := runner_of(record.run))
+            else tasks.is_queued(record)
+            for record in tasks.records
+            if not record.is_parked
+        )
+
+    def select(self) -> None:
+        """Choose the tasks to park, before the idle entity cancels them."""
+        runners = filter(None, map(runner_of, tasks_of(self._activation).runs))
+        self.selected = {
+            one.record: one.waits.due
+            for one in runners
+            if may_park(one) and not self.conditions.unchecked
+        }
+
+    def park(self, turn: Turn, record: TaskRecord) -> None:
+        """Let a turn park a task that is selected."""
+        activation, tasks = self._activation, tasks_of(self._activation)
+        now, alarms = activation.durables.tables.now, tasks.recovery.alarms
+        # It is random, so that tasks which are parked together do not wake together.
+        latest = now() + round(DAY * activation.runtime.kernel.rng.uniform(0.5, 1.0))
+        record.alarm = min(self.selected[record], latest)
+        tasks.apply(turn, record, Event.PARK)
+        turn.after_commit(lambda: alarms.expect((record.alarm - now()) / SECOND))
+
+    def unpark(self, turn: Turn, record: TaskRecord) -> bool:
+        """Let a task begin again after the commit of a turn; return whether it was parked."""
+        if not allows(record.status, Event.WAKE):
+            return False
+        tasks = tasks_of(self._activation)
+        tasks.apply(turn, record, Event.WAKE)
+        attempts.open_next(tasks, turn, record)
+        return True
+
+    def wake_for(self, turn: Turn) -> None:
+        """Wake the conditions, if a turn that ends has changed the state or a log."""
+        rewriting, self.rewriting = self.rewriting, None
+        if not (turn.changes_value and turn is not rewriting) and not any(
+            statement is MOVED for statement, _ in turn.rows
+        ):
+            return
+        self.selected = {}  # a last hook may end a wait while the entity stops
+        self.conditions.note_change()
+        parked, self._parked = self._parked, []
+        for record in parked:
+            if record.status.state is State.PARKED:  # it may have got stuck since
+                self.unpark(turn, record)
+
+
+def tasks_of(activation: DurableActivation) -> DurableTasks:
+    """Return the tasks of an entity. A reference from their parts would make a cycle."""
+    tasks = activation.tasks
+    assert tasks is not None  # noqa: S101 - only their parts call this
+    return tasks

@@ -1,0 +1,419 @@
+"""`StepWaits`: the deadlines and pauses of one run of a task."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from clusterkit.clock import SECOND
+from clusterkit.entities.admission.lane import Waiter
+from clusterkit.entities.failures import STEP_PAUSE, STUCK_PAUSE, full_pause
+from clusterkit.sagas import attempts
+from clusterkit.sagas.concurrency.deadline_order import DeadlineOrder
+from clusterkit.sagas.steps.time_arguments import NO_EXPIRY, Expiry
+from clusterkit.sagas.waits.earlier_posts import EarlierPosts
+from clusterkit.sagas.waits.volatile_state import VolatileState
+from clusterkit.store.clock_guard import RECHECK, TOLERANCE, horizon
+from clusterkit.store.tasks.step_rows import NEVER, OPEN, Step
+
+if TYPE_CHECKING:
+    from collections.abc import Collection
+
+    from clusterkit.actors.runner import Event
+    from clusterkit.durable.turn import Turn
+    from clusterkit.entities.admission.lane import Lane
+    from clusterkit.sagas.concurrency.step_order import StepOrder
+    from clusterkit.sagas.steps.commits import StepCommits
+
+CLOCK_CHECK: Final = 60.0
+"""Seconds after which a wait compares its deadline with the store's clock again."""
+
+LOOK_AGAIN: Final = 1.0
+"""Seconds after which a verb that waits for the end of another checks whether it still must."""
+
+SETTLED: Final = 1.0
+"""Seconds for which a task must only wait, until it can be parked. A branch that is between
+two steps needs a moment to begin the next one."""
+
+
+class StepWaits:
+    """Lets the verbs of a run wait until their steps are due.
+
+    Args:
+        slots: The steps that wait for a slot, or hold one.
+
+    Attributes:
+        open: When each verb under way began.
+        volatile: What the run would lose if it started again now.
+        has_deferred: Whether a verb is left to the next host.
+        deadlines: Keeps later outcomes behind the deadlines that have passed.
+        posts: Keeps deadlines behind the posts that were written before them.
+        children: How many verbs await the outcome of a child.
+        compensating: How many of those children have `undo=True` or `compensates=True`.
+    """
+
+    def __init__(
+        self, commits: StepCommits, order: StepOrder, slots: Collection[str]
+    ) -> None:
+        self._tasks = tasks = commits.tasks
+        self._record = record = commits.record
+        self._commits = commits
+        self.volatile = VolatileState(tasks, commits.run)
+        self._order = order
+        self._slots = slots
+        self._runtime = tasks.activation.runtime
+        self._clock = tasks.activation.durables.tables.clock
+        self._now = self._clock.now
+        self.open: dict[str, float] = {}
+        self.has_deferred = False
+        self.deadlines = DeadlineOrder(commits.new_event)
+        self.children = self.compensating = 0
+        self._waiting: dict[str, None] = {}  # those that pause, sleep or watch
+        self._blocked: dict[str, Event] = {}  # those that are blocked in `wait`
+        self._staying: dict[str, Event] = {}  # those that keep the task in memory
+        self._behind: set[str] = set()  # those that wait for the children of others
+        self._ends: dict[str, trio.Event] = {}  # of the verbs that others wait for
+        self._deferral: trio.Event | None = None  # wakes those in `defer`
+        self.posts = EarlierPosts(tasks, record, self._waiting)
+        self._has_no_place = False  # in the `TaskRoom`
+        self._changed_at = 0
+        self._had_loss = False  # at the last check since that time
+
+    def __repr__(self) -> str:
+        return f"<StepWaits of {self._record.label} in {sorted(self._waiting)}>"
+
+    def enter(self, name: str) -> None:
+        """Note that a verb begins."""
+        self.open[name] = self._runtime.now()
+        self.volatile.enter(name)
+        if self._has_no_place:
+            self._take_place()
+
+    def resume(self, name: str) -> None:
+        """Note that a verb no longer waits."""
+        self._waiting.pop(name, None)
+        if self._has_no_place:
+            self._take_place()
+
+    def leave(self, name: str) -> None:
+        """Note that a verb has ended."""
+        del self.open[name]
+        self.volatile.leave(name)
+        if self.posts.is_used:
+            self.posts.leave(name)
+        self._waiting.pop(name, None)
+        if self._has_no_place:
+            self._take_place()
+        if self.open:
+            self._note_change()
+            if name in self._ends:
+                self._ends.pop(name).set()
+
+    def _take_place(self) -> None:
+        if self._commits.is_alive and not self.is_waiting:
+            self._has_no_place = False
+            self._tasks.room.occupy(self._tasks.activation.name, self._record.id)
+
+    def _note_waiting(self) -> None:
+        self._has_no_place = True
+        self._tasks.room.release(self._tasks.activation.name, self._record.id)
+        self._tasks.note_activity()
+
+    def current(self, name: str, verb: str, expiry: Expiry = NO_EXPIRY) -> Step:
+        """Return the open step with this name, or a new one with a deadline."""
+        step = self._record.open_steps.get(name)
+        if step is not None and step.verb == verb:
+            if not step.deadline:  # a deploy may have added one
+                step = _with_deadline(step, expiry)
+            if not self._is_ahead(step):
+                return step._replace(status=OPEN)
+            now = self._now()
+            deadline = now + step.deadline - step.began
+            return step._replace(status=OPEN, began=now, deadline=deadline)
+        if expiry == NO_EXPIRY:
+            return Step(OPEN, verb, self._clock.at_most())
+        # It may have waited for a steady time.
+        now = self._now() - int((self._runtime.now() - self.open[name]) * SECOND)
+        return _with_deadline(Step(OPEN, verb, now), expiry)
+
+    def _is_ahead(self, step: Step) -> bool:
+        """Return whether a deadline was counted from a time that has not come yet."""
+        if not (step.deadline and self._clock.is_steady) or "absolute" in step.notes:
+            return False
+        database = self._tasks.activation.durables.tables.database
+        return step.began > horizon(database, self._now())
+
+    def pause_left(self, name: str) -> int:
+        """Return the time until the next try; 0 if no right clock can have set it."""
+        step = self._record.open_steps[name]
+        left, longest = step.retry - self._now(), full_pause(step.tries, STEP_PAUSE)
+        if name in self._record.steps:
+            longest = STUCK_PAUSE
+        went_back = step.began + step.took > self._now() + TOLERANCE
+        is_too_long = step.retry < NEVER and left > longest * SECOND
+        return 0 if went_back and is_too_long else left
+
+    def _time_left(self, name: str) -> float:
+        """Return the microseconds for which a verb has nothing to do."""
+        if name in self._behind:
+            return NEVER
+        step = self._record.open_steps.get(name)
+        if step is not None and step.retry:
+            return self.pause_left(name)
+        if not self._clock.is_steady:
+            return RECHECK * SECOND
+        return 0 if step is None or self._is_ahead(step) else step.due - self._now()
+
+    def is_postponed(self, name: str) -> bool:
+        """Return whether a wait goes on for now, even if its deadline is over."""
+        return self._time_left(name) > 0 or self.posts.next_read(name) > self._now()
+
+    def has_passed(self, name: str, step: Step) -> bool:
+        """Return whether the deadline of a step is over, and waits for no earlier post."""
+        is_due = 0 < step.deadline <= self._now()
+        return is_due and not self.posts.may_precede(name, step)
+
+    async def wait(self, name: str, woken: Event | None = None) -> None:
+        """Wait until an open step is due and admitted, or for an event of `new_event`."""
+        self._commits.require_alive()
+        woken = self._commits.new_event() if woken is None else woken
+        self._check_due(name, woken)
+        try:
+            await self._wait(name, woken)
+            await self.deadlines.wait(name)
+        finally:
+            self._tasks.recovery.timers.cancel(woken)
+            self.deadlines.discard(name)
+        self._commits.require_alive()
+
+    def _check_due(self, name: str, woken: Event) -> None:
+        """Submit the wake-up of a wait that is due, or else set its timer."""
+        if woken.is_set():
+            return
+        admission = self._tasks.activation.host.admission
+        if (left := self._time_left(name)) > 0:
+            check = partial(self._check_due, name, woken)
+            self._tasks.recovery.timers.start(woken, left / SECOND, check, CLOCK_CHECK)
+        elif (step := self._record.open_steps.get(name)) and step.retry:
+            admission.retries.submit(self._end_pause, woken)
+        elif step and not self._is_ahead(step) and self.posts.may_precede(name, step):
+            self.posts.postpone(name, step, partial(self._check_due, name, woken))
+        else:
+            self.deadlines.add(name)
+            if self.children:  # a post stores their outcomes, and would overtake it
+                woken.set()
+            else:
+                admission.deadlines.submit(woken.set)
+
+    def _end_pause(self, woken: Event) -> None:
+        """Wake a retry. In a shutdown only one with a rival needs that, in order to `defer`."""
+        is_ending = self._runtime.ending is not None and self.is_entity_leaving
+        if not is_ending or len(self.open) > 1 or self.volatile.has_timer():
+            woken.set()
+
+    async def wait_for_wake(self, name: str, *, may_park: bool = True) -> None:
+        """Wait for `wake_step`. That takes no timer, so thousands of such waits are cheap."""
+        self._commits.require_alive()
+        woken = self._commits.new_event()
+        if not may_park:
+            self._staying[name] = woken
+        try:
+            await self._wait(name, woken)
+        finally:
+            self._staying.pop(name, None)
+
+    async def wait_without_row(self, name: str) -> None:
+        """Wait for `wake_step`, in a verb that may have no row. An outcome unparks the task."""
+        self._behind.add(name)
+        try:
+            await self.wait_for_wake(name)
+        finally:
+            self._behind.discard(name)
+
+    def resumes_at_once(self, name: str) -> bool:
+        """Return whether a verb that is woken waits neither for the store nor for admission."""
+        return name in self._blocked and self.deadlines.is_empty
+
+    def wake_step(self, name: str) -> None:
+        """Let one wait read its step again."""
+        if name in self._blocked:
+            self._blocked[name].set()
+
+    async def _wait(self, name: str, woken: Event) -> None:
+        self._blocked[name] = woken
+        if name not in self._waiting:
+            self._waiting[name] = None
+            self._note_change()
+        try:
+            await woken.wait()
+        finally:
+            del self._blocked[name]
+        self._commits.require_alive()
+
+    @property
+    def is_entity_leaving(self) -> bool:
+        """Whether a move or a shutdown has begun, so that no try may begin."""
+        activation = self._tasks.activation
+        return activation.host.holds.is_leaving(activation)
+
+    async def defer(self, name: str) -> None:
+        """Leave a verb to the next host. This returns only if the entity stays after all.
+
+        Cancellation:
+            Only the end of the run ends the wait. Otherwise a deploy would make a timeout
+            around the step expire.
+        """
+        self._waiting[name] = None
+        self._note_change()
+        self.has_deferred = True
+        try:
+            await self._outlast_move()
+        finally:
+            self.has_deferred = self.is_entity_leaving
+        self.resume(name)
+
+    async def defer_end(self) -> None:
+        """Leave the method's end to the next host, if a timer may have beaten a deferred verb."""
+        if self.has_deferred:
+            await self._outlast_move()
+
+    async def _outlast_move(self) -> None:
+        while self.is_entity_leaving:
+            await self._commits.ask(self._block_shielded)
+            self._commits.require_alive()
+
+    async def _block_shielded(self) -> None:
+        if self._commits.is_alive and self._runtime.nursery is not None:
+            if self._deferral is None or self._deferral.is_set():
+                self._deferral = trio.Event()
+                self._runtime.spawn(self._watch_move, self._deferral)
+            with trio.CancelScope(shield=True):
+                await self._deferral.wait()
+        await trio.lowlevel.checkpoint()
+
+    async def _watch_move(self, over: trio.Event) -> None:
+        """Set an event when the move is called off, or the node ends."""
+        try:
+            while self.is_entity_leaving and not over.is_set():
+                with trio.move_on_after(attempts.MOVE_CHECK):
+                    await over.wait()
+        finally:
+            over.set()
+
+    async def stay(self, name: str, woken: trio.Event, seconds: float) -> None:
+        """Wait for an event or a time. The task may move meanwhile, but is not parked."""
+
+        async def block() -> None:
+            with trio.move_on_after(seconds):
+                await woken.wait()
+
+        self._commits.require_alive()
+        self._staying[name] = woken
+        self._waiting[name] = None
+        if self.is_waiting:
+            self._note_waiting()
+        try:
+            await self._commits.ask(block)
+        finally:
+            del self._staying[name]
+            self.resume(name)
+        self._commits.require_alive()
+
+    async def wait_for_end(self, name: str, other: str) -> None:
+        """Wait until another verb has ended, but at most for `LOOK_AGAIN`."""
+        if other not in self._ends or self._ends[other].is_set():
+            self._ends[other] = trio.Event()
+        await self.stay(name, self._ends[other], LOOK_AGAIN)
+
+    async def wait_in_lane(self, name: str, lane: Lane) -> bool:
+        """Wait until the host admits some work; False if its entity leaves, or `wake` is called."""
+        self._commits.require_alive()
+        activation, woken = self._tasks.activation, self._commits.new_event()
+        waiter = Waiter(lane, woken.set, activation)
+        if not self.is_entity_leaving:
+            self._staying[name] = woken
+            activation.host.admission.add(waiter)
+            try:
+                await woken.wait()
+            finally:
+                del self._staying[name]
+                activation.host.admission.withdraw(waiter)
+        return waiter.is_admitted
+
+    def wake(self) -> None:
+        """Let all waits read their steps again."""
+        if self._deferral is not None:
+            self._deferral.set()
+        for woken in (*self._blocked.values(), *self._staying.values()):
+            woken.set()
+
+    @property
+    def is_waiting(self) -> bool:
+        """Whether the task is in a verb, and each of its verbs only waits."""
+        return (
+            self._commits.is_alive and bool(self.open) and self._are_all(self._waiting)
+        )
+
+    def _are_all(self, names: Collection[str]) -> bool:
+        """Return whether no other verb is open, except behind an unreadable result."""
+        return len(names) + self._order.count_behind(names) == len(self.open)
+
+    @property
+    def is_at_rest(self) -> bool:
+        """Whether it has only waited for a while, and no wait is over or needs memory."""
+        return (
+            self.is_waiting
+            and abs(self._now() - self._changed_at) >= SETTLED * SECOND
+            and not self._staying
+            and self._clock.is_steady
+            and all(map(self.is_postponed, self._waiting))
+            and self._are_all(self._blocked)
+            and not any(woken.is_set() for woken in self._blocked.values())
+        )
+
+    def would_lose(self) -> bool:
+        """Return whether the run has volatile state; warn once that has outlasted `idle`."""
+        if (loss := self.volatile.loss()) is not None:
+            self._had_loss = True
+            if (
+                self._now() - self._changed_at
+                >= self._tasks.activation.kind.idle * SECOND
+            ):
+                self.volatile.report(*loss)
+        elif self._had_loss:  # the code behind a timer needs a moment, too
+            self._note_change()
+        else:
+            return False
+        return True
+
+    @property
+    def due(self) -> int:
+        """When the first of its waits ends by itself."""
+        steps, next_read = self._record.open_steps, self.posts.next_read
+        names = self._waiting.keys() - self._behind
+        return min((max(steps[n].due, next_read(n)) for n in names), default=NEVER)
+
+    def _note_change(self) -> None:
+        self._changed_at = changed_at = self._now()
+        self._had_loss = False
+        if self.is_waiting:
+            self._note_waiting()
+            if self._record.status.deaths:
+                forget = partial(self._forget_deaths, changed_at)
+                self._runtime.timers.call_after(SETTLED, forget)
+
+    def _forget_deaths(self, changed_at: int) -> None:
+        if self.is_waiting and changed_at == self._changed_at:
+            self._commits.queue(self._note_wait, trio.Event())
+
+    def _note_wait(self, turn: Turn) -> None:
+        if self.is_waiting:  # or a try has begun since
+            is_for_slot = bool(self._slots)
+            attempts.note_wait(self._tasks, self._record, turn, is_for_slot=is_for_slot)
+
+
+def _with_deadline(step: Step, expiry: Expiry) -> Step:
+    step = step._replace(deadline=expiry.deadline(step.began))
+    return step.noted(absolute=True) if expiry.is_absolute else step

@@ -1,0 +1,181 @@
+"""`VolatileState`: what a run of a task has outside of its steps, and a new start would lose.
+
+That is a lock, a pending timer, or the fact that a bare `run.turn()` has changed something.
+On asyncio, `aio/tasks.py` notes the timers. On trio they are the deadlines of the
+task's cancel scopes. A saga with such a timer logs `timer_not_stored`; on trio only if the
+deadline is around a step.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from itertools import filterfalse
+from math import inf
+from typing import TYPE_CHECKING, Any, Final
+
+import trio
+
+from clusterkit.actors.runner import ON_TRIO
+from clusterkit.runtime.process.open_scopes import CAN_READ, position_of, timed_scopes
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+    from clusterkit.runtime.process.open_scopes import Position
+    from clusterkit.runtime.process.tasks.run import Run
+    from clusterkit.sagas.durable_tasks import DurableTasks
+
+_HOLD: Final = 1e9
+"""Seconds by which a held cancel scope is later. It still counts as a pending timer."""
+
+
+class VolatileState:
+    """Tells whether a run can start again from its top without a loss.
+
+    Attributes:
+        has_bare_change: Whether a `run.turn()` outside of steps has changed something.
+        timers: The handles of the task's timers on asyncio, by their callbacks. A callback
+            removes its own, so a timer that is due but has not run is still here.
+        holder: The verb for whose return the timers wait.
+        held: What `release_timers` calls for each of those timers.
+    """
+
+    def __init__(self, tasks: DurableTasks, run: Run) -> None:
+        self.has_bare_change = False
+        self.timers: dict[Any, Any] = {}
+        self.holder: str | None = None
+        self.held: list[Callable[[], object]] = []
+        self._tasks = tasks
+        self._run = run
+        self._prune_at = 0
+        self._is_reported = False
+        self._may_warn = run.spec.is_saga
+        self._verbs: dict[str, Position] = {}  # where each open verb has begun, on trio
+        loop = tasks.server._clusterkit_runner  # noqa: SLF001
+        self._reads_scopes = loop is ON_TRIO and CAN_READ
+        if not (self._reads_scopes or loop.watch_timers(tasks.server)):
+            tasks.recovery.report_unseen_timers()
+
+    def __repr__(self) -> str:
+        return f"<VolatileState of {self._run.label}>"
+
+    def enter(self, name: str) -> None:
+        """Note that a verb begins. The scopes that it opens are not the task's own."""
+        if self._reads_scopes:
+            self._verbs[name] = position_of(trio.lowlevel.current_task())
+            if self._may_warn and (end := trio.current_effective_deadline()) < inf:
+                leases = (getattr(one.scope, "deadline", 0) for one in self._run.locks)
+                if end not in leases and self.has_timer():
+                    self._warn()
+
+    def leave(self, name: str) -> None:
+        """Note that a verb has ended."""
+        self._verbs.pop(name, None)
+        if self.holder:
+            self.release_timers(name)
+
+    def hold_timers(self, name: str) -> None:
+        """Let no timer fire while a verb commits a change of the state, and returns."""
+        if self.holder is None:
+            self.holder = name
+            for scope in [*self.pending_timers()] if self._reads_scopes else ():
+                self.held.append(partial(_restore, scope, scope.deadline))
+                scope.deadline += _HOLD
+
+    def release_timers(self, name: str) -> None:
+        """Let the timers fire again, if this verb holds them."""
+        if self.holder == name:
+            self.holder = None
+            while self.held:
+                self.held.pop(0)()
+
+    def add_timer(self, callback: object, handle: object) -> None:
+        """Note a timer of asyncio, and now and then drop the cancelled ones."""
+        if len(self.timers) >= self._prune_at:
+            for key in [key for key, old in self.timers.items() if old.cancelled()]:
+                del self.timers[key]
+            self._prune_at = 2 * len(self.timers)
+        self.timers[callback] = handle
+        if self._may_warn:
+            self._warn()
+
+    def _warn(self) -> None:
+        """Log that a saga has a timer outside of its steps, once in this run."""
+        self._may_warn = False
+        self._tasks.recovery.report(
+            "timer_not_stored",
+            self._run.name,
+            entity=self._tasks.activation.name,
+            task=self._run.label,
+            reason="a timer of the loop begins anew at each start, so the saga may take "
+            "two paths",
+            remedy="in new sagas, write `async with run.timeout(name, seconds):` or "
+            "run.sleep(); keep the timer for those that run",
+        )
+
+    def is_in_timed_scope(self) -> bool:
+        """Return whether the calling code runs on trio, under a deadline."""
+        return self._reads_scopes and trio.current_effective_deadline() < inf
+
+    def has_timer(self) -> bool:
+        """Return whether the task's code outside of its steps has a pending timer.
+
+        It may look at each branch of the task, so do not call it for each step.
+        """
+        return any(self.pending_timers())
+
+    def pending_timers(self) -> Iterator[Any]:
+        """Yield those timers: cancel scopes on trio, and keys of `timers` on asyncio."""
+        if self._reads_scopes and (task := self._run.task) is not None:
+            leases = {lock.scope for lock in self._run.locks}
+            scopes = timed_scopes(task, self._verbs.values())
+            return (scope for scope in scopes if scope not in leases)
+        return (key for key, handle in self.timers.items() if not handle.cancelled())
+
+    def has_queued_branch(self) -> bool:
+        """Return whether a branch waits for a semaphore or lock of trio, outside of a verb."""
+        in_verbs = {position.task for position in self._verbs.values()}
+        tasks = [self._run.task] if self._reads_scopes and self._run.task else []
+        for task in filterfalse(in_verbs.__contains__, tasks):
+            if isinstance(task.custom_sleep_data, trio.lowlevel.ParkingLot):
+                return True
+            tasks += [one for n in task.child_nurseries for one in n.child_tasks]
+        return False
+
+    def loss(self) -> tuple[str, str] | None:
+        """Return why the run must not start again now, and the remedy; None if it may."""
+        for lock in self._run.locks:
+            return (
+                f"it holds or awaits {lock.options}, which a restart releases",
+                "take the lock inside one step, or let an entity record whose turn it is",
+            )
+        if self.has_bare_change:
+            return (
+                "its run.turn() has made a change, which a restart repeats",
+                "make that change in run.update()",
+            )
+        if self.has_timer():
+            return (
+                "it has a timer of asyncio or trio, which a restart begins anew",
+                "use run.timeout() or run.sleep()",
+            )
+        return None
+
+    def report(self, reason: str, remedy: str) -> None:
+        """Log that the task stays in memory, once in this run."""
+        if not self._is_reported:
+            self._is_reported = True
+            self._tasks.recovery.report(
+                "task_not_parked",
+                self._run.name,
+                remedy,
+                entity=self._tasks.activation.name,
+                task=self._run.label,
+                reason=reason,
+                remedy=remedy,
+            )
+
+
+def _restore(scope: trio.CancelScope, deadline: float) -> None:
+    if scope.deadline == deadline + _HOLD:  # or the task has set another meanwhile
+        scope.deadline = deadline
