@@ -22,7 +22,7 @@ from tests import builds
 from tests.marks import FULL, LONG
 
 pytest_plugins = [
-    "tests.kinds.plugin",
+    "tests.fronts.kinds.plugin",
     "tests.registrations",
     "tests.remainder",
     "tests.store.fixtures",
@@ -51,7 +51,7 @@ LONGEST = [
     "tests/durable/releases/test_release_schedules.py",
     "tests/durable/test_rules.py",
     "tests/durable/test_upgrade.py",
-    "tests/transactions/test_refunds.py",
+    "tests/durable/transactions/test_refunds.py",
     "tests/durable/batches/test_batch_schedules.py",
     "tests/store/test_query_plans.py",
 ]

@@ -19,7 +19,7 @@ from clusterkit import Config, web
 from clusterkit.node.overview.overview import overview_of
 from clusterkit.testing import simulate
 from clusterkit.web.dashboard.renderer import compiled_templates
-from tests.web.dashboard.clusters import Worker, formed
+from tests.fronts.web.dashboard.clusters import Worker, formed
 
 ACTORS = 10
 """Actors on each node, besides a supervisor and its child."""

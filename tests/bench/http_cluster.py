@@ -18,7 +18,7 @@ import trio
 sys.path.insert(0, str(Path(__file__).parents[2]))
 
 from clusterkit.testing import simulate
-from tests.httpcluster.http_world import HttpWorld, formed
+from tests.core.httpcluster.http_world import HttpWorld, formed
 
 QUIET = 20.0
 """Virtual seconds for which requests are counted."""

@@ -20,7 +20,7 @@ from bs4 import BeautifulSoup
 from playwright.sync_api import expect
 from sphinx.util.inventory import InventoryFile
 
-from tests.web.dashboard.chromium import chromium
+from tests.fronts.web.dashboard.chromium import chromium
 
 from .checkouts import ROOT
 

@@ -3,7 +3,7 @@
 How a block is marked, by the words after its three backticks:
 
 - `python file=docs/examples/x.py`: a part of that file, word for word. The file
-  is run by `test_examples.py`, or under a web server by `tests/web`.
+  is run by `test_examples.py`, or under a web server by `tests/fronts/web`.
 - `python save=x.py`: a file that the reader writes, or writes anew.
   `test_tutorial.py` and `test_find_a_race.py` do the same.
 - `python`: a whole program if it calls `trio.run`, and run then; a test file if

@@ -19,9 +19,9 @@ from playwright.sync_api import expect
 
 from clusterkit import now
 from clusterkit.testing import simulated
+from tests.fronts.web.dashboard.chromium import PROGRAM, chromium
 from tests.integration.nodes import COOKIE
 from tests.waiting import eventually
-from tests.web.dashboard.chromium import PROGRAM, chromium
 
 from .checkouts import ROOT
 from .pages import LINK, blocks

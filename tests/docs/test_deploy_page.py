@@ -8,8 +8,8 @@ import pytest
 import trio
 
 from clusterkit import DurableEntity, call, create_client
-from tests.cli.conftest import home, run  # noqa: F401 - fixtures
 from tests.integration.guide_pages import block, replaced
+from tests.operation.cli.conftest import home, run  # noqa: F401 - fixtures
 
 SHOP = """
 from clusterkit import aio, call

@@ -1,6 +1,6 @@
 """The code of "A list that grows" does what that page says.
 
-`tests/web/test_chat.py` runs the parts that are from the chat.
+`tests/fronts/web/test_chat.py` runs the parts that are from the chat.
 """
 
 import runpy

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import expect
 
-from tests.web.dashboard.chromium import PROGRAM, chromium
+from tests.fronts.web.dashboard.chromium import PROGRAM, chromium
 
 from .checkouts import ROOT, Checkout, clean_environment, run_python
 from .follower import Follower, commands

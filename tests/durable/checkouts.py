@@ -25,7 +25,7 @@ import clusterkit
 from clusterkit import StepFailed, aio, call, task
 from clusterkit.errors import Rejected
 from clusterkit.runtime.crash_barrier import leaves
-from tests.kinds import either
+from tests.fronts.kinds import either
 
 from .bank import Broken, Refused
 from .tasks.random_sagas import OnAsyncio, OnTrio

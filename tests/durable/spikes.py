@@ -27,7 +27,7 @@ import trio
 
 from clusterkit import DurableEntity, Log, aio, call, task
 from clusterkit.errors import ClusterError
-from tests.kinds import either
+from tests.fronts.kinds import either
 from tests.promises import OVERTIME
 
 from .audit import DONE, NOT_DONE, UNKNOWN, Fault, Request, Violation

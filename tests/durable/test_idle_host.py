@@ -7,7 +7,7 @@ import trio
 
 from clusterkit import DurableEntity, call, task
 from clusterkit.store.database import Database
-from tests.reminders.alarms import once
+from tests.entities.reminders.alarms import once
 from tests.waiting import until
 
 pytestmark = pytest.mark.usefixtures("own_names")

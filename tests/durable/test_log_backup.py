@@ -5,7 +5,7 @@ import subprocess
 import pytest
 
 from clusterkit import create_cluster
-from tests.cli.chats import Chat, texts
+from tests.operation.cli.chats import Chat, texts
 from tests.store.backups import documented_pattern
 
 

@@ -12,9 +12,9 @@ from clusterkit.store.dialect import Dialect
 from clusterkit.store.indexes import index_script
 from clusterkit.store.logs.rows import PageRequest, read_heads, read_pages
 from clusterkit.store.schema import script
-from tests.aio.running import HERE, on_asyncio
 from tests.durable.diaries import Pages
 from tests.durable.journals import Journal, Plain, Steps
+from tests.fronts.aio.running import HERE, on_asyncio
 from tests.store.nodes import node_with
 
 KEY = 'ключ "\\'

@@ -11,7 +11,7 @@ from tests.durable.diaries import STORE, after, in_order, once
 from tests.durable.newer_rows import Refusals
 from tests.durable.posts.logs import client_of
 from tests.durable.two_versions import SAID, New, Old
-from tests.metrics.samples import total
+from tests.operation.metrics.samples import total
 
 
 async def start(sim, name, cls, *seeds):

@@ -6,8 +6,8 @@ from fastapi import FastAPI
 
 from clusterkit import Config, aio
 from clusterkit.aio import web
-from tests.aio.running import HERE, on_asyncio
 from tests.durable.two_versions import SAID, New, Old
+from tests.fronts.aio.running import HERE, on_asyncio
 
 PATIENT = Config(durable_timeout=600)  # a call that waited would end the test
 

@@ -18,8 +18,8 @@ from clusterkit import (
     task,
 )
 from clusterkit.errors import NodeDown, NoSuchActor
+from tests.durable.transactions.applications import LIBRARIES
 from tests.store.nodes import node_with
-from tests.transactions.applications import LIBRARIES
 
 from .diaries import STORE, host, once
 

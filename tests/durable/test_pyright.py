@@ -13,17 +13,17 @@ import pytest
 from tests.docs.checkouts import ROOT, run_python
 
 FILES = [
-    "tests/typing/durable.py",
-    "tests/typing/logs.py",
-    "tests/typing/read_only.py",
-    "tests/typing/find.py",
-    "tests/typing/log_read.py",
-    "tests/typing/tasks.py",
-    "tests/typing/steps.py",
-    "tests/typing/children.py",
-    "tests/typing/undos.py",
-    "tests/typing/public_tasks.py",
-    "tests/typing/queued_sagas.py",
+    "tests/structure/typing/durable.py",
+    "tests/structure/typing/logs.py",
+    "tests/structure/typing/read_only.py",
+    "tests/structure/typing/find.py",
+    "tests/structure/typing/log_read.py",
+    "tests/structure/typing/tasks.py",
+    "tests/structure/typing/steps.py",
+    "tests/structure/typing/children.py",
+    "tests/structure/typing/undos.py",
+    "tests/structure/typing/public_tasks.py",
+    "tests/structure/typing/queued_sagas.py",
     "docs/examples/bank.py",
     "docs/examples/bank_day.py",
 ]

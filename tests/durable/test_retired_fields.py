@@ -15,8 +15,8 @@ from clusterkit.durable.posts.post import Content
 from clusterkit.durable.versions import INTERVAL
 from clusterkit.entities.failures import LONGEST_PAUSE
 from clusterkit.errors import DecodeError, RemoteFault, StoreDown
-from tests.aio.running import HERE, on_asyncio
 from tests.durable.diaries import STORE, once
+from tests.fronts.aio.running import HERE, on_asyncio
 
 
 def release(fields, name="Item", version=1, kind="profile"):

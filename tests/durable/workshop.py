@@ -15,7 +15,7 @@ from dataclasses import asdict, dataclass, field
 
 from clusterkit import DurableEntity, aio, call, task
 from clusterkit.errors import ClusterError, Rejected, TaskGaveUp
-from tests.kinds import either
+from tests.fronts.kinds import either
 
 from .audit import DONE, REJECTED, Request
 from .bank import UNFINISHED as UNFINISHED_MESSAGES, Broken, Refused, outcome_of

@@ -22,8 +22,8 @@ from hypothesis import given
 from clusterkit.wire import messages as m
 from clusterkit.wire.values import native_validation
 from clusterkit.wire.values.registration import register
-from tests.fuzz.mutator import EDGES, TEARS
 from tests.property.both_ways import BothWays, codec_without
+from tests.property.fuzz.mutator import EDGES, TEARS
 from tests.property.wire_values import ANYTHING, Pair
 
 pytestmark = pytest.mark.usefixtures("own_names")

@@ -36,8 +36,8 @@ from clusterkit.wire.values.codec_compiler import compile_codec
 from clusterkit.wire.values.native_validation import HAS_ORMSGPACK
 from clusterkit.wire.values.registration import register
 from clusterkit.wire.values.stream_values import decode_value, encode_value
-from tests.fuzz.mutator import TEARS
 from tests.property.both_ways import BothWays, codec_without
+from tests.property.fuzz.mutator import TEARS
 from tests.property.wire_values import SCALARS, strictly
 
 

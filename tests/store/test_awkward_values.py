@@ -14,7 +14,7 @@ import pytest
 from clusterkit import Config, Entity, aio, call, register
 from clusterkit.errors import EncodeError, MessageTooLarge
 from clusterkit.wire.values.registration import record_parts
-from tests.aio.running import HERE, on_asyncio
+from tests.fronts.aio.running import HERE, on_asyncio
 from tests.marks import few_seeds
 from tests.store.awkward_values import values
 from tests.store.nodes import node_with

@@ -6,9 +6,15 @@ import trio
 from clusterkit import DurableEntity, aio, call, task
 from clusterkit.testing import simulated
 from tests.durable.answers.shops import Shop
-from tests.locks.jobs.runs import DB, Work
+from tests.durable.transactions.simulated_shop import (
+    World,
+    nothing,
+    open_shop,
+    sell,
+    sql,
+)
+from tests.store.locks.jobs.runs import DB, Work
 from tests.store.nodes import together
-from tests.transactions.simulated_shop import World, nothing, open_shop, sell, sql
 from tests.waiting import until
 
 MONTH = 31 * 86_400

@@ -5,7 +5,7 @@ import pytest
 
 from clusterkit import Entity, aio, blocking, call
 from clusterkit.errors import ConfigError, DecodeError, NotSaved, Stale
-from tests.aio.running import HERE, on_asyncio
+from tests.fronts.aio.running import HERE, on_asyncio
 from tests.marks import few_seeds
 from tests.store.faults import losing_the_answer
 from tests.store.nodes import node_with

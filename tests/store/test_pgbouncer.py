@@ -6,7 +6,7 @@ import psycopg
 import pytest
 import trio
 
-from tests.locks.holders import holding, take, waiting
+from tests.store.locks.holders import holding, take, waiting
 from tests.store.nodes import node_with
 from tests.store.pgbouncer import PgBouncer
 

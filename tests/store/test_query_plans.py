@@ -9,7 +9,7 @@ import re
 import pytest
 
 from clusterkit.store.schema import ADDITIONS, prepare_addition
-from tests.cli.conftest import cli, home, start_node  # noqa: F401
+from tests.operation.cli.conftest import cli, home, start_node  # noqa: F401
 from tests.store import plans
 from tests.store.nodes import node_with, together
 from tests.store.plans_rows import fill

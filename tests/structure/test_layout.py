@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.conftest import LONGEST
-from tests.kinds.plugin import IN_EVERY_RUN, IN_THE_LONG_RUN
+from tests.fronts.kinds.plugin import IN_EVERY_RUN, IN_THE_LONG_RUN
 
 TOP = Path(__file__).parents[2]
 PACKAGE = TOP / "clusterkit"

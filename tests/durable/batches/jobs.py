@@ -18,7 +18,7 @@ from clusterkit.errors import Rejected
 from tests.durable.bank import Broken, Refused
 from tests.durable.checkouts import IDLE, Ledger, ends_within, together
 from tests.durable.tasks.random_sagas import OnAsyncio, OnTrio
-from tests.kinds import either
+from tests.fronts.kinds import either
 
 LIMITS = {
     "single": {"concurrency": 1},

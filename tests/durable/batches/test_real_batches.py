@@ -32,7 +32,7 @@ APP = """
 from pathlib import Path
 from tests.durable.batches.jobs import Ledger, worker_class
 from tests.durable.workshop import FileLog
-from tests.kinds import either
+from tests.fronts.kinds import either
 
 async def work(job):
     await either.sleep(job.seconds)

@@ -15,10 +15,10 @@ from collections import Counter
 from contextlib import ExitStack
 from dataclasses import replace
 
-from tests.casts.comparison import released
-from tests.casts.shrink import shrink
-from tests.casts.versions import TOP, version
-from tests.casts.world import say
+from tests.core.casts.comparison import released
+from tests.core.casts.shrink import shrink
+from tests.core.casts.versions import TOP, version
+from tests.core.casts.world import say
 
 from .audit import Violation, violations
 from .draw import draw, with_faults

@@ -35,7 +35,7 @@ from clusterkit.sagas.undo import (
 from clusterkit.sagas.undo.final_steps import FinalSteps
 from clusterkit.sagas.undo.forward import ForwardRun
 from clusterkit.store.tasks.step_rows import DONE, END, FAILED, REJECTED, UNDO
-from tests.casts.world import say
+from tests.core.casts.world import say
 from tests.durable.rules import around, replaces, returns, returns_later
 
 from .audit import violations

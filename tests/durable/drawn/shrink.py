@@ -1,4 +1,4 @@
-"""The variants of a program that are one step smaller; `tests/casts/shrink.py` tries them."""
+"""The variants of a program that are one step smaller; `tests/core/casts/shrink.py` tries them."""
 
 from __future__ import annotations
 

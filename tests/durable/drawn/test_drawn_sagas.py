@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from tests.casts.comparison import released
+from tests.core.casts.comparison import released
 from tests.marks import schedule_seeds
 from tests.promises import STRICT, judge
 

@@ -3,7 +3,7 @@
 import trio
 
 from clusterkit.composition.commands.tasks import TasksCommand
-from tests.inspection.repairs import TOOL
+from tests.durable.inspection.repairs import TOOL
 
 HOUR, DAY = 3600, 86_400
 

@@ -14,9 +14,9 @@ from clusterkit.metrics import Metrics
 from clusterkit.sagas.room import TaskRoom
 from clusterkit.testing import simulated
 from tests.durable.failures.releases import DAY, HOUR, Release
-from tests.inspection.listing import DB, shown, typed
-from tests.metrics.samples import total
-from tests.reminders.alarms import logged
+from tests.durable.inspection.listing import DB, shown, typed
+from tests.entities.reminders.alarms import logged
+from tests.operation.metrics.samples import total
 
 once = simulated(seeds=[0])
 

@@ -22,9 +22,9 @@ from clusterkit.metrics import Metrics
 from clusterkit.runtime.faults import caused_by, from_fault, to_fault
 from clusterkit.testing import simulated
 from tests.durable.failures.releases import DAY, HOUR, Release
-from tests.inspection.listing import DB, shown, typed
-from tests.metrics.samples import total
-from tests.reminders.alarms import logged
+from tests.durable.inspection.listing import DB, shown, typed
+from tests.entities.reminders.alarms import logged
+from tests.operation.metrics.samples import total
 
 once = simulated(seeds=[0])
 DEATHS = failures.LAST_REMINDER_TRY + 1

@@ -25,7 +25,7 @@ from typing import NamedTuple
 
 from clusterkit import DurableEntity, Limit, StepFailed, aio, call, saga, task
 from tests.durable.checkouts import together
-from tests.kinds import either
+from tests.fronts.kinds import either
 
 ATTEMPTS, TRIES = 5, 3
 

@@ -12,7 +12,7 @@ from clusterkit.web.dashboard.renderer import compiled_templates
 from tests.durable.failures.releases import DAY
 from tests.durable.runs.scenes import Scene
 from tests.durable.tasks.sagas import once
-from tests.web.dashboard.pages import Page
+from tests.fronts.web.dashboard.pages import Page
 
 
 @pytest.fixture(autouse=True)

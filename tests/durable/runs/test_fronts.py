@@ -18,8 +18,8 @@ from clusterkit import (
 )
 from clusterkit.errors import ConfigError, KeyReused
 from tests.durable.tasks.sagas import STORE, once
+from tests.durable.transactions.applications import LIBRARIES
 from tests.store.nodes import node_with
-from tests.transactions.applications import LIBRARIES
 
 
 class Till(DurableEntity[list[int]], kind="till"):

@@ -8,8 +8,8 @@ from clusterkit.durable.posts.post import SET_ASIDE
 from clusterkit.entities.failures import HELD
 from tests.durable.diaries import once
 from tests.durable.failures.releases import HOUR
+from tests.durable.inspection.repairs import posts
 from tests.durable.runs.tills import Tills, first_waits, slow
-from tests.inspection.repairs import posts
 
 
 def typo_in(tills):

@@ -15,8 +15,8 @@ from clusterkit import DurableEntity, Rejected, StepFailed, call, cast, saga
 from clusterkit.composition.commands.tasks import TasksCommand
 from clusterkit.durable.posts.post import NO_NEXT_TRY
 from clusterkit.entities.failures import HELD, MAX_TRIES
+from tests.durable.inspection.repairs import TOOL, posts
 from tests.durable.kept_stores import execute, killed_after, main, until_rows
-from tests.inspection.repairs import TOOL, posts
 from tests.store.nodes import node_with
 
 KEPT = Path(__file__).parent / "format1"

@@ -10,12 +10,12 @@ import trio
 from clusterkit import DurableEntity, NoSuchRun, Rejected, call, saga
 from clusterkit.inspection.sender import ask
 from clusterkit.web.dashboard.renderer import compiled_templates
-from tests.cli.conftest import cli, home, start_node  # noqa: F401
 from tests.durable.diaries import once
 from tests.durable.kept_stores import until_rows
 from tests.durable.runs.tills import Tills, first_waits
-from tests.web.dashboard.clusters import OPERATOR
-from tests.web.dashboard.pages import Page, follow
+from tests.fronts.web.dashboard.clusters import OPERATOR
+from tests.fronts.web.dashboard.pages import Page, follow
+from tests.operation.cli.conftest import cli, home, start_node  # noqa: F401
 
 
 @pytest.mark.parametrize("of", [None, "till", "till/b"])

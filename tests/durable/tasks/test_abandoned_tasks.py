@@ -7,10 +7,10 @@ from clusterkit import DurableEntity, Limit, StepFailed, call, saga
 from clusterkit.composition.commands.tasks import TasksCommand
 from clusterkit.durable.posts.delivery import PostDelivery
 from clusterkit.errors import ConfigError
-from tests.cli.listings import eventually
+from tests.durable.inspection.repairs import TOOL, posts
 from tests.durable.tasks.families import Family, deploy, nap
 from tests.durable.tasks.sagas import DAY, STORE, Facts, once
-from tests.inspection.repairs import TOOL, posts
+from tests.operation.cli.listings import eventually
 from tests.store.nodes import node_with
 
 DAILY = Limit("daily", rate=(1, DAY))

@@ -22,7 +22,7 @@ from clusterkit.sagas.steps import simulated_restarts
 from clusterkit.sagas.steps.arguments import copied, digest
 from clusterkit.store.tasks.step_rows import STUCK
 from clusterkit.testing import simulate
-from tests.aio.running import HERE, until
+from tests.fronts.aio.running import HERE, until
 
 from .sagas import STORE, Facts, Saga, events, on_both_loops, once
 

@@ -15,7 +15,7 @@ from clusterkit.entities.admission.wake_ups import WakeUpLane
 from clusterkit.entities.failures import HELD
 from clusterkit.sagas.concurrency.step_order import StepOrder
 from clusterkit.testing import simulated
-from tests.inspection.repairs import posts
+from tests.durable.inspection.repairs import posts
 from tests.store.nodes import node_with
 
 from .sagas import STORE, events, on_both_loops, once

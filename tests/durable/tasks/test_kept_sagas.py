@@ -17,8 +17,8 @@ import trio
 from clusterkit import DurableEntity, call, saga
 from clusterkit.entities import failures
 from clusterkit.sagas import repairs, stuck
-from tests.cli.listings import eventually, stored_tasks
 from tests.durable.kept_stores import CENTURY, LEFT, expect, main
+from tests.operation.cli.listings import eventually, stored_tasks
 from tests.store.nodes import node_with
 
 KEPT = Path(__file__).parent / "sagas_format1"

@@ -4,8 +4,8 @@ import asyncio  # noqa: TID251
 
 from clusterkit import aio
 from clusterkit.runtime.process.tasks.run import NoTurn
-from tests.aio.running import HERE, on_asyncio, until
 from tests.durable.tasks.sagas import Saga
+from tests.fronts.aio.running import HERE, on_asyncio, until
 
 
 @on_asyncio

@@ -11,7 +11,7 @@ import pytest
 
 from clusterkit import aio
 from clusterkit.aio.tasks import watch_timers
-from tests.aio.running import until
+from tests.fronts.aio.running import until
 
 from .sagas import Saga, events
 

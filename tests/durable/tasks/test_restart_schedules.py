@@ -13,8 +13,8 @@ from clusterkit import aio
 from clusterkit.sagas.concurrency.running_tries import RunningTries
 from clusterkit.sagas.steps import simulated_restarts
 from clusterkit.testing import simulate
-from tests.aio.running import HERE, until
 from tests.durable.promised import HOOK, MESSAGE_ID, RACE, STEP, STUCK
+from tests.fronts.aio.running import HERE, until
 from tests.marks import schedule_seeds, some_long
 from tests.promises import OVERTIME, STRICT
 

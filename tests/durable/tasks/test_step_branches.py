@@ -10,7 +10,7 @@ from clusterkit import StepFailed, aio
 from clusterkit.inspection import ending
 from clusterkit.runtime.process.tasks.run import NoTurn
 from clusterkit.sagas.steps import quota as step_quota
-from tests.aio.running import HERE, on_asyncio, until
+from tests.fronts.aio.running import HERE, on_asyncio, until
 
 from .sagas import Saga, events, on_both_loops, once
 

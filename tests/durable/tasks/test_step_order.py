@@ -11,7 +11,7 @@ import trio
 from clusterkit import Rejected, aio
 from clusterkit.errors import CallError
 from clusterkit.sagas.concurrency import running_tries
-from tests.aio.running import until
+from tests.fronts.aio.running import until
 
 from .saga_parts import (
     act,

@@ -22,10 +22,10 @@ from clusterkit.metrics import Metrics
 from clusterkit.sagas import stuck_count
 from clusterkit.sagas.task_result import MAX_LINE, stored_line
 from clusterkit.store.tasks.step_rows import OPEN, STUCK, Step, step_id
-from tests.aio.running import HERE, until
 from tests.durable.tasks.saga_parts import buggy
 from tests.durable.tasks.sagas import STORE, Facts, Saga, events, on_both_loops, once
-from tests.metrics.samples import total
+from tests.fronts.aio.running import HERE, until
+from tests.operation.metrics.samples import total
 from tests.store.nodes import node_with
 
 

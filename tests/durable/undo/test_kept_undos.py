@@ -18,9 +18,9 @@ import trio
 from clusterkit import DurableEntity, Limit, Rejected, StepFailed, Undo, call, saga
 from clusterkit.composition.commands.tasks import TasksCommand
 from tests.durable.hosts import ROOT, Hosts, environment
+from tests.durable.inspection.repairs import TOOL
 from tests.durable.kept_stores import killed_after, main, until_rows
 from tests.durable.world import insist
-from tests.inspection.repairs import TOOL
 from tests.store.nodes import node_with
 
 KEPT = Path(__file__).parent / "format1"

@@ -310,8 +310,8 @@ def test_every_reason_has_a_row_or_a_test_elsewhere():
     flooded = set().union(*(row[3] for row in FLOODS.values()))
     # `expired` and `unread` have their own tests below. The reasons of streams are
     # tested in test_stream_peers, and `no_room`, which needs three nodes, in
-    # tests/links/test_large_messages, `rejected` in test_middleware, and `overload` in
-    # tests/overload.
+    # tests/core/links/test_large_messages, `rejected` in test_middleware, and `overload` in
+    # tests/entities/overload.
     elsewhere = {"late_chunk", "overrun", "no_room", "rejected", "overload"}
     assert reasons - flooded == {"expired", "unread", *elsewhere}
 

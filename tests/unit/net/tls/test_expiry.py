@@ -19,8 +19,8 @@ from clusterkit.net.tls.credentials import load
 from clusterkit.net.tls.expiry import DAY, HOUR, expiries, warn_of_expiry
 from clusterkit.testing import simulated
 from tests.certificates import Folder, contexts, files
-from tests.clients.counters import client_of
-from tests.metrics.samples import total
+from tests.core.clients.counters import client_of
+from tests.operation.metrics.samples import total
 
 NOW = datetime.now(UTC).replace(microsecond=0)
 

@@ -1,0 +1,263 @@
+"""Judges a ledger. Each check has the name of the promise that it guards."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from math import inf
+from typing import NamedTuple
+
+from clusterkit import Config
+from tests.core.casts.excuses import MAX_POISON, excuse_for, has_crashed
+from tests.core.casts.history import DRAIN, History
+from tests.core.casts.programs import ECHO
+from tests.core.casts.refusals import may_be_refused, may_fail
+from tests.promises import STRICT, Promise
+
+QUICK = 0.5
+"""Seconds that all `terminate`s of a node may take together, and still be quick."""
+
+
+class Breach(NamedTuple):
+    promise: str
+    text: str
+
+    def __str__(self):
+        return f"{self.promise}: {self.text}"
+
+    def quoted(self):
+        """Return the breach with the words of the manual."""
+        return f"{self}\n{PROMISES.get(self.promise) or 'This asks for more than the manual.'}"
+
+
+def judge(ledger):
+    """Return the first breach of each promise."""
+    history = History(ledger)
+    checks = [check for check, promise in CHECKS.items() if promise or STRICT]
+    found = ((check.__name__, next(check(ledger, history), None)) for check in checks)
+    return [Breach(name, text) for name, text in found if text]
+
+
+def begun_at_most_once(ledger, _history):
+    """Delivery: an accepted cast is begun at most once, and a refused one never."""
+    for cast in ledger.casts.values():
+        if cast.times > (not cast.error):
+            yield f"{cast} began {cast.times} times, and its sender got {cast.error or None}"
+
+
+def begun_in_order(ledger, history):
+    """Delivery: casts begin in their sender's order. Entities: while the owner stays."""
+    lines = defaultdict(list)
+    for cast in ledger.casts.values():
+        if cast.times:
+            lines[history.line_of(cast)].append(cast)
+    for line in lines.values():
+        spec = ledger.program.actor(line[0].to)
+        # Concurrent handlers that start together take their first steps in any order.
+        is_loose = spec.concurrent if spec else line[0].event == "bounce"
+        if is_loose and not ledger.is_simulated:
+            continue
+        for n, first in enumerate(line):
+            for second in line[n + 1 :]:
+                if (
+                    second.begun_step > first.begun_step
+                    or second.step < first.accepted_step
+                ):
+                    continue
+                if is_loose and second.begun == first.begun:
+                    continue
+                if not history.has_moved(first.to, first.tried, first.begun):
+                    yield f"#{second.number} overtook {first}"
+
+
+def no_deadlock(ledger, _history):
+    """Backpressure: a cycle of waits does not block, so all work ends after the events."""
+    if ledger.stuck:
+        yield f"{ledger.stuck[0]} waits for ever"
+
+
+def nobody_given_up(ledger, _history):
+    """Delivery: neither kept casts nor another's short outage end an actor for good."""
+    for event, fields in ledger.logged:
+        if event == "actor_gave_up" and fields.get("reason") != "it was being stopped":
+            yield f"{fields.get('actor')} was given up after {fields.get('error')}"
+
+
+def no_refusal(ledger, history):
+    """Backpressure: under the policy `wait`, a living receiver refuses no cast."""
+    for cast in ledger.casts.values():
+        if cast.error and not may_be_refused(history, cast):
+            waited = cast.refused - cast.tried
+            yield f"{cast} got {cast.error} after {waited:.2f} s"
+
+
+def calls_are_answered(ledger, history):
+    """Delivery: a cast's handler waits out a full or restarting callee.
+
+    And a crash by a kept cast fails no queued call.
+    """
+    for call in ledger.calls:
+        if call.error and not may_fail(history, call):
+            yield f"the call from {call.sender.name} to {call.to} got {call.error}"
+
+
+def handled_to_its_end(ledger, history):
+    """Delivery: an accepted cast is handled to its end, but for the law's exceptions."""
+    lost = [
+        c for c in ledger.casts.values() if c.is_lost and not excuse_for(history, c)
+    ]
+    if lost:
+        fate = lost[0].outcome or ("stuck" if lost[0].times else "never begun")
+        yield f"{len(lost)} lost without an excuse; {lost[0]} was {fate}"
+
+
+def losses_are_counted(ledger, history):
+    """Delivery: each loss is counted, or logged as a crash."""
+    crashed = {f.get("actor") for event, f in ledger.logged if event == "actor_crashed"}
+    lost = 0
+    for cast in ledger.casts.values():
+        if not has_crashed(history, cast):
+            lost += cast.is_lost
+        elif cast.to not in crashed:
+            yield f"no log line has the crash of {cast}"
+    counted = sum(run.counted for run in ledger.runs)
+    if counted < lost:
+        yield f"{lost} casts were lost, and {counted} counted"
+
+
+def loops_end_with_their_instance(ledger, _history):
+    """Delivery: casts to oneself that `init` or a timer began end with the instance."""
+    for cast in ledger.casts.values():
+        is_kept = cast.event == "spin" and ledger.program.actor(cast.to).keep
+        if is_kept and cast.times and cast.life is not cast.sender.life:
+            yield f"{cast} reached the next instance, which has its own loop"
+
+
+def poison_is_limited(ledger, history):
+    """Delivery: after 20 crashes in a row, the other kept casts are dropped."""
+    for spec in ledger.program.actors:
+        # The first crash is not by a kept cast.
+        if (crashes := history.crashes_in_a_row(spec.name)) > MAX_POISON + 1:
+            yield f"{spec.name} crashed {crashes} times in a row"
+
+
+def terminate_finishes(_ledger, history):
+    """Shutdown: each actor runs `terminate`, which can still get an answer by cast."""
+    for life in history.skipped_terminates():
+        if not history.overran(life.run):
+            yield f"terminate of {life.actor} was {'cut' if life.farewell else 'left out'}"
+
+
+def quick_terminate_is_in_time(ledger, history):
+    """Shutdown: other actors' work, even endless, does not delay a quick `terminate`."""
+    skipped, program = set(history.skipped_terminates()), ledger.program
+    for life in ledger.lives:
+        spec, run = program.actor(life.actor), life.run
+        if life in skipped or inf > life.closed > run.ending + DRAIN:
+            here = [other for other in program.actors if other.node == run.node]
+            is_quick = sum(other.copies * other.closing for other in here) <= QUICK
+            is_quick = is_quick and all(other.farewell != ECHO for other in here)
+            is_idle = not any(cast.to == spec.name for cast in history.casts)
+            if is_quick and is_idle:
+                yield f"terminate of {life.actor} ended at {life.closed - run.ending:.2f} s"
+
+
+def shutdowns_end_in_time(ledger, _history):
+    """Shutdown: both phases take one and a half `drain_timeout`, last writes a quarter."""
+    most = DRAIN * (1.5 + 0.25 * ledger.program.store) + 0.1
+    for run in ledger.runs if ledger.is_simulated else ():
+        if run.ended < inf and run.ended - run.ending > most:
+            yield f"{run.node} took {run.ended - run.ending:.2f} s to end"
+
+
+def values_are_kept(_ledger, history):
+    """Shutdown: an entity keeps its value if there is a store or another host."""
+    for change, made in history.lost_changes():
+        if not any(map(history.overran, history.runs_of(made.to))):
+            yield f"{made.to} has forgotten {change}"
+
+
+def timers_go_on(_ledger, history):
+    """Shutdown: the next host starts an entity with a timer, without a message."""
+    for name, copy in history.lost_timers():
+        if not any(map(history.overran, history.runs_of(name))):
+            yield f"the timer of {history.program.address(name, copy)} has stopped"
+
+
+def mailboxes_are_bounded(ledger, _history):
+    """Backpressure: a full mailbox takes no more than an allowance from each sender.
+
+    A serial handler on the same node has none, unless it closes a cycle or its node ends.
+    """
+    program, config = ledger.program, Config(**dict(ledger.program.config))
+    allowance = config.outbox_messages + 2 * config.window_records
+    has_cycle = any(spec.back for spec in program.actors)
+    senders = defaultdict(set)
+    for cast in ledger.casts.values():
+        senders[cast.to].add(cast.sender.name)
+    for spec in program.actors:
+        most = 2 * spec.mailbox + 4  # calls, and the messages of timers
+        for name in senders[spec.name]:
+            other = program.actor(name)
+            waits = other and other.node == spec.node and not other.concurrent
+            ends = any(
+                event.node == spec.node and event.kind != "cut"
+                for event in program.events
+            )
+            most += 1 if waits and not (has_cycle or ends) else allowance
+        if not spec.later and ledger.longest[spec.name] > most:
+            yield f"{spec.name} had {ledger.longest[spec.name]} messages, not {most}"
+
+
+LAW = Promise(
+    "explanation/delivery.md#The law of casts",
+    "An accepted cast is begun at most once, in its sender's order, and handled to its end",
+)
+
+FITTING_WORK = Promise(
+    "explanation/shutdown.md#Promises", "Work that fits into this time is not lost"
+)
+
+CHECKS = {
+    begun_at_most_once: LAW,
+    begun_in_order: LAW,
+    no_deadlock: LAW,
+    nobody_given_up: Promise(
+        "how-to/keep-it-running.md#Keep queued casts",
+        "A few bad casts among them do not use up intensity, and an outage of another actor makes it pause",
+    ),
+    no_refusal: Promise(
+        "how-to/backpressure.md#Full mailboxes",
+        "A slow actor slows its senders down, and refuses no cast while it makes progress",
+    ),
+    calls_are_answered: Promise(
+        "explanation/delivery.md#Calls from the handler of a cast",
+        "its call waits, within its timeout, while the callee's mailbox is full or the callee's node restarts",
+    ),
+    handled_to_its_end: LAW,
+    losses_are_counted: Promise(
+        "explanation/delivery.md#The law of casts",
+        "Only a killed process loses casts without a trace",
+    ),
+    loops_end_with_their_instance: Promise(
+        "reference/api.md#GenServer",
+        "Casts to itself that init or a timer has begun end with the instance",
+    ),
+    poison_is_limited: Promise(
+        "reference/api.md#GenServer",
+        "After 20 of these in a row, the other kept casts are dropped",
+    ),
+    terminate_finishes: FITTING_WORK,
+    quick_terminate_is_in_time: Promise(
+        "explanation/shutdown.md#Promises",
+        "A quick terminate runs within drain_timeout, also beside a handler that hangs",
+    ),
+    values_are_kept: FITTING_WORK,
+    timers_go_on: Promise(
+        "explanation/shutdown.md#Promises",
+        "An entity with a timer starts on its next host",
+    ),
+    shutdowns_end_in_time: None,  # the manual allows twice `drain_timeout`
+    mailboxes_are_bounded: None,  # its bound is below that of the manual
+}
+
+PROMISES = {check.__name__: promise for check, promise in CHECKS.items()}

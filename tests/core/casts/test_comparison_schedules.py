@@ -1,0 +1,32 @@
+"""No release loses less than the checkout. `losses.py` has the meant differences."""
+
+from __future__ import annotations
+
+from contextlib import ExitStack
+
+import pytest
+
+from tests.core.casts.comparison import RELEASES, Comparison, program_of, released
+from tests.core.casts.judge import FITTING_WORK, LAW
+from tests.core.casts.versions import TOP, version
+from tests.marks import FULL, schedule_seeds
+
+PROGRAMS = 80 if FULL else 8
+"""For each seed of the test run."""
+
+
+@pytest.mark.long
+@pytest.mark.timeout(600)
+def test_the_checkout_loses_no_more_than_the_releases(sim_seed):
+    with ExitStack() as stack:
+        try:
+            releases = [stack.enter_context(released(name)) for name in RELEASES]
+        except LookupError as error:
+            pytest.skip(str(error))
+        comparison = Comparison(stack.enter_context(version("checkout", TOP)), releases)
+        for seed in schedule_seeds(sim_seed, PROGRAMS):
+            with FITTING_WORK:
+                failures = comparison.add(program_of(seed))
+                assert not failures, f"python -m tests.core.casts.comparison {seed} 1"
+        with LAW:
+            assert not comparison.grown(), comparison.sums()

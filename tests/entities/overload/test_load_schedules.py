@@ -1,0 +1,86 @@
+"""Drawn loads keep the laws of admission. `load_laws.py` has them, with their slack."""
+
+import pytest
+
+from tests.entities.overload.drawn_loads import draw_calm, draw_spike
+from tests.entities.overload.load_laws import breaches_of_calm, breaches_of_spike
+from tests.entities.overload.services import play, play_without_admission
+from tests.marks import FULL, schedule_seeds
+from tests.promises import STRICT, Promise
+
+COMMAND = "python -m tests.entities.overload.comparison"
+
+CALM_LOADS, SPIKES = (6, 2) if FULL else (3, 1)
+"""For each seed of the test run."""
+
+
+NO_WAIT = Promise(
+    "how-to/backpressure.md#Overload", "its entities' work begins at once"
+)
+GOES_ON = Promise(
+    "how-to/backpressure.md#Overload", "the host goes on answering at its capacity"
+)
+
+
+PROMISED = (
+    "ran ",
+    "never ended",
+    "ended ",
+    "member_down",
+    "failed",
+    "goodput",
+    "recovery",
+)
+"""The other laws have bounds on times and shares, which the manual leaves open."""
+
+
+def require(promise, breaches, seed, family):
+    counted = [text for text in breaches if STRICT or text.startswith(PROMISED)]
+    with promise:
+        assert not counted, f"{COMMAND} {seed} 1 --only {family}"
+
+
+def check_calm(seed):
+    load = draw_calm(seed)
+    require(
+        NO_WAIT,
+        breaches_of_calm(load, play(load), play_without_admission),
+        seed,
+        "calm",
+    )
+
+
+def check_spike(seed):
+    load = draw_spike(seed)
+    require(GOES_ON, breaches_of_spike(load, play(load)), seed, "spike")
+
+
+def test_one_calm_load_and_one_spike():
+    check_calm(92)
+    check_spike(1)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", [1500021, 1500224])
+def test_a_first_batch_that_computes_after_a_wait_is_measured(seed):
+    load = draw_spike(seed)
+    assert breaches_of_spike(load, play(load)) == []
+
+
+@pytest.mark.long
+def test_a_spike_breaks_the_laws_without_admission():
+    load = draw_spike(1)
+    breaches = breaches_of_spike(load, play_without_admission(load))
+    assert {"goodput", "pause"} <= {text.partition(":")[0] for text in breaches}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("number", range(CALM_LOADS))
+def test_a_host_that_has_room_makes_nothing_wait(number, sim_seed):
+    check_calm(schedule_seeds(sim_seed, CALM_LOADS)[number])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("number", range(SPIKES))
+def test_a_host_answers_through_a_spike_and_recovers(number, sim_seed):
+    check_spike(schedule_seeds(sim_seed, SPIKES)[number])

@@ -1,5 +1,0 @@
-"""Lets pytest explain a failed `assert` in a stop of the tour."""
-
-import pytest
-
-pytest.register_assert_rewrite("tests.tour.stops")
