@@ -97,7 +97,7 @@ def test_with_the_switch_off_no_shortcut_handles_a_message():
         f"{name.removeprefix(f'{fastpath.__name__}.')}.py" for name in builds.compiled()
     }
     modules = {path.name for path in FASTPATH.glob("[!_]*.py")}
-    modules.remove("durable.py")  # only for asyncio: `aio/test_durable_shortcut.py`
+    modules.remove("durable.py")  # see `fronts/aio/test_durable_shortcut.py`
     assert modules_that_run("") == modules - compiled  # a profile has no compiled code
     assert modules_that_run("all") == set()
 

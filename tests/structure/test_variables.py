@@ -42,7 +42,7 @@ def test_the_full_run_knows_each_way_in_which_a_test_grows():
         "marks.py",  # few_seeds
         "store/nodes.py",  # ROUNDS
         "conftest.py",  # the examples of Hypothesis, and further cases
-        "kinds/plugin.py",  # further cases
+        "fronts/kinds/plugin.py",  # further cases
         "property/wire_values.py",  # only strategies
         "durable/state/drawn_types.py",  # likewise
         "remainder.py",

@@ -25,9 +25,11 @@ def shorten_pauses():
     full_pause = module.full_pause
     module.full_pause = lambda *args: full_pause(*args) / 1000
     module.FIRST_HOLD = 6
-    import_module("clusterkit.durable.posts.delivery")
+    durable = "durable" if find_spec("clusterkit.durable") else "entities.durable"
+    import_module(f"clusterkit.{durable}.posts.delivery")
+    packages = "clusterkit.entities", "clusterkit.durable", "clusterkit.sagas"
     for name, module in sys.modules.copy().items():
-        if name.startswith("clusterkit.entities") and "MAX_TRIES" in vars(module):
+        if name.startswith(packages) and "MAX_TRIES" in vars(module):
             module.MAX_TRIES = 5
 
 
