@@ -70,7 +70,7 @@ def pytest_configure(config):
     # pytest-xdist would begin with the files that have most tests, and end with the slow ones.
     config.option.loadscopereorder = False
     if config.getoption("compiled") and builds.compiled() != builds.compilable():
-        raise pytest.UsageError("clusterkit is not compiled; use bin/test-compiled")
+        raise pytest.UsageError("clusterkit is not compiled; use .ci/test-compiled")
     # A shell starts `bin/test &` with SIGINT ignored, and child processes inherit that.
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)

@@ -221,7 +221,7 @@ def test_the_top_level_has_only_the_expected_files():
     if not (top / "pyproject.toml").exists():
         pytest.skip("not a checkout")
     shown = {p.name for p in top.iterdir() if not p.name.startswith(".")}
-    assert shown - {"__pycache__"} == {
+    assert shown - {"__pycache__", "LICENSE"} == {
         "pyproject.toml",
         "clusterkit",
         "bin",

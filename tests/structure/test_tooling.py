@@ -56,9 +56,9 @@ def test_a_pin_is_a_name_and_a_version_without_an_address():
 
 def test_ci_runs_the_first_commands_of_the_readme():
     commands = (TOP / "README.md").read_text().split("```sh\n")[1].split("```")[0]
-    script = (TOP / "bin/test-readme").read_text()
+    script = (TOP / ".ci/test-readme").read_text()
     assert re.findall(r"(?m)^in_a_copy \w+ (.*)", script) == commands.splitlines()
-    assert "\nbash bin/test-readme " in (TOP / ".ci/run").read_text()
+    assert "\nbash .ci/test-readme " in (TOP / ".ci/run").read_text()
 
 
 def test_a_commit_and_a_test_run_have_every_check():

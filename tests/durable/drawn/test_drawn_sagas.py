@@ -17,7 +17,7 @@ from .undo_laws import UNDO_LAWS
 from .world import play
 
 SEEDS = 2 if STRICT else 20
-"""How many programs a seed of the test stands for. `bin/test-worlds` plays more."""
+"""How many programs a seed of the test stands for. `.ci/test-worlds` plays more."""
 
 
 def check(comparison, seed):
