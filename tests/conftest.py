@@ -6,11 +6,13 @@ carries its own seed as a note; Hypothesis prints a blob to reproduce with.
 
 from __future__ import annotations
 
+import fcntl
 import gc
 import os
 import signal
 import socket
 import sys
+from contextlib import suppress
 from ipaddress import ip_address
 from pathlib import Path
 
@@ -94,6 +96,18 @@ def pytest_collection():
         return (yield)
     finally:
         gc.enable()
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report(collector):
+    """Let one worker at a time import a file, so that only the first has to compile it."""
+    is_worker = hasattr(collector.config, "workerinput")
+    if not (is_worker and isinstance(collector, pytest.Module)):
+        return (yield)
+    with collector.path.open("rb") as file:
+        with suppress(OSError):  # a file system without such locks
+            fcntl.flock(file, fcntl.LOCK_EX)
+        return (yield)
 
 
 def pytest_itemcollected(item):

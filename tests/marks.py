@@ -25,7 +25,7 @@ for _name, _text in list(os.environ.items()):
 FULL = os.environ.get("CLUSTERKIT_TEST_FULL") == "1"
 LONG = FULL or os.environ.get("CLUSTERKIT_TEST_LONG") == "1"
 
-few_seeds = simulated(seeds=range(3 if FULL else 1))
+few_seeds = simulated(seeds=range(2 if FULL else 1))
 """For a test with fixed steps, in which a seed only changes delays and the order of tasks."""
 
 

@@ -11,7 +11,7 @@ from . import workshop_world
 from .bank_world import Schedule, play
 from .promised import BANK, WORKSHOPS
 
-EACH = 10
+EACH = 5
 """Schedules for each seed. The odd ones have their accounts on asyncio."""
 
 

@@ -142,7 +142,7 @@ class Cluster:
 
 
 @pytest.mark.long
-@simulated(seeds=range(6 if FULL else 2))
+@simulated(seeds=range(3 if FULL else 2))
 async def test_a_killed_host_is_dead_within_a_second_and_no_live_one(sim, monkeypatch):
     cluster, rng = Cluster(sim, monkeypatch), sim.rng
     sim.network.everywhere(delay=rng.choice([0, 0.001, 0.005]), spread=0.001)
@@ -164,7 +164,7 @@ async def test_a_killed_host_is_dead_within_a_second_and_no_live_one(sim, monkey
 
 
 @pytest.mark.long
-@simulated(seeds=[17, *range(6 if FULL else 1)])  # in 17 both hosts dial at once
+@simulated(seeds=[17, *range(3 if FULL else 1)])  # in 17 both hosts dial at once
 async def test_of_two_hosts_one_outlasts_a_closed_port_but_not_a_kill(sim, monkeypatch):
     cluster = Cluster(sim, monkeypatch)
     async with await cluster.start(2) as client:

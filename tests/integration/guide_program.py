@@ -81,6 +81,7 @@ class Guide:
         names: The nodes.
         actor: The name of the actor that each node has.
         stays: Whether a stopped node remains a member.
+        keeps_state: Whether a node has a state file that outlasts a restart.
         moves: Whether a node has another address after each restart.
         network: The beginning of each address.
         tls: What a client needs, if the nodes use TLS.
@@ -89,6 +90,7 @@ class Guide:
     names = ("one", "two", "three")
     actor = "counter"
     stays = True
+    keeps_state = True
     moves = False
     network = "10.77.0."
     tls = None
@@ -509,6 +511,7 @@ class Ipv6Tls(Kubernetes):
 class EmptyDir(Kubernetes):
     """The same pods, whose state files are deleted with them."""
 
+    keeps_state = False
     roll = Guide.roll  # without its file, a pod depends on DNS
 
     async def stop(self, names):
@@ -537,7 +540,7 @@ class Program(Guide):
     """docs/how-to/discovery.md: its program, with one source after the other."""
 
     source = "True"
-    stays = False  # it has no state file
+    stays = keeps_state = False
 
     def __init__(self, folder):
         super().__init__(folder)
@@ -557,7 +560,7 @@ class Program(Guide):
 class Beacons(Program):
     """The command of the page. It has a state file."""
 
-    stays = True
+    stays = keeps_state = True
 
     def command(self, machine):
         words = told("discovery.md", "run foo", {"foo": machine.name})
@@ -655,7 +658,7 @@ async def follow(guide, steps, quiet):
         await guide.stop(names)
         await guide.start(names, at=[*addresses[1:], addresses[0]])
         await whole("all at each other's addresses")
-    if "forget" in steps:
+    if "forget" in steps and guide.keeps_state:  # or it would repeat "move"
         await guide.stop(names)
         for name in names:
             guide.forget(guide.machines[name])

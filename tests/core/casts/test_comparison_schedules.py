@@ -9,10 +9,11 @@ import pytest
 from tests.core.casts.comparison import RELEASES, Comparison, program_of, released
 from tests.core.casts.judge import FITTING_WORK, LAW
 from tests.core.casts.versions import TOP, version
-from tests.marks import FULL, schedule_seeds
+from tests.marks import schedule_seeds
+from tests.promises import STRICT
 
-PROGRAMS = 80 if FULL else 8
-"""For each seed of the test run."""
+PROGRAMS = 8 if STRICT else 60
+"""For each seed of the test run. `.ci/test-worlds` plays more, since its seeds are new."""
 
 
 @pytest.mark.long

@@ -16,7 +16,7 @@ from .rules import RULES
 from .undo_laws import UNDO_LAWS
 from .world import play
 
-SEEDS = 2 if STRICT else 20
+SEEDS = 2 if STRICT else 12
 """How many programs a seed of the test stands for. `.ci/test-worlds` plays more."""
 
 

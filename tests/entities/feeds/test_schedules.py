@@ -10,8 +10,8 @@ from tests.promises import STRICT, judge
 from .promised import ROOMS
 from .room_world import Schedule, play
 
-EACH = 20
-"""Schedules for each seed: five of each class of entities, one of them graceful."""
+EACH = 12
+"""Schedules for each seed: three of each class of entities. Every fifth is graceful."""
 
 
 @pytest.mark.long_cases

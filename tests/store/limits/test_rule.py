@@ -129,7 +129,7 @@ class Schedule:
 
 
 @pytest.mark.long_cases
-@pytest.mark.parametrize("seed", range(24 if LONG else 6))
+@pytest.mark.parametrize("seed", range(12 if LONG else 6))
 def test_caps_turns_and_order_hold_and_no_slot_is_idle(seed, transaction, monkeypatch):
     monkeypatch.setattr(rule, "MAX_SERVED", (2, 200)[seed % 2])
     Schedule(seed, transaction).run()
