@@ -389,6 +389,7 @@ def test_entity_in_threads():
 # The names of a durable entity, in a turn
 
 
+@pytest.mark.long_cases
 @both
 @few_seeds
 async def test_names_of_a_durable_entity_reach_its_turn(sim, base):

@@ -50,6 +50,7 @@ async def test_a_post_that_is_hurried_meanwhile_is_postponed(postgres, postgres_
         assert await database.read("select due, tries from ck_post") == [(99, 1)]
 
 
+@pytest.mark.long
 async def test_posts_are_taken_by_the_index_among_dead_rows(postgres, postgres_url):
     async with opened(postgres_url) as (_, database):
         prefix = database.location.prefix

@@ -109,6 +109,7 @@ async def test_pages_match_a_copy_while_commits_are_slow_or_in_doubt(sim):
     await assert_no_garbage(node, ref)
 
 
+@pytest.mark.long_cases
 async def test_pages_match_a_copy_on_both_engines(store_url):
     async with node_with(store_url, entities=[Journal]) as node:
         ref = node.entity(Journal, "k")

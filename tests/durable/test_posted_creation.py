@@ -120,7 +120,7 @@ async def reads(batch):
 USES = calls, calls_with_key, watches, reads
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("use", USES)
 @once
 async def test_a_request_waits_for_the_creation(sim, use):
@@ -148,6 +148,7 @@ async def test_posts_that_create_nothing_leave_the_entity_missing(sim):
             await use(batch)
 
 
+@pytest.mark.long
 @once
 async def test_a_request_that_ends_before_the_creation_may_be_repeated(sim):
     batch = (await host(sim, Batch)).entity(Batch, 1).within(5)

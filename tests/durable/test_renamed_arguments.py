@@ -250,6 +250,7 @@ async def test_a_post_waits_with_those_behind_it_until_a_rollback(sim, caplog):
     assert bank.paid == [bank.refund(500), "later"]
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("end", ["done", "cancelled"])
 @once
 async def test_a_task_waits_until_a_rollback_or_a_cancel(sim, caplog, end):
@@ -336,7 +337,7 @@ class Till:
         return self
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("make", MAKERS)
 @once
 async def test_a_post_from_an_old_sender_is_refused_on_arrival(sim, make):

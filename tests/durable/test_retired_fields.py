@@ -130,6 +130,7 @@ async def test_a_check_follows_the_history_for_states_and_posts(sim):
     check.bind_post(post, checks_types=False)
 
 
+@pytest.mark.long_cases
 @on_asyncio
 async def test_a_real_store_keeps_the_history(store_url):
     for n, cls in enumerate(map(release, ["a badge", "a", "a streak"])):

@@ -27,6 +27,7 @@ def test_sagas_keep_their_promises_through_random_faults(sim_seed, number):
         assert counts["steps"], story
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", some_full(NAMES, *NAMES[1:]))
 def test_a_promise_breaks_without_the_rule(name):
     assert any(RULES[name].is_missed(seed) for seed in range(SEEDS))

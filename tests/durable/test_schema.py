@@ -39,6 +39,7 @@ async def checked(url):
     return found["durable"], [text for text in found["warnings"] if "durable" in text]
 
 
+@pytest.mark.long_cases
 async def test_only_hosts_add_the_tables_and_the_format_stays(store_url):
     async def host():
         async with opened(store_url):
@@ -70,6 +71,7 @@ async def test_newer_or_incomplete_tables_stop_only_hosts(store_url, change, tex
     assert re.search(text, warning)
 
 
+@pytest.mark.long
 async def test_an_administrator_adds_the_tables_for_a_user_without_the_right(postgres):
     name = postgres.fresh_name()
     url = f"{postgres.url(user=name)}&schema={name}&prefix=p_"

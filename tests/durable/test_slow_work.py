@@ -76,6 +76,7 @@ async def test_a_repeat_joins_the_try_that_is_running(sim, how, caller):
 # Posts from outside
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("how", OUTCOMES)
 @once
 async def test_posts_pass_slow_handlers_and_outlast_their_undo(sim, how):
@@ -185,6 +186,7 @@ async def test_a_stale_entity_ends_without_a_turn_and_without_an_error(sim, capl
     assert "entity_store_failed" not in caplog.text
 
 
+@pytest.mark.long
 @once
 async def test_a_slow_handler_does_not_keep_stale_tasks_running(sim):
     cls = desk_with(seen := Seen())
@@ -198,6 +200,7 @@ async def test_a_slow_handler_does_not_keep_stale_tasks_running(sim):
     await eventually(lambda: seen.tasks == ["begun", "cut", "begun"], 120)
 
 
+@pytest.mark.long
 @once
 async def test_a_host_that_was_frozen_cuts_its_stale_tasks_soon(sim):
     cls = desk_with(seen := Seen())

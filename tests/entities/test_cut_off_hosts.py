@@ -31,6 +31,7 @@ def events(caplog):
     return [r.event for r in caplog.records if r.event.startswith("keys_")]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("silent", SILENT)
 @once
 async def test_keys_move_with_their_unsaved_changes_and_come_back(sim, caplog, silent):
@@ -150,6 +151,7 @@ async def test_a_connection_that_comes_and_goes_moves_the_keys_throttle(sim):
         await until(lambda: a.is_ready, 10)
 
 
+@pytest.mark.long
 @once
 async def test_the_last_host_takes_its_keys_back_without_the_store(sim):
     web, a, _ = await hosts(sim, "ab", store=STORE)

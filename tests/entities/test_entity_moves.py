@@ -197,6 +197,7 @@ async def test_without_merge_the_owner_keeps_its_value_after_a_partition(sim):
     assert await cart(b, key).call(Cart.get) == ["a"]
 
 
+@pytest.mark.long
 @once
 async def test_messages_after_a_crash_wait_for_the_next_owner(sim):
     web, *_ = await hosts(sim, "abc")

@@ -59,6 +59,7 @@ async def test_it_compares_again_after_a_late_save_of_the_other_host(sim):
     assert await at_b.call(Cart.get) == [1, 2]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("silent", some_long([False, True], True))
 @once
 async def test_a_comparison_that_the_store_has_failed_is_repeated(sim, silent):

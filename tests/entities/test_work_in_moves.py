@@ -193,6 +193,7 @@ class TickingDurable(Ticking, DurableEntity[Nothing]):
     pass
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("cls", "store"),
     [(TickingCart, None), (TickingCart, "app.db"), (TickingDurable, "app.db")],

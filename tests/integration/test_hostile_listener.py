@@ -123,6 +123,7 @@ async def test_a_connection_that_is_silent_after_its_hello_is_closed():
         await is_well(b)
 
 
+@pytest.mark.long
 async def test_a_slow_greeting_has_one_deadline():
     async with running("b", config=QUICK) as b:
         data, _ = hello()

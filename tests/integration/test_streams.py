@@ -61,6 +61,7 @@ def expected(seed, size):
     return Random(seed).randbytes(size)
 
 
+@pytest.mark.long
 async def test_large_streams_in_both_directions_arrive_complete():
     async with linked(actors=DISKS) as (a, b):
         data = expected(1, SIZE)

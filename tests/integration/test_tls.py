@@ -147,6 +147,7 @@ async def test_casts_survive_cuts_at_any_byte(seed):
         assert a.kernel.links()[0].reconnects >= 3
 
 
+@pytest.mark.long
 async def test_no_plaintext_is_on_the_wire():
     async with wired() as (a, _, (_, to_b)):
         for _ in range(20):
@@ -157,6 +158,7 @@ async def test_no_plaintext_is_on_the_wire():
             assert word not in carried
 
 
+@pytest.mark.long
 async def test_garbage_between_two_records_ends_only_the_connection():
     async with wired() as (a, b, (_, to_b)):
         await a.cast("sink@b", "put", 1)
@@ -280,6 +282,7 @@ async def dialled(node, tls, cookie=SECRET):
     return stream, dialer, await next_event(stream, dialer)
 
 
+@pytest.mark.long
 async def test_a_valid_certificate_without_the_cookie_is_refused():
     async with running("b", tls=files("b")) as b:
         stream, dialer, event = await dialled(b, files("evil"), b"guessed")

@@ -201,6 +201,7 @@ def trimmed_by_the_rule(clock, now, lower_bound, young_bound, upper_bound, old_b
     return set(left)
 
 
+@pytest.mark.long
 @given(CLOCKS, st.integers(0, 8), BOUNDS)
 def test_trim_follows_its_rule(a, now, bounds):
     assert a.trim(now, **bounds).nodes() == trimmed_by_the_rule(a, now, **bounds)

@@ -265,6 +265,7 @@ async def test_a_crash_ends_all_tasks_at_once(sim, work, way, is_paused, caplog)
     assert work is ignores_cancellation or "actor_crashed" not in caplog.text
 
 
+@pytest.mark.long
 @once
 async def test_a_node_that_stops_lets_its_tasks_clean_up(sim):
     done = []

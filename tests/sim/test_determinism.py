@@ -132,6 +132,7 @@ def test_the_same_seed_gives_the_same_lines(sim_seed):
     assert first == second
 
 
+@pytest.mark.long
 def test_another_seed_gives_another_trace():
     assert len({simulate(everything, seed=seed).hash for seed in range(5)}) == 5
 
@@ -307,6 +308,7 @@ def test_a_host_that_crashes_keeps_its_disk():
     simulate(main)
 
 
+@pytest.mark.long
 @given(st.integers())
 def test_a_simulation_can_run_in_a_hypothesis_test(seed):
     async def main(sim):

@@ -52,6 +52,7 @@ def test_a_generated_name_never_comes_back_but_a_seed_repeats_it(options):
     assert runs[0] == runs[1]
 
 
+@pytest.mark.long
 @simulated
 async def test_so_does_a_node_on_a_platform(sim):
     for price in range(3):

@@ -98,6 +98,7 @@ async def test_loads_that_do_not_fit_come_with_the_next_batches(store, monkeypat
         assert loads.batches - before >= 5
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("durable", [False, True])
 @simulated(seeds=[0])
 async def test_a_batch_that_has_timed_out_comes_again_smaller(

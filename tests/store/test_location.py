@@ -85,6 +85,7 @@ def test_refused_without_the_password(typed):
     assert "hunter2" not in "".join(traceback.format_exception(caught.value))
 
 
+@pytest.mark.long
 @given(*[st.text("@/?&=:%#[], 1a", max_size=3)] * 2)
 def test_no_part_of_an_unescaped_password_is_taken_for_something_else(before, after):
     from psycopg.conninfo import conninfo_to_dict

@@ -298,6 +298,7 @@ def test_a_slow_call_serves_a_later_login_and_a_hung_one_is_replaced(
     go.set()
 
 
+@pytest.mark.long
 def test_a_function_that_always_hangs_takes_few_threads(monkeypatch):
     def log_in(at):
         clock.monotonic = lambda: at

@@ -317,6 +317,7 @@ async def test_saves_that_wait_for_a_lock_leave_no_backends_behind(
             assert await node.store.database().read("show lock_timeout") == [("10s",)]
 
 
+@pytest.mark.long
 async def test_a_server_that_is_set_to_read_only_is_a_pause_and_then_an_error(postgres):
     async with node_with(postgres.fresh_url()) as node:
         set_to = partial(postgres.set, "default_transaction_read_only")

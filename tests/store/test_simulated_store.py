@@ -52,6 +52,7 @@ async def test_a_lost_answer_is_never_stale_and_never_applied_twice(sim):
     assert (error.outcome, await a.contains("new")) == ("unknown", False)
 
 
+@pytest.mark.long
 @few_seeds
 async def test_a_late_commit_arrives_after_its_node_has_given_up_and_crashed(sim):
     a = await sim.start("a", store="app.db", config=Config(store_timeout=0.1))
@@ -75,6 +76,7 @@ async def test_a_late_commit_needs_a_probability_and_a_finite_delay(sim, fault):
         sim.store("app.db").delay_commits(fault[0], up_to=fault[1])
 
 
+@pytest.mark.long
 @few_seeds
 async def test_an_outage_of_a_minute_fails_callers_in_time_and_logs_once(sim, caplog):
     caplog.clear()

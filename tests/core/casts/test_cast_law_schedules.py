@@ -22,6 +22,7 @@ def test_ordinary_programs_keep_the_law_of_casts(keep, number, sim_seed):
     assert not breaches_of(program), report(program)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("number", some_long(range(PROGRAMS), *range(1, PROGRAMS)))
 def test_work_that_is_due_at_an_end_keeps_the_law_of_casts(number, sim_seed):
     program = draw_ending(PROGRAMS * sim_seed + number)

@@ -156,6 +156,7 @@ def test_casts_wait_for_room_on_a_full_host(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_casts_from_the_full_host_itself_wait_until_its_list_is_full(
     sim_seed, monkeypatch
 ):
@@ -200,6 +201,7 @@ def test_a_full_waiting_list_stops_casts_to_the_whole_kind(sim_seed, monkeypatch
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("max_entities", some_long([1, 100], 100))
 def test_a_host_that_shuts_down_passes_on_held_casts(max_entities, sim_seed):
     class Slow(Entity):
@@ -226,6 +228,7 @@ def test_a_host_that_shuts_down_passes_on_held_casts(max_entities, sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("sender", ["node", "client"])
 def test_casts_that_wait_for_room_find_the_next_host(sender, sim_seed):
     async def main(sim):

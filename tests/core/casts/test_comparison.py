@@ -28,7 +28,7 @@ def comparison():
         yield Comparison(new, [old])
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("number", "actor", "failure"),
     [

@@ -73,6 +73,7 @@ async def readings_of(web, keys):
     ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("gap", some_long([0.01, 0.0, 0.3], 0.0, 0.3))
 @once
 async def test_hosts_that_end_together_lose_no_cast_and_no_change(sim, gap):
@@ -196,6 +197,7 @@ async def test_an_entity_gets_the_timer_for_an_answer_that_it_has_promised(sim):
     assert done == list(range(20))
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("names", ["a", "ab"])
 @pytest.mark.parametrize("concurrent", [False, True])
 @once
@@ -222,6 +224,7 @@ async def test_an_entity_that_hangs_delays_no_terminate_and_no_save(
     assert await readings_of(web, [hanging, other]) == [0, 1]
 
 
+@pytest.mark.long
 @once
 async def test_an_entity_that_crashes_in_a_shutdown_returns_its_casts(sim):
     class Order(Entity):
@@ -255,6 +258,7 @@ async def test_a_given_timeout_leaves_a_move_time_for_terminate(sim):
     assert await readings_of(web, [key]) == [1]
 
 
+@pytest.mark.long
 @once
 async def test_a_concurrent_cast_finishes_if_the_next_host_ends_too(sim):
     web = await start_hosts(sim, "ab", meter(3, concurrent=True))

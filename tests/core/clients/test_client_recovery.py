@@ -77,6 +77,7 @@ def test_a_link_with_queued_casts_does_not_wait_for_its_next_dial(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("how", ["stop", "kill"])
 def test_a_member_stands_in_for_the_only_given_node(sim_seed, how):
     async def main(sim):
@@ -95,7 +96,7 @@ def test_a_member_stands_in_for_the_only_given_node(sim_seed, how):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("back", "target"), [("ab", "counter"), ("ab", "counter@b"), ("b", "counter@b")]
 )
@@ -119,6 +120,7 @@ def test_the_first_call_after_a_long_outage_of_all_hosts_dials(sim_seed, back, t
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_a_given_node_is_dialled_where_it_has_moved_last(sim_seed):
     async def main(sim):
         await hosts(sim, "ab")
@@ -219,6 +221,7 @@ def test_a_node_reaches_a_member_that_was_dead_and_is_no_neighbour(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("is_back", [True, False])
 def test_casts_wait_drain_timeout_for_a_node_without_a_state_file(sim_seed, is_back):
     async def main(sim):
@@ -248,6 +251,7 @@ def test_casts_wait_drain_timeout_for_a_node_without_a_state_file(sim_seed, is_b
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_no_cast_waits_for_ever_for_a_former_member(sim_seed):
     async def main(sim):
         await hosts(sim, "ac", disk=False)

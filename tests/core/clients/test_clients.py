@@ -154,6 +154,7 @@ def test_a_node_that_shuts_down_hands_its_clients_over_first(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("how", ["leaves", "is removed"])
 def test_a_node_outside_the_ring_is_replaced(sim_seed, how):
     async def main(sim):

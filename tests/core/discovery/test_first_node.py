@@ -58,6 +58,7 @@ class Slow(Listed):
         await super().run(found, node)
 
 
+@pytest.mark.long
 def test_a_node_waits_for_a_slow_source(sim_seed):
     async def main(sim):
         for name in "abc":

@@ -111,6 +111,7 @@ def test_a_minority_that_was_cut_off_removes_no_member_and_rejoins(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_a_member_that_shut_down_is_not_removed(sim_seed):
     async def main(sim):
         a, *_ = await form(sim, "abc", config=REMOVES, disk=True)

@@ -84,7 +84,7 @@ def test_a_node_rejoins_through_a_member_that_it_has_never_heard_of():
     simulate(main)
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("pause", [0.1, 0, 0.9, 2])
 def test_a_node_that_restarts_just_after_its_removal_joins_through_its_seeds(pause):
     async def main(sim):

@@ -38,6 +38,7 @@ def test_a_restarted_member_returns_without_seeds(sim_seed, end):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_a_restarted_cluster_returns_without_seeds(sim_seed):
     async def main(sim):
         await form(sim, "abcd", disk=True)

@@ -116,6 +116,7 @@ def test_a_node_is_gone_that_ends_while_its_seed_hangs(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_a_node_that_stays_a_member_has_left_and_is_not_dead(sim_seed):
     async def main(sim):
         a = await sim.start("a")

@@ -38,6 +38,7 @@ async def stopping(sim, host):
         yield
 
 
+@pytest.mark.long_cases
 @both
 @once
 async def test_a_shutdown_waits_for_a_task_and_answers_meanwhile(sim, cls, caplog):
@@ -57,6 +58,7 @@ async def test_a_shutdown_waits_for_a_task_and_answers_meanwhile(sim, cls, caplo
     assert "waiting_for_tasks n=1 seconds=6" in caplog.text
 
 
+@pytest.mark.long_cases
 @both
 @once
 async def test_a_new_host_waits_for_a_task_that_a_running_handler_starts(sim, cls):
@@ -75,6 +77,7 @@ async def test_a_new_host_waits_for_a_task_that_a_running_handler_starts(sim, cl
     assert (counts(a).moved, counts(b).moved, counts(b).started) == (1, 0, 1)
 
 
+@pytest.mark.long
 @once
 async def test_later_tasks_do_not_extend_the_grace(sim):
     story, web, a, _ = await hosts(sim, "ab", Plain)
@@ -112,6 +115,7 @@ async def test_only_a_task_with_grace_holds_its_key(sim):
     assert story == ["began on a", "cut on a"]
 
 
+@pytest.mark.long
 @once
 async def test_casts_and_streams_reach_a_held_key_and_casts_starve_no_call(sim):
     _, web, a, _ = await hosts(sim, "ab", Plain)
@@ -205,6 +209,7 @@ async def test_a_kill_during_the_grace_uses_up_no_attempt(sim):
     assert sim.store("app.db").execute("select unfinished from ck_task") == [(0,)]
 
 
+@pytest.mark.long
 @once
 async def test_leave_waits_for_a_task(sim):
     story, web, a, _ = await hosts(sim, "ab", Plain)
@@ -215,6 +220,7 @@ async def test_leave_waits_for_a_task(sim):
     assert await writer.call(Plain.get) == ["done"]
 
 
+@pytest.mark.long
 @once
 async def test_the_only_host_answers_until_another_can_take_its_keys(sim):
     story, web, a = await hosts(sim, "a", Plain)
@@ -274,6 +280,7 @@ class Watched(Plain):
         self.host.publish("news")
 
 
+@pytest.mark.long
 @once
 async def test_old_and_new_watchers_follow_a_held_key(sim):
     _, web, *_ = await hosts(sim, "ab", Watched)

@@ -59,7 +59,7 @@ def client_of(sim, node, **options):
 @pytest.mark.parametrize(
     ("names", "silent", "most"), [("ab", False, 2.3), ("ab", True, 5.0)]
 )
-@pytest.mark.long_cases
+@pytest.mark.long
 @once
 async def test_the_crash_of_a_host_is_a_pause(sim, names, silent, most):
     web, a, _ = await cluster(sim, names)
@@ -119,6 +119,7 @@ async def test_every_way_to_an_entity_is_a_durable_call(sim):
     assert len({(head.caller, head.number) for head in heads}) == 5
 
 
+@pytest.mark.long
 @once
 async def test_the_floor_is_the_lowest_number_awaited_from_that_entity(sim):
     web, a = await cluster(sim, "a")
@@ -209,6 +210,7 @@ async def test_only_a_turn_settles_a_call_in_doubt(sim, error):
         await till.within(3).call(Till.add, 1)
 
 
+@pytest.mark.long
 @once
 async def test_the_errors_of_a_turn_settle_a_call_in_doubt(sim):
     web, a = await cluster(sim, "a")
@@ -230,7 +232,7 @@ async def test_the_errors_of_a_turn_settle_a_call_in_doubt(sim):
     [NewerState("2"), RemoteFault("DecodeError"), RemoteFault("StoreDown")],
     ids=str,
 )
-@pytest.mark.long_cases
+@pytest.mark.long
 @once
 async def test_a_failed_load_is_repeated_until_the_deadline(sim, error):
     web, a = await cluster(sim, "a")
@@ -293,6 +295,7 @@ async def test_a_host_that_restarts_counts_each_time(sim):
             await client.entity(Till, "k").within(100).call(Till.add_slowly, 20)
 
 
+@pytest.mark.long
 @once
 async def test_a_link_that_breaks_again_and_again_is_no_host_that_dies(sim):
     async def break_link():

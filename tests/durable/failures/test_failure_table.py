@@ -186,7 +186,7 @@ def _job(cell):
     return Job
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize(("work", "cause", "expected"), CELLS, ids=str)
 @once
 async def test_the_table(sim, work, cause, expected):
@@ -230,6 +230,7 @@ async def test_the_table(sim, work, cause, expected):
         assert (notes, len(cell.tries)) == (["second"], expected)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("error", "fails_on", "ends"),
     [

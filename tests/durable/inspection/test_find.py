@@ -273,6 +273,7 @@ class Noted(Order, version=2):
         return old | {"note": "migrated"}
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(("cls", "at_start"), [(Renamed, 1), (Renamed, 0), (Noted, 1)])
 @few_seeds
 async def test_a_host_warns_once_if_find_misses_migrated_rows(

@@ -31,6 +31,7 @@ async def job_of(sim, line="jobs"):
     return job
 
 
+@pytest.mark.long
 @scenario
 async def test_a_job_runs_now_on_one_node_and_keeps_its_schedule(sim, caplog):
     work = Work(seconds=5)

@@ -95,6 +95,7 @@ async def test_guards_hold_at_the_host_and_without_one(sim, refuses, left):
     assert await entities_in(sim) == list(names)
 
 
+@pytest.mark.long
 @scenario
 async def test_only_those_of_a_kind_that_is_gone_are_dropped(sim, caplog, monkeypatch):
     await with_alarms(sim, "trial/a", "trial/a b", "trial/c", "trial/d", "trials/a")

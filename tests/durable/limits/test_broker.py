@@ -17,6 +17,7 @@ from tests.marks import few_seeds
 from tests.store.nodes import node_with, together
 
 
+@pytest.mark.long
 @once
 async def test_a_slot_is_renewed_and_is_lost_before_another_host_gets_it(sim):
     a, b = await two_hosts(sim)
@@ -63,6 +64,7 @@ async def test_a_grant_that_comes_after_its_lease_starts_nothing(sim):
     assert slot.state == "waiting"
 
 
+@pytest.mark.long
 @few_seeds
 async def test_lost_answers_leave_no_slot_idle(sim):
     hosts, store = await two_hosts(sim), sim.store(STORE)
@@ -160,6 +162,7 @@ async def test_a_user_without_ddl_is_refused_until_the_tables_exist(postgres, ca
         await use(node, 1)
 
 
+@pytest.mark.long
 @once
 async def test_a_new_host_moves_the_queue_of_a_dead_one_without_any_request(sim):
     async def work(_entity, run):

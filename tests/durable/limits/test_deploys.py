@@ -24,6 +24,7 @@ class Payout(aio.DurableEntity[None], kind="payout"):
         pass
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("end", ["stop", pytest.param("crash", marks=pytest.mark.long)])
 @once
 async def test_a_kind_without_a_host_holds_up_no_other_and_goes_on_with_one(sim, end):
@@ -119,7 +120,7 @@ class Tenant(Jobs):
         return self.store.execute("select rate from ck_limit")[0][0]
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
 @once
 async def test_no_older_step_brings_its_numbers_back(sim, seed):
@@ -141,7 +142,7 @@ async def test_no_older_step_brings_its_numbers_back(sim, seed):
     )
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("restarts", [False, True])
 @once
 async def test_a_change_and_its_rollback_take_effect_without_a_new_step(sim, restarts):

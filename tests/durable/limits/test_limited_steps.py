@@ -34,6 +34,7 @@ async def test_steps_run_once_each_in_their_order(sim, loop, parked):
     assert {run.attempt for run in jobs.ends} == {1}
 
 
+@pytest.mark.long
 @on_both_loops
 @once
 async def test_the_branches_of_a_parked_task_share_the_slots(sim, loop):
@@ -77,6 +78,7 @@ async def test_a_running_try_does_not_seem_to_wait(sim):
     assert "waits_for" not in jobs.steps()["s"].notes
 
 
+@pytest.mark.long
 @once
 async def test_a_pause_holds_no_slot_and_a_retry_counts_against_the_rate(sim):
     async def fail_once(key: str) -> None:
@@ -143,6 +145,7 @@ async def test_a_cancelled_step_keeps_its_slot_while_it_cleans_up(sim):
     assert await jobs.drain(8) == "k.b."
 
 
+@pytest.mark.long
 @once
 async def test_an_offer_does_not_wake_a_stuck_saga(sim, monkeypatch):
     async def script(entity, run):
@@ -184,6 +187,7 @@ async def test_the_daily_wake_mends_a_lost_row(sim):
     assert await jobs.drain() == "ka"
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("limit", [None, Limit("other", concurrency=1)])
 @once
 async def test_a_line_moves_on_after_a_deploy_has_dropped_its_limit(sim, limit):
@@ -193,6 +197,7 @@ async def test_a_line_moves_on_after_a_deploy_has_dropped_its_limit(sim, limit):
     assert sorted(await jobs.drain()) == [*"abck"]
 
 
+@pytest.mark.long
 @once
 async def test_a_deploy_changes_the_numbers_while_all_steps_are_parked(sim):
     jobs = Jobs()
@@ -203,6 +208,7 @@ async def test_a_deploy_changes_the_numbers_while_all_steps_are_parked(sim):
     assert await jobs.drain(60) == "kabc"
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("form", ["trio", "asyncio", "detached"])
 @once
 async def test_a_try_ends_before_its_lease(sim, caplog, form):
@@ -223,6 +229,7 @@ async def test_a_try_ends_before_its_lease(sim, caplog, form):
     assert [run.outcome for run in jobs.ends] == ["done"]
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(("grace", "tries"), [(0, "kkcab"), (5, "kcab")])
 @once
 async def test_a_shutdown_keeps_the_order_and_frees_the_slot(sim, grace, tries):
@@ -303,6 +310,7 @@ async def test_a_secret_class_stores_no_key(sim):
     assert await jobs.drain() == "ka"
 
 
+@pytest.mark.long
 @once
 async def test_an_erased_entity_leaves_no_row(sim):
     jobs = Jobs()
@@ -345,6 +353,7 @@ async def test_a_wide_task_is_not_replayed_for_each_slot(sim, monkeypatch):
     assert jobs.attempts == [1]
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     "wrong", [lambda: Limit("one", concurrency=0), lambda: ONE[None], lambda: 5]
 )
@@ -380,6 +389,7 @@ async def test_a_line_moves_on_after_a_deploy_has_renamed_its_step(sim, loop):
     assert sorted(await jobs.drain(10)) == [*"abckk"]
 
 
+@pytest.mark.long
 @once
 async def test_a_line_moves_on_past_the_sagas_that_a_deploy_has_broken(sim):
     async def script(entity, run):

@@ -58,6 +58,7 @@ def test_the_posts_of_a_late_commit_keep_their_order(store, seed):
     assert sorted(delivered) == [*range(1, max(own) + 1)]
 
 
+@pytest.mark.long
 def test_a_backlog_is_passed_a_few_times_beside_an_open_transaction(store):
     insert(store.begin().execute, "'to'")
     host, ahead = store.session(), ReadAhead()

@@ -24,6 +24,7 @@ from tests.store.nodes import together
 both = pytest.mark.parametrize("loop", ["trio", "asyncio"])
 
 
+@pytest.mark.long_cases
 @both
 @once
 async def test_starts_and_posts_wait_in_one_line(sim, loop):
@@ -189,6 +190,7 @@ async def test_a_deploy_gives_and_takes_the_option_while_runs_wait(sim):
         await tills.do(4, 5)
 
 
+@pytest.mark.long
 @once
 async def test_those_who_await_runs_share_their_reads(sim, monkeypatch):
     batches, read = [], result_waits._have_traces

@@ -20,7 +20,7 @@ def typo_in(tills):
     return typo
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("how", ["cancel", "rollback", "operator"])
 @pytest.mark.parametrize("fault", ["stuck", "held"])
 @once
@@ -72,6 +72,7 @@ async def test_a_line_goes_on_after_a_run_that_is_dropped_without_its_hook(sim):
     assert [await tills.result(key) for key in keys] == ["TaskGaveUp", 2]
 
 
+@pytest.mark.long
 @once
 async def test_a_hook_runs_again_if_the_store_fails_to_give_the_next_run(sim):
     async def hook(*_):
@@ -99,6 +100,7 @@ async def test_a_line_rests_in_the_store_while_its_head_is_parked(sim):
     assert await tills.result() == 2
 
 
+@pytest.mark.long
 @once
 async def test_waiting_runs_take_no_place_on_a_full_host(sim):
     async def script(till, run, n):
@@ -120,6 +122,7 @@ async def test_waiting_runs_take_no_place_on_a_full_host(sim):
     assert max(running) == 2
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("has_tasks", [True, False])
 @once
 async def test_a_host_without_the_task_cancels_runs_and_keeps_the_rest(sim, has_tasks):

@@ -36,6 +36,7 @@ async def test_pages_list_each_run_once_and_in_order(sim, limit, of):
     assert {one["state"] for one in listed} == {"waiting"}
 
 
+@pytest.mark.long
 @once
 async def test_a_run_keeps_its_id_and_its_key_from_its_line_to_its_outcome(sim):
     async def script(till, run, n):

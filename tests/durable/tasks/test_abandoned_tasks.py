@@ -36,7 +36,7 @@ async def cancel(node, entity):
     await TasksCommand(node, node._runtime, TOOL, values).run()
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("cls", [Bare, Renamed])
 @pytest.mark.parametrize("deletes", [False, True])
 @once

@@ -34,6 +34,7 @@ async def deployed(sim, script, **options):
     return saga
 
 
+@pytest.mark.long
 @once
 async def test_they_are_overdue_after_a_minute_until_a_start_cancels_them(sim, caplog):
     async def script(step, run):

@@ -210,6 +210,7 @@ async def test_a_condition_behind_a_slow_handler_wins_on_a_busy_host(sim, monkey
     assert await shop.ended() == {"k": "confirmed"}
 
 
+@pytest.mark.long
 @once
 async def test_a_new_wait_whose_time_is_over_sees_an_earlier_post(sim):
     shop = Shop("absolute")

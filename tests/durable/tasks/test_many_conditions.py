@@ -88,7 +88,7 @@ async def test_they_need_no_store_when_their_task_starts_again(sim, monkeypatch)
     assert len(gated) < WAITS / 3
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("condition", [reads, takes_its_own, takes_any])
 @once
 async def test_waits_that_end_one_by_one_take_few_turns(sim, condition, monkeypatch):

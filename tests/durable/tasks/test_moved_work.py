@@ -70,7 +70,7 @@ class Payroll(Family):
         await trio.sleep(10)
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @on_both_loops
 @pytest.mark.parametrize("form", FORMS)
 @simulated(seeds=range(3))
@@ -87,7 +87,7 @@ async def test_no_order_pays_twice_or_ends_with_a_payee_left(sim, form, loop):
     assert bool(payroll.ends) == (first[:limit] == second[:limit])
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("form", NUMBERED)
 @simulated(seeds=range(3))
 async def test_an_index_among_the_arguments_hides_no_move(sim, form):

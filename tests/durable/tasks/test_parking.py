@@ -157,6 +157,7 @@ async def test_a_shutdown_waits_for_a_step_and_not_for_a_wait(sim, loop):
     )
 
 
+@pytest.mark.long
 @once
 async def test_a_move_does_not_wait_for_a_wait(sim):
     saga = Saga(nap, grace=100)
@@ -264,6 +265,7 @@ async def test_each_deletion_removes_steps_and_alarms(sim, way):
     assert (saga.row()[1], saga.ends, saga.attempts) == (None, [], [1])
 
 
+@pytest.mark.long
 @once
 async def test_parked_tasks_add_no_poll_to_an_idle_host(sim, monkeypatch):
     requests, request = [], Database.request

@@ -57,7 +57,7 @@ def key_of(node, host):
     return next(key for key in keys if node.owner(key, kind="order").id == host)
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("way", ["shutdown", "move", "leave"])
 @on_both_loops
 @once
@@ -86,6 +86,7 @@ async def test_a_try_that_outlasts_the_grace_is_repeated(sim, loop):
     assert await batch.hosts() == ["abb", "abbb"]
 
 
+@pytest.mark.long
 @on_both_loops
 @once
 async def test_a_host_may_die_while_a_try_is_deferred(sim, loop):
@@ -97,6 +98,7 @@ async def test_a_host_may_die_while_a_try_is_deferred(sim, loop):
     assert await batch.hosts() == ["abb", "abbb"]
 
 
+@pytest.mark.long
 @on_both_loops
 @once
 async def test_a_task_goes_on_if_its_move_is_called_off(sim, loop):

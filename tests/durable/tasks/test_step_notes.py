@@ -127,7 +127,7 @@ async def test_a_datetime_and_a_refused_result_are_marked(sim, monkeypatch):
     assert noted(saga, "full") == {"large": True}
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("limit", [by_timeout, by_scope])
 @once
 async def test_a_timeout_is_noted_at_the_step_in_it_and_the_first_after_it(sim, limit):

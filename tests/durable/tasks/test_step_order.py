@@ -72,6 +72,7 @@ RACES = [by_wait, by_as_completed, by_nursery]
 TIMEOUTS = [by_wait_for, by_timeout, by_shield, by_cancel, by_scope]
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     "seed", [0, *(pytest.param(n, marks=long) for n in range(1, 8))]
 )
@@ -220,6 +221,7 @@ async def test_a_deploy_that_removes_a_timeout_is_a_divergence(sim, caplog, reme
     assert saga.calls == ([] if remedy == "rollback" else ["a"])
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("later", ["cba", "c", "xca"])
 @pytest.mark.parametrize("limit", [by_timeout, pytest.param(by_scope, marks=long)])
 @once

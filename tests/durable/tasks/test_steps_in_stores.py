@@ -147,6 +147,7 @@ async def test_a_deletion_removes_the_tasks_that_its_class_lacks(
         assert await read("select key from ck_task") == [("kept",)]
 
 
+@pytest.mark.long_cases
 async def test_a_deletion_finds_a_table_of_tasks_that_is_newer_than_its_host(store_url):
     async with node_with(store_url, "old", entities=[Bare]) as old:
         await old.entity(Bare, KEY).call(Bare.remove)

@@ -64,7 +64,7 @@ async def test_pauses_double_to_ten_minutes_until_a_rollback(sim, loop, where, i
     assert saga.calls == ["charge", "ship"]
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("where", ["task", "hook"])
 @pytest.mark.parametrize("secret", [False, True])
 @once
@@ -88,6 +88,7 @@ async def test_an_operator_finds_it_and_retries(sim, caplog, where, secret):
     assert total(metrics, "tasks_stuck", kind="order") == 0
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("where", ["task", "hook"])
 @once
 async def test_a_cancelled_task_runs_only_its_hook_until_that_works(sim, where):
@@ -109,6 +110,7 @@ async def test_a_cancelled_task_runs_only_its_hook_until_that_works(sim, where):
     assert len(saga.attempts) == starts
 
 
+@pytest.mark.long
 @once
 async def test_no_change_wakes_it_and_a_mended_one_is_not_listed(sim):
     async def script(order, run):
@@ -134,6 +136,7 @@ async def test_no_change_wakes_it_and_a_mended_one_is_not_listed(sim):
     assert (await saga.end()).outcome == "done"
 
 
+@pytest.mark.long
 @once
 async def test_the_metric_counts_page_by_page(sim, monkeypatch):
     monkeypatch.setattr(stuck_count, "PAGE", 2)
@@ -146,6 +149,7 @@ async def test_the_metric_counts_page_by_page(sim, monkeypatch):
     assert total(metrics, "tasks_stuck", kind="order") == 5
 
 
+@pytest.mark.long
 @once
 async def test_each_new_host_starts_it_at_once_and_only_once(sim, monkeypatch):
     monkeypatch.setattr(stuck_count, "PAGE", 2)

@@ -30,7 +30,7 @@ def stored(sim, columns):
     return sim.store(STORE).execute(f"select {columns} from ck_task_outcome")
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @on_both_loops
 @pytest.mark.parametrize(
     ("end", "days"), [("done", 1), ("failed", 30), ("cancelled", 30)]
@@ -141,6 +141,7 @@ async def failed_keys(node):
     return [o["key"] for o in await node.store.database().read_in_background(read)]
 
 
+@pytest.mark.long
 @once
 async def test_only_the_commit_of_the_hook_writes_it(sim):
     node = await sim.start("a", entities=[Job], store=STORE)
@@ -152,6 +153,7 @@ async def test_only_the_commit_of_the_hook_writes_it(sim):
     assert await shown(node, "a") == [("done", None, ["nap"])]
 
 
+@pytest.mark.long
 @once
 async def test_a_task_that_is_dropped_without_its_hook_has_failed(sim):
     node = await sim.start("a", entities=[Job], store=STORE)
@@ -160,6 +162,7 @@ async def test_a_task_that_is_dropped_without_its_hook_has_failed(sim):
     assert stored(sim, "outcome, error_type") == [("failed", "TaskGaveUp")]
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("engine", ["sqlite", "postgres"])
 async def test_a_later_run_or_an_erasure_removes_it_but_no_deletion(request, engine):
     failure = [("failed", "OSError: broken", [])]

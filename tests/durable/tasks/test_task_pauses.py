@@ -100,6 +100,7 @@ async def test_a_pause_holds_up_no_shutdown_and_goes_on_at_the_next_host(sim):
     assert await node.entity(world.cls, "k").call(world.cls.show) == (False, "done")
 
 
+@pytest.mark.long
 @once
 async def test_pauses_grow_for_a_task_that_writes_before_each_death(sim, caplog):
     world = await World(sim, attempts=2).start()
@@ -142,6 +143,7 @@ async def test_a_long_run_that_commits_ends_the_row_of_failures(sim):
     assert pause < 0.2
 
 
+@pytest.mark.long
 @once
 async def test_deaths_during_a_pause_cost_no_attempt(sim):
     world = await World(sim).start()

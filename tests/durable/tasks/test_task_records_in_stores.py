@@ -81,6 +81,7 @@ async def finished(url):
         return await node.entity(Oven, KEY).call(Oven.show)
 
 
+@pytest.mark.long_cases
 async def test_tasks_outlast_a_shutdown_but_not_the_deletion_of_their_key(store_url):
     async with node_with(store_url, entities=[SlowOven]) as node:
         for key in KEY, "gone":
@@ -143,6 +144,7 @@ async def test_a_commit_finds_the_records_that_a_release_changes_meanwhile(postg
         hook_may_end.set()
 
 
+@pytest.mark.long_cases
 async def test_a_record_keeps_its_arguments_and_counts_its_deaths(store_url):
     died = "update ck_task set unfinished = unfinished + 1"
     async with node_with(store_url, entities=[SlowOven]) as node:

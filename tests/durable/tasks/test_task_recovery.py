@@ -186,6 +186,7 @@ async def test_a_shutdown_releases_attempts_before_it_waits_for_anything(sim):
         assert saga.store.execute("select unfinished from ck_task") == [(0,)]
 
 
+@pytest.mark.long
 @once
 async def test_a_death_before_the_method_began_leaves_it_its_only_attempt(sim):
     world = await World(sim, attempts=1).start()

@@ -86,6 +86,7 @@ class Sides:
         return winner, "b" if winner == "a" else "a"
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("hosts", "init_writes"),
     [("ab", False), ("ab", True), pytest.param("abcd", False, marks=pytest.mark.long)],
@@ -138,7 +139,7 @@ async def test_the_task_follows_the_side_that_writes(sim):
     assert len(world.done) >= done + 5
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("has_calls", [False, True])
 @once
 async def test_the_loser_takes_over_from_a_winner_that_dies(sim, has_calls):
@@ -170,6 +171,7 @@ async def test_the_loser_survives_a_deploy_on_the_other_side(sim, caplog):
     await eventually(lambda: world.running == ["new"], 60)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("gap", [2, 0])
 @once
 async def test_a_task_begins_after_a_deletion_on_the_losing_side(sim, gap):
@@ -220,7 +222,7 @@ async def test_writes_on_both_sides_slow_a_task_down_unless_it_progresses(
     await eventually(lambda: len(world.done) > done + 1, 20)
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("writer", ["a", "b", None])
 @pytest.mark.parametrize("outcome", ["cancelled", "failed"])
 @once
@@ -256,6 +258,7 @@ async def test_one_side_finishes_a_slow_hook_that_is_all_that_is_left(
     assert len(hooks) <= 4 + bool(writer)  # twice on each side; a write moves it
 
 
+@pytest.mark.long
 @once
 async def test_many_conflicts_share_a_task_and_poll_in_batches(sim, monkeypatch):
     world, polls = Sides(sim, 1000), Counter()
@@ -311,6 +314,7 @@ async def test_a_loser_that_cannot_read_the_store_leaves_the_task_alone(sim):
     await eventually(lambda: world.running == [loser], 30)
 
 
+@pytest.mark.long
 @once
 async def test_a_loser_neither_takes_nor_declines_the_offer_of_a_slot(sim):
     world = await Sides(sim, 3).part()

@@ -60,6 +60,7 @@ async def test_a_timer_fires_and_the_host_warns_once(sim, loop, script, caplog):
     assert "run.timeout" in warning
 
 
+@pytest.mark.long
 @on_both_loops
 @once
 async def test_what_is_over_or_belongs_to_a_step_keeps_no_task(sim, loop, caplog):
@@ -89,6 +90,7 @@ async def test_what_is_over_or_belongs_to_a_step_keeps_no_task(sim, loop, caplog
     assert not warnings(caplog)
 
 
+@pytest.mark.long
 @on_both_loops
 @once
 async def test_a_task_is_parked_after_its_timer(sim, loop):
@@ -161,6 +163,7 @@ async def test_no_wait_repeats_a_bare_turn(sim, loop, caplog):
     assert "run.update()" in warning
 
 
+@pytest.mark.long
 @on_both_loops
 @once
 async def test_a_skip_warns_of_a_timer_and_does_not_move_it(sim, loop, caplog):
@@ -172,6 +175,7 @@ async def test_a_skip_warns_of_a_timer_and_does_not_move_it(sim, loop, caplog):
     assert (await saga.end()).outcome == "done"
 
 
+@pytest.mark.long
 @once
 async def test_a_host_warns_once_if_it_cannot_see_timers(sim, monkeypatch, caplog):
     monkeypatch.setattr(volatile_state, "CAN_READ", False)
@@ -200,6 +204,7 @@ async def test_cancelled_timers_neither_pile_up_nor_hide_a_pending_one(sim, capl
     assert kept <= 4
 
 
+@pytest.mark.long
 @once
 async def test_a_run_warns_once_however_long_it_stays(sim, caplog):
     async def script(order, run):

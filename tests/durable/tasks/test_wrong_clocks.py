@@ -51,6 +51,7 @@ async def test_a_wait_keeps_its_length(sim, wait, ahead, when):
     await ends_in_time(saga, began, late=5)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("wait", some_long([sleep, timeout], timeout))
 @once
 async def test_a_wait_counts_again_after_a_clock_that_was_ahead_for_long(sim, wait):

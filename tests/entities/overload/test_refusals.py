@@ -55,6 +55,7 @@ async def errors_under_load(scene, ref, make_call, count=12):
     return errors
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("front", ["local", "member"])
 @once
 async def test_a_refusal_is_a_timeout_that_has_not_run(sim, front, caplog):
@@ -73,6 +74,7 @@ async def test_a_refusal_is_a_timeout_that_has_not_run(sim, front, caplog):
     assert "spread the calls" in lines[0].getMessage()
 
 
+@pytest.mark.long
 @once
 async def test_a_handler_does_not_pass_the_refusal_of_its_own_call_on(sim):
     scene = Scene()
@@ -94,6 +96,7 @@ async def test_a_handler_does_not_pass_the_refusal_of_its_own_call_on(sim):
     assert {(type(e), status_of(e)) for _, e in errors} == {(RemoteFault, 500)}
 
 
+@pytest.mark.long
 @once
 async def test_a_refused_idempotency_key_stays_free(sim):
     scene = Scene("durable")
@@ -174,6 +177,7 @@ async def test_a_long_timeout_is_answered_beside_short_ones(sim, target):
     scene.check()
 
 
+@pytest.mark.long
 @once
 async def test_streams_and_calls_without_a_timeout_are_never_refused(sim):
     scene = Scene()

@@ -179,6 +179,7 @@ async def test_a_past_moment_in_init_is_warned_of_once(sim, caplog, times, warni
     assert len(logged(caplog, "reminder_fires_at_each_start")) == warnings
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("restarts", some_long([False, True], True))
 @pytest.mark.parametrize(
     ("times", "hook"),

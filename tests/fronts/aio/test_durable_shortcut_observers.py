@@ -67,7 +67,7 @@ def test_metrics(both_ways, taken):
     assert taken
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 def test_traces(both_ways, traces):
     async def program(store):
         before = len(traces.spans())

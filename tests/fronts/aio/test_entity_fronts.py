@@ -65,6 +65,7 @@ def tasks(monkeypatch):
     return begun
 
 
+@pytest.mark.long
 @on_asyncio
 async def test_asyncio_calls_entities_without_a_task(tasks):
     async with (

@@ -74,6 +74,7 @@ async def test_events_arrive_and_end_with_the_node():
             assert [event async for event in events] == []
 
 
+@pytest.mark.long
 @on_asyncio
 async def test_a_cancelled_wait_loses_no_event():
     async with aio.create_cluster("a", **HERE) as node:

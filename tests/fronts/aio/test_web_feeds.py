@@ -146,6 +146,7 @@ class Seen:
     rest: tuple
 
 
+@pytest.mark.long
 @on_asyncio
 async def test_values_are_written_as_fastapi_writes_them():
     async with boards() as (site, board):

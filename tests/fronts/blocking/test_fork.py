@@ -40,6 +40,7 @@ async def test_a_worker_repeats_what_was_set_up_before_the_fork(case, tmp_path):
     assert b"setup_failed" not in ran.stderr
 
 
+@pytest.mark.long
 def test_actors_that_have_ended_are_not_remembered():
     node = blocking.process_node("many", **HERE)
     try:

@@ -62,6 +62,7 @@ async def test_cookies_lists_members_that_do_not_answer(at_foo, two):
     assert row["error"]
 
 
+@pytest.mark.long
 async def test_reload_makes_the_node_read_its_file_again(at_foo, two, files):
     files(".clusterkit.cookie", "old", "new")
     assert (await at_foo("reload")).data is None
@@ -88,6 +89,7 @@ async def test_reload_all_names_the_members_that_failed(at_foo, two, files):
     assert two[1].kernel.cookies == [b"old"]
 
 
+@pytest.mark.long
 async def test_an_unrelated_cookie_is_accepted_only_with_force(at_foo, two, files):
     file = files("tool.cookie", "old")
     files(".clusterkit.cookie", "another")
@@ -171,6 +173,7 @@ async def test_a_member_that_cannot_read_its_file_gets_the_blame(at_foo, two):
     assert "not all members have confirmed it: not reloaded: bar (others" in ran.err
 
 
+@pytest.mark.long
 async def test_a_member_without_a_file_needs_a_restart(at_foo, two, start_node):
     async with start_node("baz", cookie="old") as baz:
         await two[0].meet(baz.address)

@@ -59,6 +59,7 @@ async def place(node, *keys, error="no route to postgresql://me:sesame@db", name
     )
 
 
+@pytest.mark.long
 @both
 async def test_failed_outcomes_follow_the_tasks_page_by_page(foo, at_foo, guard):
     await place(foo, "a", "b", "c", "slow1", "slow2", "slow3")

@@ -103,6 +103,7 @@ async def test_stopped_and_failing_nodes_are_named(
     assert "old is not counted: it is dead or stopped" in shown.out
 
 
+@pytest.mark.long
 async def test_kinds_and_their_handlers_are_completed(client, bar):
     names = KnownNames(
         SimpleNamespace(client=client, name="foo", to=SimpleNamespace(timeout=30))

@@ -203,6 +203,7 @@ async def test_export_then_import_gives_the_same_rows(at_foo, foo, file, caplog)
     assert str(2**62) not in caplog.text
 
 
+@pytest.mark.long
 async def test_import_overwrites_only_when_told_to(at_foo, foo, file):
     ann = foo.entity(Account, "ann")
     await ann.call(Account.deposit, 5)
@@ -238,6 +239,7 @@ async def test_a_mistake_in_the_file_imports_nothing(at_foo, foo, file, monkeypa
     assert await stored(foo) == {}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("engine", ENGINES)
 async def test_check_reads_states_posts_and_tasks(at_foo, foo):
     await foo.entity(Account, "ann").call(Account.deposit, 1)

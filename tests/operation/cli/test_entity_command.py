@@ -251,6 +251,7 @@ async def test_a_refused_state_from_standard_input_is_kept(entity, home, monkeyp
     assert drafts(home)[0].read_text() == file.read_text()
 
 
+@pytest.mark.long
 async def test_rows_that_cannot_be_loaded(entity, foo, order, home, monkeypatch):
     rows = {"misfit": b'{"version":1,"state":{"cents":null}}', "torn": b'{"secret-t'}
     for key, row in rows.items():
@@ -268,6 +269,7 @@ async def test_rows_that_cannot_be_loaded(entity, foo, order, home, monkeypatch)
     assert "DurableEntity" in (await entity("edit", "tally/t")).err
 
 
+@pytest.mark.long
 async def test_delete_needs_a_yes(entity, order):
     refused = await entity("delete", "order/1")
     assert (refused.status, "add --yes" in refused.err) == (2, True)

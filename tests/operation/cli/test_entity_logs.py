@@ -168,6 +168,7 @@ async def test_an_import_restores_numbers_and_times(at_foo, foo, ann, export, im
     assert (await ann.call(Chat.say, "next"), await ann.call(Chat.visit)) == (10, 2)
 
 
+@pytest.mark.long
 async def test_a_state_alone_leaves_its_log(at_foo, ann, import_, tmp_path):
     await ann.call(Chat.say, "a")
     assert (await import_([state(value=5)], "--overwrite")).data["replaced"] == 1
@@ -226,6 +227,7 @@ async def test_staged_entries_expire(foo, ann, import_, before_request):
     await no_entries_remain(foo)
 
 
+@pytest.mark.long
 async def test_an_append_during_an_import_is_not_lost(ann, import_, before_request):
     async def append(values):
         if values.get("rows"):
@@ -261,6 +263,7 @@ async def test_an_export_follows_a_busy_entity(
     ]
 
 
+@pytest.mark.long
 async def test_bad_lines_are_named(foo, import_):
     cases = [
         (entry(1, at="2030-01-31 12:00"), "has no zone"),

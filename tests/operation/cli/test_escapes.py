@@ -97,6 +97,7 @@ async def test_text_of_the_cluster_is_escaped(at_foo):
     assert with_escapes >= {"state", "actors", "tree", "entities", "call"}
 
 
+@pytest.mark.long
 async def test_typed_text_is_escaped(at_foo, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     typed = f"{HOSTILE}\udc80"

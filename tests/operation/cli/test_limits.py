@@ -106,6 +106,7 @@ async def test_a_password_in_the_name_of_a_step_is_hidden(sim):
     assert {step["step"] for step in steps} == {f"postgres://u:{HIDDEN}@db/x"}
 
 
+@pytest.mark.long
 @once
 async def test_a_cancel_of_a_holder_lets_the_queue_move(sim):
     await busy(sim)
@@ -116,6 +117,7 @@ async def test_a_cancel_of_a_holder_lets_the_queue_move(sim):
     assert data["limits"][0]["stalled"] < 2
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     "options", [{"secret": True}, {"config": Config(show_values=False)}]
 )
@@ -156,6 +158,7 @@ async def assert_all_views_say(sim, key, words):
         assert words in " ".join(cards.values())
 
 
+@pytest.mark.long
 @once
 async def test_a_step_names_its_limit_until_it_runs(sim):
     await busy(sim)

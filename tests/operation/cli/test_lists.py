@@ -37,6 +37,7 @@ async def foo(start_node, url):
         yield node
 
 
+@pytest.mark.long
 @engines
 async def test_reminders_are_paged_filtered_and_dropped(
     foo, client, at_foo, monkeypatch

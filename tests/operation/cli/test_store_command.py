@@ -68,6 +68,7 @@ async def test_config_check_neither_connects_nor_creates(cli, home, unreachable)
     assert not (home / "app.db").exists()
 
 
+@pytest.mark.long
 async def test_check_says_how_many_nodes_fit(cli, postgres, pgbouncer, sqlite_url):
     async def connections(url):
         return (await cli("store", "check", url)).data["connections"]

@@ -344,6 +344,7 @@ async def test_steps_are_shown_without_results_and_secrets(foo, at_foo, config):
             assert_is_only_text(text)
 
 
+@pytest.mark.long
 @both
 async def test_show_is_bounded(foo, at_foo, monkeypatch):
     monkeypatch.setattr(task_list, "MAX_STEPS", 30)

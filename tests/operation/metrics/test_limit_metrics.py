@@ -28,6 +28,7 @@ def about(seconds):
     return pytest.approx(seconds, abs=6)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("rate", [None, (1000, DAY)])
 @once
 async def test_steps_that_hang_stall_their_queue(sim, rate):
@@ -37,6 +38,7 @@ async def test_steps_that_hang_stall_their_queue(sim, rate):
     assert figures(metrics) == [2, 3, about(40), about(40)]
 
 
+@pytest.mark.long
 @once
 async def test_a_queue_that_moves_grows_old_without_a_stall_and_then_has_no_series(sim):
     saga = queue(lambda _: Limit("smtp", concurrency=1), 9)
@@ -63,6 +65,7 @@ async def test_a_wait_for_a_slow_rate_is_no_stall(sim):
         assert oldest > 0.9 * DAY
 
 
+@pytest.mark.long
 @once
 async def test_a_stall_begins_only_when_a_step_waits(sim):
     saga = queue(lambda _: Limit("smtp", concurrency=1))

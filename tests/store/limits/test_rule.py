@@ -128,7 +128,7 @@ class Schedule:
                 assert before[wait.limit_key] <= (len(NODES) if wait.host else 1)
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(12 if LONG else 6))
 def test_caps_turns_and_order_hold_and_no_slot_is_idle(seed, transaction, monkeypatch):
     monkeypatch.setattr(rule, "MAX_SERVED", (2, 200)[seed % 2])
@@ -255,6 +255,7 @@ def test_an_erasure_leaves_no_key_and_frees_the_slot(transaction):
     assert steps(queue.send()) == [3]
 
 
+@pytest.mark.long
 def test_an_unsteady_clock_forgets_no_start_and_keeps_few_entries(transaction):
     queue = Queue(transaction, Numbers(rate=1000, span=SECOND))
     queue.steady_for = 0

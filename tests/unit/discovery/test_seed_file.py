@@ -85,6 +85,7 @@ async def test_an_unreadable_file_is_counted(tmp_path):
     assert not node.found
 
 
+@pytest.mark.long
 async def test_lines_beyond_the_limit_are_reported(tmp_path):
     path, node = tmp_path / "seeds", Node()
     path.write_text("".join(f"h{i}:7022\n" for i in range(10_050)))

@@ -32,6 +32,7 @@ HOSTS = st.tuples(
 ).map("".join)
 
 
+@pytest.mark.long
 @given(HOSTS, HOSTS, st.sampled_from(["{host}", "web-{host}-{pid}", "{host}.{host}"]))
 def test_any_hosts_get_valid_names_that_differ_if_they_do(one, other, name):
     assert (on(one, name) == on(other, name)) == (one == other)

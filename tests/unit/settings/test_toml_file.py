@@ -90,6 +90,7 @@ def test_an_empty_file_has_no_values(written):
     assert read_toml(written("")).values == {}
 
 
+@pytest.mark.long
 def test_a_long_value_is_parsed_quickly(written):
     # Parsing again at each line, to see whether the value is complete, takes minutes.
     long = "k = [\n" + "  1,\n" * 20_000 + "]\nlast = 1\n"

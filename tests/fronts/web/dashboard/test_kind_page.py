@@ -100,6 +100,7 @@ async def test_odd_rows_and_keys_are_shown_and_start_nothing(sim):
     assert "not running" in (await page.cards(prefix="order-01"))["entity"]
 
 
+@pytest.mark.long
 @once
 async def test_only_operators_cause_requests_and_guards_refuse_them(sim):
     guard = Guard(lambda _: False)
@@ -134,6 +135,7 @@ async def test_a_host_forbids_values(sim):
         assert "private" not in cards.get("timers", "")
 
 
+@pytest.mark.long
 @once
 async def test_each_part_says_why_it_is_missing(sim, monkeypatch):
     page, _ = await shop(sim)

@@ -40,6 +40,7 @@ async def text_of(page, choices):
     return text
 
 
+@pytest.mark.long
 @once
 async def test_an_open_saga_shows_its_values_without_secrets(sim, monkeypatch):
     page, choices = await bought(sim, "large")
@@ -168,6 +169,7 @@ def test_a_trace_hides_the_arguments_only_for_a_secret_as_plain_data():
     assert "ann" in traced("other", "ann")
 
 
+@pytest.mark.long
 @once
 async def test_the_guard_of_a_childs_result_applies_on_the_parents_page(sim):
     def refuses(message):

@@ -69,6 +69,7 @@ async def test_a_rollback_is_a_change_too(sim):
     assert work.runs == [("14 23:15", 1, 0)]
 
 
+@pytest.mark.long
 @scenario
 async def test_two_schedules_side_by_side_are_both_kept(sim):
     work = Work()
@@ -161,6 +162,7 @@ async def test_an_interrupted_run_is_missed_if_the_next_is_due(sim):
     assert work.runs == [("14 22:14", 1, 0), ("14 22:15", 1, 1)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("every", some_long([None, 5], None))
 @scenario
 async def test_an_offline_node_begins_runs_only_when_it_is_online(sim, every, caplog):

@@ -210,6 +210,7 @@ async def third(a, b, *, task_status):
             await trio.sleep(0.5)
 
 
+@pytest.mark.long
 @virtual
 async def test_both_nodes_are_free_at_once_after_the_last_part(monkeypatch):
     monkeypatch.setattr("clusterkit.node.commands.bench.MAX_MESSAGES", 100)
@@ -219,6 +220,7 @@ async def test_both_nodes_are_free_at_once_after_the_last_part(monkeypatch):
         assert (await measure(other, "round_trip"))["count"] > 0
 
 
+@pytest.mark.long
 @virtual
 async def test_both_nodes_stay_reserved_between_the_parts(monkeypatch):
     monkeypatch.setattr("clusterkit.node.commands.bench.MAX_MESSAGES", 100)

@@ -18,6 +18,7 @@ from tests.unit.servers import Sink, SmallSink
 from tests.waiting import until
 
 
+@pytest.mark.long
 @virtual
 async def test_a_paused_actor_chokes_its_senders_and_loses_no_cast():
     async with pair(actors={"sink": Sink}) as (a, b):
