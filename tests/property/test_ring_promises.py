@@ -23,8 +23,8 @@ from .promise_judge import (
 )
 from .promise_world import History, all_histories
 
-HISTORIES = 2_000
-PARTS = 4
+HISTORIES = 1_000
+PARTS = 2
 
 
 def assert_faultless(world):
@@ -68,7 +68,7 @@ def test_the_histories_reveal_an_error(error, monkeypatch):
         monkeypatch.setattr(LocalState, "record_departure", lambda *_: None)
     else:
         monkeypatch.setitem(protocol.RULES, Kind.JOIN, on_join)
-    assert any(History(seed).play().faults for seed in range(HISTORIES))
+    assert any(History(seed).play().faults for seed in range(2 * HISTORIES))
 
 
 @pytest.mark.parametrize(

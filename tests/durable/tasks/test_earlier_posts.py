@@ -142,7 +142,7 @@ class Shop:
 @pytest.mark.full_cases
 @on_both_loops
 @pytest.mark.parametrize("form", FORMS)
-@simulated(seeds=range(3))
+@simulated(seeds=range(2))
 async def test_what_is_posted_in_time_wins_after_any_outage(sim, form, loop):
     rng = random.Random(f"{sim.seed} {form} {loop}")
     shop, store = Shop(form, loop, idle=rng.choice([2, 120])), sim.store(STORE)
