@@ -68,6 +68,11 @@ def test_a_first_batch_that_computes_after_a_wait_is_measured(seed):
 
 
 @pytest.mark.long
+def test_a_calm_round_lets_a_batch_grow_only_by_work_that_has_ended():
+    assert play(draw_spike(1600116)).longest_pause < 2
+
+
+@pytest.mark.long
 def test_a_spike_breaks_the_laws_without_admission():
     load = draw_spike(1)
     breaches = breaches_of_spike(load, play_without_admission(load))
