@@ -1,4 +1,4 @@
-"""The promises of the manual that the worlds of random faults guard.
+"""The promises of `docs/promises.md`, as the worlds of random faults guard them.
 
 `bin/test-worlds` takes its seeds from the commit, so it may fail only for a broken promise.
 It turns `STRICT` off. The other runs have fixed seeds, and add the stricter checks.
@@ -24,19 +24,14 @@ the longest pause that it allows after a fault."""
 
 
 class Promise(NamedTuple):
-    """A sentence of the manual. As a block, it adds itself to each error.
+    """A quotation from `docs/promises.md`. As a block, it adds itself to each error."""
 
-    Write both fields as literals: `structure/test_promises.py` looks them up.
-    """
-
-    place: str
-    """The page in `docs`, and after `#` the text of the heading."""
     words: str
-    """A quotation from under that heading, without markup."""
+    """A part of one promise, without markup. Write it as a literal, since
+    `structure/test_promises.py` looks it up."""
 
     def __str__(self):
-        page, _, heading = self.place.partition("#")
-        return f'docs/{page}, under "{heading}", promises: "{self.words}"'
+        return f'docs/promises.md promises: "{self.words}"'
 
     def __enter__(self):
         pass

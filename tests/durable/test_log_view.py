@@ -8,6 +8,7 @@ import trio
 
 from clusterkit.store.logs.view_upgrade import is_outdated
 from tests.durable.journals import Journal
+from tests.promises import Promise
 from tests.store.nodes import node_with
 from tests.waiting import until
 
@@ -53,7 +54,8 @@ async def test_a_host_replaces_the_view_and_the_release_goes_on(store_url, old_h
                 await trio.sleep(0.02)
         await trio.to_thread.run_sync(old_host, store_url)
         assert not await database.transact(is_outdated)
-        assert await database.read(LAST) == [(2,), (1,)]
+        with Promise("Stored data of every release opens"):
+            assert await database.read(LAST) == [(2,), (1,)]
 
 
 @pytest.mark.long

@@ -158,9 +158,7 @@ class EntityWorld:
                 bag = self.web.ref(Bag, "bag", key=key).within(TIMEOUT + OVERTIME)
                 items = await bag.call(Bag.all)
                 assert self.places(key) == list(self.owners(key)), key
-            with Promise(
-                "how-to/entities.md#Save by hand", '"stale" nothing was saved'
-            ):
+            with Promise("A stale save is refused, and stores nothing"):
                 assert self.not_saved.isdisjoint(items), key
             if missing := self.acknowledged[key] - items:
                 self.lost[key] = missing

@@ -234,10 +234,7 @@ def test_another_process_has_the_same_run(sim_seed):
         capture_output=True,
         text=True,
     )
-    with Promise(
-        "reference/api.md#testing.simulate",
-        "The same main and seed give the same trace in every process",
-    ):
+    with Promise("The simulator gives the same run for the same seed"):
         assert other.stdout.strip() == hashes(sim_seed)
 
 

@@ -39,10 +39,7 @@ def test_a_store_keeps_what_was_acknowledged_through_all_faults(sim_seed):
     world = played(sim_seed, ALL, store=STORE)
     with SAVED:
         assert world.lost == {}
-    with Promise(
-        "explanation/entities.md#Partitions",
-        "The store refuses a save from the entity that is behind",
-    ):
+    with Promise("A stale save is refused, and stores nothing"):
         assert (
             max(world.sizes.values(), default=1) == 1
         )  # no version is acknowledged twice
@@ -65,9 +62,7 @@ def test_hosts_that_lose_the_store_lose_nothing_and_double_nothing(sim_seed, sav
 @pytest.mark.long
 def test_partitions_lose_nothing_if_values_merge(sim_seed):
     world = played(sim_seed, PARTITIONS)
-    with Promise(
-        "explanation/entities.md#Partitions", "the owner gets the other value in merge"
-    ):
+    with Promise("After a partition, merge gets the other unsaved value"):
         assert world.lost == {}
 
 
@@ -75,8 +70,7 @@ def test_partitions_lose_nothing_if_values_merge(sim_seed):
 def test_after_crashes_each_key_has_one_entity_and_nothing_ran_twice(sim_seed):
     world = played(sim_seed, CRASHES, casts=True)
     with Promise(
-        "how-to/entities.md#When something happens",
-        "gets NodeDown or CallTimeout for calls under way",
+        "it returns the handler's value, or an error that says whether it may have run"
     ):
         assert set(world.errors) <= {"NodeDown", "CallTimeout"}
 

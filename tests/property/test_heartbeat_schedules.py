@@ -132,7 +132,6 @@ def test_a_node_that_has_ended_is_never_alive_again(sim_seed, part):
         if not world.agrees():
             world.run(OVERTIME)
         with Promise(
-            "how-to/http-only-clusters.md#Run a cluster over HTTP only",
-            "knows which members are alive",
+            "Nodes that reach each other come to agree on the ring, who is alive, published keys, services and masters"
         ):
             assert world.agrees(), seed

@@ -21,12 +21,9 @@ ALL = frozenset(range(BUCKETS))
 NODES = ["a", "b", "c", "d"]
 KEYS = ["k0", "k1", "k2", "k3", "k4"]
 
-IN_ORDER = Promise(
-    "reference/api.md#NodeState",
-    "Others see its writes in order; if it writes a key several times, they may see only the last value",
-)
+IN_ORDER = Promise("They see each node's changes in order")
 COPIED = Promise(
-    "explanation/members.md#Published keys: node.state", "Every member reads its copy"
+    "Nodes that reach each other come to agree on the ring, who is alive, published keys, services and masters"
 )
 
 

@@ -34,12 +34,7 @@ PROMISES = {
     "reordered": [DELIVERED, CALLED_ONCE],
     "lost": [DELIVERED, UNDELIVERED],
     "misreported": [NOT_SENT, UNDELIVERED],
-    "stray": [
-        Promise(
-            "explanation/delivery.md#Outcomes of a call",
-            "A call returns the handler's value",
-        )
-    ],
+    "stray": [Promise("it returns the handler's value")],
     "protocol": STRICTER,
     "half resumed": STRICTER,
     "stuck": STRICTER,

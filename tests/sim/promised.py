@@ -2,36 +2,23 @@
 
 from tests.promises import Promise
 
-DELIVERED = Promise("reference/api.md#ActorRef.cast", "exactly once and in order")
-REPORTED = Promise(
-    "reference/api.md#ActorRef.cast",
-    "Messages that are refused or dropped are reported by an event",
+DELIVERED = Promise(
+    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
 )
+REPORTED = Promise("Only a killed process loses casts without a trace")
 CALLED_ONCE = Promise(
-    "reference/api.md#ActorRef.call",
-    "The handler runs at most once. Messages from this node reach the actor in the order in which they were sent",
+    "A call to a plain actor or entity runs at most once, in its sender's order"
 )
-NOT_SENT = Promise(
-    "explanation/delivery.md#Outcomes of a call",
-    'NodeDown with the outcome "not sent" | No',
-)
+NOT_SENT = Promise("an error that says whether it may have run")
 UNDELIVERED = Promise(
-    "reference/api.md#events.Undelivered",
-    "A peer's process ended before it acknowledged n casts",
+    "Senders get Undelivered for casts that a dead peer never acknowledged"
 )
-IN_TIME = Promise("reference/api.md#ActorRef.within", "Seconds that a call may take")
+IN_TIME = Promise(
+    "Within its timeout it returns the handler's value, or an error that says whether it may have run"
+)
 
-AT_MOST_ONCE = Promise(
-    "explanation/entities.md#Promises", "A call or cast runs at most once"
-)
-ONE_ENTITY = Promise(
-    "explanation/entities.md#Promises",
-    "A key has one running entity while all hosts reach each other",
-)
-MOVED = Promise("explanation/entities.md#Promises", "loses no value and no cast")
-SAVED = Promise(
-    "explanation/entities.md#Promises", "what save has committed is never lost"
-)
-ONLY_A_PAUSE = Promise(
-    "how-to/deploy.md#Rolling restart", "their callers notice only a pause"
-)
+AT_MOST_ONCE = Promise("A call to a plain actor or entity runs at most once")
+ONE_ENTITY = Promise("A key has one running entity while all hosts reach each other")
+MOVED = Promise("A move that ends in time loses no value and no cast")
+SAVED = Promise("What save has committed is never lost")
+ONLY_A_PAUSE = Promise("Callers of entities notice only a pause in a rolling restart")

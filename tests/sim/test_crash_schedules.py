@@ -235,8 +235,5 @@ def test_a_crash_at_any_moment_raises_nothing(sim_seed):
                     await sim.crash(name, silent=rng.random() < 0.5)
             await sim.restart(name)
 
-    with Promise(
-        "how-to/test-your-actors.md#An entity, in three lines",
-        "A crash may come at any moment, and raises nothing",
-    ):
+    with Promise("can crash a node at any moment"):
         simulate(main, seed=sim_seed)

@@ -1,8 +1,7 @@
-"""The worlds quote promises that the manual has, and tell stricter checks from them."""
+"""Tests quote only the page of promises, check all of it, and tell stricter checks apart."""
 
 import ast
 import re
-from functools import cache
 from pathlib import Path
 
 import pytest
@@ -11,27 +10,35 @@ from tests import promises
 from tests.promises import STRICTER, Promise, Stricter, judge
 
 TOP = Path(__file__).parents[2]
+PAGE = (TOP / "docs/promises.md").read_text("utf-8")
 
-ONCE = Promise("explanation/entities.md#Promises", "A call or cast runs at most once")
+ONCE = Promise("A call to a plain actor or entity runs at most once")
 KINDS = {"twice": [ONCE], "slow": STRICTER}
 
 
 def plain(text):
-    """Return Markdown without its links, anchors, emphasis and line breaks."""
+    """Return Markdown without its links, emphasis and line breaks."""
     text = re.sub(r"\[([^\]]*)\]\([^)]*\)", r"\1", text)
-    return " ".join(re.sub(r"<a id=.*?</a>|[*`\\]", "", text).split())
+    return " ".join(re.sub(r"[*`]", "", text).split())
 
 
-@cache
-def sections(page):
-    text = re.sub(r"(?ms)^```.*?^```", "", (TOP / "docs" / page).read_text("utf-8"))
-    _, *parts = map(plain, re.split(r"(?m)^#+ (.*)$", text))
-    return list(zip(parts[::2], parts[1::2], strict=True))
+def promises_of(page):
+    """Return the list items before "Not promised", each with its indented lines."""
+    promised, _ = page.split("\n## Not promised\n")
+    return [plain(item) for item in re.findall(r"(?m)^- (.*(?:\n .*)*)", promised)]
 
 
-def is_in_the_manual(promise):
-    page, _, heading = promise.place.partition("#")
-    return any(h == heading and promise.words in text for h, text in sections(page))
+ITEMS = promises_of(PAGE)
+
+
+def items_with(promise):
+    return [item for item in ITEMS if promise.words in item]
+
+
+@pytest.fixture(scope="module")
+def quotations():
+    """Each quotation of the other tests, with a file that has it."""
+    return {one: path for path, one in quoted() if path != Path(__file__)}
 
 
 def quoted():
@@ -43,16 +50,31 @@ def quoted():
                         yield path, Promise._make(map(ast.literal_eval, args))
 
 
-def test_each_promise_is_under_its_heading_in_the_manual():
-    found = list(quoted())
-    assert len(found) > 50
-    stale = [f"{path}: {one}" for path, one in found if not is_in_the_manual(one)]
+def test_each_quotation_is_part_of_one_promise(quotations):
+    stale = [
+        f"{path}: {one}"
+        for one, path in quotations.items()
+        if len(items_with(one)) != 1
+    ]
     assert not stale, "\n".join(["quote the new words, or correct the check:", *stale])
 
 
-def test_other_words_and_other_headings_are_noticed():
-    assert not is_in_the_manual(ONCE._replace(words="A call runs twice"))
-    assert not is_in_the_manual(ONCE._replace(place="explanation/entities.md#Entities"))
+def test_each_promise_has_a_check(quotations):
+    checked = {item for one in quotations for item in items_with(one)}
+    unchecked = [item for item in ITEMS if item not in checked]
+    assert len(ITEMS) > 30
+    assert not unchecked, "\n".join(["quote each in a test that shows it:", *unchecked])
+
+
+def test_other_words_and_what_is_not_promised_are_no_promise():
+    assert items_with(ONCE)
+    assert not items_with(Promise("A call runs twice"))
+    page = "Text.\n\n- **A** [b](c.md)\n  1. `d`\n- E\n\n## Not promised\n\n- F\n"
+    assert promises_of(page) == ["A b 1. d", "E"]
+
+
+def test_the_page_has_at_most_1500_words():
+    assert len(PAGE.split()) <= 1500, "fold the new promise into one that is there"
 
 
 def test_a_failure_quotes_its_promise():

@@ -209,53 +209,36 @@ def mailboxes_are_bounded(ledger, _history):
 
 
 LAW = Promise(
-    "explanation/delivery.md#The law of casts",
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end",
+    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
 )
 
-FITTING_WORK = Promise(
-    "explanation/shutdown.md#Promises", "Work that fits into this time is not lost"
-)
+FITTING_WORK = Promise("Work that fits into a shutdown's time is not lost")
 
 CHECKS = {
     begun_at_most_once: LAW,
     begun_in_order: LAW,
     no_deadlock: LAW,
     nobody_given_up: Promise(
-        "how-to/keep-it-running.md#Keep queued casts",
-        "A few bad casts among them do not use up intensity, and an outage of another actor makes it pause",
+        "A few bad casts or another actor's outage do not end them"
     ),
     no_refusal: Promise(
-        "how-to/backpressure.md#Full mailboxes",
-        "A slow actor slows its senders down, and refuses no cast while it makes progress",
+        "a slow actor slows its senders, and refuses no cast while it makes progress"
     ),
     calls_are_answered: Promise(
-        "explanation/delivery.md#Calls from the handler of a cast",
-        "its call waits, within its timeout, while the callee's mailbox is full or the callee's node restarts",
+        "A call from a cast's handler waits for a full or restarting callee, within its timeout"
     ),
     handled_to_its_end: LAW,
-    losses_are_counted: Promise(
-        "explanation/delivery.md#The law of casts",
-        "Only a killed process loses casts without a trace",
-    ),
+    losses_are_counted: Promise("Only a killed process loses casts without a trace"),
     loops_end_with_their_instance: Promise(
-        "reference/api.md#GenServer",
-        "Casts to itself that init or a timer has begun end with the instance",
+        "keep waiting casts through a crash, except an actor's own loop of casts"
     ),
-    poison_is_limited: Promise(
-        "reference/api.md#GenServer",
-        "After 20 of these in a row, the other kept casts are dropped",
-    ),
+    poison_is_limited: None,  # the count is tuning
     terminate_finishes: FITTING_WORK,
     quick_terminate_is_in_time: Promise(
-        "explanation/shutdown.md#Promises",
-        "A quick terminate runs within drain_timeout, also beside a handler that hangs",
+        "A quick terminate runs within drain_timeout, also beside a hanging handler"
     ),
     values_are_kept: FITTING_WORK,
-    timers_go_on: Promise(
-        "explanation/shutdown.md#Promises",
-        "An entity with a timer starts on its next host",
-    ),
+    timers_go_on: Promise("An entity with a timer starts on its next host"),
     shutdowns_end_in_time: None,  # the manual allows twice `drain_timeout`
     mailboxes_are_bounded: None,  # its bound is below that of the manual
 }

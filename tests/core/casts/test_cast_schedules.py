@@ -17,7 +17,7 @@ from clusterkit.errors import MailboxFull, NodeDown, NodeUnknown, OutboxFull
 from clusterkit.testing import simulate
 from tests.marks import some_long
 from tests.promises import OVERTIME, STRICT
-from tests.sim.promised import AT_MOST_ONCE, DELIVERED, MOVED, REPORTED
+from tests.sim.promised import DELIVERED, MOVED, REPORTED
 from tests.waiting import until
 
 STORE = "postgresql://db/app"
@@ -174,7 +174,7 @@ def test_each_cast_is_handled_dropped_or_undelivered(number, sim_seed):
         await world.play(ends=True)
         for name in SENDERS:
             await sim.stop(name)
-        with DELIVERED, AT_MOST_ONCE:
+        with DELIVERED:
             world.check_order()
         unseen = total(world.accepted) - len(world.finished) - world.dropped()
         with REPORTED:

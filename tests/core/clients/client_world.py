@@ -38,16 +38,7 @@ CATCH_UP = 10.0
 PROMISES = {
     "deploy": [ONLY_A_PAUSE],
     "cart": [SAVED, AT_MOST_ONCE, NOT_SENT],
-    "client": [
-        Promise(
-            "reference/api.md#ClusterClient",
-            "Calls to entities and to named nodes then go on, and the client finds a given node at its new address",
-        ),
-        Promise(
-            "reference/api.md#ClusterClient",
-            "After a change of the connected node, the client joins its channels again",
-        ),
-    ],
+    "client": [Promise("A client reconnects by itself, to its nodes and channels")],
 }
 """By the kind of a fault that the world finds."""
 
@@ -245,8 +236,7 @@ class ClientWorld(World):
             return states == {"alive"} and not self.faults()
 
         meets_again = Promise(
-            "explanation/members.md#Failure detection",
-            "the member is alive again as soon as they succeed",
+            "Nodes that reach each other come to agree on the ring, who is alive, published keys, services and masters"
         )
         with meets_again, trio.fail_after(SETTLED + OVERTIME):
             while not is_settled():

@@ -31,10 +31,7 @@ PROMISES = {
     "visitor": OVERLAP,
     "ended": NOBODY_LOST,
     "error": NOBODY_LOST,
-    "two": Promise(
-        "reference/nodes.md#Exit statuses",
-        "The old one ends with NameTaken when it continues",
-    ),
+    "two": Promise("A replaced process ends when it learns so"),
 }
 """The promise that each kind of fault breaks. The other kinds are about links and the log,
 and count only on fixed seeds."""

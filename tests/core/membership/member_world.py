@@ -38,8 +38,7 @@ member that was removed has left. It may be in any state when it is a member aga
 STEPS = 30
 
 ALIVE = Promise(
-    "explanation/members.md#Members: liveness and published state",
-    "Every node also knows which of them are alive, and can read a few values that each of them publishes",
+    "Nodes that reach each other come to agree on the ring, who is alive, published keys, services and masters"
 )
 
 

@@ -14,14 +14,8 @@ CHANNELS = ("k.a", "k.b")
 PATTERNS = (*CHANNELS, "k.*", "*")
 STEPS = 50
 
-ONCE_IN_ORDER = Promise(
-    "explanation/services.md#Channels",
-    "The messages of one sender arrive in order, and at most once",
-)
-KEPT = Promise(
-    "reference/api.md#Channels",
-    "A member that was cut off gets the kept messages when it is back",
-)
+ONCE_IN_ORDER = Promise("Channels deliver at most once, in each sender's order")
+KEPT = Promise("Returning members get the kept messages")
 
 
 class World:

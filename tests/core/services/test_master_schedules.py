@@ -14,16 +14,12 @@ from tests.sim.rings import agree, form, until
 NAMES = "abcde"
 
 UNIQUE = Promise(
-    "reference/api.md#Masters", "Epochs are unique. A later master has a greater epoch"
+    "Each term of a master has its own epoch, and epochs grow if clocks are right"
 )
 AGREED = Promise(
-    "reference/api.md#Masters",
-    "Nodes that can reach each other come to agree on the masters",
+    "Nodes that reach each other come to agree on the ring, who is alive, published keys, services and masters"
 )
-TOLD = Promise(
-    "explanation/services.md#Masters",
-    "It gets the event Promotion when it is chosen, and Demotion when it loses the role",
-)
+TOLD = Promise("Each term of a master has its own epoch")
 
 
 async def disturb(sim, terms):

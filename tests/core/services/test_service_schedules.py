@@ -24,16 +24,9 @@ TURNS = (ServicesReady, ServicesNotReady)
 STEPS = 40
 
 PROVIDED = Promise(
-    "reference/api.md#Services",
-    "A service has a provider while the provider's node is a member, is not known to be dead, and has not withdrawn the service",
+    "Nodes that reach each other come to agree on the ring, who is alive, published keys, services and masters"
 )
-SET_UP = Promise(
-    "reference/api.md#Services.setup", "They run one after another for each provider"
-)
-ALTERNATE = Promise(
-    "reference/api.md#Services",
-    "For each provider ServiceUp and ServiceDown alternate; so do ServicesReady and ServicesNotReady",
-)
+IN_ORDER = Promise("Events and set-ups of a service's provider come in order")
 
 
 class World:
@@ -142,11 +135,11 @@ def test_random_schedules_end_with_the_right_providers(sim_seed):
                 world.add_hook(name)
             for number in range(STEPS):
                 await world.step(number)
-            with PROVIDED, SET_UP:
+            with PROVIDED, IN_ORDER:
                 await until(world.is_known, 200 + OVERTIME)
             await trio.sleep(1)
         turns = [type(event) for event in received if isinstance(event, TURNS)]
-        with ALTERNATE:
+        with IN_ORDER:
             assert providers(received) == world.announced
             assert turns[0::2] == [ServicesReady] * len(turns[0::2])
             assert turns[1::2] == [ServicesNotReady] * len(turns[1::2])

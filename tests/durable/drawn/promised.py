@@ -1,27 +1,30 @@
 """For each law of the drawn programs, the promises of the manual that it guards."""
 
-from tests.durable.promised import HOOK, LIMIT, MESSAGE_ID, RACE, STARTS_AGAIN, STEP
+from tests.durable.promised import (
+    HOOK,
+    KEEPS_WORKING,
+    LIMIT,
+    MESSAGE_ID,
+    RACE,
+    STARTS_AGAIN,
+    STEP,
+    STOPS,
+)
 from tests.promises import STRICTER, Promise
 
 from .comparison import MARGINS
 
 UNDONE = Promise(
-    "how-to/a-saga.md#Undo steps",
-    "each step and child that may have acted is undone by its undo=, newest first, before the hook; a bug undoes nothing",
+    "If a saga with undo=True fails or is cancelled, exactly the steps that may have acted are undone, newest first, before the hook"
 )
-DROPPED = Promise(
-    "how-to/a-saga.md#Undo steps",
-    "If it returns, only steps whose results it never got are undone",
+DROPPED = Promise("If it returns, only steps whose results it never got are undone")
+RETRIED = Promise(
+    "An undo gets its step's result and arguments, and is retried until it returns or an operator skips it"
 )
-RETRIED = Promise("how-to/a-saga.md#Undo steps", "An undo is retried until it returns")
 FINAL = Promise(
-    "how-to/a-saga.md#Undo steps",
-    "a cancel or a time limit waits for its outcome, and once it may have acted, the earlier steps stay for good",
+    "A cancel or deadline waits for a final=True step. Once that may have acted, the earlier steps stay"
 )
-AWAITED = Promise(
-    "reference/tasks.md#Branches and timers",
-    "The next step, an undo or the hook waits for tries that still run",
-)
+AWAITED = Promise("what follows a cancelled step waits for its try")
 
 PROMISES = dict.fromkeys(MARGINS, STRICTER) | {
     "error": [STEP],
@@ -32,74 +35,26 @@ PROMISES = dict.fromkeys(MARGINS, STRICTER) | {
     "message_ids": [MESSAGE_ID],
     "results": [STEP],
     "once": [HOOK],
-    "outcomes": [
-        UNDONE,
-        Promise(
-            "reference/api.md#BoundTask.cancel",
-            "the task is cancelled after the commit",
-        ),
-    ],
+    "outcomes": [UNDONE, STOPS],
     "closed_blocks": [RACE, AWAITED],
     "hook_is_last": [AWAITED, UNDONE],
-    "compensations": [
-        Promise(
-            "reference/tasks.md#The option compensates",
-            "After any earlier failure or timeout only waits are interrupted, so a compensation finishes",
-        )
-    ],
-    "limits": [
-        LIMIT,
-        Promise(
-            "reference/undos.md#The function",
-            "An undo keeps to the limit= and timeout= of its step",
-        ),
-    ],
-    "lines": [
-        Promise(
-            "how-to/a-saga.md#Queue the runs", "With queue=True, runs wait in order"
-        )
-    ],
-    "facts": [
-        Promise("reference/api.md#TaskRun.until", "It may consume the fact, as by pop")
-    ],
+    "compensations": [KEEPS_WORKING],
+    "limits": [LIMIT],
+    "lines": [Promise("With queue=True, runs wait in order")],
+    "facts": [Promise("So does what a run.until consumes")],
     "deadlines": [
         Promise(
-            "reference/tasks.md#Branches and timers",
-            "Once its deadline has passed, no try and no child begins in the block",
+            "After run.timeout expires, no unshielded try or child begins in its block"
         )
     ],
     "all_undone": [UNDONE, DROPPED, RETRIED],
     "nothing_else_undone": [DROPPED, FINAL],
-    "spared": [
-        Promise(
-            "reference/undos.md#What is undone",
-            "A step may have acted once a try has begun, unless its first try has raised Rejected",
-        )
-    ],
+    "spared": [UNDONE],
     "undo_order": [UNDONE],
-    "undos_come_last": [
-        AWAITED,
-        Promise(
-            "reference/undos.md#The order",
-            "The open children are cancelled, and the saga waits for their end",
-        ),
-    ],
-    "undo_arguments": [
-        Promise("reference/undos.md#The function", "What the step has returned")
-    ],
-    "tries_finish": [
-        FINAL,
-        Promise(
-            "reference/undos.md#The order",
-            "A running try of a step with an undo finishes, and is stored",
-        ),
-    ],
-    "cancel_stops": [
-        Promise(
-            "reference/undos.md#The order",
-            "From then on no step, wait or child begins, whatever the method catches",
-        )
-    ],
+    "undos_come_last": [AWAITED, Promise("Undos wait for children")],
+    "undo_arguments": [Promise("An undo gets its step's result and arguments")],
+    "tries_finish": [FINAL, Promise("Tries with an undo finish")],
+    "cancel_stops": [Promise("Once that cancel takes effect, no step begins")],
     "finals_end": [FINAL],
     "finals_return": [FINAL],
 }

@@ -24,6 +24,7 @@ from tests.durable.transactions.simulated_shop import (
     sell,
     sql,
 )
+from tests.promises import Promise
 from tests.waiting import until
 
 
@@ -67,7 +68,8 @@ def test_plain_sql_applies_twice_after_some_kill():
 @pytest.mark.long
 def test_it_applies_once_after_each_kill(handler, sim_seed):
     outcomes = outcomes_of(handler, range(6 * sim_seed, 6 * sim_seed + 6))
-    assert all(outcome[:2] == (9, [9]) for outcome in outcomes), outcomes
+    with Promise("Your SQL commits once under ExactlyOnce"):
+        assert all(outcome[:2] == (9, [9]) for outcome in outcomes), outcomes
     if sim_seed == 0:  # some kills come before the commit, and some after it
         assert {runs for *_, runs in outcomes} == {1, 2}
 

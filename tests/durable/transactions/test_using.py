@@ -18,6 +18,7 @@ from clusterkit.transactions.post_insert import PostInsert, PostSource
 from tests.durable.posts.logs import once, start
 from tests.durable.transactions.applications import LIBRARIES, alchemy_url
 from tests.durable.transactions.databases import Basket, Database, post_and_undo
+from tests.promises import Promise
 
 each_library = pytest.mark.parametrize("library", LIBRARIES.values(), ids=LIBRARIES)
 ON_POSTGRES = {n: it for n, it in LIBRARIES.items() if it.engine == "postgresql"}
@@ -47,7 +48,8 @@ def test_posts_commit_and_roll_back_in_order_and_never_alone(library, request):
     with pytest.raises(ConfigError, match=r"no table other_post; connect to") as caught:
         library.run(post_one(library, url, prefix="other_"))
     assert caught.value.may_pass
-    assert database.items() == [1, 2, 3, 4]
+    with Promise("a post with using commits with your transaction"):
+        assert database.items() == [1, 2, 3, 4]
     assert {*database.rows("kind, key, due, sender, tries, error")} == {
         ("basket", "50% o'k", 0, "sql", 0, None)
     }

@@ -21,6 +21,7 @@ from tests.durable.hosts import ROOT, Hosts, environment
 from tests.durable.inspection.repairs import TOOL
 from tests.durable.kept_stores import killed_after, main, until_rows
 from tests.durable.world import insist
+from tests.promises import Promise
 from tests.store.nodes import node_with
 
 KEPT = Path(__file__).parent / "format1"
@@ -157,8 +158,9 @@ async def test_the_release_without_undos_leaves_them_alone(
                 await insist(client.entity(Trip, key).call, Trip.cancel)
         await hosts.end("one")
     assert "task_unknown" in (tmp_path / "one.log").read_text()
-    assert rows_of_tasks(sqlite_url) == before
-    await use_kept(sqlite_url)
+    with Promise("Neighbouring releases work together, in one cluster and store"):
+        assert rows_of_tasks(sqlite_url) == before
+        await use_kept(sqlite_url)
 
 
 @pytest.mark.full

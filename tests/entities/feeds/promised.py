@@ -3,87 +3,39 @@
 See `tests/promises.py` for the stricter checks.
 """
 
-from tests.durable.promised import ATTEMPTS, COMMITTED, HOOK, POST, STARTS_AGAIN
+from tests.durable.promised import ATTEMPTS, COMMITTED, HOOK, POST, STARTS_AGAIN, STOPS
 from tests.promises import STRICTER, Promise
 
-GOES_ON = Promise(
-    "reference/api.md#Subscription",
-    "The loop goes on through moves, crashes and lost connections",
+GOES_ON = Promise("After a move, crash or other gap, it gets a new snapshot")
+SHOWN = Promise(
+    "A durable entity's snapshots, and the events of its turns, show only what is committed"
 )
 
 ROOMS = {
-    "order": [
-        Promise(
-            "reference/api.md#ActorRef.subscribe",
-            "Each event arrives once and in order. After any gap the next update is a new snapshot",
-        )
-    ],
+    "order": [Promise("A watcher gets a snapshot, then each event once and in order")],
     "committed": [
         COMMITTED,
-        Promise(
-            "explanation/entities.md#Promises", "what save has committed is never lost"
-        ),
-        Promise(
-            "how-to/feeds.md#Publish",
-            "The events of a handler leave when it ends, and in a DurableEntity after the commit",
-        ),
+        Promise("What save has committed is never lost"),
+        SHOWN,
     ],
-    "readable": [
-        Promise(
-            "reference/durable-entities.md#New keys",
-            "snapshots and ref.read do not see what init appends to a new or deleted key",
-        )
-    ],
+    "readable": [SHOWN],
     "final": [GOES_ON],
     "errors": [GOES_ON],
-    "presence": [
-        Promise(
-            "how-to/feeds.md#Who is watching", "its method handle_info gets each change"
-        )
-    ],
+    "presence": [Promise("watchers follows who watches")],
     "turns": [
-        Promise(
-            "how-to/background-tasks.md#Change the state",
-            "it waits in the mailbox like a message, and then runs alone",
-        ),
-        Promise("reference/api.md#feed", "It runs between two handlers"),
+        Promise("A task changes the state only between handlers"),
+        Promise("Snapshots are taken between handlers"),
     ],
-    "mail": [
-        POST,
-        Promise("explanation/entities.md#Promises", "loses no value and no cast"),
-    ],
-    "smooth": [
-        Promise("how-to/deploy.md#Rolling restart", "their callers notice only a pause")
-    ],
+    "mail": [POST, Promise("A move that ends in time loses no value and no cast")],
+    "smooth": [Promise("Callers of entities notice only a pause in a rolling restart")],
     "starts": [
-        Promise("reference/api.md#BoundTask.start", "the task begins after the commit"),
-        Promise(
-            "reference/api.md#BoundTask.start", "It is running already under this key"
-        ),
+        STARTS_AGAIN,
+        Promise("start refuses a running task"),
     ],
-    "hooks": [
-        HOOK,
-        Promise(
-            "how-to/background-tasks.md#Change the state",
-            "A cancelled task gets no further turn",
-        ),
-    ],
+    "hooks": [HOOK, STOPS],
     "lost": [STARTS_AGAIN, HOOK],
-    "outcomes": [
-        ATTEMPTS,
-        Promise(
-            "how-to/background-tasks.md#Start and cancel",
-            "runs when the task has ended. run.outcome is then done, cancelled or failed",
-        ),
-    ],
-    "attempts": [
-        Promise(
-            "reference/api.md#TaskRun.attempt",
-            "It rises each time that a durable task starts again",
-        )
-    ],
-    "grace": [
-        Promise("reference/api.md#task", "for which a move or a shutdown waits for it")
-    ],
+    "outcomes": [ATTEMPTS, Promise("Its hook learns the outcome")],
+    "attempts": [Promise("again after a crash or a move, with a higher attempt")],
+    "grace": [Promise("A task gets its grace")],
     "gaps": STRICTER,
 }

@@ -14,12 +14,8 @@ CALM_LOADS, SPIKES = (6, 2) if FULL else (3, 1)
 """For each seed of the test run."""
 
 
-NO_WAIT = Promise(
-    "how-to/backpressure.md#Overload", "its entities' work begins at once"
-)
-GOES_ON = Promise(
-    "how-to/backpressure.md#Overload", "the host goes on answering at its capacity"
-)
+NO_WAIT = Promise("A host with room begins work at once")
+GOES_ON = Promise("An overloaded actor or host keeps answering at its capacity")
 
 
 PROMISED = (

@@ -301,7 +301,7 @@ def test_a_chain_of_hooks_misses_no_link_through_random_faults(sim_seed):
         sim.heal()
         world.store.heal()
         wanted = {first + n * step for n in range(20)}
-        with Promise("reference/api.md#Entity.remind", "It is delivered at least once"):
+        with Promise("a plain entity's at least once"):
             await until(
                 lambda: all(done[key] >= wanted for key in "uvwxyz"), 90 + OVERTIME
             )

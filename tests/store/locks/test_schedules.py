@@ -13,27 +13,13 @@ from tests.promises import STRICT, Promise, overtime
 
 HOSTS = "abc"
 
-ALONE = Promise(
-    "reference/api.md#ClusterNode.lock", "A writer's lease overlaps no other"
-)
-SIZE = Promise("reference/api.md#ClusterNode.semaphore", "Most holders at a time")
-SERVED = Promise(
-    "reference/api.md#ClusterNode.lock",
-    "Nodes are served in the order in which they ask",
-)
-TOKEN = Promise("reference/api.md#Grant.token", "above that of every earlier writer")
-ONE_NODE = Promise(
-    "how-to/only-one-at-a-time.md#Run a job on one node",
-    "A job is a function that one node runs each time it is due",
-)
-ATTEMPTS = Promise(
-    "how-to/only-one-at-a-time.md#Run a job on one node",
-    "a node tries again, up to three attempts",
-)
-MISSED = Promise(
-    "reference/api.md#JobRun.missed",
-    "Number of due times between the last successful run and this one",
-)
+ALONE = Promise("A writer's lease overlaps no other")
+SIZE = Promise("a semaphore keeps its size")
+SERVED = Promise("Nodes are served in order")
+TOKEN = Promise("Each writer's token exceeds all earlier ones")
+ONE_NODE = Promise("One node runs a job when it is due")
+ATTEMPTS = Promise("up to attempts times")
+MISSED = Promise("missed counts the skipped times")
 
 
 async def with_faults(sim, seed, begin):
