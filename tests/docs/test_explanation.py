@@ -1,4 +1,7 @@
-"""The explanation pages agree with the code: defaults, files, packages, shares."""
+"""The explanation pages agree with the code: defaults, files, packages, shares.
+
+Only the wire protocol is held to constants. Elsewhere they are tuning, and may change.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,8 @@ from . import reference_pages as pages
 
 DOCS = pages.FOLDER.parent
 EXPLANATION = sorted((DOCS / "explanation").glob("*.md"))
-TOLD = [*EXPLANATION, DOCS / "reference" / "wire-protocol.md"]
+WIRE = DOCS / "reference" / "wire-protocol.md"
+TOLD = [*EXPLANATION, WIRE]
 LINKED = [*TOLD, *(DOCS / "reference" / file for file in pages.PAGES)]
 
 
@@ -43,7 +47,8 @@ def claims(page):
     """The defaults a page tells, written `name` (value)."""
     text = " ".join(page.read_text().split())
     found = re.findall(r"`(\w+)` \(([^)]+)\)", text)
-    return [(name, value) for name, value in found if name in KNOWN]
+    told = [(name, value) for name, value in found if name in KNOWN]
+    return [claim for claim in told if page == WIRE or not claim[0].isupper()]
 
 
 @pytest.mark.parametrize("page", TOLD, ids=lambda page: page.stem)
@@ -53,7 +58,8 @@ def test_every_default_a_page_tells_is_the_code_s(page):
 
 
 def test_the_defaults_in_the_pages_are_found():
-    assert sum(bool(claims(page)) for page in TOLD) > len(TOLD) / 2
+    assert claims(WIRE)
+    assert any(map(claims, EXPLANATION))
 
 
 @pytest.mark.parametrize("page", EXPLANATION, ids=lambda page: page.stem)

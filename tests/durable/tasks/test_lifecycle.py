@@ -176,6 +176,6 @@ def test_a_hook_or_a_method_that_has_not_begun_has_at_least_five_attempts(
         ("OPEN PROGRESS LOAD ", [0, 0, 1, 2, 4, 8]),
     ],
 )
-def test_the_longest_pauses_are_the_documented_ones(failure, pauses):
+def test_the_longest_pauses_grow_with_each_failure(failure, pauses):
     unlucky = SimpleNamespace(uniform=max)
     assert [status_after(failure * n, 9).pause(unlucky) for n in range(6)] == pauses
