@@ -1,6 +1,6 @@
 """The promises of `docs/promises.md`, as the worlds of random faults guard them.
 
-`bin/test-worlds` takes its seeds from the commit, so it may fail only for a broken promise.
+`.ci/test-worlds` takes its seeds from the commit, so it may fail only for a broken promise.
 It turns `STRICT` off. The other runs have fixed seeds, and add the stricter checks.
 
 | a check that | in a test | in an audit that collects violations |

@@ -63,7 +63,13 @@ SPIKES = {
 
 BANK = SPIKES | {
     "total": [POST],
-    "once": [CALL, KEY, POST],
+    "once": [
+        CALL,
+        KEY,
+        POST,
+        Promise("Rejected and a crashed handler change nothing"),
+        Promise('After the outcome "unknown" it takes effect once or never'),
+    ],
     "posts": [POST],
     "order": [IN_ORDER],
     "reminders": [REMINDER],

@@ -16,6 +16,7 @@ from clusterkit.errors import BadArguments, ConfigError, NotSaved, RemoteFault
 from clusterkit.testing import simulate
 from tests.entities.reminders.alarms import LONG_AGO, STORE, Deaf, World, once, sleeping
 from tests.marks import also_pooled
+from tests.promises import Promise
 from tests.store.nodes import node_with, together
 from tests.waiting import until
 
@@ -50,7 +51,8 @@ async def test_times_that_pass_while_all_nodes_are_down_are_told(sim):
     await sim.restart("a")
     await trio.sleep(6)
     first, second = (rung.reminder for rung in world.rung)
-    assert (first.missed, second.missed) == (4, 0)
+    with Promise("Missed periods arrive as one"):
+        assert (first.missed, second.missed) == (4, 0)
     assert second.due - first.due == 5 * first.every
 
 
