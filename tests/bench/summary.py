@@ -37,7 +37,6 @@ LEAST_RUNS = 3
 SERVICE_ROUNDS, ROUTE_ROUNDS = 9, 3
 
 COLUMNS = (SUBJECT, "on uvloop", "floor", "aiohttp", "casty", "grpc", "erlang")
-VERDICTS = {"": "not judged", "MISS": "**no**"}
 FLOORS = ("sealed", "bare")
 PACKAGES = "trio msgpack ormsgpack pydantic uvloop msgspec aiohttp casty grpcio"
 
@@ -85,6 +84,11 @@ ROUTES = {
 }
 """The title, the must and the aim, as multiples of the CPU time of asyncpg by hand."""
 
+ROUTE_TABLES = (
+    "clusterkit's CPU time, as a multiple of",
+    "µs of CPU for a request",
+    "clusterkit alone",
+)
 ROUTE_PACKAGES = "fastapi uvicorn uvloop httptools psycopg asyncpg sqlalchemy dbos"
 ROUTE_HEADLINE = """\
 A FastAPI route adds an item to a cart in PostgreSQL, once for each idempotency key. With 64 connections, a durable entity takes {keys[asyncpg]} times
@@ -98,39 +102,31 @@ SHOWN = [row for row in ROWS if row.key not in LEFT_OUT]
 
 
 class Summary:
-    """Prints the table, and keeps what is to be said below it."""
+    """Prints the tables, and keeps what is to be said below them."""
 
     def __init__(self, runs, scale, rounds):
         self.runs, self.scale, self.rounds = runs, scale, rounds
         self.marks, self.skipped, self.versions = {}, {}, {}
-        self.section, self.lines = "", []
+        self.section, self.sections = "", {}
         self.figures, self.ratios = {}, {}
-        self.route_lines, self.route_ratios = [], {}
-
-    def say(self, line):
-        self.lines.append(line)
-        print(line, flush=True)
-
-    def line(self, *cells):
-        empty = [""] * (len(COLUMNS) + 3 - len(cells))
-        self.say(re.sub(" +", " ", f"| {' | '.join([*cells, *empty])} |"))
+        self.message_tables, self.route_tables, self.route_ratios = "", "", {}
 
     def heading(self, title):
         self.section = title
-        self.line(f"**{title}**")
+        self.sections[title] = {}
 
     def row(self, row, values, ratios, mark):
-        """Print a row, from each run's value by column and each run's ratio."""
+        """Keep a row, from each run's value by column and each run's ratio."""
         if row.must is not None:
-            self.marks[f"{self.section}: {row.title}"] = mark
+            self.marks[f"{self.section}: {row.title}, {limit(row, row.must)}"] = mark
         shown = {name: with_range(runs) for name, runs in values.items()}
         self.figures.setdefault(row.key, shown)
         self.ratios.setdefault(row.key, median(ratios) if ratios else None)
-        cells = [shown.get(name, "") for name in COLUMNS]
-        ratio = f"{with_range(ratios)} x {row.versus}" if ratios else ""
-        verdict = VERDICTS.get(mark, "yes")
-        goal = "" if row.must is None else f"{limit(row, row.must)}: {verdict}"
-        self.line(row.title, *cells, ratio, goal)
+        cells = {name: with_range([median(runs)]) for name, runs in values.items()}
+        cells[SUBJECT] = shown.get(SUBJECT, "")
+        if ratios:
+            cells |= {"ratio": with_range(ratios), "to": row.versus}
+        self.sections[self.section][row.title] = cells
 
     def services(self):
         here = os.path.relpath(ROOT)
@@ -193,14 +189,16 @@ class Summary:
             self.row(named, values, ratios, mark)
 
     def messages(self, only):
-        self.line("", *COLUMNS, "ratio", "must")
-        self.say("|---|" + "--:|" * len(COLUMNS) + "---|---|")
         if "service" in only:
             self.services()
         for name, (title, workloads, scale) in PARTS.items():
             if name in only:
                 self.part(title, workloads, scale * self.scale)
-        self.say(footer(self.runs, self.versions, PACKAGES))
+        columns = *COLUMNS, "ratio", "to"
+        tables = [table(title, rows, columns) for title, rows in self.sections.items()]
+        tables.append(footer(self.runs, self.versions, PACKAGES))
+        self.message_tables = "\n\n".join(tables)
+        print(self.message_tables, flush=True)
 
     def route(self):
         progress("the route")
@@ -212,35 +210,40 @@ class Summary:
         for way, lacking in runs[0]["skipped"].items():
             self.skipped[f"{way} in the route"] = f"it needs {', '.join(lacking)}"
         if SUBJECT not in runs[0]["skipped"]:
-            header = ["µs of CPU", SUBJECT, "PostgreSQL's part", *WAYS.values()]
-            header += ["requests a second", "WAL, bytes", "must"]
-            self.route_lines = [
-                f"| {' | '.join(header)} |",
-                "|---|" + "--:|" * (len(header) - 2) + "---|",
-                *(self.route_line(n, [r["loads"][n] for r in runs]) for n in ROUTES),
-                footer(self.runs, {"PostgreSQL": runs[0]["postgres"]}, ROUTE_PACKAGES),
+            loads = {
+                title: self.route_cells(load, [run["loads"][load] for run in runs])
+                for load, (title, *_) in ROUTES.items()
+            }
+            tables = [
+                table(title, {load: cells[n] for load, cells in loads.items()})
+                for n, title in enumerate(ROUTE_TABLES)
             ]
-            print("", *self.route_lines, sep="\n")
+            versions = {"PostgreSQL": runs[0]["postgres"]}
+            tables.append(footer(self.runs, versions, ROUTE_PACKAGES))
+            self.route_tables = "\n\n".join(tables)
+            print(f"\n{self.route_tables}")
 
-    def route_line(self, load, runs):
+    def route_cells(self, load, runs):
+        """Return the cells of a load for each of `ROUTE_TABLES`."""
         title, must, aim = ROUTES[load]
         row = Row(load, title, "", kind="ratio", must=must, aim=aim)
         ratios = {way: cpu_ratios(runs, SUBJECT, way) for way in runs[0]}
         shown = {way: with_range(found, times) for way, found in ratios.items()}
         self.route_ratios[load] = shown
-        cells = [title]
-        cells += [with_range(middles(runs, SUBJECT, f)) for f in ("cpu", "postgres")]
-        cells += [
-            f"{with_range(middles(runs, way, 'cpu'))}; {shown[way]} x"
-            if way in shown
-            else ""
-            for way in WAYS
-        ]
-        cells += [with_range([1e6 / time for time in middles(runs, SUBJECT, "time")])]
-        cells += [with_range(middles(runs, SUBJECT, "wal"), "{:,.0f}".format)]
         mark = mark_of(row, median(ratios["asyncpg"])) if "asyncpg" in ratios else ""
-        self.marks[f"Route: {title}"] = mark
-        return f"| {' | '.join(cells)} | {limit(row, must)} asyncpg: {VERDICTS.get(mark, 'yes')} |"
+        self.marks[f"Route: {title}, {limit(row, must)} asyncpg"] = mark
+        ways = {name: way for way, name in WAYS.items() if way in shown}
+        cpu = {
+            name: with_range([median(middles(runs, way, "cpu"))])
+            for name, way in ({SUBJECT: SUBJECT} | ways).items()
+        }
+        rates = [1e6 / time for time in middles(runs, SUBJECT, "time")]
+        own = {
+            "requests a second": with_range(rates),
+            "PostgreSQL's CPU, µs": with_range(middles(runs, SUBJECT, "postgres")),
+            "WAL, bytes": with_range(middles(runs, SUBJECT, "wal"), "{:,.0f}".format),
+        }
+        return {name: shown[way] for name, way in ways.items()}, cpu, own
 
     def close(self):
         held = sum(mark in {"must", "aim"} for mark in self.marks.values())
@@ -253,20 +256,18 @@ class Summary:
 
     def write(self):
         """Put the tables into their page, and the route's headline also into the README."""
-        if self.route_lines:
+        if self.route_tables:
             for file in (PAGE, README):
                 headline = ROUTE_HEADLINE.format(**self.route_ratios, runs=self.runs)
                 rewrite(file, r"A FastAPI route adds .*? and the database", headline)
-            table = without_musts(self.route_lines)
-            rewrite(PAGE, r"\| µs of CPU \| .*?\nVersions: [^\n]*", table)
-        if not self.lines:
+            pattern = rf"\| {ROUTE_TABLES[0]}.*?\nVersions: [^\n]*"
+            rewrite(PAGE, pattern, self.route_tables)
+        if not self.message_tables:
             return
         local = [r for key, r in self.ratios.items() if key.startswith("savina_")]
         headline = HEADLINE.format(**self.figures, least=min(local), most=max(local))
         rewrite(PAGE, r"An asyncio client sends .*? Erlang's CPU time", headline)
-        rewrite(
-            PAGE, r"\| \| clusterkit \|.*?\nVersions: [^\n]*", without_musts(self.lines)
-        )
+        rewrite(PAGE, r"\| Service, .*?\nVersions: [^\n]*", self.message_tables)
 
 
 def middles(runs, name, figure):
@@ -279,9 +280,15 @@ def cpu_ratios(runs, ours, theirs):
     return [median(service.ratios(run[ours], run[theirs])) for run in runs]
 
 
-def without_musts(lines):
-    """Return a table without its last column."""
-    return "\n".join(re.sub(r"[^|]*\|$", "", line) for line in lines)
+def table(title, rows, order=()):
+    """Return a table from the cells of each row. It has only the columns that are used."""
+    used = dict.fromkeys(name for cells in rows.values() for name in cells)
+    columns = [name for name in order or used if name in used]
+    lines = [[title, *columns], ["---", *["--:"] * len(columns)]]
+    lines += [
+        [row, *(cells.get(c, "") for c in columns)] for row, cells in rows.items()
+    ]
+    return "\n".join(re.sub(" +", " ", f"| {' | '.join(line)} |") for line in lines)
 
 
 def footer(runs, versions, packages):
@@ -290,7 +297,7 @@ def footer(runs, versions, packages):
         with suppress(PackageNotFoundError):
             versions[package] = version(package)
     listed = ", ".join(f"{name} {text}" for name, text in versions.items())
-    return f"\nRuns: {runs}. Machine: {machine()}.\nVersions: {listed}."
+    return f"Runs: {runs}. Machine: {machine()}.\nVersions: {listed}."
 
 
 def rewrite(file, pattern, text):

@@ -6,6 +6,7 @@ A file of their own, for a process of their own when the tests are spread.
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -41,14 +42,17 @@ def test_summary_has_a_figure_of_clusterkit_in_each_row(tmp_path: Path) -> None:
         timeout=110,
         env=os.environ | {"CLUSTERKIT_YARDSTICKS": str(tmp_path / "none")},
     )
-    table, *_, verdicts = run.stdout.split("\n\n")
-    cells = [line.split("|")[1:-1] for line in table.splitlines()]
-    assert len({len(row) for row in cells}) == 1
-    rows = {title.strip(): rest for title, *rest in cells[2:] if "**" not in title}
-    assert [title for title, (ours, *_) in rows.items() if not ours.strip()] == []
+    *blocks, verdicts = run.stdout.split("\n\n")
+    rows = {}
+    for table in (block for block in blocks if block.startswith("|")):
+        header, _, *lines = [line[2:-2].split("|") for line in table.splitlines()]
+        for line in lines:
+            cells = zip(map(str.strip, header), map(str.strip, line), strict=True)
+            rows.setdefault(line[0].strip(), {}).update(cells)
+    assert [title for title, cells in rows.items() if not cells["clusterkit"]] == []
     assert {"as pydantic models", "W2 calls/s", "a timer, bytes"} <= rows.keys()
-    assert bool(rows["Skynet, an actor"][-3].strip()) == bool(shutil.which("erl"))
-    assert "not judged" in rows["W2 calls/s"][-1]  # its yardstick is missing
+    assert ("erlang" in rows["Skynet, an actor"]) == bool(shutil.which("erl"))
+    assert re.search("not judged: .*W2 calls/s", verdicts)  # its yardstick is missing
     assert "musts hold" in verdicts
 
 
