@@ -111,7 +111,8 @@ class Forms:
         try:
             await self.play(f"{name}.body", parts)
         finally:
-            await self.play(f"{name}.cleanup")
+            if self.run.outcome is None:  # or `gather` has left it behind the end
+                await self.play(f"{name}.cleanup")
 
     async def timeout(self, name, node, parts):
         limit = node.seconds
