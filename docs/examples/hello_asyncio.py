@@ -24,4 +24,5 @@ async def main() -> None:
         print("the counter says", await counter.call(Counter.add, 42))
 
 
-asyncio.run(main())
+if __name__ == "__main__":
+    asyncio.run(main())

@@ -7,6 +7,7 @@ import signal
 import subprocess
 import sys
 from contextlib import closing
+from itertools import pairwise
 from pathlib import Path
 
 import pytest
@@ -41,7 +42,9 @@ def reader(tmp_path, request):
 
 
 def test_the_order_of_the_readme_survives_its_crash(tmp_path):
-    _, program, typed, *_ = blocks(README)
+    program, typed = next(
+        pair for pair in pairwise(blocks(README)) if pair[0].saved_as == "order.py"
+    )
     (tmp_path / program.saved_as).write_text(program.text, encoding="utf-8")
     runs = [
         subprocess.run(
@@ -60,9 +63,11 @@ def test_the_order_of_the_readme_survives_its_crash(tmp_path):
     ]
 
 
-def test_the_nodes_of_the_readme_meet(reader):
+def test_the_nodes_of_the_readme_meet_and_answer_a_call_at_the_prompt(reader):
     _, rest = README.read_text(encoding="utf-8").split("## A GenServer")
-    reader.follow(rest.split("## Install")[0])
+    actors, _ = rest.split("## A saga")
+    assert "foo> call " in actors
+    reader.follow(actors)
 
 
 @pytest.mark.full
