@@ -34,9 +34,9 @@ KEYS = range(3)
 
 def orders():
     """Return for the second and third release which processes get it first, by kind."""
-    table = re.findall(
-        r"^\| (.*) \| .* \| (.*) \|$", text_of("deploy-a-change.md"), re.MULTILINE
-    )
+    top = text_of("deploy-a-change.md").partition("\n## ")[0]
+    table = re.findall(r"^\| (.*) \| .* \| (.*) \|$", top, re.MULTILINE)
+    table.remove(("rename an undo", "hosts"))  # the bank's saga has no undo
     found = {2: {}, 3: {}}
     for (change, order), (words, kind) in zip(table[1:], ROWS.items(), strict=True):
         assert change.startswith(words)
