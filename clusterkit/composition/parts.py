@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from clusterkit.cluster.ring.gossip_ring import GossipRing
     from clusterkit.cluster.shutdown_once import Shutdown
     from clusterkit.composition.kind_rows import KindMeter
+    from clusterkit.durable.host import DurableHost
     from clusterkit.entities.kind import EntityStatistics
     from clusterkit.node.assembly import Plan
     from clusterkit.node.service_assembly import Features
@@ -61,7 +62,7 @@ class StoreAndEntities(OptionalParts):
         super().attach(features, gossip)
         if kinds := self._plan.entities:
             core = self._runtime, features.directory, gossip, features.members
-            self.entities = EntityHost(kinds, *core, self.store)
+            self.entities = EntityHost(kinds, *core, self.store, _durables_of)
             self.kinds = self.entities.kinds
         self._ending.at_cut(self.locks.end)
         _ = self.jobs  # now, so that no two threads build them
@@ -158,3 +159,12 @@ class StoreAndEntities(OptionalParts):
         from clusterkit.composition.kind_rows import KindMeter  # noqa: PLC0415
 
         return KindMeter(self.entities.durables)
+
+
+def _durables_of(host: EntityHost) -> DurableHost | None:
+    """Return what its durable kinds share. Only a host that has one imports that code."""
+    if not any(kind.is_durable for kind in host.kinds.values()):
+        return None
+    from clusterkit.durable.host import DurableHost  # noqa: PLC0415
+
+    return DurableHost(host)

@@ -1,5 +1,9 @@
 """Durable entities at their host: how they load, take turns and commit.
 
+`entities/` places and moves all entities; this package adds what makes one durable. It is
+one layer with `sagas/`, and they import each other: a load resumes an entity's tasks, and a
+task stores its steps in turns. The class that users write is in `actors/durable.py`.
+
 The state of a durable entity is one row of the store. The row has a *revision* (the
 column `version`), which each commit compares and raises. So of two hosts that run the
 same entity, only one can commit. A *run* of an entity lasts from a load until the
@@ -35,7 +39,7 @@ A turn may see changes that are not committed yet. So its messages to other acto
 for the earlier turns (`runtime/send/held_messages.py`). Its writes to the store and its
 messages to channels wait, too (`earlier_turns`).
 
-**A feature with rows of its own**, such as `posts/`, `tasks/`, `logs.py` or
+**A feature with rows of its own**, such as `posts/`, `sagas/`, `logs.py` or
 `reminders.py`, does this:
 
 - It declares its table in `store/schema.py`, and removes a key's rows in `store/erasure.py`.

@@ -1,6 +1,6 @@
 """`DurableHost`: what the durable entities of one host share.
 
-The host imports it, and with it this package, only if it has a durable kind.
+`composition/parts.py` imports it only for a host that has a durable kind.
 """
 
 from __future__ import annotations

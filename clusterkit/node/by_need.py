@@ -39,6 +39,9 @@ _MODULES: Final = {
     "timers": "aio.tasks",
 }
 
+_LOADED_WITH: Final = {"durable": "entities", "sagas": "entities"}
+"""`ExactlyOnce` needs these two packages on a node without a durable kind, too."""
+
 
 def load(name: str) -> object:
     """Import a module, unless that has happened, and return it."""
@@ -51,7 +54,8 @@ def load(name: str) -> object:
 def load_ahead() -> None:
     """Import each module whose package the process uses, before its node is busy."""
     for name, path in _MODULES.items():
-        if f"clusterkit.{path.partition('.')[0]}" in sys.modules:
+        package = path.partition(".")[0]
+        if f"clusterkit.{_LOADED_WITH.get(package, package)}" in sys.modules:
             load(name)
 
 

@@ -1,4 +1,8 @@
-"""The tasks of durable entities. They start and end with the commits of their entity.
+"""Sagas and the other tasks of durable entities, with the limits of their steps.
+
+They start and end with the commits of their entity, so this package is one layer with
+`durable/`. It builds on the tasks of plain actors, in `runtime/process/tasks/`. The
+decorators and the `TaskRun` that users see are in `actors/tasks/`.
 
 A task is a *record* in its entity, and a *run* of its method while a host works on it. The
 record of a durable task is also a row in the store, so it outlives its runs. `lifecycle.py`

@@ -1,4 +1,4 @@
-"""Code outside `durable/` treats both kinds of activation alike."""
+"""Code outside `durable/` and `sagas/` treats both kinds of activation alike."""
 
 import ast
 from pathlib import Path
@@ -34,7 +34,8 @@ def uses_of_internals(source):
 
 
 def test_only_the_durable_package_looks_inside_a_durable_activation():
-    exempt = ROOT / "entities" / "durable", ROOT / "web"  # its `gate` checks secrets
+    # The `gate` of `web` checks secrets.
+    exempt = ROOT / "durable", ROOT / "sagas", ROOT / "web"
     words = {*PRIVATE_NAMES, "durable"}
     found = [
         f"{path.relative_to(ROOT)}:{line}"

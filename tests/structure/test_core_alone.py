@@ -13,7 +13,7 @@ import trio
 from clusterkit import *
 from clusterkit.errors import ConfigError
 
-OPTIONAL = "optional", "inspection", "feeds", "entities", "locks", "store"
+OPTIONAL = "composition inspection feeds sagas durable entities locks store".split()
 
 def loaded():
     packages = tuple(f"clusterkit.{name}" for name in OPTIONAL)
@@ -124,6 +124,8 @@ async def main():
         assert "clusterkit.feeds.host" in loaded()
         async with node_with("bar", entities=[Cart]) as bar:
             before = loaded()
+            assert {"clusterkit.durable.once_ids", "clusterkit.sagas.steps.step_try"} < before
+            assert "clusterkit.durable.host" not in before
             await foo.meet(bar.address)
             assert await foo.entity(Cart, 1).call(Cart.size) == 0
     assert loaded() == before, loaded() - before

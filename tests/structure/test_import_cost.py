@@ -115,4 +115,5 @@ def test_the_command_line_loads_neither_store_nor_entities_for_a_listing():
     done = subprocess.run(
         [sys.executable, "-c", LISTINGS], capture_output=True, text=True, check=True
     )
-    assert not {"clusterkit.store", "clusterkit.entities"} & {*done.stdout.split()}
+    late = {f"clusterkit.{name}" for name in ("store", "entities", "durable", "sagas")}
+    assert not late & {*done.stdout.split()}

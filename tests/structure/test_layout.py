@@ -71,6 +71,7 @@ def test_the_table_of_features_has_each_module_of_that_name(feature):
     modules = [
         *PACKAGE.rglob(f"{feature}.py"),
         *PACKAGE.rglob(f"{feature}/__init__.py"),
+        *([PACKAGE / "sagas/__init__.py"] if feature == "tasks" else []),
     ]
     assert set(re.findall("`(.*?)`", row)) == {
         str(file.relative_to(PACKAGE)).removesuffix("__init__.py") for file in modules

@@ -20,6 +20,7 @@ DOCUMENTED = [
     "clusterkit.cli.reference",
     "clusterkit.core:HashRing",
     "clusterkit.discovery:Dns",
+    "clusterkit.entities.kind:EntityStatistics",
     "clusterkit.errors:ClusterError",
     "clusterkit.events:LinkUp",
     "clusterkit.json_logs:JsonFormatter",
