@@ -7,7 +7,15 @@ delivers each `Reminder` that they have set.
 from __future__ import annotations
 
 from datetime import datetime, timedelta  # noqa: TC003 - for `get_type_hints`
-from typing import TYPE_CHECKING, Any, ClassVar, Final, Protocol, cast as typed
+from typing import (
+    TYPE_CHECKING,
+    Any,
+    ClassVar,
+    Final,
+    Protocol,
+    TypeAlias,
+    cast as typed,
+)
 
 from clusterkit.actors.callables import is_async
 from clusterkit.actors.class_keywords import take_kind
@@ -20,7 +28,14 @@ from clusterkit.wire.values.class_codecs import Conversion
 from clusterkit.wire.values.registration import register_conversion
 
 if TYPE_CHECKING:
+    from collections.abc import Callable, Collection, Mapping
     from datetime import time, tzinfo
+
+EntityFactory: TypeAlias = "Callable[[], Entity]"
+"""A value in `entities=`: an `Entity` class, or a `partial` of one."""
+
+Entities: TypeAlias = "Collection[EntityFactory] | Mapping[str, EntityFactory]"
+"""The option `entities=`: classes that name their kinds, or a map from kinds to classes."""
 
 _RESERVED: Final = frozenset(
     {"key", "idle", "dump", "load", "merge", "save"}

@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 from contextvars import ContextVar
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from clusterkit.errors import LockLost
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
     from concurrent.futures import Future
     from datetime import datetime
-
-    from clusterkit.locks.jobs.time_limit import Probe, RunWatchdog
-    from clusterkit.locks.lease import Lease
 
 TTL: Final = 30.0
 """Default seconds of a lease."""
@@ -26,10 +24,28 @@ job_futures: Final[ContextVar[set[Future[Any]] | None]] = ContextVar(
 """In the code of a run: what it has given to an executor of asyncio, and may still run."""
 
 
+class _Lease(Protocol):
+    """What a grant reads of its lease, which is from `locks/lease.py`."""
+
+    options: Any
+    token: int
+
+    @property
+    def remaining(self) -> float: ...
+    def check(self) -> None: ...
+
+
+class _Watchdog(Protocol):
+    """What a run knows of its watchdog, which is from `locks/jobs/time_limit.py`."""
+
+    overrun: str
+    probe: Callable[[], Any]
+
+
 class Grant:
     """A lock or a slot of a semaphore, while it is held. Any thread may use it."""
 
-    def __init__(self, lease: Lease) -> None:
+    def __init__(self, lease: _Lease) -> None:
         self._lease = lease
 
     def __repr__(self) -> str:
@@ -65,11 +81,11 @@ class JobRun(Grant):
 
     def __init__(
         self,
-        lease: Lease,
+        lease: _Lease,
         due: datetime,
         missed: int,
         attempt: int,
-        watchdog: RunWatchdog | None = None,
+        watchdog: _Watchdog | None = None,
     ) -> None:
         super().__init__(lease)
         self.due = due
@@ -84,12 +100,7 @@ class JobRun(Grant):
             raise LockLost(self._watchdog.overrun)
 
 
-def locate(run: JobRun, probe: Probe) -> None:
+def locate(run: JobRun, probe: Callable[[], Any]) -> None:
     """Tell the watchdog of a run in which thread or asyncio task it runs."""
     if (watchdog := run._watchdog) is not None:  # noqa: SLF001 - for aio and blocking
         watchdog.probe = probe
-
-
-def lease_of(grant: Grant) -> Lease:
-    """Return the lease behind a grant."""
-    return grant._lease  # noqa: SLF001 - for aio and blocking

@@ -33,4 +33,5 @@ from clusterkit.aio.node import AioNode as AioNode
 from clusterkit.aio.transaction import using as using
 from clusterkit.node import by_need as _by_need
 
-_by_need.offer_modules(__name__)
+# As in `aio.store.AioTable`.
+_by_need.offer(__name__, locks="aio.locks", store="aio.store")

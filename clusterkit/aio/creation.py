@@ -30,12 +30,12 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Iterable, Sequence
     from contextlib import AbstractAsyncContextManager
 
+    from clusterkit.actors.entity import Entities
     from clusterkit.actors.middleware import Middleware
     from clusterkit.bridge.thread import NodeThread
     from clusterkit.cluster.platform import Platform
     from clusterkit.config import Config
     from clusterkit.discovery.source import Source
-    from clusterkit.entities.kind import Entities
     from clusterkit.net.tls.config import Tls, TlsContexts
     from clusterkit.node.creation import ActorFactory
     from clusterkit.node.messaging import Messaging

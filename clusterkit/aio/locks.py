@@ -18,7 +18,7 @@ from functools import partial, wraps
 from inspect import isawaitable
 from typing import TYPE_CHECKING, Any
 
-from clusterkit.actors.grant import Grant, JobRun, lease_of, locate
+from clusterkit.actors.grant import Grant, JobRun, locate
 from clusterkit.aio.bridge import Bridge
 from clusterkit.aio.from_trio import on_loop
 from clusterkit.aio.lock_owner import LockOwner
@@ -27,6 +27,7 @@ from clusterkit.bridge.requests import RunAsync, RunSync
 from clusterkit.errors import NodeDown
 from clusterkit.locks.jobs.registry import check_task
 from clusterkit.locks.jobs.time_limit import coroutine_probe
+from clusterkit.locks.lease import lease_of
 from clusterkit.locks.lock import OpenBlocks
 from clusterkit.node.lock_and_job_methods import locks_of
 from clusterkit.runtime.process.tasks.lock import TaskLock

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, overload
 
 from clusterkit.actors.grant import TTL
 from clusterkit.actors.server import GenServer
-from clusterkit.aio import facades
+from clusterkit.aio import by_need, facades
 from clusterkit.aio.bridge import Bridge
 from clusterkit.aio.messaging import AioMessaging
 from clusterkit.aio.signals import signals_to
@@ -17,7 +17,6 @@ from clusterkit.blocking.node import BlockingNode
 from clusterkit.bridge.facades import LocksFacade, NodeFacade
 from clusterkit.bridge.foreground import Foreground
 from clusterkit.bridge.requests import RunAsync
-from clusterkit.node import by_need
 from clusterkit.node.node import ClusterNode
 
 if TYPE_CHECKING:
@@ -79,10 +78,10 @@ class AioNode(AioMessaging[ClusterNode], NodeFacade[Bridge], LocksFacade["AioLoc
     @cached_property
     def store(self) -> AioStore:
         """Values and tables that outlive the nodes."""
-        return by_need.aio_store.AioStore(self._bridge, lambda node: node.store)
+        return by_need.store.AioStore(self._bridge, lambda node: node.store)
 
     def _new_lock(self, options: LockOptions) -> AioLock:
-        return by_need.aio_locks.AioLock(self._bridge, options)
+        return by_need.locks.AioLock(self._bridge, options)
 
     async def once(
         self,
@@ -96,7 +95,7 @@ class AioNode(AioMessaging[ClusterNode], NodeFacade[Bridge], LocksFacade["AioLoc
         time_limit: Duration | None = None,
     ) -> AioJob:
         """Take part in a job, whose task runs in this loop; see `ClusterNode.once`."""
-        start = partial(by_need.aio_locks.start_job, self._bridge, name, task)
+        start = partial(by_need.locks.start_job, self._bridge, name, task)
         schedule = {"every": every, "zone": zone}
         return await start(
             ttl=ttl, attempts=attempts, time_limit=time_limit, **schedule

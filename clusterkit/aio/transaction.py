@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar, cast
 
+from clusterkit.aio import by_need
 from clusterkit.names import TABLE_PREFIX
-from clusterkit.node import by_need
 from clusterkit.transactions.drivers import execute_async
 
 if TYPE_CHECKING:

@@ -36,4 +36,5 @@ from clusterkit.blocking.subscription import (
 from clusterkit.blocking.transaction import using as using
 from clusterkit.node import by_need as _by_need
 
-_by_need.offer_modules(__name__)
+# As in `blocking.store.BlockingTable`.
+_by_need.offer(__name__, locks="blocking.locks", store="blocking.store")

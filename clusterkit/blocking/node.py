@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, overload
 
 from clusterkit.actors.grant import TTL
 from clusterkit.actors.server import GenServer
-from clusterkit.blocking import facades
+from clusterkit.blocking import by_need, facades
 from clusterkit.blocking.bridge import Bridge
 from clusterkit.blocking.messaging import BlockingMessaging
 from clusterkit.blocking.ref import BlockingRef
@@ -16,7 +16,6 @@ from clusterkit.blocking.setups import decorated, includes_start, sets_up, undoe
 from clusterkit.bridge.facades import LocksFacade, NodeFacade
 from clusterkit.bridge.foreground import Foreground, handling_signals
 from clusterkit.bridge.requests import RunAsync
-from clusterkit.node import by_need
 from clusterkit.node.messaging import runtime_of
 from clusterkit.node.node import ClusterNode
 
@@ -90,10 +89,10 @@ class BlockingNode(
     @cached_property
     def store(self) -> BlockingStore:
         """Values and tables that outlive the nodes."""
-        return by_need.blocking_store.BlockingStore(self._bridge, lambda at: at.store)
+        return by_need.store.BlockingStore(self._bridge, lambda at: at.store)
 
     def _new_lock(self, options: LockOptions) -> BlockingLock:
-        return by_need.blocking_locks.BlockingLock(self._bridge, options)
+        return by_need.locks.BlockingLock(self._bridge, options)
 
     def once(
         self,
@@ -112,7 +111,7 @@ class BlockingNode(
         `JobRun.check` raises `LockLost`. The thread keeps the job until the task returns,
         even after its `time_limit`. `sys.exit` ends only the attempt; 0 is a success.
         """
-        start = partial(by_need.blocking_locks.start_job, self._bridge, name, task)
+        start = partial(by_need.locks.start_job, self._bridge, name, task)
         schedule = {"every": every, "zone": zone}
         return start(ttl=ttl, attempts=attempts, time_limit=time_limit, **schedule)
 

@@ -7,6 +7,7 @@ import sys
 from functools import partial, wraps
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast
 
+from clusterkit.blocking import by_need
 from clusterkit.blocking.client import BlockingClient
 from clusterkit.blocking.lazy_bridge import LazyBridge
 from clusterkit.blocking.node import BlockingNode
@@ -18,7 +19,6 @@ from clusterkit.client.creation import create_client
 from clusterkit.cluster.ring.seeds import checked_seeds
 from clusterkit.errors import ConfigError
 from clusterkit.introspection import signature_of
-from clusterkit.node import by_need
 from clusterkit.node.creation import create_cluster
 from clusterkit.node.placeholders import differs_by_process
 
@@ -115,7 +115,7 @@ def _in_each_process(once: M) -> M:
             former.result.cancel()
         call = partial(once, node, name, *args, **options)
         setup = bridge.setups.add(key, call, call(), _is_active)
-        job = by_need.blocking_locks.BlockingJob
+        job = by_need.locks.BlockingJob
         return job(bridge, lambda _: setup.result._target)  # noqa: SLF001
 
     return cast("M", kept)

@@ -26,8 +26,6 @@ if TYPE_CHECKING:
     from clusterkit.net.transport import Disk, Transport
     from clusterkit.net.udp import DatagramTransport
     from clusterkit.runtime.runtime import Runtime
-    from clusterkit.store.engine import Engine
-    from clusterkit.store.location import StoreLocation
 
 
 @frozen(kw_only=True)
@@ -39,7 +37,7 @@ class Platform:
         datagrams: Opens UDP sockets, for beacons.
         rng: Random numbers for jitter, ids and the choice of gossip partners.
         disk: Reads and writes the state file.
-        store_engine: Returns the engine for a store's location and time limit. By
+        store_engine: Returns the `Engine` for a `StoreLocation` and a time limit. By
             default it is that of SQLite or PostgreSQL.
         wall_clock: Returns the seconds since 1970. Incarnations and expiry depend on
             it, and it confirms that the store's clock was ahead.
@@ -64,7 +62,7 @@ class Platform:
     datagrams: DatagramTransport = field(default_factory=UdpTransport)
     rng: random.Random = field(default_factory=random.SystemRandom)
     disk: Disk = field(default_factory=FileDisk)
-    store_engine: Callable[[StoreLocation, float], Engine] | None = None
+    store_engine: Callable[[Any, float], object] | None = None
     wall_clock: Callable[[], float] = wall_time
     run_blocking: Callable[..., Awaitable[Any]] = partial(
         trio.to_thread.run_sync, abandon_on_cancel=True

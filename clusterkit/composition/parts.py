@@ -24,8 +24,8 @@ if TYPE_CHECKING:
     from clusterkit.cluster.shutdown_once import Shutdown
     from clusterkit.composition.kind_rows import KindMeter
     from clusterkit.durable.host import DurableHost
-    from clusterkit.entities.kind import EntityStatistics
     from clusterkit.node.assembly import Plan
+    from clusterkit.node.node_statistics import EntityStatistics
     from clusterkit.node.service_assembly import Features
     from clusterkit.runtime.runtime import Runtime
 

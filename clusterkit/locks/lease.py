@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from contextlib import contextmanager
 from math import inf
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, cast
 
 import trio
 
@@ -17,6 +17,7 @@ from clusterkit.errors import LockLost
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
+    from clusterkit.actors.grant import Grant
     from clusterkit.locks.terms import LockOptions
 
 TRUSTED: Final = 0.9
@@ -98,3 +99,8 @@ class Lease:
         self._deadline = deadline
         for watcher in self._watchers.copy():
             watcher()
+
+
+def lease_of(grant: Grant) -> Lease:
+    """Return the lease behind a grant."""
+    return cast("Lease", grant._lease)  # noqa: SLF001

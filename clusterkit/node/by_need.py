@@ -1,21 +1,21 @@
-"""The one place where the core, `aio` and `blocking` import the optional parts, by need.
+"""The one place where the core names the optional parts. It imports them by need.
 
 `by_need.search` imports the module with that name in `_MODULES`. A node with a store or
 entities imports `parts` at its start, and then calls `load_ahead`. Any other node imports a
 module only for a feed, or for a method or a command of an optional part.
+
+The classes at the end are for the core's annotations, and do not exist here at run time.
+`aio/` and `blocking/` each have a module like this one, for their own parts.
 """
 
 from __future__ import annotations
 
 import sys
+from functools import partial
 from importlib import import_module
 from typing import TYPE_CHECKING, Final
 
 _MODULES: Final = {
-    "aio_locks": "aio.locks",
-    "aio_store": "aio.store",
-    "blocking_locks": "blocking.locks",
-    "blocking_store": "blocking.store",
     "claims": "locks.claim_registry",
     "commands": "composition.commands.dispatch",
     "deletion": "inspection.deletion",
@@ -27,7 +27,6 @@ _MODULES: Final = {
     "log_read": "inspection.logs.read",
     "once_ids": "durable.once_ids",
     "parts": "composition.parts",
-    "post_insert": "transactions.post_insert",
     "query": "inspection.query",
     "receiver": "inspection.receiver",
     "results": "inspection.tasks.results",
@@ -36,56 +35,62 @@ _MODULES: Final = {
     "store": "store.store",
     "terms": "locks.terms",
     "thread_work": "sagas.limits.thread_work",
-    "timers": "aio.tasks",
 }
 
 _LOADED_WITH: Final = {"durable": "entities", "sagas": "entities"}
 """`ExactlyOnce` needs these two packages on a node without a durable kind, too."""
 
+_offered: Final[list[tuple[str, Callable[[], object]]]] = []
 
-def load(name: str) -> object:
-    """Import a module, unless that has happened, and return it."""
-    if name not in _MODULES:
-        raise AttributeError(name)
-    module = globals()[name] = import_module(f"clusterkit.{_MODULES[name]}")
-    return module
+
+def offer(module: str, **paths: str) -> Callable[[str], object]:
+    """Let a module import others as its attributes; return the function that does so."""
+    names = vars(sys.modules[module])
+
+    def find(name: str) -> object:
+        if name not in paths:
+            raise AttributeError(f"module {module!r} has no attribute {name!r}")
+        names[name] = import_module(f"clusterkit.{paths[name]}")
+        return names[name]
+
+    names["__getattr__"] = find
+    _offered.extend((path, partial(find, name)) for name, path in paths.items())
+    return find
+
+
+load: Final = offer(__name__, **_MODULES)
 
 
 def load_ahead() -> None:
     """Import each module whose package the process uses, before its node is busy."""
-    for name, path in _MODULES.items():
+    for path, find in _offered:
         package = path.partition(".")[0]
         if f"clusterkit.{_LOADED_WITH.get(package, package)}" in sys.modules:
-            load(name)
-
-
-def offer_modules(package: str) -> None:
-    """Let a package load these modules as its attributes, as in `aio.store.AioTable`."""
-
-    def find(name: str) -> object:
-        if (key := f"{package.partition('.')[2]}_{name}") in _MODULES:
-            return load(key)
-        raise AttributeError(f"module {package!r} has no attribute {name!r}")
-
-    vars(sys.modules[package])["__getattr__"] = find
+            find()
 
 
 # These names are for other modules; pyproject.toml tells that to ruff and mypy.
 if TYPE_CHECKING:
-    from clusterkit.aio import locks as aio_locks, store as aio_store, tasks as timers
-    from clusterkit.blocking import locks as blocking_locks, store as blocking_store
+    from collections.abc import Callable
+
     from clusterkit.composition import parts
     from clusterkit.composition.commands import dispatch as commands
+    from clusterkit.composition.kind_rows import KindMeter
     from clusterkit.durable import once_ids
+    from clusterkit.entities.host import EntityHost
+    from clusterkit.entities.kind import Kind
     from clusterkit.feeds import subscriber_connection as feeds
     from clusterkit.inspection import deletion, query, receiver, search
     from clusterkit.inspection.logs import read as log_read
     from clusterkit.inspection.tasks import groups, results
     from clusterkit.locks import claim_registry as claims, terms
+    from clusterkit.locks.claim_registry import Locks
     from clusterkit.locks.jobs import registry as jobs
+    from clusterkit.locks.jobs.registry import Job, Jobs
+    from clusterkit.locks.lock import Lock
     from clusterkit.sagas.limits import thread_work
     from clusterkit.sagas.steps import step_try
     from clusterkit.store import dialect, location, store
-    from clusterkit.transactions import post_insert
-else:
-    __getattr__ = load
+    from clusterkit.store.database import Database
+    from clusterkit.store.location import StoreLocation
+    from clusterkit.store.store import Store

@@ -12,10 +12,8 @@ if TYPE_CHECKING:
     from datetime import time, timedelta, tzinfo
 
     from clusterkit.actors.grant import JobRun
-    from clusterkit.locks.claim_registry import Locks
-    from clusterkit.locks.jobs.registry import Job
-    from clusterkit.locks.lock import Lock
     from clusterkit.names import Duration
+    from clusterkit.node.by_need import Job, Lock, Locks
     from clusterkit.node.optional_parts import OptionalParts
     from clusterkit.runtime.runtime import Runtime
 

@@ -7,9 +7,35 @@ from typing import TYPE_CHECKING
 from clusterkit.frozen import frozen
 
 if TYPE_CHECKING:
-    from clusterkit.entities.kind import EntityStatistics
     from clusterkit.net.peer import LinkStatistics
     from clusterkit.runtime.process.process import ActorStatistics
+
+
+@frozen(kw_only=True)
+class EntityStatistics:
+    """A snapshot of the entities of one kind on one node.
+
+    Attributes:
+        kind: The name of the kind.
+        type: The name of its class.
+        active: Entities that are on this node now.
+        mailbox: Messages that wait for them.
+        handled: Messages that entities of this kind have handled on this node.
+        started: How often one was started.
+        moved: How often one has left for another node.
+        crashed: How often one has crashed, or could not start or save.
+        lost: Values that were dropped; see `events.EntityLost`.
+    """
+
+    kind: str
+    type: str
+    active: int
+    mailbox: int
+    handled: int
+    started: int
+    moved: int
+    crashed: int
+    lost: int
 
 
 @frozen(kw_only=True)

@@ -17,7 +17,7 @@ from clusterkit.settings.factories import (
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
-    from clusterkit.entities.kind import EntityFactory
+    from clusterkit.actors.entity import EntityFactory
 
 
 def hosted_kinds(

@@ -32,8 +32,8 @@ from clusterkit.text.spelling import did_you_mean
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Mapping
 
+    from clusterkit.actors.entity import EntityFactory
     from clusterkit.actors.middleware import Middleware
-    from clusterkit.entities.kind import EntityFactory
     from clusterkit.node.creation import ActorFactory
 
 _OURS: Final = (

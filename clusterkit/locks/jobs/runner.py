@@ -18,13 +18,14 @@ from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
-from clusterkit.actors.grant import JobRun, job_futures, lease_of
+from clusterkit.actors.grant import JobRun, job_futures
 from clusterkit.errors import ClusterError, JobFailed, LockLost, Stale, StoreError
 from clusterkit.frozen import frozen
 from clusterkit.locks.jobs.progress import JobProgress
 from clusterkit.locks.jobs.rows import HANDOVERS, ONCE, REPEATED, Handovers, JobRow
 from clusterkit.locks.jobs.time_limit import RunWatchdog
 from clusterkit.locks.jobs.timetable import Timetable
+from clusterkit.locks.lease import lease_of
 from clusterkit.locks.lock import Lock
 from clusterkit.locks.schedule import as_datetime
 from clusterkit.runtime.crash_barrier import split_crash

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from clusterkit.actors.server import GenServer
-    from clusterkit.entities.kind import Kind
+    from clusterkit.node.by_need import Kind
     from clusterkit.runtime.runtime import Runtime
 
 _TRY: Final = 2.0

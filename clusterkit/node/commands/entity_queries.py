@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from clusterkit.actors.server import GenServer
-    from clusterkit.entities.kind import Kind
+    from clusterkit.node.by_need import Kind
 
 
 def answer_entity_queries(server: GenServer, kinds: Mapping[str, Kind]) -> None:

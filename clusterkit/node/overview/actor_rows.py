@@ -14,7 +14,7 @@ from clusterkit.runtime.faults import text_of
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
-    from clusterkit.entities.kind import EntityStatistics
+    from clusterkit.node.node_statistics import EntityStatistics
     from clusterkit.runtime.registry import Registry
     from clusterkit.runtime.runtime import Runtime
 

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Container, Iterator
 
     from clusterkit.actors.middleware import Message
-    from clusterkit.composition.kind_rows import KindMeter
+    from clusterkit.node.by_need import KindMeter
     from clusterkit.node.optional_parts import OptionalParts
     from clusterkit.node.overview.event_log import EventLog
     from clusterkit.runtime.runtime import Runtime

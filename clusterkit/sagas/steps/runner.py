@@ -170,7 +170,8 @@ class StepRunner:
         self.restarts = tasks.recovery.restarts_of(tasks.activation.name, record)
         if is_unwinding:
             self.restarts = None
-        self.divergence = check = DivergenceCheck(commits, waits, self.restarts)
+        check = DivergenceCheck(commits, waits, self.restarts)
+        self.divergence: DivergenceCheck = check
         self.delayed = DelayedSteps(commits, self.replay, order, waits)
         self.expired = ExpiredTimers(commits, waits, check)
         self.outcomes: StepOutcomes = StepOutcomes(
