@@ -23,10 +23,14 @@ MAX_NAME: Final = 120
 
 
 def with_function(step: Step, function: Any, entity: object) -> Step:
-    """Return a step with the name of its function; a local function has none."""
+    """Return a step with the name of its function; a local function has none.
+
+    Nor has an undo. A function of clusterkit runs it, and that one's module may move.
+    """
     name = function_name(function, entity)
     is_named = "<" not in name and len(name.encode()) <= MAX_NAME
-    return step.noted(function=name if is_named else None)
+    is_undo = "undoes" in step.notes
+    return step.noted(function=name if is_named and not is_undo else None)
 
 
 def function_name(function: Any, entity: object) -> str:
