@@ -7,6 +7,9 @@ from pathlib import Path
 import pytest
 
 import clusterkit
+from clusterkit.sagas.steps.function import with_function
+from clusterkit.sagas.undo import unwinding
+from clusterkit.store.tasks.step_rows import Step
 
 ROOT = Path(clusterkit.__file__).parent
 
@@ -62,6 +65,11 @@ LOGGERS = {
 @pytest.mark.parametrize("path", [*DOCUMENTED, *MOVED])
 def test_a_released_path_can_be_imported(path):
     assert pkgutil.resolve_name(path) is not None
+
+
+def test_the_row_of_an_undo_names_no_module_of_ours():
+    row = Step("open", "step", 0).noted(undoes="room")
+    assert with_function(row, unwinding._undo, object()).notes == {"undoes": "room"}
 
 
 def test_the_loggers_keep_their_names():
