@@ -30,7 +30,7 @@ _RESERVED: Final = frozenset(
 
 REMIND: Final = "_remind"
 """The call that makes an entity handle a reminder if it is due. Its argument is the
-reminder's name. The answer is True, which 0.3.0 expects."""
+reminder's name. The answer is True."""
 
 
 @frozen

@@ -56,7 +56,7 @@ async def waiting_posts(request: InspectionRequest) -> dict[str, Any]:
 
 
 async def stored_tasks(request: InspectionRequest) -> dict[str, Any]:
-    """Return the durable tasks, the failing ones first. An error has only its class."""
+    """Return the durable tasks, the failing ones first. Only a dashboard of 0.5.0 asks."""
     found = await _listed(request, _tasks)
     return found | {"rows": await with_live(request, found["rows"])}
 

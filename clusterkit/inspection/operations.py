@@ -31,7 +31,6 @@ class Operation(NamedTuple):
             unknown.
         needs_owner: Whether a request for an entity goes to the host where it runs, or else
             to its owner. Otherwise any host of the kind takes it.
-        feature: What an error calls the operation if the previous release lacks it.
     """
 
     code: str
@@ -39,7 +38,6 @@ class Operation(NamedTuple):
     is_for_clients: bool = False
     changes: bool = False
     needs_owner: bool = True
-    feature: str = ""
 
     def function(self) -> Callable[..., Awaitable[Any]]:
         """Return the function."""
@@ -58,25 +56,19 @@ OPERATIONS: Final = {
         name: Operation(f"inspection.backlog:{name}", "kind")
         for name in ("waiting_posts", "stored_tasks", "overdue_reminders")
     },
-    "live_tasks": Operation(
-        "inspection.tasks.live:live_tasks", "kind", feature="list of running steps"
-    ),
-    "timeline": Operation(
-        "inspection.tasks.timeline:timeline", "entity", feature="timeline"
-    ),
+    "live_tasks": Operation("inspection.tasks.live:live_tasks", "kind"),
+    "timeline": Operation("inspection.tasks.timeline:timeline", "entity"),
     "show_stored": Operation("inspection.stored_state:show_stored", "entity"),
     "edit_stored": Operation(
         "inspection.stored_state:edit_stored", "entity", changes=True
     ),
     "find": Operation("inspection.search_operations:find", "kind", is_for_clients=True),
-    # Release 0.3.0 sends a `find` with bounds under this name.
+    # Release 0.5.0 sends a `find` with bounds under this name.
     "find_range": Operation(
         "inspection.search_operations:find", "kind", is_for_clients=True
     ),
     **{
-        name: Operation(
-            f"inspection.operator_search:{name}", "kind", feature="`entity find`"
-        )
+        name: Operation(f"inspection.operator_search:{name}", "kind")
         for name in ("find_keys", "query_words")
     },
     "keys": Operation("inspection.search_operations:keys", "kind", is_for_clients=True),
@@ -92,7 +84,6 @@ OPERATIONS: Final = {
             "entity",
             is_for_clients=True,
             needs_owner=name == "result",
-            feature="public tasks",
         )
         for name in ("result", "result_elsewhere")
     },
@@ -121,7 +112,6 @@ OPERATIONS: Final = {
             f"inspection.tasks.dashboard_groups:{name}",
             "kind",
             changes=name == "repair_group",
-            feature="groups of tasks",
         )
         for name in ("task_groups", "group_tasks", "repair_group")
     },

@@ -25,7 +25,7 @@ from clusterkit.errors import (
     StoreDown,
 )
 from clusterkit.inspection.cursor import bad_cursor, cursor_of, position_in
-from clusterkit.inspection.operations import OPERATIONS, EarlierRelease
+from clusterkit.inspection.operations import EarlierRelease
 from clusterkit.inspection.query import Query, checked_limit
 from clusterkit.inspection.sender import ask
 from clusterkit.names import check_name, check_timeout
@@ -56,8 +56,7 @@ async def find(
         **query.bounds,
     }
     position = position_in(query.identity, after)
-    operation = "find_range" if query.bounds else "find"
-    hosts = Hosts(runtime, operation, query.kind, timeout, action="find")
+    hosts = Hosts(runtime, "find", query.kind, timeout)
     while True:  # a page is empty only at the end
         try:
             page = await hosts.read(arguments | {"after": position})
@@ -159,9 +158,9 @@ class Hosts:
                 timeout=self._deadline - runtime.now(),
             )
         except EarlierRelease as error:  # as a `Rejected` it would reach browsers
-            # Without a host, a client asks its contact. A host that knows more may follow.
+            # Without a host, a client asks its contact. A host with the task may follow.
             for placement in before, runtime.router.placement:
-                if OPERATIONS[self._operation].feature and kind not in placement.kinds:
+                if self._operation.startswith("result") and kind not in placement.kinds:
                     text = f"{kind} cannot be reached: {placement.no_host(kind)}"
                     raise NodeDown(text, "not sent") from error
             raise NoSuchHandler(*error.args, to=self._to, event=self._action) from None

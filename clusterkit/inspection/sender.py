@@ -172,11 +172,9 @@ class _Route:
                     node, NODE, INSPECT, values, {}, left
                 )
             except NoSuchHandler as error:
-                known = OPERATIONS.get(self._operation)
-                lack = (known and known.feature) or f"`{self._action}`"
                 raise EarlierRelease(
-                    f"{named} runs an earlier release of clusterkit, which has no {lack} "
-                    f"for {self._name.removesuffix('/')}; upgrade it"
+                    f"{named} runs an earlier release of clusterkit, which has no "
+                    f"`{self._action}` for {self._name.removesuffix('/')}; upgrade it"
                 ) from error
             except NoSuchActor as error:  # it has no `_node`
                 raise NodeDown(

@@ -13,7 +13,6 @@ FAILING_STATES: Final = ("retrying", "held", "stuck")
 
 OPEN_STATES: Final = ("running", "waiting", *FAILING_STATES)
 STEP_OUTCOMES: Final = ("done", "rejected", "failed", "timed_out")
-STEP_STATES: Final = (*OPEN_STATES, *STEP_OUTCOMES, "cancelled", "skipped", "damaged")
 TASK_STATES: Final = (*OPEN_STATES, "queued", "cancelled", "gave_up", "no_host")
 OUTCOMES: Final = ("done", "cancelled", "failed")
 

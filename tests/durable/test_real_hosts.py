@@ -192,14 +192,14 @@ class Buyer:
 
 
 async def test_hosts_of_an_earlier_release_share_the_database_and_hand_over_their_kind(
-    tmp_path, postgres, database, release_without_sagas
+    tmp_path, postgres, database, previous_release
 ):
     (tmp_path / "by_hand.py").write_text(BY_HAND)
     (tmp_path / "durable.py").write_text(DURABLE)
     query = partial(postgres.execute, database=database)
     with Hosts(tmp_path, postgres.url(database)) as hosts:
         start_old = partial(
-            hosts.start, "old", "cart=by_hand:Cart", package=release_without_sagas
+            hosts.start, "old", "cart=by_hand:Cart", package=previous_release
         )
         await hosts.start("one", "app:First")
         await start_old()

@@ -160,7 +160,6 @@ async def test_its_deletions_hold_in_a_store_that_it_has_used(
             del hosts.addresses["new"]  # or the next host would try to meet it
             await start_old("old:Planner")
             await chats.are_hosted_by("old")
-            assert "host_too_old" in (tmp_path / "bridge.log").read_text()
             await chats.use_old_host()
             await chats.check_view()
             await hosts.end("old")

@@ -196,7 +196,7 @@ def test_posts_and_repeats_are_found_without_validation(mark):
 def test_a_head_may_grow_but_must_be_valid():
     head = CallHeader("add", bytes(12), 2, 1, 5)
     assert unwrap([7, [*head, "later"]]) == (head, [7])
-    assert unwrap([7, [*head][:8]]) == (head, [7])  # as 0.3.0 sends it
+    assert unwrap([7, [*head][:8]]) == (head, [7])  # the rest is optional
     wrong = {
         "caller": b"",
         "low_water_mark": 3,

@@ -241,7 +241,7 @@ class Deployment:
         print(f"{figures}, {found.total()} effects")  # noqa: T201
         assert {"answer" in r for r in requests if "sells" in r} == {True, False}
         for log in self.folder.glob("*.log"):
-            assert not re.search(r"host_too_old|_not_kept", log.read_text())
+            assert "_not_kept" not in log.read_text()
         assert repeats
         assert books["desk"]["journal"]
         assert any(line.endswith("refunded") for _, line in found)

@@ -268,7 +268,7 @@ def jobs_text(data: Row, style: Style) -> str:
 
 
 def _waiters(lock: Row) -> str:
-    named, total = lock["waiters"], lock.get("waiting", 0)  # release 0.3.0 has none
+    named, total = lock["waiters"], lock["waiting"]
     if not named:
         return str(total or NOTHING)
     return _nodes(named, max(lock["more"], total - len(named)))

@@ -178,7 +178,6 @@ class BulkChange:
     async def _change_all(self, line: ProgressLine) -> None:
         """The tasks of an entity that does not answer go to the end of the queue."""
         values, left, total = self._values, self._left, len(self._left)
-        # Release 0.3.0 would ignore `tasks`, but it refuses a change without `of`.
         request = {
             "action": values["action"],
             "among": values.get("of") or self._kind,

@@ -7,7 +7,6 @@ from math import inf
 from typing import TYPE_CHECKING, Any
 
 from clusterkit.cli.output.progress_line import ProgressLine
-from clusterkit.inspection.operations import EarlierRelease
 from clusterkit.inspection.tasks import groups as lists
 from clusterkit.node.commands.paging import cursor, limit_in, page_of
 
@@ -15,15 +14,6 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
     Ask = Callable[[dict[str, Any]], Awaitable[Any]]
-
-
-def require_upgraded(page: dict[str, Any], lack: str) -> None:
-    """Raise `EarlierRelease` if a page is from 0.3.0, which ignores unknown options."""
-    if "unanswered" not in page:
-        raise EarlierRelease(
-            f"this node runs an earlier release of clusterkit, which has {lack}; "
-            "connect to an upgraded node"
-        )
 
 
 class Pages:
@@ -85,11 +75,7 @@ class Pages:
         take: Callable[[list[dict[str, Any]]], None],
         most: float = inf,
     ) -> bool:
-        """Pass on the chosen rows of a list; return whether it has stopped after `most`.
-
-        Raises:
-            EarlierRelease: The node has no groups.
-        """
+        """Pass on the chosen rows of a list; return whether it has stopped after `most`."""
         request = self._values | {"action": "list", "limit": lists.PAGE}
         group, is_ended, count = request.pop("group", None), source == lists.ENDED, 0
         # The node takes only one of the two flags, so `failed` is applied here, too.
@@ -107,7 +93,6 @@ class Pages:
         with closing(ProgressLine()) as line:
             while count < most:
                 page = await self._ask(request)
-                require_upgraded(page, "no groups of tasks")
                 self.refused += [r for r in page["refused"] if r not in self.refused]
                 self.unanswered.update(page["unanswered"])
                 rows = page["outcomes" if is_ended else "tasks"]

@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, Any, Final
 import trio
 
 from clusterkit.errors import ClusterError, ConfigError, NoSuchActor, StoreError
-from clusterkit.inspection.operations import EarlierRelease
 from clusterkit.inspection.requester import Requester
 from clusterkit.inspection.sender import ask
 from clusterkit.inspection.show import NOT_RUNNING
@@ -34,11 +33,7 @@ TIMEOUT: Final = 3.0
 
 REQUESTER: Final = Requester("/ui", "tool", {})
 
-_BACKLOG: Final = {
-    "waiting_posts": "list",
-    "stored_tasks": "tasks",
-    "overdue_reminders": "reminders",
-}
+_BACKLOG: Final = {"waiting_posts": "list", "overdue_reminders": "reminders"}
 """The lists of a durable kind, each with the action that middleware sees."""
 
 _ACTIONS: Final = _BACKLOG | {"find_keys": "find"}
@@ -51,11 +46,6 @@ class Answer:
     value: Any = None
     error: ClusterError | None = None
     is_pending: bool = False
-
-    @property
-    def is_from_earlier_release(self) -> bool:
-        """Whether the host does not know the request."""
-        return isinstance(self.error, EarlierRelease)
 
     @property
     def has_store_failed(self) -> bool:
@@ -105,18 +95,11 @@ def why_no_key(choices: Choices) -> str:
     return ""
 
 
-async def details_of(
-    node: ClusterNode, choices: Choices, groups: Answer | None
-) -> Details:
-    """Ask for all that an operator sees of the chosen kind and key.
-
-    The first tasks are listed only if the host cannot give their `groups`.
-    """
+async def details_of(node: ClusterNode, choices: Choices) -> Details:
+    """Ask for all that an operator sees of the chosen kind and key."""
     details, kind, key = Details(), f"{choices.entities}/", choices.entity
     has_backlog = not key and runtime_of(node).durable.is_durable(kind)
-    has_groups = groups and not groups.is_from_earlier_release
-    lists = [name for name in _BACKLOG if not (has_groups and name == "stored_tasks")]
-    details.backlog = {name: Answer() for name in lists if has_backlog}
+    details.backlog = {name: Answer() for name in _BACKLOG if has_backlog}
 
     async def fill(answer: Answer, operation: str, name: str, **arguments: Any) -> None:
         try:

@@ -120,8 +120,7 @@ class Renderer:
         if view.is_operator:
             tasks = await self.tasks.answers(choices, snapshot.durable_kinds)
             if choices.entities and not (choices.group or choices.task):
-                groups = tasks.get(f"{choices.entities}/")
-                details = await details_of(self._node, choices, groups)
+                details = await details_of(self._node, choices)
         return {"tasks": tasks, "details": details}
 
     def _latest(self, snapshot: Snapshot) -> Snapshot:

@@ -63,12 +63,12 @@ def key_of(client, host):
 
 @pytest.mark.long
 async def test_sigterm_waits_for_a_task_and_a_class_without_tasks_does_not(
-    tmp_path, release_without_sagas
+    tmp_path, previous_release
 ):
     (tmp_path / "earlier.py").write_text(EARLIER)
     (tmp_path / "later.py").write_text(LATER)
     with Hosts(tmp_path, str(tmp_path / "app.db")) as hosts:
-        await hosts.start("old", "page=earlier:Page", package=release_without_sagas)
+        await hosts.start("old", "page=earlier:Page", package=previous_release)
         await hosts.start("one", "page=later:Page")
         await hosts.start("two", "page=later:Page")
         async with hosts.client() as client:
@@ -88,7 +88,7 @@ async def test_sigterm_waits_for_a_task_and_a_class_without_tasks_does_not(
                 await client.call(page, "end", timeout=60)
 
             await client.call(page, "begin", timeout=60)
-            await hosts.start("old", "page=earlier:Page", package=release_without_sagas)
+            await hosts.start("old", "page=earlier:Page", package=previous_release)
             await until_hosted_by(client, "page", KEYS, ["old", owner])
             assert await client.call(page, "add", "last", timeout=60) == [
                 *("first on old", f"held on {holder}", f"done on {holder}"),

@@ -9,9 +9,7 @@ import pytest
 import trio
 
 from clusterkit import DurableEntity, Middleware, aio, blocking, call
-from clusterkit.errors import BadArguments, ConfigError, NodeDown
-from clusterkit.inspection.operations import OPERATIONS
-from clusterkit.inspection.receiver import Receiver
+from clusterkit.errors import BadArguments, ConfigError
 from clusterkit.inspection.sender import ask
 from tests.durable.inspection.order_hosts import QUERY, host
 from tests.durable.inspection.orders import NOON, OPEN, Order, client_of, keys_of, place
@@ -129,31 +127,6 @@ async def test_wrong_bounds_are_explained(sim):
     ):
         with pytest.raises(BadArguments):
             await ask(node._runtime, "find_range", "order/", wrong)
-
-
-@few_seeds
-async def test_a_client_waits_for_a_host_although_its_contact_is_older(
-    sim, monkeypatch
-):
-    take = Receiver.take
-
-    def earlier(self, operation, *rest):
-        is_old = self._runtime.name == "old"
-        return take(self, "unknown" if is_old else operation, *rest)
-
-    async def start_host():
-        await trio.sleep(1)
-        await sim.start("a", entities=[Order], store="db", seeds=[contact.address])
-
-    monkeypatch.setattr(Receiver, "take", earlier)
-    newer = OPERATIONS["find_range"]._replace(feature="bounds")
-    monkeypatch.setitem(OPERATIONS, "find_range", newer)
-    contact = await sim.start("old")
-    async with client_of(sim, contact) as client, trio.open_nursery() as nursery:
-        with pytest.raises(NodeDown, match="order cannot be reached"):
-            await client.find(Order, OPEN, **BOUNDS, timeout=1)
-        nursery.start_soon(start_host)
-        assert keys_of(await client.find(Order, OPEN, **BOUNDS)) == []
 
 
 @pytest.mark.long

@@ -238,16 +238,14 @@ class Cart(Entity):
 
 @pytest.mark.long
 async def test_an_earlier_release_saves_beside_the_indexes(
-    store_url, tmp_path, release_without_sagas
+    store_url, tmp_path, previous_release
 ):
     (tmp_path / "earlier.py").write_text(EARLIER)
     async with node_with(store_url, entities=[Order]) as node:
         await place(node)
         await assert_found(node)
         with Hosts(tmp_path, store_url) as hosts:
-            await hosts.start(
-                "old", "order=earlier:Cart", package=release_without_sagas
-            )
+            await hosts.start("old", "order=earlier:Cart", package=previous_release)
             async with hosts.client() as client:
                 await client.entity(Order, "d").call(Order.place, None, 0)
         reader = node._optional.entities.durables.indexes

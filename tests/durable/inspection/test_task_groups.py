@@ -11,7 +11,6 @@ import pytest
 import trio
 
 from clusterkit import Rejected
-from clusterkit.cli.output.printer import Output
 from clusterkit.cli.output.tables import Style
 from clusterkit.cli.output.tasks import tasks_text
 from clusterkit.cli.tasks import bulk_change
@@ -25,7 +24,6 @@ from clusterkit.errors import (
     ConfigError,
     NodeDown,
 )
-from clusterkit.inspection.operations import EarlierRelease
 from clusterkit.inspection.tasks import (
     dashboard_groups as group_operations,
     groups as task_groups,
@@ -310,18 +308,6 @@ async def test_the_suggested_cancel_keeps_the_filters_of_the_groups(sim):
     values, output = {"of": "payments/a b"}, SimpleNamespace(as_json=False)
     data = await carry_out_tasks(partial(send, web), values, output)
     assert "`tasks cancel --group ID --of 'payments/a b'`" in tasks_text(data, Style())
-
-
-async def test_a_node_without_groups_gets_no_change_of_a_group():
-    async def ask(values):
-        sent.append(values["action"])
-        return {"action": values["action"], "tasks": [], "refused": [], "after": None}
-
-    sent, retry = [], {"action": "retry", "of": "order"}
-    with pytest.raises(EarlierRelease):
-        await carry_out_tasks(ask, retry | {"group": "f01234567"}, Output())
-    await carry_out_tasks(ask, retry, Output())
-    assert sent == ["list", "list", "retry"]
 
 
 @once

@@ -17,7 +17,7 @@ from typing import NamedTuple
 import trio
 
 import clusterkit
-from clusterkit import Rejected, StepFailed, aio, call, task
+from clusterkit import Rejected, StepFailed, aio, call
 
 SIMULATED_TICK = 1.0
 
@@ -256,7 +256,7 @@ class OnAsyncio(OnTrio):
 
 
 def player_class(journal, loop, *, seconds=SIMULATED_TICK, bugs=()):
-    """Return the class of the entities. A release without `@saga` gets a durable task.
+    """Return the class of the entities.
 
     Args:
         journal: By key, what can `append` and list `Line`s.
@@ -265,7 +265,6 @@ def player_class(journal, loop, *, seconds=SIMULATED_TICK, bugs=()):
         bugs: Which of `saga`, `hook` and `condition` raise.
     """
     front, forms = (clusterkit, OnTrio) if loop == "trio" else (aio, OnAsyncio)
-    mark = getattr(clusterkit, "saga", partial(task, durable=True))
 
     class Player(front.DurableEntity[list[str]], kind="player"):
         tick = idle = seconds
@@ -278,12 +277,9 @@ def player_class(journal, loop, *, seconds=SIMULATED_TICK, bugs=()):
         def updates(self):
             return self.state
 
-        @mark(attempts=1000)
+        @clusterkit.saga(attempts=1000)
         async def work(self, run):
-            self.note(
-                "start",
-                value=f"{getattr(mark, 'func', mark).__name__} on {self.node.name}",
-            )
+            self.note("start", value=self.node.name)
             await forms(self, run).play(draw(self.key))
 
         @work.ended

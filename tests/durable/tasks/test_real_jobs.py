@@ -26,7 +26,7 @@ KEYS = [str(n) for n in range(40)]
 
 
 @pytest.mark.full
-async def test_waits_outlast_their_hosts(tmp_path, postgres_url, release_without_sagas):
+async def test_waits_outlast_their_hosts(tmp_path, postgres_url, previous_release):
     (tmp_path / "new.py").write_text(APP)
     (tmp_path / "old.py").write_text(APP.partition("@saga")[0].replace(", saga", ""))
     exec(APP, app := {})
@@ -54,6 +54,6 @@ async def test_waits_outlast_their_hosts(tmp_path, postgres_url, release_without
                     await until_hosted_by(client, "mail", KEYS, "ab")
                 for key in KEYS:
                     await client.entity(cls, key).call(cls.approve)
-            await hosts.start("c", "old:Mail", package=release_without_sagas)
+            await hosts.start("c", "old:Mail", package=previous_release)
             await until_hosted_by(client, "mail", KEYS, "abc")
         assert await trio.to_thread.run_sync(in_thread) == KEYS

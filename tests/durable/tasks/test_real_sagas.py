@@ -103,22 +103,3 @@ async def test_each_saga_has_the_effects_of_one_run(
         await cluster.replace("one")
         await cluster.begin()
         await cluster.replace("two", signal.SIGKILL)
-
-
-async def test_sagas_move_to_and_from_a_release_that_has_only_durable_tasks(
-    tmp_path, postgres, release_without_sagas
-):
-    hosts = {"old": {"package": release_without_sagas}, "one": {}}
-    async with open_cluster(
-        tmp_path, postgres, "plain", "asyncio", "saga", **hosts
-    ) as cluster:
-        await cluster.begin()
-        await cluster.replace("old", signal.SIGKILL)
-        await cluster.begin()
-        await cluster.replace("one", release="Bad")
-        await cluster.until_one_is_stuck()
-        await cluster.hosts.end("one")
-        await cluster.are_hosts("old")
-    lines = [line for key in cluster.keys for line in cluster.journal[key]]
-    starts = {line.value for line in lines if line.event == "start"}
-    assert starts == {"task on old", "saga on one"}

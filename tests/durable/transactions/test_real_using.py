@@ -66,7 +66,7 @@ async def test_a_host_delivers_the_committed_posts_in_order(
             await run_sync(library.run, post_and_undo(library, url, name, **options))
         await run_sync(library.run, post_many(library, url, **options))
         if is_old:
-            package = request.getfixturevalue("release_without_sagas")
+            package = request.getfixturevalue("previous_release")
             await hosts.start("earlier", "shop:Basket", package=package)
         async with hosts.client() as client:
             await until_hosted_by(client, "basket", ["7"], hosts.addresses)

@@ -129,14 +129,6 @@ async def test_a_lambda_is_read_by_the_types_of_the_state(foo, check):
     assert failed_steps(await check(Counter)) == {"lambda"}
 
 
-async def test_a_host_without_pages_of_steps(foo, check, monkeypatch):
-    await begin(foo, "a")
-    monkeypatch.delitem(export_pages.TABLES, "steps")
-    ran = await check()
-    assert ran.data["unchecked"] == 1
-    assert "did not check the steps of work" in ran.err
-
-
 class WithLog(aio.DurableEntity[Notebook], kind="desk"):
     history = Log(Jotting)
 

@@ -11,7 +11,7 @@ from clusterkit import Config, DurableEntity, Limit, Rejected, saga
 from clusterkit.cli.errors import UsageError
 from clusterkit.cli.tasks.dispatch import carry_out_tasks
 from clusterkit.errors import BadArguments, ClusterError
-from clusterkit.inspection.operations import OPERATIONS, EarlierRelease
+from clusterkit.inspection.operations import OPERATIONS
 from clusterkit.inspection.sender import ask
 from clusterkit.inspection.tasks import listing as task_list
 from clusterkit.metrics import Metrics
@@ -22,7 +22,6 @@ from clusterkit.text.tasks import (
     OPEN_STATES,
     OUTCOMES,
     STEP_OUTCOMES,
-    STEP_STATES,
     TASK_STATES,
 )
 from clusterkit.web.dashboard.notation import tone
@@ -231,18 +230,10 @@ async def test_children_and_waits_for_a_limit_are_found(sim):
 
 @pytest.mark.parametrize("option", ["parent", "waits_for"])
 async def test_a_filter_is_never_ignored(option):
-    async def earlier_node(values):
-        assert values["action"] == "list"
-        return {"tasks": [], "refused": [], "after": None}
-
-    for action, error in {
-        "list": EarlierRelease,
-        "retry": UsageError,
-        "cancel": UsageError,
-    }.items():
+    for action in "retry", "cancel":
         values = {"action": action, "of": "mail/a", option: "mail/p"}
-        with pytest.raises(error, match="--parent"):
-            await carry_out_tasks(earlier_node, values, None)
+        with pytest.raises(UsageError, match="--parent"):
+            await carry_out_tasks(None, values, None)
 
 
 @pytest.mark.long
@@ -315,7 +306,7 @@ def test_the_manual_defines_each_state():
     rows = re.findall(r"^\| `(\w+)` \| ([^|]+)", table, re.MULTILINE)
     for of, states in {
         "task": TASK_STATES,
-        "step": STEP_STATES,
+        "step": (*OPEN_STATES, *STEP_OUTCOMES, "cancelled", "skipped", "damaged"),
         "outcome": OUTCOMES,
     }.items():
         assert sorted(word for word, uses in rows if of in uses) == sorted(states)

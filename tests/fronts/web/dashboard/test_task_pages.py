@@ -4,7 +4,6 @@ import pytest
 import trio
 
 from clusterkit import Config
-from clusterkit.inspection.operations import OPERATIONS
 from clusterkit.web.dashboard.renderer import compiled_templates
 from tests.durable.inspection.guards import Guard
 from tests.durable.tasks.sagas import DAY, Saga, events, once
@@ -107,19 +106,6 @@ async def test_hidden_values_stay_hidden_and_bad_input_changes_nothing(sim, capl
         assert 'class="note bad"' in await page.html(**odd)
     assert "0 of all 2" in (await page.cards(**child, first="9"))["timeline"]
     assert not events(caplog, "task_cancelled", "inspection_failed")
-
-
-@once
-async def test_an_earlier_release_lists_its_first_tasks(sim, monkeypatch):
-    page, _, child = await failing(sim)
-    assert "stored_tasks" not in await page.cards(entities="document")
-    monkeypatch.setattr(
-        "clusterkit.inspection.receiver.OPERATIONS",
-        {k: v for k, v in OPERATIONS.items() if k not in ("task_groups", "timeline")},
-    )
-    await trio.sleep(3)
-    assert (await page.cards(entities="document"))["stored_tasks"].count(STEP) == 3
-    assert "earlier release" in (await page.cards(**child))["timeline"]
 
 
 @once
