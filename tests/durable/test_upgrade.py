@@ -29,7 +29,7 @@ ANSWERS = int(os.environ.get("CLUSTERKIT_TEST_UPGRADE") or 1000)
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
 
-RELEASES = OLD, NEW = "0.4.0", __version__
+RELEASES = OLD, NEW = "0.5.0", __version__
 FORMAT = "reference/store-format.md"
 
 HOSTS = ("one", "two")
@@ -196,11 +196,8 @@ class Deployment:
                 if names.isdisjoint({"file", "book"}):
                     return
 
-    async def audit(self, covered):
-        """Check that each request has had each of its effects once.
-
-        A cast may be lost, unless it is among those that the law of casts has `covered`.
-        """
+    async def audit(self):
+        """Check that each request, also each cast, has had each of its effects once."""
         async with trio.open_nursery() as nursery:
             for name in CALLERS:
                 nursery.start_soon(self.end_caller, name)
@@ -231,9 +228,8 @@ class Deployment:
         assert len(logs) == len(books)
         for key, rows in logs:
             assert [json.loads(row)["state"] for row in rows] == books[key]["journal"]
-        handled = Counter(self.lines("casts"))
-        assert Counter(covered) <= handled <= Counter(self.casts())
-        assert covered
+        assert self.casts()
+        assert Counter(self.lines("casts")) == Counter(self.casts())
         tries = {f"for {a} {b}" for a in RELEASES for b in RELEASES}
         assert tries <= {*self.lines("tries")}
         repeats = sum("repeats" in request for request in requests)
@@ -244,13 +240,13 @@ class Deployment:
             assert "_not_kept" not in log.read_text()
         assert repeats
         assert books["desk"]["journal"]
-        assert any(line.endswith("refunded") for _, line in found)
+        assert any(line.endswith(" back") for line in sales)
 
 
 async def test_no_call_fails_and_each_takes_effect_once(
-    tmp_path, postgres, release_without_holds, monkeypatch
+    tmp_path, postgres, previous_release, monkeypatch
 ):
-    old = release_without_holds
+    old = previous_release
     shutil.copytree(Path(__file__).with_name("upgrade"), tmp_path, dirs_exist_ok=True)
     for name in ("requests.jsonl", "ends.jsonl", "tries"):
         (tmp_path / name).touch()
@@ -280,7 +276,6 @@ async def test_no_call_fails_and_each_takes_effect_once(
             await team.cli("tasks", "list", at="two")
             await team.restart(["web", "two", "last"], ROOT)
             team.report("the upgrade")
-            earlier_casts = len(team.casts())
 
             await team.restart(HOSTS, ROOT, entity="new_accounts:Account")
             await team.restart(["web"], ROOT, "new")
@@ -290,7 +285,6 @@ async def test_no_call_fails_and_each_takes_effect_once(
             await team.until_new_work_has_ended()
             await team.restart(HOSTS, ROOT, entity="accounts:RolledBack")
             team.report("the old code")
-            covered = team.casts()[earlier_casts:]
 
             await team.restart(["first"], old)
             await team.leave_failing_post(OLD)
@@ -300,7 +294,7 @@ async def test_no_call_fails_and_each_takes_effect_once(
             await until(lambda: f"for {OLD} {OLD}" in team.lines("tries"), 120)
             await team.cli("posts", "retry", "--of", "account")  # ends their pauses
             team.report("the rollback")
-            await team.audit(covered)
+            await team.audit()
 
 
 def test_the_owner_brings_an_older_store_up_to_date(

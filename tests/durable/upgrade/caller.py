@@ -113,7 +113,7 @@ async def queue(node, _key, text):
         record(REQUESTS, sells=path, answer=answer, lines=[("desk", path)])
 
 
-async def compensate(node, _key, text):
+async def undo(node, _key, text):
     import new_accounts as new
 
     hotel = node.entity(new.Account, text)
@@ -121,7 +121,8 @@ async def compensate(node, _key, text):
     while not (await hotel.call(Account.books))["journal"]:
         await asyncio.sleep(0.05)
     await hotel.call(new.Account.withdraw)
-    record(REQUESTS, lines=[(text, f"{text} {w}") for w in ("booked", "refunded")])
+    record(REQUESTS, sells=text, lines=[(text, f"{text} booked")])
+    record(REQUESTS, sells=f"{text} back", lines=[(text, f"{text} cancelled")])
 
 
 async def work(node, number, stop):
@@ -129,7 +130,7 @@ async def work(node, number, stop):
     actions = [use_old_feature, order, cast, use_old_feature, export, repeat]
     actions += [use_old_feature, stumble, call_without_key]
     if CODE == "new":
-        actions = [queue, compensate, order]
+        actions = [queue, undo, order]
     loop = asyncio.get_running_loop()
     for serial in count():
         action, began = actions[(3 * number + serial) % len(actions)], loop.time()

@@ -4,7 +4,7 @@ from pathlib import PurePosixPath
 
 import accounts
 
-from clusterkit import StepFailed, TaskRun, call, saga
+from clusterkit import TaskRun, Undo, call, saga
 
 
 class Account(accounts.Account, kind="account", version=2, set_aside=False):
@@ -21,11 +21,15 @@ class Account(accounts.Account, kind="account", version=2, set_aside=False):
     async def withdraw(self) -> None:
         await self.book.cancel()
 
-    @saga(public=True, compensates=True)
+    @saga(public=True, undo=True)
     async def book(self, run: TaskRun, line: str) -> None:
+        await run.step("sell", self.sell, line, undo=self.refund)
         await run.update("booked", self.write, f"{line} booked")
-        try:
-            await run.sleep("stay", 86_400)
-        except StepFailed:
-            await run.update("refunded", self.write, f"{line} refunded")
-            raise
+        await run.sleep("stay", 86_400)
+
+    async def refund(self, sale: Undo[str], line: str) -> None:
+        await self.sell(f"{sale.result} back")
+
+    @book.ended
+    def booked(self, run: TaskRun) -> None:
+        self.write(f"{self.key} {run.outcome}")
