@@ -103,13 +103,12 @@ class Entity(GenServer):
 
     If `load` or `init` raises, the calls that wait get `RemoteFault`, and the value is kept
     for the next message. The oldest cast is dropped and counted, unless the store is down.
-    After ten failures in a row it tries once a second, or drops all casts if they pile up.
+    If it keeps failing, it drops the casts that pile up.
 
-    A move waits for the current handler. Streams, concurrent calls and answers promised
-    with `later()` get a quarter of `drain_timeout`, and then end with `ActorDown`.
-    Concurrent casts get three quarters. While such calls or casts run, handlers that are
-    not concurrent still answer, unless the class has a task. An entity with a timer
-    starts on its next host at once; if no other host runs, only a message starts it.
+    A move waits for the current handler. Streams, concurrent handlers and answers promised
+    with `later()` get a part of `drain_timeout`, and their callers then get `ActorDown`. An
+    entity with a timer starts on its next host at once; if no other host runs, only a
+    message starts it.
 
     If a kind has no host, a call raises `NodeDown` after its timeout. The `init` of an actor
     in `actors=` cannot call an entity, because the node has not met its cluster yet.
@@ -122,10 +121,10 @@ class Entity(GenServer):
     A host's share of the keys follows its weight in the ring.
 
     Class attributes:
-        idle: Seconds, or a `timedelta`, without a call or cast after which the entity
-            ends; `math.inf` for never. None means 300, or never if its value would be
-            lost: it has `dump`, and the node has no store. The end may come
-            late by a quarter of this time.
+        idle: Seconds, or a `timedelta`, without a call or cast after which the entity ends;
+            `math.inf` for never. It may end a little later. The default, None, means 300.
+            But if the class has `dump` and the node has no store, an end would lose the
+            value, so None then means never.
 
     Guarantees:
         A key has one running entity while all hosts agree on who is alive. In a
@@ -211,17 +210,9 @@ class Entity(GenServer):
         idle or shuts down. Call this for changes that must survive a crash. Saves of
         different keys share a commit.
 
-        The host repeats a background save that fails, and logs `entity_save_postponed`. If
-        the last save of an entity fails, the host repeats it every second. Meanwhile:
-
-        - A new message waits while the store is down. If the store only refuses writes, the
-          entity starts with the unsaved value.
-        - If the key moves, the next host takes over the save.
-        - If another node saves the key, the changes are dropped, with `EntityLost`.
-        - If the host shuts down and no other takes the key, it tries until the shutdown's
-          time is over. Then it publishes `EntityLost` and logs `entities_lost`.
-        - If 1,000 entities wait like this, or `max_entities` if that is less, a full host
-          ends no more entities to make room. Calls to new keys get `MailboxFull`.
+        The host repeats a background save that fails, and logs `entity_save_postponed`. It
+        also repeats the last save of an entity that has ended. If it has to give that up,
+        it publishes `EntityLost`.
 
         Raises:
             ConfigError: The node has no store, or the class has no `dump`.
@@ -252,9 +243,8 @@ class Entity(GenServer):
             await self.remind("digest", every="0 8 * * MON", zone="Europe/Berlin")
 
         A due reminder starts the entity, on the node that then owns its key. The store's
-        clock decides when that is. It may come late by 50 ms for each host of the kind, and
-        by a second at most. In a `DurableEntity` the reminder is committed with the turn,
-        or undone with it.
+        clock decides when that is. It may come up to a second late. In a `DurableEntity`
+        the reminder is committed with the turn, or undone with it.
 
         It replaces a reminder of the same name, with three exceptions:
 
@@ -264,10 +254,6 @@ class Entity(GenServer):
           from now. If that is a period, it can only bring the next time forward. To
           postpone the next time, call `remind` in a handler, or give a cron line.
         - In the reminder's own hook, the new time takes over when the hook has succeeded.
-
-        In a partition both entities of a key can change its reminders, and the later change
-        wins. The other side may handle a reminder between `remind` and `save`. If the save
-        follows within a minute, it sets that reminder again.
 
         Args:
             name: Text of 1 to 128 bytes of UTF-8, without control characters.
@@ -285,11 +271,7 @@ class Entity(GenServer):
             StoreError: The store has failed. After `StoreDown` the reminder may be set.
 
         Guarantees:
-            It is delivered at least once, and never early by the store's clock. If that
-            clock was ahead and is corrected, periods, cron lines and delays count from now
-            again, and the host logs `reminder_clock_went_back`. An `at` stays as it is.
-            If it falls behind for up to 20 s, new reminders count from the right time.
-            After a jump, those of a durable entity wait until it is back, or for 20 s.
+            It is delivered at least once, and never early by the store's clock.
 
         Cancellation:
             The reminder may be set or not.
@@ -323,30 +305,24 @@ class Entity(GenServer):
     async def handle_reminder(self, reminder: Reminder) -> None:
         """Handle a reminder that is due, in its turn among the messages.
 
-        When it returns, a changed value is saved, and then the reminder counts as
-        handled. If it raises, the entity crashes as with any handler, and the reminder
-        comes again within 1, 2, 4 and up to 300 seconds, even if the hook has set its
-        next time. Each pause is shortened at random, by up to half. `Rejected` asks for
-        another try without a crash. The host logs each failure as `reminder_failed`.
-        A reminder that kills its hosts is held, and logged as `reminder_held`.
+        When it returns, a changed value is saved, and then the reminder counts as handled.
+        If it raises, the entity crashes as with any handler, and the reminder comes again
+        after growing pauses of up to five minutes, even if the hook has set its next time.
+        `Rejected` asks for another try without a crash.
 
         A hook that takes over 30 seconds is logged as failed, too, but it runs to its end
         and is not repeated. If the hook cancels its own reminder, that comes again only if
         the host ends first or the save fails. A stale entity loads its value again before
         it gets the reminder.
 
-        A host delivers up to `Config.max_reminders` reminders of a kind at a time. If that
-        many hooks hang for 3 seconds, further reminders begin one by one. Retries begin
-        with two at a time. That number grows while they succeed, and halves with each
-        failure. So retries do not overload a service that is recovering.
+        A host delivers up to `Config.max_reminders` reminders of a kind at a time. Retries
+        begin a few at a time, to spare a service that is recovering.
 
         Args:
             reminder: Its name, when it was due, and how many times were missed since.
 
         Cancellation:
             If the node ends before this returns, another host delivers the reminder again.
-            That happens at the latest when the node is known to be gone, and its claim of
-            10 seconds has run out.
         """
 
 

@@ -49,18 +49,15 @@ class Limit:
 
         await run.step("send", deliver, to, limit=SMTP[tenant])
 
-    Each try takes a *slot* while its function runs. A pause between tries holds none. A step
-    that finds no slot waits in the store, and its task can be parked. A task with over 250
-    steps stays in memory between its slots.
+    Each try takes a *slot* while its function runs. A pause between tries holds none. A
+    step that finds no slot waits in the store, and its task can be parked.
 
     `limit[key]` is the same limit for one key, such as a tenant. Keys take turns, and each
     key is first in, first out. All steps without a key share one, also for `per_key`.
     Operators see the keys. A class with secrets stores digests, which count as other keys.
 
-    The numbers come from the code, and those of the latest step count. An older step that
-    asks again replaces them only if its own have changed. After a change of hosts, the first
-    and the last waiting step ask again, so a deploy can change or remove a limit.
-    A host whose steps use one name with different numbers logs `limit_conflict`.
+    The numbers come from the code, and those of the latest step count. So a deploy can
+    change or remove a limit.
 
     Args:
         name: Steps with the same name share their slots. Like a key, it has 1 to 128 bytes,
@@ -84,10 +81,9 @@ class Limit:
         outlasts that cancellation, can exceed the limit by its own slots.
 
     Cancellation:
-        A try keeps its slot until its function has ended. That includes the work that it has
-        begun with `run_in_executor`, or with `to_thread` of asyncio, anyio or trio, which
-        nothing can cancel. For this, the first step with a limit or a timeout wraps those
-        functions.
+        A try keeps its slot until its function has ended. That includes the work that it
+        has begun with `run_in_executor`, or with `to_thread` of asyncio, anyio or trio,
+        which nothing can cancel.
     """
 
     __iter__ = None  # or `__getitem__` would make it an endless sequence

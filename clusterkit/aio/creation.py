@@ -77,9 +77,8 @@ def create_cluster(
     annotation names the class.
 
     Code that blocks the loop also stops a node that runs in it, and the renewals of its
-    locks. With the default settings, the other members suspect the node after 2 to 3 s,
-    but no call fails yet. After 4 s they declare it dead, until the loop runs again. A node
-    in a thread goes on, unless C code keeps the GIL.
+    locks. After about 4 s the other members declare it dead, until the loop runs again. A
+    node in a thread goes on, unless C code keeps the GIL.
 
     While a node or client runs in a loop, its thread can have no other such loop and no
     `trio.run`. So it can run no `@simulated` test. With pytest-asyncio, give the node's

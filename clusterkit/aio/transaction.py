@@ -96,8 +96,7 @@ class AioTransactionRef(Generic[D_co]):
         A session is flushed first. Middleware sees the sender `sql` with the role
         `client`. The limit of 10,000 waiting posts does not apply.
 
-        Hosts poll for these posts. The first takes up to a second to arrive. For an hour
-        after each, its host polls ten times a second.
+        Hosts poll for these posts. One may take up to a second to arrive.
 
         Args:
             handler: A `@call` or `@cast` of the entity. Its answer is dropped.

@@ -44,23 +44,14 @@ class Coordination:
         cancelled before the lease expires. The end of the `create_cluster` block cancels
         it, too. The lock is never released before its block has ended.
 
-        A waiter polls the store every 10 to 250 ms. On PostgreSQL without a pooler, the
-        first four waiters are also notified at once. A waiter gets `StoreDown` when the
-        store has been down for `store_timeout`, even with `timeout=math.inf`.
+        A waiter gets `StoreDown` when the store has been down for `store_timeout`, even
+        with `timeout=math.inf`.
 
-        Leases expire by the store's clock. If PostgreSQL's clock jumps forward, there can
-        be two holders until the first one's next renewal; the tokens still tell them
-        apart. If it jumps back, the next waiter cuts each lease to its `ttl`, and logs
-        `lock_clock_went_back`. SQLite uses the machine's monotonic clock, which does not
-        jump.
-
-        A process that freezes in the middle of a write delays the others. On SQLite they
-        wait until it wakes or ends, and on PostgreSQL for half of `store_timeout`.
+        Leases expire by the store's clock.
 
         Args:
             name: Any text of 1 to 1,024 bytes without NUL.
             ttl: Seconds of the lease: how long others wait for a holder that has died.
-                Each third of it costs one write. A waiter that has died costs at most 5 s.
             shared: Whether to hold it as a reader, together with other readers.
             reentrant: Whether a task that holds the lock may enter this block, too. It
                 keeps its token and ttl. Child tasks do not hold their parent's locks.
@@ -163,11 +154,6 @@ class Coordination:
         and `"30 2 * * *"` at 03:00. If that hour repeats, both are due at the first 02:30.
         A line whose minute or hour begins with `*` is not due in a skipped hour, and is due
         in both repeated hours.
-
-        **A clock that goes back.** If the store's clock goes back by over a minute, the
-        log says `job_clock_went_back`. The job goes on at its next due time, even if an
-        earlier run had that time. The exception is the time of the latest run, which is
-        not used again.
 
         Args:
             name: Identifies the job in the store; text as for `lock`.
