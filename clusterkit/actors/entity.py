@@ -113,8 +113,9 @@ class Entity(GenServer):
     If a kind has no host, a call raises `NodeDown` after its timeout. The `init` of an actor
     in `actors=` cannot call an entity, because the node has not met its cluster yet.
 
-    To host one class under several kinds, give a map: `entities={"cart": Cart, "wishes":
-    Cart}`. Then name the kind in the reference: `node.ref(Cart, "wishes", key="alice")`.
+    To host one class under several kinds, give a map:
+    `entities={"cart": Cart, "wishes": Cart}`. Then name the kind in the reference:
+    `node.ref(Cart, "wishes", key="alice")`.
 
     A key is text of 1 to 128 bytes of UTF-8, without control characters. It may contain
     `@`, `/` and spaces. `node.owner("alice", kind="cart")` returns its host's `NodeInfo`.

@@ -80,12 +80,10 @@ def create_cluster(
     locks. After about 4 s the other members declare it dead, until the loop runs again. A
     node in a thread goes on, unless C code keeps the GIL.
 
-    While a node or client runs in a loop, its thread can have no other such loop and no
-    `trio.run`. So it can run no `@simulated` test. With pytest-asyncio, give the node's
-    fixture the `loop_scope` of the tests: in another loop of its thread, whatever has to
-    wait for the node raises `ConfigError`. `node.blocking` works only from other threads.
-    Signals stay with the program: under `asyncio.run`, Ctrl-C leaves the block and runs
-    `terminate`. Without epoll, as on macOS, calls cost more.
+    While a node or client runs in a loop, its thread can run no `trio.run` and no
+    `@simulated` test. `node.blocking` works only from other threads. Signals stay with the
+    program: under `asyncio.run`, Ctrl-C leaves the block and runs `terminate`. Without
+    epoll, as on macOS, calls cost more.
 
     If the node dies, as when another process takes its name, the block is cancelled and
     raises the reason. uvicorn serves on without the node, and each call raises `NodeDown`.

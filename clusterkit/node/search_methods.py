@@ -150,25 +150,18 @@ class Search(FindAll):
             keys = [found.key for found in page.items]
             recent = await node.find(Order, order="placed", at_least=last_week)
 
-        It starts no entity. The caller needs the class, but no store and no `register`.
-        One item of the class's `index` must begin with the fields of `where`, followed by
-        that of `order`. If several fit, the first counts. `find_all` iterates over all pages.
+        It starts no entity. The caller needs the class, but no store and no `register`. One
+        item of the class's `index` must begin with the fields of `where`, followed by that
+        of `order`. If several fit, the first counts. `find_all` iterates over all pages.
 
         Only stored states are found. A key whose state has never differed from `initial()`
         has no row, and a state that is None has no fields. The result has secrets as they
-        are stored, also if `Config.show_values` is off. Middleware at the host sees the event
-        `inspect:find`, for the kind and for each key of the page.
+        are stored, also if `Config.show_values` is off.
 
         An index has up to four fields of the state itself. Each may also be `| None`; None
-        can be searched for, and sorts first. These types are allowed, and sort like this:
-
-        - `str`: by code point, so case matters. Only the first 400 bytes count for the order.
-          NUL sorts as U+FFFD, but a bound that ends with it is the next text above the rest.
-        - `int`: by value. Numbers beyond 64 bits have no order among themselves.
-        - `bool`: False first.
-        - an enum or a `Literal`: by value, not by the order of the definition.
-        - `datetime`: by the moment. A value without a zone never equals one with a zone.
-        - `date`, `time` and `UUID`: by their standard text.
+        can be searched for, and sorts first. The types are `str`, `int`, `bool`, an enum, a
+        `Literal`, `datetime`, `date`, `time` and `UUID`. Text sorts by code point, so case
+        matters, and an enum by value.
 
         Args:
             cls: The class of the entities, which names their kind.

@@ -91,21 +91,8 @@ def simulated(
     `SIMULATED_SEEDS=0-9999` for a long search.
 
     Each node gets an asyncio loop in virtual time, for its actors on asyncio and for
-    `aio.run`. That loop differs from a real one:
-
-    - A socket, a DNS lookup, a subprocess, a signal handler or a new thread raises
-      `ConfigError`. If the actor catches it, a failing test shows it as a note, and a
-      passing test warns.
-    - `asyncio.to_thread` and `run_in_executor` run their function in place, in no virtual
-      time. The function must not wait for the loop.
-    - An exception that nobody retrieves from a task fails the test at its end. It is only
-      logged if the node has crashed while code still referred to the task.
-    - A lock, queue or future belongs to one loop. So a fake that nodes share, or that
-      outlives a restart, can hold only plain data.
-    - `loop.time()` is `sim.now`. `sim.set_clock` and `sim.skip` move only
-      `clusterkit.now()`, and `time.time()` stays real.
-    - `sim.pause` stops the loop, too. `sim.stop` cancels the remaining tasks after the
-      node has ended, and gives them 5 s. `sim.crash` cancels all tasks at once.
+    `aio.run`. There, a socket, a DNS lookup, a subprocess, a signal handler or a new thread
+    raises `ConfigError`. The page "The simulator" has the other differences.
 
     Args:
         test: The test, or a method. Left out if there are other arguments.

@@ -1,7 +1,8 @@
 """The API as plain Markdown, for an editor or a code host. `bin/docs api` runs this.
 
-It prints `api.md`: the overview as it stands, and then the text that Sphinx reads from
-the pages in `api/`. So both have the same names, signatures and docstrings.
+It writes `api.md` and `api-more.md`: each overview as it stands, and then the text that
+Sphinx reads from its parts in `api/`. So they have the names, signatures and docstrings of
+the site. An argument names another folder for the two files.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from docutils import nodes
-from site_names import API, SCOPES, find
+from site_names import API, OVERVIEWS, SCOPES, find
 from site_pages import GENERATED, PART
 from sphinx import addnodes
 from sphinx.application import Sphinx
@@ -27,23 +28,24 @@ if TYPE_CHECKING:
 TOP: Final = Path(__file__).resolve().parents[2]
 WIDTH: Final = 96
 SETTINGS: Final = {
-    "include_patterns": [f"{API}.md", f"{API}/*.rst"],
+    "include_patterns": [f"{API}*.md", f"{API}/*.rst"],
     "root_doc": API,
     "python_use_unqualified_type_names": False,  # or each type has two spellings
 }
-
-first_with: Final[dict[str, str]] = {}
-"""The first name with each long docstring. Clients and fronts repeat those of a node."""
 
 
 def inline(node: nodes.Node) -> str:
     """Return the Markdown for a paragraph or a part of it."""
     text = node.astext().replace("\n", " ")
     match node:
+        case nodes.Text() if text == " \N{EN DASH} ":  # after the name of an argument
+            return ": "
         case nodes.Text():
             return re.sub(r"[*<\\]", r"\\\g<0>", text)
         case nodes.literal() | addnodes.literal_strong():
             return f"`{text}`"
+        case addnodes.pending_xref() if node["reftype"] == "doc":
+            return f"[{text}]({node['reftarget'].removeprefix('../')}.md)"
         case nodes.strong():
             return f"**{text}**"
     return "".join(map(inline, node.children)).replace("``, ``", "`, `")
@@ -72,13 +74,10 @@ def entry(env: BuildEnvironment, node: addnodes.desc) -> Iterator[str]:
         for each in sorted(short)
         if find(env, each) == find(env, full)
     )
-    yield f"{'####' if first['class'] else '###'} `{name}`{anchors}"
+    is_member = isinstance(node.parent, addnodes.desc_content)
+    yield f"{'####' if is_member else '###'} `{name}`{anchors}"
     yield "\n".join(["```py", *map(signature, signatures), "```"])
-    text = "\n\n".join(blocks(env, docstring))
-    if len(text) > 2 * WIDTH and first_with.setdefault(text, name) != name:
-        yield f"See [`{first_with[text]}`](#{first_with[text]})."
-    elif text:
-        yield text
+    yield from blocks(env, docstring)
 
 
 def blocks(env: BuildEnvironment, parts: Iterable[nodes.Node]) -> Iterator[str]:
@@ -106,18 +105,25 @@ def blocks(env: BuildEnvironment, parts: Iterable[nodes.Node]) -> Iterator[str]:
                 yield from blocks(env, node.children)
 
 
-def page(folder: str) -> Iterator[str]:
-    """Yield the blocks of `api.md`. Sphinx keeps its files in the folder."""
-    app = Sphinx(TOP, TOP / "docs", folder, folder, "dummy", SETTINGS, status=None)
-    app.builder.read()
-    overview = (TOP / f"{API}.md").read_text("utf-8").partition(GENERATED)[0]
+def page(env: BuildEnvironment, path: Path) -> Iterator[str]:
+    """Yield the blocks of the page with this overview."""
+    overview = path.read_text("utf-8").partition(GENERATED)[0]
     yield f"{overview}{GENERATED}\n<!-- fmt:off -->"
     for part in PART.findall(overview):
-        title, *rest = app.env.get_doctree(f"{API}/{part}").next_node(nodes.section)
+        title, *rest = env.get_doctree(f"{API}/{part}").next_node(nodes.section)
         yield f'## {title.astext()}<a id="api-{part}"></a>'
-        yield from blocks(app.env, rest)
+        yield from blocks(env, rest)
+
+
+def write(folder: Path) -> None:
+    """Write both pages into a folder."""
+    with tempfile.TemporaryDirectory() as cache:
+        app = Sphinx(TOP, TOP / "docs", cache, cache, "dummy", SETTINGS, status=None)
+        app.builder.read()
+        for path in (TOP / f"{name}.md" for name in OVERVIEWS):
+            text = "\n\n".join(filter(None, page(app.env, path)))
+            (folder / path.name).write_text(f"{text}\n", "utf-8")
 
 
 if __name__ == "__main__":
-    with tempfile.TemporaryDirectory() as temporary:
-        sys.stdout.buffer.write("\n\n".join(page(temporary)).encode() + b"\n")
+    write(Path(sys.argv[1]) if sys.argv[1:] else (TOP / API).parent)

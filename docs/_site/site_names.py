@@ -3,9 +3,9 @@
 A name is shown as programs import it. A class that programs only get from a node, such
 as `Lock`, is shown without its module, which may change.
 
-A page links to a name as `api.md#ActorRef.call`, an anchor that `plain_api.py` writes for a
-code host. Types, and names in the `code` of docstrings and guides, become links by
-themselves.
+A page links to a name as `api.md#ActorRef.call` or `api-more.md#Supervisor`, an anchor that
+`plain_api.py` writes for a code host. Types, and names in the `code` of docstrings and
+guides, become links by themselves.
 """
 
 from __future__ import annotations
@@ -32,9 +32,13 @@ if TYPE_CHECKING:
 logger = logging.getLogger(__name__)
 
 API: Final = "docs/reference/api"
+OVERVIEWS: Final = (API, f"{API}-more")
+"""The manual's names, and the others. Each lists its parts, which are in `api/`."""
+
 LINKED_CODE: Final = (
     *("docs/tutorial/", "docs/how-to/", API),
     *("docs/reference/configuration", "docs/reference/errors"),
+    "docs/reference/fronts",
 )
 """Pages where a name in `code` is clusterkit's, not one of the wire or another system."""
 
@@ -131,7 +135,7 @@ class LinkNames(SphinxPostTransform):
             for code in list(self.document.findall(nodes.literal)):
                 self._link_code(code)
         for link in list(self.document.findall(addnodes.pending_xref)):
-            if link["reftarget"] == API and link.get("reftargetid"):
+            if link["reftarget"] in OVERVIEWS and link.get("reftargetid"):
                 self._resolve(link, link["reftargetid"])
             elif link["refdomain"] == "py":
                 self._qualify(link)

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from pygments.lexers.special import TextLexer
-from site_names import API
+from site_names import OVERVIEWS
 
 if TYPE_CHECKING:
     from sphinx.application import Sphinx
@@ -72,7 +72,7 @@ def complete(app: Sphinx, docname: str, source: list[str]) -> None:
     path = Path(app.env.doc2path(docname))
     if ending := next(filter(path.name.endswith, EXAMPLES), None):
         source[0] = example(path, EXAMPLES[ending], source[0])
-    elif docname == API:
+    elif docname in OVERVIEWS:
         overview = source[0].partition(GENERATED)[0]
         parts = [f"api/{part}" for part in PART.findall(overview)]
         source[0] = PART.sub(r"(api/\1.rst)", overview) + toctree("", parts)

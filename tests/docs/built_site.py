@@ -109,12 +109,20 @@ def test_no_markup_is_left_in_the_api(page):
     assert re.findall(left, article.text) == []
 
 
-def test_the_overview_of_the_api_leads_to_each_page_and_repeats_none():
-    html = (SITE / "docs/reference/api.html").read_text()
-    article = BeautifulSoup(html, "html.parser").article
-    links = {link["href"] for link in article.select("td a")}
+def test_the_overviews_of_the_api_lead_to_each_page_and_repeat_none():
+    links = set()
+    for name in ("api", "api-more"):
+        html = (SITE / f"docs/reference/{name}.html").read_text()
+        article = BeautifulSoup(html, "html.parser").article
+        links |= {link["href"] for link in article.select("td a")}
+        assert article.select("h2, pre") == []
     assert {f"api/{page.stem}.html" for page in API} - links == set()
-    assert article.select("h2, pre") == []
+
+
+def test_the_sidebar_has_three_parts():
+    soup = BeautifulSoup((SITE / "docs/index.html").read_text(), "html.parser")
+    captions = [part.text for part in soup.select(".sidebar-tree .caption")]
+    assert captions == ["Manual", "More", "Internals"]
 
 
 def test_no_page_loads_anything_from_another_host():

@@ -1,8 +1,8 @@
 """The pages of the reference that are made from values in the code.
 
-`python tests/docs/reference_pages.py` writes configuration.md, settings.md and errors.md.
-Their entries are written in the code and nowhere else; only the sentences around the
-entries are here. The site makes the pages of the API by itself.
+`python tests/docs/reference_pages.py` writes those in `PAGES`. Their entries are written
+in the code, or in `log_events.toml`, and nowhere else; only the sentences around the entries
+are here. The site makes the pages of the API by itself.
 """
 
 from __future__ import annotations
@@ -10,12 +10,17 @@ from __future__ import annotations
 import ast
 import importlib
 import inspect
+import tomllib
 from dataclasses import fields
 from fractions import Fraction
 from functools import cache
 from math import inf
+from operator import attrgetter
 from pathlib import Path
 
+import clusterkit
+import clusterkit.aio
+import clusterkit.blocking
 from clusterkit import errors
 from clusterkit.config import NOT_TIMES, Config
 from clusterkit.settings.environment import TEST_PREFIX
@@ -166,6 +171,22 @@ def page(*parts: str) -> str:
     return "\n\n".join([parts[0], MADE_BY, *parts[1:]]) + "\n"
 
 
+@cache
+def api_text(file: str) -> str:
+    return (FOLDER / file).read_text("utf-8")
+
+
+def address(name: str) -> str:
+    """Return where the API describes a name; "" if it does not."""
+    files = (f for f in ("api.md", "api-more.md") if f'<a id="{name}">' in api_text(f))
+    return next((f"{file}#{name}" for file in files), "")
+
+
+def link(text: str, name: str) -> str:
+    assert address(name), f"the API lacks {name}; run: bin/docs api"
+    return f"[{text}]({address(name)})"
+
+
 def field_entries() -> list[str]:
     docs, known = value_docs("clusterkit.config"), defaults()
     parts = []
@@ -270,7 +291,7 @@ def error_tree() -> list[type[errors.ClusterError]]:
 
 
 def error_row(cls: type[errors.ClusterError]) -> tuple[str, ...]:
-    name = f"[`{cls.__name__}`](api.md#errors.{cls.__name__})"
+    name = link(f"`{cls.__name__}`", f"errors.{cls.__name__}")
     cause = one_line(inspect.getdoc(cls).split("\n\n")[0])
     return name, f"`{cls.code}`", str(cls.exit_status), cause
 
@@ -288,7 +309,90 @@ def error_page() -> str:
     )
 
 
+NODES = {
+    "trio node": "ClusterNode",
+    "trio client": "ClusterClient",
+    "asyncio node": "aio.AioNode",
+    "asyncio client": "aio.AioClient",
+    "blocking node": "blocking.BlockingNode",
+    "blocking client": "blocking.BlockingClient",
+}
+REFERENCES = {
+    "trio and asyncio": "ActorRef",
+    "with a key": "IdempotentRef",
+    "blocking": "blocking.BlockingRef",
+    "blocking, with a key": "blocking.BlockingIdempotentRef",
+}
+
+
+def methods_of(owner: str) -> dict[str, str]:
+    """Return the public methods of a class, and for each whether it is awaited."""
+    members = inspect.getmembers(attrgetter(owner)(clusterkit), inspect.isfunction)
+    return {
+        name: "await" if is_awaited(method) else "plain"
+        for name, method in members
+        if not name.startswith("_")
+    }
+
+
+def is_awaited(method: object) -> bool:
+    result = str(inspect.signature(method).return_annotation)
+    return inspect.iscoroutinefunction(method) or result.startswith("Coroutine")
+
+
+def method_table(fronts: dict[str, str]) -> str:
+    methods = {owner: methods_of(owner) for owner in fronts.values()}
+    rows = []
+    for name in sorted(set().union(*methods.values())):
+        first, *others = (o for o in methods if address(f"{o}.{name}"))
+        cells = {owner: found.get(name, "-") for owner, found in methods.items()}
+        cells |= {owner: link(cells[owner], f"{owner}.{name}") for owner in others}
+        rows.append((link(f"`{name}`", f"{first}.{name}"), *cells.values()))
+    return table("method", *fronts, rows=rows)
+
+
+def fronts() -> str:
+    return page(
+        "# Methods on trio, on asyncio and in threads",
+        "A node has the same methods on trio, on asyncio (`clusterkit.aio`) and in a program without an event loop (`clusterkit.blocking`). "
+        "A client has some of them. The API describes each method once, and these tables say where it exists.",
+        "*await* marks a method whose result you await, and *plain* one that you only call. A linked cell has rules of its own.",
+        "## Nodes and clients",
+        method_table(NODES),
+        "- On trio and asyncio, use `async with` and `async for` on what `lock`, `semaphore`, `events`, `stream` and `find_all` return. In `blocking`, use `with` and `for`.\n"
+        f"- {link('`AioLock`', 'AioLock')} and {link('`BlockingLock`', 'BlockingLock')} say how a lost lease ends the block.\n"
+        "- The attributes of a node, such as `node.address`, `node.members` and `node.store`, exist on each front. On asyncio, await the methods of its parts, as in `await node.members.alive()`.\n"
+        f"- {link('`process_node`', 'blocking.process_node')} and `process_client` return a blocking node or client that also has `close`.",
+        "## References",
+        f"A reference *with a key* is what {link('`idempotent`', 'ActorRef.idempotent')} returns.",
+        method_table(REFERENCES),
+    )
+
+
+def log_sections() -> dict[str, dict]:
+    """Return the events under each heading; `text` stands above their table."""
+    return tomllib.loads(Path(__file__).with_name("log_events.toml").read_text("utf-8"))
+
+
+def log_page() -> str:
+    parts = []
+    for title, events in log_sections().items():
+        text = [events.pop("text")] if "text" in events else []
+        rows = [(f"`{name}`", *cells) for name, cells in events.items()]
+        heads = ("event", "meaning", "remedy")[: len(rows[0])]
+        parts += [f"## {title}", *text, table(*heads, rows=rows)]
+    return page(
+        "# Warnings and errors of the log",
+        "Search this page for the name of an event, such as `store_down`. Many records also have a field `remedy` or `hint` for their own case. "
+        "A command such as `tasks retry` is one of [`cluster-cli`](cli.md), and the [glossary](../glossary.md) has the terms.",
+        "[Logging](../how-to/logs.md) shows the set-up, and [Log events](monitoring.md#log-events) the form of the records.",
+        *parts,
+    )
+
+
 PAGES = {
+    "fronts.md": fronts,
+    "log-events.md": log_page,
     "configuration.md": configuration,
     "settings.md": settings,
     "errors.md": error_page,

@@ -13,11 +13,13 @@ import pytest
 
 from clusterkit import ActorRef, events
 
+from . import log_events
 from . import reference_pages as pages
 from .checkouts import run_python
 from .pages import LINK, PAGES, name_of
 
 API = pages.FOLDER / "api.md"
+BOTH = [API, pages.FOLDER / "api-more.md"]
 
 
 @pytest.mark.parametrize("file", pages.PAGES)
@@ -29,24 +31,28 @@ def test_the_committed_page_is_what_the_code_says(file):
 
 @pytest.mark.full
 @pytest.mark.timeout(360)
-def test_the_plain_api_is_what_the_code_says():
-    run = run_python("docs/_site/plain_api.py")
+def test_the_plain_api_is_what_the_code_says(tmp_path):
+    run = run_python("docs/_site/plain_api.py", str(tmp_path))
     assert (run.stderr, run.returncode) == ("", 0)
-    lines = zip_longest(API.read_text("utf-8").splitlines(), run.stdout.splitlines())
-    for committed, current in lines:  # pytest is slow to compare whole pages
-        assert committed == current, "run: bin/docs api"
+    for api in BOTH:
+        both = (
+            file.read_text("utf-8").splitlines() for file in (api, tmp_path / api.name)
+        )
+        for committed, current in zip_longest(*both):  # pytest is slow with whole pages
+            assert committed == current, "run: bin/docs api"
 
 
-def test_each_link_to_the_api_has_one_anchor_in_the_plain_page():
-    anchors = Counter(re.findall(r'<a id="(.*?)">', API.read_text("utf-8")))
+@pytest.mark.parametrize("api", BOTH, ids=name_of)
+def test_each_link_to_the_api_has_one_anchor_in_the_plain_page(api):
+    anchors = Counter(re.findall(r'<a id="(.*?)">', api.read_text("utf-8")))
     links = [
         (name_of(page), name)
         for page in PAGES
         for target in LINK.findall(page.read_text("utf-8"))
         for file, _, name in [target.partition("#")]
-        if name and (page.parent / (file or page.name)).resolve() == API.resolve()
+        if name and (page.parent / (file or page.name)).resolve() == api.resolve()
     ]
-    assert len(links) > 100
+    assert len(links) > 50
     assert [(page, name) for page, name in links if anchors[name] != 1] == []
 
 
@@ -54,7 +60,27 @@ def test_an_anchor_of_the_plain_api_leads_to_signature_and_docstring():
     entry = API.read_text("utf-8").split('<a id="ActorRef.call">')[1].split("\n###")[0]
     assert "call(handler: CallHandler[S_co, P, R], /, *args: P.args" in entry
     assert ActorRef.call.__doc__.splitlines()[0] in entry
-    assert "\n- `MailboxFull`, `OutboxFull` " in entry
+    assert "\n- `MailboxFull`, `OutboxFull`: " in entry
+
+
+def test_the_page_of_log_events_has_the_warnings_and_errors_of_the_source():
+    names = [
+        n for events in pages.log_sections().values() for n in events if n != "text"
+    ]
+    assert sorted(names) == sorted(log_events.in_source()), "edit log_events.toml"
+
+
+@pytest.mark.parametrize(
+    ("code", "found"),
+    [
+        ('log(logger, logging.ERROR, "a_b", reason="c")', {"a_b"}),
+        ('log(logger, logging.INFO, "a_b")', set()),
+        ('partial(tasks.report_task, "a_b", record)', {"a_b"}),
+        ('event, n = "a" if x else "b", 1; self._report(event)', {"a", "b"}),
+    ],
+)
+def test_a_warning_is_found_behind_helpers_and_variables(code, found):
+    assert log_events.in_module(f"def f(): {code}") == found
 
 
 def test_every_field_of_config_stands_in_one_group():

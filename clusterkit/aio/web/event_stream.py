@@ -55,17 +55,14 @@ class EventStream(Response):
         async def events(chat: ChatRef) -> web.EventStream:
             return web.EventStream(chat, Chat.events)
 
-    `response_class` is optional. It makes FastAPI's OpenAPI say `text/event-stream`.
+    The optional `response_class` makes FastAPI's OpenAPI say `text/event-stream`.
 
     Each message is a JSON object with `id`, `type` (the name of the value's class),
     `snapshot` and `value`. A browser that reconnects sends `Last-Event-ID`, and gets what
     it has missed, or a new snapshot.
 
     pydantic writes the value, as for a view of FastAPI. So the aliases, serializers and
-    excluded fields of a model count. Outside of models, bytes become URL-safe base64, numpy
-    arrays become lists, and NaN becomes `null`. A value that has no JSON is logged as
-    `event_not_json`. The browser then gets an event named `reset`, which `onmessage` does
-    not see, and starts again with a snapshot.
+    excluded fields of a model count.
 
     It subscribes before it sends its headers, so `ERRORS` turns an error into a status.
     But an `EventSource` gives up at an error status, and most errors end with an outage or
@@ -74,9 +71,9 @@ class EventStream(Response):
     after a second. So does any request for an entity whose saga has yet to assign the state.
     `NoSuchEntity` also ends an open stream, and the next request gets 404.
 
-    After 15 seconds of silence it sends a comment, so that proxies keep the connection. The
-    stream ends if the browser leaves, and when uvicorn or Hypercorn begins to shut down for
-    any reason. A browser that reads nothing for 30 seconds is dropped, and logged as
+    During a silence it sends a comment, so that proxies keep the connection. The stream
+    ends if the browser leaves, and when uvicorn or Hypercorn begins to shut down for any
+    reason. A browser that reads nothing for 30 seconds is dropped, and logged as
     `browser_stalled`.
 
     Args:

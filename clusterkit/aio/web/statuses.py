@@ -195,9 +195,7 @@ Other errors stay with the framework, which answers 500. A status describes only
 that has failed. Earlier calls of the same view may have taken effect.
 
 The `detail` of a `Rejected` is its text; only `TaskRunning` has a fixed one. The texts of
-other errors name nodes and addresses, so they go to the log as `request_failed`, except
-for the refusals of an overloaded actor. If the
-view itself passes a bad key or bound of a page, `detail` names the parameter and its rule.
+other errors name nodes and addresses, so they go to the log as `request_failed`.
 
 To answer an error yourself, write `web.ERRORS | {CallTimeout: too_slow}`.
 """

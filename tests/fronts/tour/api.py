@@ -102,9 +102,14 @@ def _is_live(cls):
 
 
 @cache
+def _reference():
+    return "".join(page.read_text() for page in sorted(REFERENCE.glob("*.rst")))
+
+
+@cache
 def _documented(directive):
     """Return what the reference lists with a directive, and the options of each."""
-    text = "".join(page.read_text() for page in sorted(REFERENCE.glob("*.rst")))
+    text = _reference()
     return {
         pkgutil.resolve_name(path): {
             option: set(re.findall(r"\w+", names))
@@ -112,6 +117,13 @@ def _documented(directive):
         }
         for path, options in re.findall(rf"{directive}:: (\S+)\n((?: +:.*\n)*)", text)
     }
+
+
+@cache
+def _documented_apart(cls):
+    """Return the members of a class that the reference has on another page."""
+    pattern = rf"auto(?:method|property):: \S+\.{cls.__name__}\.(\w+)"
+    return set(re.findall(pattern, _reference()))
 
 
 def _function_of(member):
@@ -124,7 +136,7 @@ def methods_of(cls):
     """Return the public methods and properties of a class, with the inherited ones."""
     options = _documented("autoclass").get(cls, {})
     names = set(options.get("members") or dir(cls))
-    names -= options.get("exclude-members", set())
+    names -= options.get("exclude-members", set()) - _documented_apart(cls)
     members = {name: _function_of(inspect.getattr_static(cls, name)) for name in names}
     return {
         name: member
