@@ -14,12 +14,8 @@ CALM_LOADS, SPIKES = (6, 2) if FULL else (3, 1)
 """For each seed of the test run."""
 
 
-NO_WAIT = Promise(
-    "how-to/backpressure.md#Overload", "its entities' work begins at once"
-)
-GOES_ON = Promise(
-    "how-to/backpressure.md#Overload", "the host goes on answering at its capacity"
-)
+NO_WAIT = Promise("A host with room begins work at once")
+GOES_ON = Promise("An overloaded actor or host keeps answering at its capacity")
 
 
 PROMISED = (
@@ -65,6 +61,11 @@ def test_one_calm_load_and_one_spike():
 def test_a_first_batch_that_computes_after_a_wait_is_measured(seed):
     load = draw_spike(seed)
     assert breaches_of_spike(load, play(load)) == []
+
+
+@pytest.mark.long
+def test_a_calm_round_lets_a_batch_grow_only_by_work_that_has_ended():
+    assert play(draw_spike(1600116)).longest_pause < 2
 
 
 @pytest.mark.long
