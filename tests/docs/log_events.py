@@ -26,7 +26,7 @@ WRITES = re.compile(f"({WRITERS.replace(' ', '|')})[(,]")
 
 EVENT = re.compile(r"[a-z]+(_[a-z]+)*")
 QUIET = {"logging.INFO", "logging.DEBUG"}
-NO_WARNINGS = {"name", "member_up", "member_suspect", "member_left"}
+NO_WARNINGS = {"name", "member_back", "member_up", "member_suspect", "member_left"}
 """A reason of a refusal, and events that share a call with a warning."""
 
 COMPUTED = {
