@@ -361,7 +361,7 @@ def fronts() -> str:
         method_table(NODES),
         "- On trio and asyncio, use `async with` and `async for` on what `lock`, `semaphore`, `events`, `stream` and `find_all` return. In `blocking`, use `with` and `for`.\n"
         f"- {link('`AioLock`', 'AioLock')} and {link('`BlockingLock`', 'BlockingLock')} say how a lost lease ends the block.\n"
-        "- The attributes of a node, such as `node.address`, `node.members` and `node.store`, exist on each front. On asyncio, await the methods of its parts, as in `await node.members.alive()`.\n"
+        "- The attributes of a node, such as `node.address`, `node.members` and `node.store`, exist on all three. On asyncio, await the methods of its parts, as in `await node.members.alive()`.\n"
         f"- {link('`process_node`', 'blocking.process_node')} and `process_client` return a blocking node or client that also has `close`.",
         "## References",
         f"A reference *with a key* is what {link('`idempotent`', 'ActorRef.idempotent')} returns.",

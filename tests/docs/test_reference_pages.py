@@ -13,8 +13,7 @@ import pytest
 
 from clusterkit import ActorRef, events
 
-from . import log_events
-from . import reference_pages as pages
+from . import log_events, reference_pages as pages
 from .checkouts import run_python
 from .pages import LINK, PAGES, name_of
 
