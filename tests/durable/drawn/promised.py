@@ -24,7 +24,7 @@ RETRIED = Promise(
 FINAL = Promise(
     "A cancel or deadline waits for a final=True step. Once that may have acted, the earlier steps stay"
 )
-AWAITED = Promise("what follows a cancelled step waits for its try")
+AWAITED = Promise("new steps wait for a cancelled try")
 
 PROMISES = dict.fromkeys(MARGINS, STRICTER) | {
     "error": [STEP],
