@@ -59,6 +59,7 @@ def offer(module: str, **paths: str) -> Callable[[str], object]:
 
 
 load: Final = offer(__name__, **_MODULES)
+"""Imports the module with a name in `_MODULES`, and returns it."""
 
 
 def load_ahead() -> None:

@@ -15,7 +15,7 @@ LOG = Promise("A log has each committed append once, in order")
 READ = Promise("A read sees every turn that was answered before it began")
 COMMITTED = Promise("An answer means that the turn is committed")
 MESSAGE_ID = Promise(
-    "message_id is the same in each run of one message, step or hook, and differs between them"
+    "message_id is the same in each run of one message, step, update or hook, and differs between them"
 )
 STARTS_AGAIN = Promise(
     "A durable task starts after the commit, and again after a crash or a move"
@@ -26,7 +26,7 @@ ATTEMPTS = Promise(
 STEP = Promise(
     "A stored step never runs again under its name. Each start gets its result or failure"
 )
-RACE = Promise("races and timeouts take the same path")
+RACE = Promise("races and run.timeout take the same path")
 STUCK = Promise(
     "A bug between steps makes a saga stuck, as does diverging. It keeps its steps, is listed, and goes on after a fix"
 )
@@ -67,7 +67,7 @@ BANK = SPIKES | {
         CALL,
         KEY,
         POST,
-        Promise("Rejected and a crashed handler change nothing"),
+        Promise("and a crashed handler change nothing"),
         Promise('After the outcome "unknown" it takes effect once or never'),
     ],
     "posts": [POST],
@@ -137,7 +137,7 @@ SAGAS = (
 )
 
 WAITS = Promise(
-    "A sure bug or a dead host does not give up, reorder or compensate stored work, except tasks with attempts"
+    "A sure bug or a dead host does not give up, reorder or compensate stored work, except in plain tasks, or with attempts"
 )
 HELD = Promise("Work that kills hosts is held, and goes on after a rollback")
 FAILS_ON = Promise(

@@ -219,7 +219,7 @@ CHECKS = {
     begun_in_order: LAW,
     no_deadlock: LAW,
     nobody_given_up: Promise(
-        "A few bad casts or another actor's outage do not end them"
+        "A few bad casts or another actor's short outage do not end them"
     ),
     no_refusal: Promise(
         "a slow actor slows its senders, and refuses no cast while it makes progress"

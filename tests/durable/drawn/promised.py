@@ -15,7 +15,7 @@ from tests.promises import STRICTER, Promise
 from .comparison import MARGINS
 
 UNDONE = Promise(
-    "If a saga with undo=True fails or is cancelled, exactly the steps that may have acted are undone, newest first, before the hook"
+    "If a saga with undo=True fails or is cancelled, exactly the steps with undo= that may have acted are undone, newest first, before the hook"
 )
 DROPPED = Promise("If it returns, only steps whose results it never got are undone")
 RETRIED = Promise(
