@@ -20,6 +20,7 @@ from trio.to_thread import run_sync
 
 from clusterkit import __version__
 from tests.docs.pages import blocks
+from tests.promises import Promise
 from tests.waiting import until
 
 from .hosts import ROOT, Hosts, environment, until_hosted_by
@@ -294,7 +295,10 @@ async def test_no_call_fails_and_each_takes_effect_once(
             await until(lambda: f"for {OLD} {OLD}" in team.lines("tries"), 120)
             await team.cli("posts", "retry", "--of", "account")  # ends their pauses
             team.report("the rollback")
-            await team.audit()
+            with Promise(
+                "Neighbouring releases work together, in one cluster and store"
+            ):
+                await team.audit()
 
 
 def test_the_owner_brings_an_older_store_up_to_date(
