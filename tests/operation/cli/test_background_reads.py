@@ -31,6 +31,6 @@ async def test_lists_leave_the_reads_of_calls_alone(
             ["entity", "export", "shelf", tmp_path / "rows"],
         ):
             assert (await cli("-p", node.port, *words)).status == 0
-        details = await details_of(node, Choices(entities="shelf"), None)
+        details = await details_of(node, Choices(entities="shelf"))
         assert (details.keys.error, details.posts.error) == (None, None)
         assert set(modes.values()) - {"poll"} == {"background"}, modes

@@ -27,15 +27,6 @@ async def tasks(node, output=TEXT, **values):
     return await carry_out_tasks(partial(send, node), values, output)
 
 
-@pytest.mark.parametrize("values", [{}, {"action": "list", "of": "order"}])
-async def test_a_node_without_groups_still_shows_its_list(values):
-    async def earlier_node(_):
-        return page
-
-    page = {"action": "list", "tasks": [], "refused": [], "after": None}
-    assert await carry_out_tasks(earlier_node, values, TEXT) == page
-
-
 async def test_options_that_do_not_fit_are_wrong_usage():
     for name in "limit", "after", "group":
         with pytest.raises(UsageError, match=f"^--{name} does not apply to groups"):

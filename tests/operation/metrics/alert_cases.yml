@@ -1,5 +1,5 @@
 # For `promtool test rules`: each alert is silent while all is well, and then fires.
-rule_files: [../../docs/examples/monitoring/alerts.yml]
+rule_files: [../../../docs/examples/monitoring/alerts.yml]
 tests:
   - interval: 1m
     input_series:
