@@ -150,7 +150,9 @@ async def test_a_backlog_passes_a_culprit(sim, event, limit):
     jobs = Jobs(sim, lambda key, run: run.step("s", work, key, limit=limit))
     await jobs.start(max_tasks=12)
     await jobs.post(*keys[:5], "culprit", *keys[5:], event=event)
-    await jobs.live(850, awake=850)
+    with trio.fail_after(HOUR):  # a bystander may sit out several pauses of a suspect
+        while jobs.kills < 5 or len(jobs.ends) < len(keys) + (event == "plain"):
+            await jobs.live(50, awake=50)
     assert jobs.kills == 5
     gave_up = {"culprit": "TaskGaveUp"} if event == "plain" else {}
     assert jobs.ends == dict.fromkeys(keys, "done") | gave_up
@@ -250,7 +252,9 @@ async def test_it_waits_for_the_trial_of_a_task_that_could_give_up(
     jobs.is_bad = False
     if end == "retry":
         await jobs.tasks("retry", of="job/k")
-    elif end == "progress":
+        await jobs.live(10)
+        assert not jobs.ends  # it waits in the quarantine
+    if end != "trial":
         jobs.release.set()
     await jobs.live({"retry": 10, "progress": 700, "trial": HOUR + 700}[end], skip=300)
     assert jobs.ends["k"] == "done"
