@@ -64,7 +64,7 @@ def test_a_first_batch_that_computes_after_a_wait_is_measured(seed):
 
 
 @pytest.mark.long
-def test_a_calm_round_lets_a_batch_grow_only_by_work_that_has_ended():
+def test_a_full_batch_of_a_calm_round_grows_only_by_work_that_has_ended():
     assert play(draw_spike(1600116)).longest_pause < 2
 
 
