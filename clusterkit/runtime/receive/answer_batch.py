@@ -74,6 +74,10 @@ class AnswerBatch:
             if self._running in self._slow:
                 self._send_all()
 
+    def skip_slice(self) -> None:
+        """Learn nothing from this slice, since its handler has to wait for admission."""
+        self._running = None
+
     def _end_slice(self, now: float) -> None:
         """Note whether the last handler was slow, and send the answers if they are due."""
         if (handler := self._running) is not None:
