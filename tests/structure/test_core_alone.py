@@ -215,7 +215,7 @@ class Last(Worker):
 
     @task
     async def end(self, run):
-        while not self.node.is_ready:
+        while not (self.node.is_ready and callable(signal.getsignal(signal.SIGTERM))):
             await asyncio.sleep(0.001)
         os.kill(os.getpid(), signal.SIGTERM)
 
