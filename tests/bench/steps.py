@@ -46,7 +46,7 @@ def copy_of_echo(name):
 
 class Saga(aio.DurableEntity[int], kind="saga"):
     ends: asyncio.Queue
-    functions: list
+    functions = (echo,)
 
     @call
     async def begin(self, steps: int) -> None:

@@ -5,6 +5,7 @@ A file of their own, for a process of their own when the tests are spread.
 
 from __future__ import annotations
 
+import asyncio  # noqa: TID251 - the benchmark runs on it
 import os
 import re
 import shutil
@@ -14,6 +15,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from . import saga_cost
 from .smoke import RUN, measured
 from .table import times, with_range
 
@@ -68,3 +70,9 @@ def test_summary_writes_no_figure_of_fewer_than_three_runs() -> None:
 def test_a_figure_is_the_median_of_its_runs_with_their_range() -> None:
     assert with_range([1.21, 0.77, 1.04], times) == "1.04 (0.77\N{EN DASH}1.21)"
     assert with_range([838, 838, 838]) == "838"
+
+
+@pytest.mark.long
+def test_the_saga_whose_cost_is_counted_ends(tmp_path: Path) -> None:
+    url = f"sqlite:///{tmp_path}/store.db"
+    asyncio.run(asyncio.wait_for(saga_cost.run(url, sagas=1, steps=3), 60))
