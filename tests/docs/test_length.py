@@ -27,4 +27,4 @@ def test_the_manual_has_at_most_45000_words():
 
 
 def test_the_promises_have_at_most_1500_words():
-    assert words(INDEX.parent / "promises.md") <= 1_500
+    assert words(INDEX.parent / "promises.md") <= 1_500, "fold two promises into one"

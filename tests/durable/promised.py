@@ -42,7 +42,7 @@ PARKING = Promise("Parking changes no outcome")
 FACT = Promise("A fact posted in time wins")
 PARENT = Promise("A parent's end cancels its open children")
 RESULT = Promise(
-    "A child or posted task starts once, and its result reaches whoever waits"
+    "A child or posted task starts once, and each waiting caller gets its result"
 )
 KEEPS_WORKING = Promise(
     "Documented names, arguments and settings keep their meaning, also deprecated ones like compensates"

@@ -234,7 +234,7 @@ def test_another_process_has_the_same_run(sim_seed):
         capture_output=True,
         text=True,
     )
-    with Promise("The simulator gives the same run for the same seed"):
+    with Promise("The simulator repeats the run of a seed"):
         assert other.stdout.strip() == hashes(sim_seed)
 
 

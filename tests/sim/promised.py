@@ -19,6 +19,6 @@ IN_TIME = Promise(
 
 AT_MOST_ONCE = Promise("A call to a plain actor or entity runs at most once")
 ONE_ENTITY = Promise("A key has one running entity while all hosts reach each other")
-MOVED = Promise("A move that ends in time loses no value and no cast")
+MOVED = Promise("A move that ends in time loses no value or cast")
 SAVED = Promise("What save has committed is never lost")
 ONLY_A_PAUSE = Promise("Callers of entities notice only a pause in a rolling restart")

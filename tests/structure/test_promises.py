@@ -73,10 +73,6 @@ def test_other_words_and_what_is_not_promised_are_no_promise():
     assert promises_of(page) == ["A b 1. d", "E"]
 
 
-def test_the_page_has_at_most_1500_words():
-    assert len(PAGE.split()) <= 1500, "fold the new promise into one that is there"
-
-
 def test_a_failure_quotes_its_promise():
     with pytest.raises(AssertionError, match=re.escape(str(ONCE))), ONCE:
         raise AssertionError

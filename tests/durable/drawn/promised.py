@@ -53,7 +53,7 @@ PROMISES = dict.fromkeys(MARGINS, STRICTER) | {
     "undo_order": [UNDONE],
     "undos_come_last": [AWAITED, Promise("Undos wait for children")],
     "undo_arguments": [Promise("An undo gets its step's result and arguments")],
-    "tries_finish": [FINAL, Promise("Tries with an undo finish")],
+    "tries_finish": [FINAL, Promise("Tries with an undo get time to finish")],
     "cancel_stops": [Promise("Once that cancel takes effect, no step begins")],
     "finals_end": [FINAL],
     "finals_return": [FINAL],

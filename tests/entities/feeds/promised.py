@@ -26,7 +26,7 @@ ROOMS = {
         Promise("A task changes the state only between handlers"),
         Promise("Snapshots are taken between handlers"),
     ],
-    "mail": [POST, Promise("A move that ends in time loses no value and no cast")],
+    "mail": [POST, Promise("A move that ends in time loses no value or cast")],
     "smooth": [Promise("Callers of entities notice only a pause in a rolling restart")],
     "starts": [
         STARTS_AGAIN,

@@ -19,7 +19,7 @@ SERVED = Promise("Nodes are served in order")
 TOKEN = Promise("Each writer's token exceeds all earlier ones")
 ONE_NODE = Promise("One node runs a job when it is due")
 ATTEMPTS = Promise("up to attempts times")
-MISSED = Promise("missed counts the skipped times")
+MISSED = Promise("missed counts skipped times")
 
 
 async def with_faults(sim, seed, begin):
