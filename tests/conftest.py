@@ -143,6 +143,14 @@ def pytest_collection_modifyitems(config, items):
             item.add_marker(pytest.mark.skip(reason="set CLUSTERKIT_TEST_FULL=1"))
         elif not LONG:
             item.add_marker(pytest.mark.skip(reason="set CLUSTERKIT_TEST_LONG=1"))
+    if not LONG and _runs_whole_suite(config):  # to report thousands of skips is slow
+        config.hook.pytest_deselected(items=long)
+        items[:] = [item for item in items if not item.get_closest_marker("long")]
+
+
+def _runs_whole_suite(config):
+    has_choice = config.option.keyword or config.option.markexpr
+    return config.args_source is config.ArgsSource.TESTPATHS and not has_choice
 
 
 def pytest_collection_finish():
@@ -203,6 +211,7 @@ def pytest_report_header(config):
         if count
         else "clusterkit: pure Python",
         f"hypothesis profile: {PROFILE}",
+        *([] if LONG else ["CLUSTERKIT_TEST_LONG=1 adds the long tests"]),
     ]
 
 

@@ -84,6 +84,7 @@ def test_the_test_of_the_page_passes():
     assert "1 passed" in output_of("-m", "pytest")
 
 
+@pytest.mark.long
 @simulated(seeds=[0])
 async def test_the_model_sees_the_rate_the_pause_and_the_cancel(sim, example):
     asked, refused = [], []

@@ -159,7 +159,7 @@ SLOW += [
 ]
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("example", some_long(PROGRAMS, *SLOW), ids=lambda p: p.name)
 def test_example_prints_what_it_should(example) -> None:
     check_printed(example)

@@ -129,6 +129,7 @@ async def test_postgres_is_restored(postgres, tmp_path, written, saved, other):
     assert [await get(url) for url in urls] == ["backed up"] * len(urls)
 
 
+@pytest.mark.long
 @pytest.mark.skipif(
     not shutil.which("sqlite3") and not os.environ.get("CI"),
     reason="apt-get install sqlite3",

@@ -48,6 +48,7 @@ def shop(load):
     return SimpleNamespace(Order=example.Order, Payments=example.FlakyPayments)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("delay", [timedelta(0), DAY], ids=["early", "parked"])
 @pytest.mark.parametrize(
     ("verdict", "status", "booked"),
@@ -99,6 +100,7 @@ async def test_outage_logs_retries_and_no_crash(sim, shop, caplog):
 WHOLE = ["car", "hotel", "seat", "ticket"]
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("seconds", "status", "booked"),
     [(1, "undone", []), (3, "booked", WHOLE), (5, "booked", WHOLE)],
@@ -119,6 +121,7 @@ async def test_cancel_undoes_a_trip_until_its_ticket(
     assert sorted(agency.booked.values()) == booked
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("failing", "error"),
     [("car", Rejected), ("car", ConnectionError), ("ticket", Rejected)],

@@ -27,6 +27,7 @@ class Plain(Asks, Entity, kind="plain"):
     pass
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("path", "remedy"),
     [

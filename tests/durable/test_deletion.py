@@ -196,6 +196,7 @@ async def test_watchers_get_a_snapshot_of_the_deleted_state(sim):
             assert (await anext(found)).value == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("latency", [0, 0.05])
 @simulated(seeds=range(3))
 async def test_own_posts_end_wherever_they_are_when_the_key_is_deleted(sim, latency):

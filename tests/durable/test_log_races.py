@@ -109,7 +109,7 @@ async def test_pages_match_a_copy_while_commits_are_slow_or_in_doubt(sim):
     await assert_no_garbage(node, ref)
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 async def test_pages_match_a_copy_on_both_engines(store_url):
     async with node_with(store_url, entities=[Journal]) as node:
         ref = node.entity(Journal, "k")
@@ -127,6 +127,7 @@ async def test_a_read_skips_what_an_unconfirmed_turn_has_trimmed(sim):
     assert await in_order(*calls) == [None, None]
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     "rows", ["true", "kind like 'diary%'", "kind = 'diary/next'", "key like 'k%'"]
 )

@@ -37,7 +37,7 @@ async def roll_back(url, caplog):
         assert (await http.post("/other")).json() == 1
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @on_asyncio
 async def test_requests_are_refused_at_once(store_url, caplog):
     await roll_back(store_url, caplog)

@@ -178,6 +178,7 @@ async def test_a_request_does_not_wait_for_a_long_wait(
             await use(batch)
 
 
+@pytest.mark.long
 @once
 async def test_a_request_waits_for_a_new_child_and_for_a_step_beside_a_sleep(sim):
     node = await host(sim, Batch)

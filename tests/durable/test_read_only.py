@@ -118,6 +118,7 @@ async def snapshot(ref, which):
         return (await anext(updates)).value
 
 
+@pytest.mark.long_cases
 @both_loops
 @pytest.mark.parametrize("check_arguments", [False, True])
 @once
@@ -139,6 +140,7 @@ async def test_a_real_node_encodes_the_state_only_for_a_sample(
     assert (written, row(sim)) == ([], before)
 
 
+@pytest.mark.long
 @both_loops
 @once
 async def test_each_write_raises_and_names_the_remedy(sim, cls):
@@ -160,6 +162,7 @@ async def test_each_write_raises_and_names_the_remedy(sim, cls):
     assert await ref.call(cls.read) == stored(sim) == ["a"]
 
 
+@pytest.mark.long_cases
 @both_loops
 @pytest.mark.parametrize("then", [None, "reject", "feed"])
 @once
@@ -172,6 +175,7 @@ async def test_the_simulator_fails_and_undoes_a_change_in_place(sim, cls, then):
     assert stored(sim) == ["a", "b"]
 
 
+@pytest.mark.long_cases
 @both_loops
 @pytest.mark.parametrize("then", [None, "reject", "feed"])
 @once

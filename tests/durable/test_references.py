@@ -157,6 +157,7 @@ async def test_a_turn_that_does_not_await_its_post_commits_with_it(sim):
     assert await a.call("till/bob", "add", 0) == 5
 
 
+@pytest.mark.long
 @once
 async def test_a_turn_cannot_post_to_hosts_with_another_store(sim):
     class Safe(Till, kind="safe"):

@@ -250,7 +250,7 @@ async def test_a_post_waits_with_those_behind_it_until_a_rollback(sim, caplog):
     assert bank.paid == [bank.refund(500), "later"]
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("end", ["done", "cancelled"])
 @once
 async def test_a_task_waits_until_a_rollback_or_a_cancel(sim, caplog, end):

@@ -24,7 +24,7 @@ def test_the_bank_keeps_its_promises_through_random_faults(sim_seed, number):
         assert any(operation.answers for operation in audit.operations), story
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("number", some_long(range(EACH), *range(4, EACH)))
 def test_slow_work_runs_once_and_gets_done_through_random_faults(sim_seed, number):
     schedule = workshop_world.Schedule.draw(sim_seed * EACH + number)

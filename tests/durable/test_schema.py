@@ -39,7 +39,7 @@ async def checked(url):
     return found["durable"], [text for text in found["warnings"] if "durable" in text]
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 async def test_only_hosts_add_the_tables_and_the_format_stays(store_url):
     async def host():
         async with opened(store_url):

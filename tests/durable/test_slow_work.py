@@ -39,6 +39,7 @@ OUTCOMES = {
 }
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("how", OUTCOMES)
 @once
 async def test_a_slow_handler_runs_once(sim, how):

@@ -182,6 +182,7 @@ async def test_a_killer_slows_down_and_its_neighbours_get_through(sim, way, host
     assert await sim.nodes["a"].call(f"job/{keys[1]}", "done") == ["neighbour 20"]
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("way", ["reminder", "plain"])
 @once
 async def test_the_claimer_counts_the_death_of_the_owner(sim, way):
@@ -264,7 +265,7 @@ async def test_lost_races_slow_down_and_do_not_count(sim, way):
     assert await b.call("job/k", "done") == ["slow 3"]
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("fault", ["shutdown", "outage"])
 @pytest.mark.parametrize("way", WAYS)
 @once

@@ -178,7 +178,7 @@ async def test_of_two_hosts_one_outlasts_a_closed_port_but_not_a_kill(sim, monke
         assert await cluster.pause_at_kill(client, sim.rng.choice(list(sim.nodes))) < 1
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("raised", ["down_after", "dead_after", "probe_timeout"])
 @pytest.mark.parametrize("hosts", [3, 2])
 @simulated(seeds=[0])

@@ -121,6 +121,7 @@ class Alarm(Entity):
         self.rung.append(self.node.name)
 
 
+@pytest.mark.long
 @once
 async def test_it_gives_up_only_kinds_that_need_the_store_and_have_another_host(sim):
     Alarm.rung = []

@@ -44,6 +44,7 @@ async def test_a_drain_hands_over_thousands_of_keys(sim, n):
     await assert_kept(web, keys)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("seeds", [[], [at("dead"), at("web")]])
 @once
 async def test_a_new_host_that_calls_at_once_gets_the_values(sim, seeds):
@@ -58,6 +59,7 @@ async def test_a_new_host_that_calls_at_once_gets_the_values(sim, seeds):
     assert 0 < counts(b).active < len(KEYS)
 
 
+@pytest.mark.long
 @once
 async def test_a_dead_seed_or_a_silent_member_fails_no_call(sim):
     alone = await sim.start("alone", entities={"cart": Cart}, seeds=[at("dead")])
@@ -114,6 +116,7 @@ async def after(seconds, function, *args):
     await function(*args)
 
 
+@pytest.mark.long
 @once
 async def test_a_lost_answer_neither_loses_nor_doubles_a_value(sim, monkeypatch):
     web, a, b = await hosts(sim, "ab", config=Config(down_after=0.2))
@@ -137,6 +140,7 @@ async def test_a_lost_answer_neither_loses_nor_doubles_a_value(sim, monkeypatch)
     assert counts(b).lost == 0
 
 
+@pytest.mark.long
 @once
 async def test_a_value_outlives_a_failed_start_at_its_new_host(sim):
     class Picky(Cart):
@@ -155,6 +159,7 @@ async def test_a_value_outlives_a_failed_start_at_its_new_host(sim):
     assert await ref.call(Cart.get) == [1]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("value", "reason"),
     [(object(), "cannot travel"), ("x" * 99_000, "max_message of b")],
@@ -182,6 +187,7 @@ async def test_a_value_that_cannot_travel_is_reported_and_costs_itself(
     await assert_kept(web)
 
 
+@pytest.mark.long
 @once
 async def test_without_merge_the_owner_keeps_its_value_after_a_partition(sim):
     web, a, b = await hosts(sim, "ab")
@@ -243,6 +249,7 @@ async def test_actors_of_the_last_host_use_its_entities_until_they_end(sim, capl
     assert "entities_lost kind=cart n=1" in caplog.text
 
 
+@pytest.mark.long
 @once
 async def test_a_drain_that_reaches_no_host_ends_in_time_and_says_so(sim, caplog):
     web, a, _ = await hosts(sim, "ab")

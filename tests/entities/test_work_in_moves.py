@@ -76,6 +76,7 @@ async def test_a_promise_that_is_made_during_a_move_gets_its_time(sim):
     assert await ref.call(Busy.answer_later) == "later"
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(("seconds", "took"), [(1, 2.5), (4, 4), (inf, 7.5)])
 @once
 async def test_a_move_waits_longer_for_casts_than_for_streams(sim, seconds, took):
@@ -98,6 +99,7 @@ class Relay(GenServer):
         return await ref.call(Cart.get)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("store", [None, "app.db"])
 @ways
 @once
@@ -119,6 +121,7 @@ async def test_a_moving_entity_answers_the_callback_of_its_handler(sim, way, sto
     assert await other.call(Cart.get) == [0, 1]
 
 
+@pytest.mark.long
 @once
 async def test_steady_calls_do_not_keep_an_entity_from_moving(sim):
     web, ref, ends = await busy_cart(sim)
@@ -138,6 +141,7 @@ async def test_steady_calls_do_not_keep_an_entity_from_moving(sim):
         await until(lambda: ends, 1)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_pinned", [False, True])
 @once
 async def test_no_call_to_a_moving_entity_overtakes_its_senders_cast(sim, is_pinned):
@@ -193,7 +197,7 @@ class TickingDurable(Ticking, DurableEntity[Nothing]):
     pass
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("cls", "store"),
     [(TickingCart, None), (TickingCart, "app.db"), (TickingDurable, "app.db")],
@@ -224,6 +228,7 @@ async def test_a_timer_that_fires_behind_the_last_handler_counts(sim):
     await until(lambda: counts(b).started)
 
 
+@pytest.mark.long
 @once
 async def test_a_start_that_fails_on_the_next_host_is_not_repeated(sim):
     class Picky(TickingCart):
@@ -238,6 +243,7 @@ async def test_a_start_that_fails_on_the_next_host_is_not_repeated(sim):
     assert (counts(b).active, counts(b).crashed) == (0, 1)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("removed", ["b", "bc"])
 @once
 async def test_a_removed_host_hands_over_its_values_and_then_hosts_alone(sim, removed):
@@ -250,7 +256,7 @@ async def test_a_removed_host_hands_over_its_values_and_then_hosts_alone(sim, re
     assert await cart(b).within(1).call(Cart.where) == "b"
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize(("noticed", "seconds"), [(True, 0.5), (False, 10)])
 @once
 async def test_a_host_that_cannot_be_reached_is_removed_too(sim, noticed, seconds):
@@ -274,6 +280,7 @@ async def test_a_host_takes_keys_again_if_its_remover_is_killed(sim):
     await until(lambda: a.owner(key, kind="cart").id == "a", 20)
 
 
+@pytest.mark.long
 @once
 async def test_a_removal_goes_on_if_its_caller_gives_up_during_the_handover(sim):
     web, ref, _ = await busy_cart(sim)

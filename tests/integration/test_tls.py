@@ -82,6 +82,7 @@ async def test_calls_and_casts_both_ways(made):
         assert got(b) == list(range(100))
 
 
+@pytest.mark.long
 async def test_nodes_join_and_leave_a_ring():
     async with two() as (a, b):
         await a.meet(b.address)
@@ -261,6 +262,7 @@ def as_if_it_were_valid(listener, dialer, host):
     return _shake_hands(listener, dialer, host)
 
 
+@pytest.mark.long
 async def test_a_node_with_tls_and_one_with_tls_contexts_cannot_connect():
     async with (
         running("b", tls=files("b")) as b,

@@ -213,6 +213,7 @@ async def nodes(target, notes, pause, options):
             yield a, a
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("policy", ["wait", "raise"])
 @pytest.mark.parametrize("mark", [1, 5, 300])
 @virtual
@@ -278,6 +279,7 @@ async def test_a_loop_of_casts_waits_at_times(keeps_up):
         assert MAX_AHEAD // 2 < ahead < MAX_AHEAD
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("is_taken", [True, False])
 @pytest.mark.parametrize("target", ["notes", "notes@b", "kind/key"])
 @pytest.mark.parametrize("is_cut", [True, False])

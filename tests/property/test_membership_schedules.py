@@ -133,6 +133,7 @@ def unite_unheard(world, pair):
     world.drain()
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("pair", ["ac", "ca"])
 @pytest.mark.parametrize("exits", ["leave", "remove", "leave remove", "leave update"])
 def test_a_meeting_does_not_bring_back_a_node_that_left_both_rings(pair, exits):
@@ -146,6 +147,7 @@ def test_a_meeting_does_not_bring_back_a_node_that_left_both_rings(pair, exits):
     assert all(node.lists() == set("abcde") for node in world.up())
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("pair", ["ac", "ca"])
 @pytest.mark.parametrize("when", ["before", "after"])
 def test_a_meeting_keeps_an_insert_that_its_node_has_not_heard_of(pair, when):
@@ -158,6 +160,7 @@ def test_a_meeting_keeps_an_insert_that_its_node_has_not_heard_of(pair, when):
     assert all(node.lists() == set("abcde") for node in world.up())
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("messages", range(5))
 def test_a_node_that_left_both_rings_can_meet_their_union_at_any_moment(messages):
     world = two_rings(had_joined=True, exits=("leave", "remove"))

@@ -394,6 +394,7 @@ def port():
             server.accept()
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("name", REFUSED)
 def test_what_cannot_be_simulated_says_so_at_once(name, port):
     function, what = REFUSED[name]

@@ -11,6 +11,7 @@ from tests.store.nodes import node_with
 from tests.store.pgbouncer import PgBouncer
 
 
+@pytest.mark.long
 async def test_a_restart_of_the_pooler_is_a_pause(pgbouncer, pgbouncer_url):
     async with node_with(pgbouncer_url) as node:
         version = await node.store.save("k", "a", 0, 1)

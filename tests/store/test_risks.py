@@ -22,6 +22,7 @@ def logged(caplog, event):
     return [r.fields for r in caplog.records if getattr(r, "event", "") == event]
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("version", "count"), [("1.9.4", 1), ("1.17.2", 1), ("1.18.0", 0), ("2.0b1", 0)]
 )

@@ -45,6 +45,7 @@ def journal(got, *, in_init=None):
     return Journal
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("silent", [False, True])
 def test_casts_wait_while_the_store_is_away(silent, sim_seed):
     got = {}
@@ -228,7 +229,7 @@ def test_a_host_that_shuts_down_passes_on_held_casts(max_entities, sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("sender", ["node", "client"])
 def test_casts_that_wait_for_room_find_the_next_host(sender, sim_seed):
     async def main(sim):

@@ -89,6 +89,7 @@ async def test_a_backlog_waits_in_the_outbox_and_others_pass_it(sim, size):
     await until(lambda: a.kernel.links()[0].outbox_bytes == 0)
 
 
+@pytest.mark.long
 @once
 async def test_a_mailbox_that_is_full_by_bytes_holds_casts_too(sim):
     a, b = await two(sim, Config(mailbox_bytes=1000, window_bytes=200_000))
@@ -121,6 +122,7 @@ async def test_a_call_does_not_overtake_held_casts(sim):
     assert b.statistics().busy == {}
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("is_held", [False, True])
 @once
 async def test_a_down_follows_only_the_held_casts_of_its_watcher(sim, is_held):
@@ -219,6 +221,7 @@ async def test_a_peer_that_holds_nothing_is_refused_beyond_its_allowance(
     assert queued(b) == 150
 
 
+@pytest.mark.long
 @once
 async def test_clients_that_come_and_go_cannot_fill_the_memory(sim):
     b = await sim.start("b", actors={"tiny": Tiny})

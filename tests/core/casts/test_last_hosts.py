@@ -126,6 +126,7 @@ async def test_hosts_that_end_together_under_a_client_keep_each_answer(sim, capl
     assert "_lost" not in caplog.text
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("concurrent", [False, 2])
 @once
 async def test_the_only_host_returns_what_it_has_no_time_for(sim, concurrent):
@@ -138,6 +139,7 @@ async def test_the_only_host_returns_what_it_has_no_time_for(sim, concurrent):
     assert sorted(await readings_of(web, "k")) == list(range(50))
 
 
+@pytest.mark.long
 @once
 async def test_a_local_backlog_that_is_too_long_costs_no_handled_change(sim):
     web = await start_hosts(sim, "a", meter(0.1))
@@ -160,6 +162,7 @@ async def test_entities_finish_before_the_actors_that_they_cast_to(sim):
     assert done == list(range(30))
 
 
+@pytest.mark.long
 @once
 async def test_a_terminate_may_cast_to_an_entity_of_the_only_host(sim):
     class Closer(GenServer):
@@ -243,6 +246,7 @@ async def test_an_entity_that_crashes_in_a_shutdown_returns_its_casts(sim):
     assert len(await readings_of(web, "k")) >= 29
 
 
+@pytest.mark.long
 @once
 async def test_a_given_timeout_leaves_a_move_time_for_terminate(sim):
     class Slow(meter(concurrent=True)):

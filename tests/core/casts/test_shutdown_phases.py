@@ -36,6 +36,7 @@ def supervising(actors):
     return Parent
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("disk", [True, False])
 @pytest.mark.parametrize(("count", "seconds"), [(3, 1.2), (70, 0.1), (2, 4.0)])
 @once
@@ -50,6 +51,7 @@ async def test_a_node_that_never_returns_finishes_a_backlog_that_fits(
     assert done == list(range(count))
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("disk", [True, False])
 @pytest.mark.parametrize("seconds", [0.3, 2.4, 3.7])
 @once
@@ -73,6 +75,7 @@ async def test_the_last_cast_of_a_long_backlog_reaches_the_next_stage(
     assert done == list(range(count))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("disk", [True, False])
 @once
 async def test_a_backlog_that_can_go_back_does_not_become_a_local_one(sim, disk):
@@ -118,6 +121,7 @@ async def test_a_crash_returns_the_casts_of_peers(sim):
     assert done == list(range(5))
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("order", [1, -1])
 @once
 async def test_the_casts_of_answered_calls_are_handled(sim, order):
@@ -165,6 +169,7 @@ async def test_steady_calls_and_local_casts_do_not_keep_a_node(sim):
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("supervised", [False, True])
 @pytest.mark.parametrize("concurrent", [False, True])
 @once

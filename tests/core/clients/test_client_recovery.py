@@ -77,7 +77,7 @@ def test_a_link_with_queued_casts_does_not_wait_for_its_next_dial(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("how", ["stop", "kill"])
 def test_a_member_stands_in_for_the_only_given_node(sim_seed, how):
     async def main(sim):
@@ -221,7 +221,7 @@ def test_a_node_reaches_a_member_that_was_dead_and_is_no_neighbour(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("is_back", [True, False])
 def test_casts_wait_drain_timeout_for_a_node_without_a_state_file(sim_seed, is_back):
     async def main(sim):

@@ -327,6 +327,7 @@ def test_events_of_members_and_of_published_state(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_subscriptions_go_on_at_the_next_node(sim_seed):
     async def main(sim):
         nodes = {node.name: node for node in await cluster(sim)}
@@ -392,6 +393,7 @@ def test_channels_between_clients_and_members(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_a_wrong_cookie_is_an_error_at_the_start(sim_seed):
     async def main(sim):
         await cluster(sim, "ab")

@@ -80,6 +80,7 @@ def test_nodes_that_are_listed_just_after_their_start_meet(sim_seed, directory):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_two_groups_meet_before_their_srv_records_expire(sim_seed):
     class Records(DnsSrv):
         async def _ask(self):

@@ -90,6 +90,7 @@ def test_a_node_that_has_left_is_not_found_until_it_joins_again(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_other_rings_and_other_cookies_are_not_met(sim_seed):
     async def main(sim):
         a = await sim.start("a", discover=True)
@@ -229,6 +230,7 @@ def test_a_source_that_fails_is_logged_and_restarted(sim_seed, caplog):
     assert "source_failed source=listed" in caplog.text
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     "address",
     ["b@b:7022", "b:7022", ("b", 7022), {"id": "b", "host": "b", "port": 7022}],
@@ -243,6 +245,7 @@ def test_a_source_may_give_an_address_in_any_form(address):
     simulate(main)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     "address", ["nonsense", None, 5, ("b",), NodeInfo("b", "b", 0)]
 )

@@ -88,6 +88,7 @@ def test_workers_that_leave_together_are_not_dialled_any_more(sim_seed, dials, e
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("who", ["a", "b"])
 @pytest.mark.parametrize("pause", [0.01, 0.03, 0.06])
 def test_a_node_that_connects_during_a_disconnect_stays_connected(sim_seed, who, pause):

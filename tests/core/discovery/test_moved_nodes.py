@@ -16,7 +16,7 @@ from .directory import move, united
 PAUSES = pytest.mark.parametrize("pause", [0.0, 20.0], ids=["together", "in_turn"])
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 def test_nodes_that_all_move_find_each_other_through_a_source(sim_seed, directory):
     async def main(sim):
         await directory.start(sim, "abc", disk=True)
@@ -26,7 +26,7 @@ def test_nodes_that_all_move_find_each_other_through_a_source(sim_seed, director
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 def test_two_nodes_that_move_find_each_other_if_the_third_is_gone(sim_seed, directory):
     async def main(sim):
         await directory.start(sim, "abc", disk=True)
@@ -37,6 +37,7 @@ def test_two_nodes_that_move_find_each_other_if_the_third_is_gone(sim_seed, dire
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long_cases
 @PAUSES
 def test_two_nodes_without_a_source_can_swap_addresses(sim_seed, pause):
     async def main(sim):
@@ -47,6 +48,7 @@ def test_two_nodes_without_a_source_can_swap_addresses(sim_seed, pause):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 @PAUSES
 def test_three_nodes_without_a_source_can_swap_addresses(sim_seed, pause):
     async def main(sim):
@@ -57,6 +59,7 @@ def test_three_nodes_without_a_source_can_swap_addresses(sim_seed, pause):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 @PAUSES
 def test_two_nodes_can_swap_addresses_while_a_third_runs(sim_seed, pause):
     async def main(sim):

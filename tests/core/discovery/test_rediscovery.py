@@ -137,6 +137,7 @@ def test_encrypted_and_plain_beacons_do_not_mix(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("named", [True, False], ids=["named", "address"])
 def test_a_node_that_has_left_is_not_met_by_a_node_that_finds_it(sim_seed, named):
     async def main(sim):

@@ -108,6 +108,7 @@ def test_an_operator_can_meet_a_node_that_has_just_left(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_a_removed_node_without_a_source_stays_alone(sim_seed):
     async def main(sim):
         a, *_ = await form(sim, "abc", disk=True)
@@ -167,7 +168,7 @@ def test_a_member_removed_by_remove_after_comes_back(sim_seed, restarts):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 def test_a_node_that_left_stays_alone_until_it_is_restarted(sim_seed, directory):
     async def main(sim):
         _, _, c = await directory.start(sim, "abc")
@@ -180,6 +181,7 @@ def test_a_node_that_left_stays_alone_until_it_is_restarted(sim_seed, directory)
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("end", ["stop", "crash"])
 def test_a_seed_that_restarts_without_a_state_file_is_met_again(sim_seed, end):
     async def main(sim):

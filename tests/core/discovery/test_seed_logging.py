@@ -19,6 +19,7 @@ async def test_a_missing_seed_is_logged_at_growing_intervals(sim, caplog):
     assert 5 <= len(logged) <= 11
 
 
+@pytest.mark.long
 @once
 async def test_a_seed_that_refuses_does_not_fill_either_log(sim, caplog):
     b = await sim.start("b", cookie="other")

@@ -130,7 +130,7 @@ def test_a_thousand_invented_names_keep_no_node_out():
     run_world(scenario)
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize(
     "claim", [[1, 2**62], [2**50, 1], [2**62 - 1, 2**62], [2**62, 1], [2**62, 2**62]]
 )

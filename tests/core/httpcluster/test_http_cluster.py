@@ -164,6 +164,7 @@ def test_a_partitioned_cluster_heals(sim_seed, monitors):
     run_world(scenario, sim_seed)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("end", ["crash", "stop"])
 def test_a_node_that_ended_beyond_a_partition_is_not_alive_after_the_heal(
     sim_seed, end
@@ -262,6 +263,7 @@ def test_clusters_with_another_cookie_or_ring_are_ignored(sim_seed):
     run_world(scenario, sim_seed)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("wrong", [{"cookie": "another"}, {"ring": "another"}])
 def test_a_node_that_every_seed_rejects_logs_the_reason(caplog, wrong):
     async def scenario(world):
@@ -278,6 +280,7 @@ def test_a_node_that_every_seed_rejects_logs_the_reason(caplog, wrong):
     run_world(scenario)
 
 
+@pytest.mark.long
 def test_a_node_with_members_does_not_log_missing_seeds(caplog):
     async def scenario(world):
         caplog.set_level(logging.WARNING, "clusterkit.http")

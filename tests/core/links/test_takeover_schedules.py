@@ -54,6 +54,7 @@ def test_nodes_that_dial_each_other_at_once_agree_on_a_link(sim_seed):
         simulate(main, seed=f"{sim_seed}/{part}")
 
 
+@pytest.mark.long
 def test_a_link_that_is_dropped_and_opened_again_reports_all_losses(sim_seed):
     """A node is removed and inserted again while messages are on the way."""
 

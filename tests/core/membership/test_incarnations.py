@@ -26,6 +26,7 @@ async def life(sim, host, *, off=0.0, **options):
         yield node
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("first", ["a", "c"])
 def test_a_node_joins_again_after_its_clock_was_set_back(first, sim_seed):
     """It has no state file. It meets a node that knows it, or one that does not."""

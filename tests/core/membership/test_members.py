@@ -48,7 +48,7 @@ async def formed(sim, names, **options):
     return nodes
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @BOTH
 def test_running_members_are_alive_on_all_nodes(sim_seed, config, names):
     async def main(sim):
@@ -68,7 +68,7 @@ def test_running_members_are_alive_on_all_nodes(sim_seed, config, names):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @BOTH
 def test_all_nodes_learn_of_a_crash_and_a_restart(sim_seed, config, names):
     async def main(sim):
@@ -110,7 +110,7 @@ def test_an_unreachable_member_is_dead_until_it_refutes_it(sim_seed, config, nam
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @BOTH
 def test_members_are_alive_again_after_a_partition(sim_seed, config, names):
     async def main(sim):
@@ -126,6 +126,7 @@ def test_members_are_alive_again_after_a_partition(sim_seed, config, names):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_a_node_that_was_cut_off_makes_no_member_dead_at_the_heal(sim_seed):
     async def main(sim):
         a, b, c = nodes = await formed(sim, "abc")
@@ -153,6 +154,7 @@ def test_a_lossy_network_makes_no_member_dead(sim_seed, config, names):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_one_broken_link_makes_no_member_suspect(sim_seed):
     """Other members still reach both nodes."""
 
@@ -189,6 +191,7 @@ def test_a_member_that_never_ran_becomes_dead(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_a_removed_member_has_left(sim_seed):
     async def main(sim):
         a, b, _c = await formed(sim, "abc")
@@ -203,7 +206,7 @@ def test_a_removed_member_has_left(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @BOTH
 def test_a_member_that_shuts_down_has_left_and_can_return(sim_seed, config, names):
     async def main(sim):
@@ -222,6 +225,7 @@ def test_a_member_that_shuts_down_has_left_and_can_return(sim_seed, config, name
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_why_returns_the_observations_of_each_node(sim_seed):
     async def main(sim):
         nodes = await formed(sim, "abcd")

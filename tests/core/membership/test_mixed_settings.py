@@ -84,6 +84,7 @@ CONFIGS = {
 }
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("listener", ["quick", "usual", "calm"])
 def test_a_member_that_pings_seldom_is_not_suspected(sim_seed, listener):
     async def main(sim):

@@ -165,6 +165,7 @@ def test_the_keys_of_a_removed_member_are_dropped(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_keys_are_reconciled_after_a_partition(sim_seed):
     async def main(sim):
         nodes = await form(sim, "abcd")

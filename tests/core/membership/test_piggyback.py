@@ -159,6 +159,7 @@ def test_nodes_that_send_no_fields_are_polled(full_mesh, sim_seed, monkeypatch, 
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_rounds_go_on_over_links_that_are_never_idle(sim_seed, rounds):
     async def main(sim):
         a, *_ = await idle(sim, Config(), "abc")
@@ -172,6 +173,7 @@ def test_rounds_go_on_over_links_that_are_never_idle(sim_seed, rounds):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_a_short_gossip_interval_still_gives_more_rounds(sim_seed, rounds):
     async def main(sim):
         await idle(sim, Config(gossip_interval=0.1), "abc")
@@ -182,6 +184,7 @@ def test_a_short_gossip_interval_still_gives_more_rounds(sim_seed, rounds):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("stopped", ["", "c"])
 def test_a_node_with_one_live_neighbour_keeps_polling_it(stopped, sim_seed, rounds):
     async def main(sim):

@@ -35,6 +35,7 @@ def all_alive(nodes):
     )
 
 
+@pytest.mark.long
 def test_a_forgotten_member_is_not_dialled_and_loses_its_keys(sim_seed):
     async def main(sim):
         a, b, c = await form(sim, "abc", config=FORGETS, disk=True)

@@ -76,6 +76,7 @@ def test_a_leaving_node_finds_the_only_live_member(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_a_leaving_node_does_not_wait_for_members_that_never_ran(sim_seed):
     async def main(sim):
         a, _ = await form(sim, "ab")
@@ -88,6 +89,7 @@ def test_a_leaving_node_does_not_wait_for_members_that_never_ran(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_a_handoff_is_repeated_until_a_member_can_be_reached(sim_seed):
     async def main(sim):
         a, b, c = await form(sim, "abc", disk=True)
@@ -166,6 +168,7 @@ def test_an_actor_that_hangs_leaves_time_to_say_bye(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_a_restarted_ring_actor_does_not_repeat_a_handoff(sim_seed):
     async def main(sim):
         a, b, c = await form(sim, "abc", disk=True)
@@ -187,6 +190,7 @@ def test_a_restarted_ring_actor_does_not_repeat_a_handoff(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("after", [n / 50 for n in range(6, 24, 2)])
 def test_a_node_that_shuts_down_during_a_meeting_leaves_the_ring(after):
     async def main(sim):

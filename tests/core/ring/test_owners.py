@@ -16,6 +16,7 @@ def ids(nodes):
     return [node.id for node in nodes]
 
 
+@pytest.mark.long
 def test_owners_are_those_of_the_ring_while_all_members_are_alive(sim_seed):
     async def main(sim):
         for node in await form(sim, "abcde"):

@@ -359,6 +359,7 @@ def test_two_seeds_of_different_rings_are_united(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_a_seed_is_tried_until_it_is_met(sim_seed):
     async def main(sim):
         b = await sim.start("b", seeds=[at("a")])
@@ -369,6 +370,7 @@ def test_a_seed_is_tried_until_it_is_met(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_nodes_with_each_other_as_seeds_form_one_ring(sim_seed):
     async def main(sim):
         names = "abcd"
@@ -382,6 +384,7 @@ def test_nodes_with_each_other_as_seeds_form_one_ring(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_links_are_kept_to_the_members_only(sim_seed):
     async def main(sim):
         a, b, c = await form(sim, "abc")

@@ -104,6 +104,7 @@ def test_an_effect_that_fails_is_logged_and_does_not_stop_the_node(caplog):
     assert "Traceback" in caplog.text
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     "args",
     [
@@ -128,6 +129,7 @@ def test_invalid_fragments_are_counted(args):
     simulate(main)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("ring", [[], {}, None, 5, "another"], ids=repr)
 def test_gossip_about_another_ring_is_counted(ring):
     async def main(sim):

@@ -16,6 +16,7 @@ from clusterkit.testing.sim import PORT, simulate
 from tests.sim.rings import at, causes, form, listening, members, quiet, until
 
 
+@pytest.mark.long
 def test_concurrent_inserts_both_succeed(sim_seed):
     async def main(sim):
         a, b, c = await form(sim, "abc")
@@ -100,6 +101,7 @@ def test_a_conflict_over_a_removed_member_shows_no_node(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_a_concurrent_insert_and_remove_converge(sim_seed):
     async def main(sim):
         a, b, c = await form(sim, "abc")
@@ -117,6 +119,7 @@ def test_a_concurrent_insert_and_remove_converge(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_a_member_with_an_old_state_does_not_restore_a_removed_node(sim_seed):
     async def main(sim):
         a, b, _ = await form(sim, "abc", disk=True)
@@ -133,6 +136,7 @@ def test_a_member_with_an_old_state_does_not_restore_a_removed_node(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_a_node_inserted_into_two_rings_ends_in_one(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab")
@@ -154,6 +158,7 @@ def test_a_node_inserted_into_two_rings_ends_in_one(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_a_meeting_during_a_leave_unites_the_other_members(sim_seed):
     async def main(sim):
         a, b, c = await form(sim, "abc")
@@ -196,6 +201,7 @@ def test_a_changed_weight_is_published_on_all_members(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_forgetting_a_removal_at_different_times_causes_no_conflict(sim_seed):
     async def main(sim):
         config = Config(tombstone_ttl=30.0)
@@ -215,6 +221,7 @@ def test_forgetting_a_removal_at_different_times_causes_no_conflict(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_a_forgotten_name_can_be_inserted_again(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab", config=Config(tombstone_ttl=30.0))
@@ -228,6 +235,7 @@ def test_a_forgotten_name_can_be_inserted_again(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_an_idle_cluster_publishes_no_events(sim_seed):
     async def main(sim):
         nodes = await form(sim, "abc")
@@ -241,6 +249,7 @@ def test_an_idle_cluster_publishes_no_events(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_idle_gossip_does_not_grow_with_the_ring(sim_seed):
     """A round of anti-entropy costs one hash, however large the ring is."""
 

@@ -21,6 +21,7 @@ EIGHT_DAYS = 8 * 86_400
 FULL = OSError(errno.ENOSPC, "no space left")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("end", ["crash", "stop"])
 def test_a_restarted_member_returns_without_seeds(sim_seed, end):
     async def main(sim):
@@ -89,6 +90,7 @@ def test_a_member_with_a_wiped_disk_gets_the_ring_again(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_a_node_removed_while_it_was_down_learns_of_it(sim_seed):
     async def main(sim):
         a, b, _ = await form(sim, "abc", disk=True)
@@ -276,6 +278,7 @@ def test_a_single_node_starts_with_an_outdated_file():
     simulate(main)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("order", ["abc", "cba"])
 def test_a_ring_returns_from_outdated_files_with_its_weights(order, sim_seed, caplog):
     """In a circle of seeds, a lone node asks a ring, and a ring asks a lone node."""

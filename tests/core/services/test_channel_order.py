@@ -73,7 +73,7 @@ def test_a_node_gets_the_answer_to_a_request_after_its_join(sim_seed, full_mesh)
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("slow", [("web", "a"), ("a", "b"), ("web", "b")])
 def test_a_client_gets_the_answer_whichever_link_is_slow(sim_seed, slow):
     async def main(sim):
@@ -87,6 +87,7 @@ def test_a_client_gets_the_answer_whichever_link_is_slow(sim_seed, slow):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("peer", "ab")
 def test_a_client_gets_the_answer_after_a_quick_rejoin(sim_seed, peer):
     async def main(sim):
@@ -108,6 +109,7 @@ def test_a_client_gets_the_answer_after_a_quick_rejoin(sim_seed, peer):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_a_node_that_has_just_started_gets_its_answer(sim_seed):
     async def main(sim):
         a = await sim.start("a", actors=DESK)
@@ -186,6 +188,7 @@ def test_a_kept_message_precedes_later_ones(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_late_handlers_get_the_kept_messages_of_all_senders_oldest_first(sim_seed):
     async def main(sim):
         nodes = await form(sim, "abc")
@@ -203,6 +206,7 @@ def test_late_handlers_get_the_kept_messages_of_all_senders_oldest_first(sim_see
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("is_client", [False, True])
 @pytest.mark.parametrize(("seconds", "handled"), [(0.1, 5), (1000, 0)])
 def test_a_shutdown_handles_the_queue_or_logs_it(caplog, is_client, seconds, handled):

@@ -29,6 +29,7 @@ async def joined(nodes, channel, at):
     await until(lambda: all(n.channels.members(channel) == tuple(at) for n in nodes), 1)
 
 
+@pytest.mark.long
 def test_members_that_have_joined_get_messages_in_order(sim_seed):
     async def main(sim):
         nodes = a, b, c, d = await form(sim, "abcd")

@@ -51,6 +51,7 @@ def test_the_candidates_with_the_greatest_weights_are_chosen(sim_seed, required)
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_another_master_is_chosen_after_a_crash(sim_seed):
     async def main(sim):
         nodes = await form_candidates(sim, "abc", [3, 2, 1])
@@ -72,6 +73,7 @@ def test_another_master_is_chosen_after_a_crash(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_a_new_candidate_with_more_weight_does_not_replace_a_master(sim_seed):
     async def main(sim):
         nodes = await form_candidates(sim, "abc", [3, 2, 1])
@@ -85,6 +87,7 @@ def test_a_new_candidate_with_more_weight_does_not_replace_a_master(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_a_node_that_restarts_alone_does_not_replace_a_master(sim_seed):
     async def main(sim):
         nodes = await form(sim, "abc", disk=True)
@@ -253,6 +256,7 @@ def test_epochs_keep_growing_after_all_nodes_restart(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_a_node_that_is_not_a_candidate_sees_the_masters(sim_seed):
     async def main(sim):
         nodes = await form(sim, "abcd")
@@ -411,6 +415,7 @@ def test_a_node_that_cannot_have_a_later_epoch_steps_down(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     "wrong",
     [
@@ -438,6 +443,7 @@ def test_invalid_epochs_are_rejected(wrong):
     simulate(main)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("busy", [False, True])
 def test_a_master_that_shuts_down_steps_down_first(sim_seed, busy):
     class Slow(GenServer):

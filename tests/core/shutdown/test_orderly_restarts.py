@@ -118,7 +118,7 @@ async def test_terminate_gets_an_answer_by_cast_and_monitors_get_the_reason(
     assert (seen, downs) == (["answer"], ["shutdown"])
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("sender", ["node", "client"])
 @pytest.mark.parametrize("start", ["option", "supervised", "later"])
 def test_each_cast_is_handled_once_and_in_order(sim_seed, sender, start):
@@ -169,6 +169,7 @@ def test_each_cast_is_handled_once_and_in_order(sim_seed, sender, start):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("is_child", [False, True])
 @once
 async def test_a_mailbox_that_outlasts_the_shutdown_goes_to_the_next_run(sim, is_child):
@@ -372,6 +373,7 @@ async def test_a_connection_that_breaks_during_a_shutdown_costs_no_cast(sim, dis
     assert seen == [*range(100)]
 
 
+@pytest.mark.long_cases
 @each_exit
 def test_nodes_that_end_at_once_do_not_wait_for_each_other(sim_seed, on_exit):
     class Ticker(GenServer):

@@ -38,7 +38,7 @@ async def stopping(sim, host):
         yield
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @both
 @once
 async def test_a_shutdown_waits_for_a_task_and_answers_meanwhile(sim, cls, caplog):
@@ -148,6 +148,7 @@ async def test_casts_and_streams_reach_a_held_key_and_casts_starve_no_call(sim):
     ]
 
 
+@pytest.mark.long
 @once
 async def test_posts_and_reminders_reach_a_held_key_of_a_host_that_ends(sim):
     story, web, *_ = await hosts(sim, "ab", Durable)
@@ -160,6 +161,7 @@ async def test_posts_and_reminders_reach_a_held_key_of_a_host_that_ends(sim):
     assert story == ["began on a", "done on a"]
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("what", ["host", "entity"])
 @once
 async def test_a_crash_ends_the_hold(sim, what):

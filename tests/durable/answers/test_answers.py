@@ -97,6 +97,7 @@ async def test_a_first_try_that_changes_nothing_writes_nothing(sim):
     assert (shop.rows(), shop.version()) == ([], [])
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("event", "argument", "cls"), [("add", -1, Short), ("share", 1, RemoteFault)]
 )
@@ -319,6 +320,7 @@ async def test_a_key_counts_for_a_day_and_then_is_pruned(sim):
         assert await keyed.call(shop.Till.add) == expected
 
 
+@pytest.mark.long
 @once
 async def test_few_keys_need_no_read_and_many_share_one(sim, reads, monkeypatch):
     monkeypatch.setattr(idempotency_keys, "MAX_KNOWN", KNOWN_KEYS + 1)

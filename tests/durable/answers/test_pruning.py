@@ -40,6 +40,7 @@ def advice(caplog):
     return re.search("`(.*)`", text)[1]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_indexed", [True, False])
 async def test_only_expired_answers_go(store_url, monkeypatch, is_indexed):
     monkeypatch.setattr(sweep, "STEP", 2)

@@ -195,7 +195,7 @@ async def test_calls_that_outlast_a_try_succeed_once(sim):
     ],
     ids=lambda error: error.code,
 )
-@pytest.mark.long_cases
+@pytest.mark.long
 @once
 async def test_only_a_turn_settles_a_call_in_doubt(sim, error):
     web, a = await cluster(sim, "a")

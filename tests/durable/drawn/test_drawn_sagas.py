@@ -26,6 +26,7 @@ def check(comparison, seed):
     judge(failures, PROMISES, f"{program.text()}\n\nto see its journal: {command}")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("number", [7, 8])
 def test_a_drawn_program_keeps_the_laws(number):
     check(Comparison(play), number)

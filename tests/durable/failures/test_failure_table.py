@@ -289,6 +289,7 @@ async def test_a_called_actor_tells_its_sure_bug(sim, event, hops):
     assert bool(failed) == (event in ("formula", "data", "parser"))
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("wrong", [OSError(), [OSError], "OSError", BaseException, 0])
 @once
 async def test_fails_on_must_name_errors(sim, wrong):

@@ -57,6 +57,7 @@ async def test_a_row_that_cannot_be_loaded_is_erased(sim):
     assert await web.entity(Till, "ann").call(Till.add, 1) == 1
 
 
+@pytest.mark.long
 @once
 async def test_middleware_may_refuse_and_is_not_passed_while_no_host_runs(sim):
     class Guard(Middleware):

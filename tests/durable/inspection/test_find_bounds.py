@@ -147,6 +147,7 @@ async def test_find_all_goes_through_pages_while_the_loop_changes_them(sim):
 BOUNDS = {"order": "placed", "at_least": minute(1), "below": minute(4)}
 
 
+@pytest.mark.long
 @on_asyncio
 async def test_on_asyncio(sqlite_url):
     async with aio.create_cluster("a", **HERE, entities=[Order], store=sqlite_url) as a:

@@ -200,6 +200,7 @@ async def test_only_valid_queries_of_members_are_answered(sim):
             await a._runtime.call("b", "_node", query, [None] * n, {}, 5)
 
 
+@pytest.mark.long
 def test_actions_reach_any_node_and_are_logged(caplog):
     async def main(sim):
         a, b = await form(

@@ -187,6 +187,7 @@ async def test_an_entity_without_a_store_is_ended_with_its_value_or_deleted(sim)
     assert await cart.call(Cart.add, 0) == 0
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("by_program", [False, True])
 @once
 async def test_a_delete_removes_all_rows_of_the_key_and_no_others(sim, by_program):
@@ -230,6 +231,7 @@ async def test_a_kind_without_a_host_is_read_and_deleted_at_the_node_that_is_ask
     assert not (await request(web, "delete"))["existed"]
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("cls", "how"),
     [
@@ -276,6 +278,7 @@ async def test_an_entity_that_hangs_is_deleted(sim):
     assert await ann.call(Account.get) == 0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("operation", ["write", "end"])
 @once
 async def test_a_request_follows_a_key_that_its_task_holds_on_the_old_host(

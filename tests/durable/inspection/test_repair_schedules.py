@@ -94,6 +94,7 @@ class Race:
                 assert 0 < least <= n <= least + self.unknown[key, step]
 
 
+@pytest.mark.long
 @simulated(seeds=[0])
 async def test_an_edit_fails_no_call(sim, caplog):
     race = Race(sim, await hosts(sim, "ab"), 0.5)

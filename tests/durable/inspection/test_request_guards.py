@@ -110,6 +110,7 @@ async def test_a_kind_is_asked_at_a_host_that_knows_the_request(sim):
         await request(web, "read", f"payments/{key_at(web, 'a')}")
 
 
+@pytest.mark.long
 @once
 async def test_a_request_waits_for_the_next_owner(sim):
     web, _, _ = await hosts(sim, "ab")

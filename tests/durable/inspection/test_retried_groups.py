@@ -116,6 +116,7 @@ async def test_a_cancel_ends_exactly_the_tasks_of_its_group(sim, monkeypatch, wa
         assert {f"payments/{key}" for key in ENDS} == shown
 
 
+@pytest.mark.long
 @simulated(seeds=[0])
 async def test_a_cancel_tells_of_the_tasks_that_it_misses(sim, capsys):
     web = (await hosts(sim, "a", [Payout]))[0]

@@ -109,6 +109,7 @@ async def test_a_kind_without_a_host_is_known_by_its_tasks(sim):
     assert "odrer" in await refusal(web, NoSuchActor, of="odrer")
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     "key",
     ["[" * 1024, '["a",1,"\\ud800"]', f'["a",{2**70},"b"]'],
@@ -180,6 +181,7 @@ async def test_ten_retries_and_all_cancels_have_a_line_in_the_log(sim, caplog):
     assert lines == [10, 12]
 
 
+@pytest.mark.long
 @once
 async def test_a_retry_goes_on_past_failures_while_half_its_time_is_left(
     sim, monkeypatch
@@ -200,6 +202,7 @@ async def test_a_retry_goes_on_past_failures_while_half_its_time_is_left(
         await trio.sleep(1)
 
 
+@pytest.mark.long
 @once
 async def test_a_silent_host_fails_only_the_tasks_that_may_be_in_the_group(
     sim, monkeypatch
@@ -232,6 +235,7 @@ async def test_a_silent_host_fails_only_the_tasks_that_may_be_in_the_group(
     assert ENDS == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("timeout", "seconds"), [(2, 1), (60, 1.5)])
 @once
 async def test_a_list_waits_briefly_for_a_host_and_not_for_parked_tasks(

@@ -52,6 +52,7 @@ async def test_only_another_host_grants_a_slot(sim):
         assert slot.state == state
 
 
+@pytest.mark.long
 @once
 async def test_a_grant_that_comes_after_its_lease_starts_nothing(sim):
     a, b = await two_hosts(sim)
@@ -77,7 +78,7 @@ async def test_lost_answers_leave_no_slot_idle(sim):
     assert len(set(times)) == 40
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("jump", [0, 3600, -3600])
 @once
 async def test_a_rate_is_used_and_kept_while_the_clock_jumps(sim, jump):
@@ -221,6 +222,7 @@ async def test_the_span_of_a_rate_begins_while_the_try_still_runs(sim):
     assert first.is_valid
 
 
+@pytest.mark.long
 @once
 async def test_a_restarted_host_gives_back_the_grant_for_a_try_that_it_has_lost(sim):
     a, b = await two_hosts(sim)
@@ -313,6 +315,7 @@ async def test_a_slot_that_loses_its_lease_and_its_row_is_lost_once(sim):
     assert (slot.state, store.execute("select 1 from ck_wait")) == ("lost", [])
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("jump", "ahead"), [(0, 0), (60, 0), (-60, pytest.approx(60, abs=0.1))]
 )

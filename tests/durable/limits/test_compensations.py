@@ -59,6 +59,7 @@ async def test_no_hotel_is_booked_after_its_cancellation(sim, form):
     assert saga.calls == ([] if form == "ended" else ["hotel", "undo"])
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("caught", [(), (Rejected,)])
 @once
 async def test_a_failure_holds_up_no_other_branch_of_a_batch(sim, caught):

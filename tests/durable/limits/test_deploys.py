@@ -58,7 +58,7 @@ async def parked_behind_a_rate(sim, count, hosts=""):
     return jobs
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("change", ["removed", "renamed", "removed with its step"])
 @pytest.mark.parametrize("hosts", ["", "bc"])
 @once
@@ -87,6 +87,7 @@ async def test_a_thousand_steps_go_on_after_their_limit_is_gone(sim):
     await until(lambda: len(set(jobs.calls)) == 1001, 30)
 
 
+@pytest.mark.long
 @once
 async def test_a_change_of_hosts_wakes_only_the_ends_of_an_unchanged_queue(sim):
     jobs = await parked_behind_a_rate(sim, 6)

@@ -35,6 +35,7 @@ async def test_parked_steps_keep_the_slots_busy_on_a_slow_store(sim, keys):
     assert len(jobs.attempts) == 50 + 46
 
 
+@pytest.mark.long
 @once
 async def test_the_steps_of_a_slow_queue_wake_only_for_their_slots(sim):
     jobs = Jobs(is_saga=False)

@@ -21,6 +21,7 @@ from tests.durable.tasks.sagas import IDLE, STORE, Saga, events, on_both_loops, 
 parked_or_not = pytest.mark.parametrize("parked", [False, True])
 
 
+@pytest.mark.long
 @on_both_loops
 @parked_or_not
 @once
@@ -187,7 +188,7 @@ async def test_the_daily_wake_mends_a_lost_row(sim):
     assert await jobs.drain() == "ka"
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("limit", [None, Limit("other", concurrency=1)])
 @once
 async def test_a_line_moves_on_after_a_deploy_has_dropped_its_limit(sim, limit):
@@ -229,7 +230,7 @@ async def test_a_try_ends_before_its_lease(sim, caplog, form):
     assert [run.outcome for run in jobs.ends] == ["done"]
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize(("grace", "tries"), [(0, "kkcab"), (5, "kcab")])
 @once
 async def test_a_shutdown_keeps_the_order_and_frees_the_slot(sim, grace, tries):
@@ -322,6 +323,7 @@ async def test_an_erased_entity_leaves_no_row(sim):
     assert (await jobs.drain(), jobs.most) == ("kb", 1)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("error", [StoreError, StoreDown])
 @once
 async def test_a_step_without_a_row_neither_parks_nor_fails(sim, monkeypatch, error):

@@ -102,6 +102,7 @@ async def test_each_key_has_its_own_line_also_if_they_share_their_ids(sim):
     assert sorted(await tills.do()) == [0, 0, 2, 3, 5, 6]
 
 
+@pytest.mark.long_cases
 @both
 @pytest.mark.parametrize(
     ("words", "booked"),

@@ -88,6 +88,7 @@ async def test_a_hook_runs_again_if_the_store_fails_to_give_the_next_run(sim):
     assert await tills.do() == [1, 2, 3]
 
 
+@pytest.mark.long
 @once
 async def test_a_line_rests_in_the_store_while_its_head_is_parked(sim):
     tills = await Tills(sim, first_waits).deploy()
@@ -122,7 +123,7 @@ async def test_waiting_runs_take_no_place_on_a_full_host(sim):
     assert max(running) == 2
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("has_tasks", [True, False])
 @once
 async def test_a_host_without_the_task_cancels_runs_and_keeps_the_rest(sim, has_tasks):

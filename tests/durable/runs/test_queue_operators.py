@@ -18,6 +18,7 @@ from tests.fronts.web.dashboard.pages import Page, follow
 from tests.operation.cli.conftest import cli, home, start_node  # noqa: F401
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("of", [None, "till", "till/b"])
 @pytest.mark.parametrize("limit", [1, 3, 4])
 @once

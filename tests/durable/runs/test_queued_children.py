@@ -62,6 +62,7 @@ class Payers(Tills):
         return (await self.do())[2:]
 
 
+@pytest.mark.long
 @once
 async def test_children_and_posts_run_in_the_order_of_their_arrival(sim):
     async def script(_, run, n):

@@ -112,6 +112,7 @@ async def test_each_start_takes_the_same_path_near_the_deadlines(sim, loop, capl
     assert not events(caplog, "task_stuck", "timer_not_stored")
 
 
+@pytest.mark.long_cases
 @both
 @pytest.mark.parametrize(("outer", "inner"), [(1, 2), (2, 1), (0, 5), (5, -1)])
 @once
@@ -130,6 +131,7 @@ async def test_the_earlier_of_two_deadlines_ends_its_block(sim, loop, outer, inn
     assert ended.result == ("outer" if outer < inner else "inner")
 
 
+@pytest.mark.long_cases
 @both
 @pytest.mark.parametrize("error", [Rejected, TimeoutError, KeyError])
 @once
@@ -157,6 +159,7 @@ async def test_a_block_that_misses_its_cancellation_is_late(sim, loop):
     assert (await finished(sim, script, loop)).outcome == "done"
 
 
+@pytest.mark.long_cases
 @both
 @pytest.mark.parametrize("by", ["cancel", "remove", "group"])
 @once
@@ -186,6 +189,7 @@ async def test_a_cancel_from_outside_is_no_timeout(sim, loop, by, caplog):
     assert not [r for r in caplog.records if r.name == "asyncio"]
 
 
+@pytest.mark.long_cases
 @both
 @pytest.mark.parametrize("is_killed", [False, True])
 @once
@@ -207,6 +211,7 @@ async def test_no_request_ends_the_compensation_of_a_timeout(sim, loop, is_kille
     assert saga.calls == ["refund"]
 
 
+@pytest.mark.long_cases
 @both
 @pytest.mark.parametrize(
     ("mistake", "text"),
@@ -239,6 +244,7 @@ async def test_a_mistake_raises_before_the_block_runs(sim, loop, mistake, text):
     assert (await finished(sim, script, loop)).outcome == "done"
 
 
+@pytest.mark.long_cases
 @both
 @once
 async def test_the_simulator_restarts_a_saga_inside_a_block(sim, loop, caplog):
@@ -254,6 +260,7 @@ async def test_the_simulator_restarts_a_saga_inside_a_block(sim, loop, caplog):
     assert "skips it" in events(caplog, "task_stuck")[0].getMessage()
 
 
+@pytest.mark.long_cases
 @both
 @pytest.mark.parametrize("is_saga", [True, False])
 @once
@@ -268,6 +275,7 @@ async def test_a_timer_of_the_loop_warns_only_in_a_saga(sim, loop, is_saga, capl
     assert ["run.timeout" in text for text in texts] == [True] * is_saga
 
 
+@pytest.mark.long_cases
 @both
 @once
 async def test_no_correct_use_of_time_warns(sim, loop, caplog):
@@ -340,6 +348,7 @@ async def test_a_deploy_replaces_the_timer_of_a_running_saga(sim, loop, where):
     assert saga.calls == ["ship", "thanks" if where == "in time" else "sorry"]
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("is_replaced", [False, True])
 @once
 async def test_a_shielded_step_stays_late_only_under_its_first_timer(sim, is_replaced):

@@ -97,6 +97,7 @@ async def failing_start(sim):
     return family, family.node, post
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_cancelled", [False, True])
 @once
 async def test_a_start_that_keeps_failing_is_dropped_by_its_id(sim, is_cancelled):
@@ -114,6 +115,7 @@ async def test_a_start_that_keeps_failing_is_dropped_by_its_id(sim, is_cancelled
         await posts(node, action="drop", id=post["id"])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("conflicts", [False, True])
 @once
 async def test_a_drop_outlasts_a_try_that_has_read_the_post(sim, conflicts):

@@ -13,6 +13,7 @@ from tests.durable.tasks.sagas import DAY, events, on_both_loops, once
 from tests.waiting import eventually
 
 
+@pytest.mark.long_cases
 @on_both_loops
 @pytest.mark.parametrize("how", ["cancel", "remove", "operator"])
 @once
@@ -47,6 +48,7 @@ async def test_a_failed_child_ends_the_siblings_that_gather_leaves(sim):
     assert family.job_ends == [("1", "failed"), (str(DAY), "cancelled")]
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("seconds", [0, 1e-6, 0.002, 1])
 @once
 async def test_a_timeout_cancels_the_child_even_during_its_start(sim, seconds):
@@ -64,6 +66,7 @@ async def test_a_timeout_cancels_the_child_even_during_its_start(sim, seconds):
     assert len(family.job_ends) == 1
 
 
+@pytest.mark.long
 @once
 async def test_a_race_with_a_sleep_parks_and_keeps_its_winner(sim):
     async def script(entity, run):
@@ -82,6 +85,7 @@ async def test_a_race_with_a_sleep_parks_and_keeps_its_winner(sim):
     assert (await family.end()).result is True
 
 
+@pytest.mark.long
 @once
 async def test_a_second_run_gets_no_outcome_of_the_first(sim):
     family = Family(lambda *at: family.child(*at, 10), nap)
@@ -96,6 +100,7 @@ async def test_a_second_run_gets_no_outcome_of_the_first(sim):
     assert family.job_ends == [("10", "cancelled"), ("10", "done")]
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("how", ["cancel", "remove"])
 @once
 async def test_a_cancelled_or_deleted_child_fails_its_step(sim, how):
@@ -117,6 +122,7 @@ async def test_a_child_that_is_dropped_fails_its_step(sim):
     assert "is dropped: it gave up, and then its hook has crashed" in str(error)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("erased", [("order", "k"), ("job", "10")])
 @once
 async def test_a_key_that_the_store_deletes_tells_nobody_and_stays_deleted(sim, erased):

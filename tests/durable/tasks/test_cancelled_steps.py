@@ -72,6 +72,7 @@ async def test_the_minute_begins_anew_if_a_later_step_finds_a_timer(sim):
     assert sorted(saga.calls) == ["a", "b"]
 
 
+@pytest.mark.long
 @once
 async def test_a_timer_with_another_purpose_does_not_hold_it_for_ever(sim, monkeypatch):
     monkeypatch.setattr(cancelled_steps, "OVERDUE_AFTER", 2)

@@ -85,6 +85,7 @@ async def test_a_saga_has_the_context_of_its_node(sim, loop, is_saga, seen):
     assert {*saga.calls} == {(seen, clusterkit.now().year)}
 
 
+@pytest.mark.long_cases
 @on_both_loops
 @pytest.mark.parametrize("verb", ["step", "update"])
 @pytest.mark.parametrize(("is_saga", "sizes"), [(True, [1, 1, 0]), (False, [1, 2, 2])])
@@ -166,6 +167,7 @@ async def test_restarts_have_a_bound(sim, monkeypatch):
     assert len(saga.attempts) == 4
 
 
+@pytest.mark.long_cases
 @on_both_loops
 @pytest.mark.parametrize("case", ["timer", "slept", "open step"])
 @once
@@ -189,7 +191,7 @@ async def test_no_restart_loses_work_or_time(sim, loop, case, caplog):
     assert saga.calls == ["slow"]
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @on_both_loops
 @pytest.mark.parametrize("case", ["name", "argument", "return", "reject", "branches"])
 @pytest.mark.parametrize(
@@ -234,6 +236,7 @@ async def test_a_diverged_saga_is_stuck_until_mended(sim, loop, case, mend, capl
     await saga.end()
 
 
+@pytest.mark.long
 @once
 async def test_a_deploy_may_change_a_saga_that_is_back_on_its_path(sim, caplog):
     async def script(order, run):
@@ -249,6 +252,7 @@ async def test_a_deploy_may_change_a_saga_that_is_back_on_its_path(sim, caplog):
     await ends_quietly(saga, caplog)
 
 
+@pytest.mark.long
 @on_both_loops
 @once
 async def test_a_deploy_is_no_divergence(sim, loop, caplog):
@@ -354,6 +358,7 @@ async def test_a_simulation_finds_a_random_name_in_a_branch(sim, loop, caplog):
     assert saga.calls == ["pay"]
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("wrap", [Facts, lambda id_: [Model(id=Line({1: str(id_)}))]])
 @once
 async def test_a_simulation_finds_a_random_field(sim, wrap, caplog):

@@ -224,6 +224,7 @@ async def test_a_new_wait_whose_time_is_over_sees_an_earlier_post(sim):
     assert await shop.ended() == {"k": "confirmed"}
 
 
+@pytest.mark.long_cases
 @pytest.mark.full_cases
 @pytest.mark.parametrize("case", ["set aside", "later", "alone", "poll"])
 @once

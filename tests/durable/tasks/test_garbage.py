@@ -92,6 +92,7 @@ async def test_a_shutdown_stops_few_sagas_at_once_while_it_has_time(
     ]
 
 
+@pytest.mark.long_cases
 @on_both_loops
 @pytest.mark.parametrize("rest", [None, 0.1, 3600], ids=["no saga", "ended", "parked"])
 @once

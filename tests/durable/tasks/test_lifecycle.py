@@ -39,6 +39,7 @@ def walks(without=()):
             yield attempts, before, event, status
 
 
+@pytest.mark.long
 def test_a_task_takes_exactly_the_documented_edges():
     taken = {}
     for _, before, _, after in walks():
@@ -57,6 +58,7 @@ def test_each_other_event_is_refused():
                 transition(status, event, ATTEMPTS)
 
 
+@pytest.mark.long
 def test_at_most_one_attempt_is_open_and_no_count_is_negative():
     for _, before, event, after in walks():
         assert after.unfinished - after.deaths == after.is_open

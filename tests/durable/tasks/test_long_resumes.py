@@ -12,6 +12,7 @@ from .sagas import Saga, on_both_loops, once
 STEPS = 12
 
 
+@pytest.mark.long_cases
 @on_both_loops
 @pytest.mark.parametrize("verb", ["step", "sleep"])
 @once

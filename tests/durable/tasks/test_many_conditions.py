@@ -130,6 +130,7 @@ async def test_an_error_is_stored_and_a_false_value_clears_it(sim):
         assert [n for n, step in saga.steps().items() if step.is_failing] == [failing]
 
 
+@pytest.mark.long
 @once
 async def test_a_coroutine_is_awaited_by_its_task(sim):
     async def condition(order, n):

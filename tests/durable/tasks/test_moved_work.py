@@ -110,6 +110,7 @@ async def test_a_deploy_may_change_the_items_of_numbered_steps(sim):
     assert (payroll.calls, len(payroll.ends)) == ([101, 102, 203], 1)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("mend", ["order", "retry"])
 @once
 async def test_it_is_stuck_until_the_order_returns_or_an_operator_accepts(

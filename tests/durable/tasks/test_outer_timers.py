@@ -12,7 +12,7 @@ from .saga_parts import by_scope, by_shield, by_timeout, by_wait_for, loop_of, t
 from .sagas import Saga, events, once
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("killed_at", [6, 9], ids=["in the refund", "after it"])
 @pytest.mark.parametrize("limit", [by_timeout, by_wait_for, by_scope])
 @once
@@ -84,6 +84,7 @@ async def test_no_fallback_of_nested_timeouts_overtakes_the_outermost(sim, limit
     assert saga.calls == ["pack", "refund"]
 
 
+@pytest.mark.long
 @once
 async def test_a_timer_that_cancels_nothing_wins_against_several_steps(sim):
     async def deliver(run):
@@ -101,6 +102,7 @@ async def test_a_timer_that_cancels_nothing_wins_against_several_steps(sim):
     assert len(saga.attempts) > 1
 
 
+@pytest.mark.long
 @once
 async def test_a_divergence_beside_a_timer_names_the_remedy(sim, caplog):
     async def deliver(run):
@@ -121,6 +123,7 @@ async def test_a_divergence_beside_a_timer_names_the_remedy(sim, caplog):
     assert saga.calls == ["pack", "apologize"]
 
 
+@pytest.mark.long
 @once
 async def test_a_wait_for_a_step_that_a_deploy_has_removed_trips_no_timeout(sim):
     async def deliver(run):
@@ -140,7 +143,7 @@ async def test_a_wait_for_a_step_that_a_deploy_has_removed_trips_no_timeout(sim)
     assert (await saga.end()).result == ["a", "b", "c"]
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("limit", [by_timeout, by_scope])
 @once
 async def test_no_branch_begins_a_step_that_a_timeout_has_ruled_out(sim, limit):

@@ -50,7 +50,7 @@ async def begin_many(saga, sim):
         await saga.call("begin", key=str(number))
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @on_both_loops
 @pytest.mark.parametrize("seconds", [2, pytest.param(20, marks=pytest.mark.long)])
 @pytest.mark.parametrize("verb", ["sleep", "until", "retry"])
@@ -105,7 +105,7 @@ async def test_the_starts_after_a_deploy_are_paced(sim, is_stuck, is_one_entity)
     assert_paced(times)
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @on_both_loops
 @pytest.mark.parametrize("rival", ["sleep", "step", "update", "until"])
 @once
@@ -141,6 +141,7 @@ async def test_a_deadline_that_awaits_its_batch_wins_its_race(sim, loop, rival):
     assert [*winners.values()] == ["deadline"] * MANY
 
 
+@pytest.mark.long
 @once
 async def test_a_shutdown_does_not_wait_for_queued_retries(sim, monkeypatch):
     due = after(sim, 1)
@@ -155,6 +156,7 @@ async def test_a_shutdown_does_not_wait_for_queued_retries(sim, monkeypatch):
         await sim.stop("a")
 
 
+@pytest.mark.long
 @on_both_loops
 @once
 async def test_many_children_start_and_are_cancelled_in_batches(sim, loop, monkeypatch):
@@ -177,6 +179,7 @@ async def test_many_children_start_and_are_cancelled_in_batches(sim, loop, monke
     assert_paced(cancelled)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("caller", ["a", "b"])
 @pytest.mark.parametrize("verb", ["call", "cast"])
 @once

@@ -215,6 +215,7 @@ async def test_cancelling_a_parked_task_runs_only_its_hook(sim, by_operator):
     assert ((await saga.end()).outcome, saga.attempts) == ("cancelled", [1])
 
 
+@pytest.mark.long_cases
 @on_both_loops
 @pytest.mark.parametrize("parks", [False, True])
 @once
@@ -241,6 +242,7 @@ async def test_an_operator_ends_the_pause_of_a_failing_step(sim, loop, parks):
     assert not await saga.repair("retry")
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("way", ["turn", "erase", "store", "older release"])
 @once
 async def test_each_deletion_removes_steps_and_alarms(sim, way):

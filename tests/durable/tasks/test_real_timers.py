@@ -58,6 +58,7 @@ def test_a_timer_is_pending_until_it_has_run_or_is_cancelled(run_loop, tmp_path)
     run_loop(main)
 
 
+@pytest.mark.long
 def test_the_last_node_on_a_loop_takes_the_wrappers_off(run_loop, tmp_path):
     async def script(_, run):
         async with asyncio.timeout(100):  # noqa: ASYNC100

@@ -83,7 +83,7 @@ async def test_a_node_that_ends_tells_its_counts(sim, caplog):
     assert counts(caplog, "actor_crashed") == [1] * CRASH_BURST + [MANY - CRASH_BURST]
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("place", ["group", "cause", "step", "saga"])
 @once
 async def test_a_flood_hides_no_other_error_of_its_line(sim, caplog, place):

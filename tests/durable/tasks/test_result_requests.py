@@ -61,6 +61,7 @@ async def test_a_host_gives_only_the_results_of_public_tasks(sim):
         await request(node, task=7)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("seconds", "failures", "requests"),
     [

@@ -19,6 +19,7 @@ class Panic(BaseException):
     """What a Rust extension raises."""
 
 
+@pytest.mark.long
 @once
 async def test_a_sleep_that_has_lost_a_race_does_not_win_it_at_a_later_start(sim):
     async def script(order, run):
@@ -43,6 +44,7 @@ async def test_a_sleep_that_has_lost_a_race_does_not_win_it_at_a_later_start(sim
     assert saga.calls == ["approved"] * 3
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("verb", ["step", "update"])
 @once
 async def test_a_new_step_does_not_let_a_cancelled_branch_begin(sim, verb):
@@ -90,6 +92,7 @@ async def test_an_error_in_a_branch_that_parking_ends_is_reported(sim):
     assert [type(context["exception"]) for context in saga.calls] == [ValueError]
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("loop", "verb", "error"),
     [

@@ -221,7 +221,7 @@ async def test_a_deploy_that_removes_a_timeout_is_a_divergence(sim, caplog, reme
     assert saga.calls == ([] if remedy == "rollback" else ["a"])
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("later", ["cba", "c", "xca"])
 @pytest.mark.parametrize("limit", [by_timeout, pytest.param(by_scope, marks=long)])
 @once
@@ -284,6 +284,7 @@ async def test_a_compensation_does_not_wait_for_a_step_that_pauses(sim):
     assert (await saga.end()).result == "undo"
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("outcome", ["done", "failed", "cancelled"])
 @once
 async def test_the_hook_waits_for_running_tries(sim, outcome):
@@ -453,6 +454,7 @@ async def test_a_step_notes_that_it_follows_the_one_before_it_in_its_branch(sim)
     assert all("follows" in saga.steps()[name].notes for name in "bc")
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("order", [None, "damaged"])
 @once
 async def test_a_step_that_is_stored_without_its_order_returns(sim, order):

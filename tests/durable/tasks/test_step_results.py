@@ -91,6 +91,7 @@ def test_a_release_may_rename_the_type_of_a_stored_value_or_move_it():
         codec(voice=renamed).encode(Vote(AT))
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("is_full", [False, True])
 @on_both_loops
 @once
@@ -118,6 +119,7 @@ async def test_an_unstorable_result_holds_a_saga(
     assert (await order.end()).result == {"at": "mended"}
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("limit", ["MAX_STEPS", "MAX_RESULT"])
 @on_both_loops
 @once

@@ -116,6 +116,7 @@ async def test_each_step_has_its_own_id_in_all_tries(sim, loop):
     assert stable == [True, True, True, False, True, True, False]
 
 
+@pytest.mark.long
 @on_both_loops
 @once
 async def test_pauses_double_up_to_an_hour_and_each_retry_is_one_line(
@@ -145,6 +146,7 @@ async def test_pauses_double_up_to_an_hour_and_each_retry_is_one_line(
     assert warnings[0].fields["error"] == "ConnectionError: down"
 
 
+@pytest.mark.long
 @on_both_loops
 @once
 async def test_a_final_failure_is_raised_again_at_each_start(sim, loop):
@@ -478,6 +480,7 @@ async def test_only_a_durable_task_has_steps(sim):
         await TaskRun("work").sleep("a", 1)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(("size", "n"), [(0, 5), (400, 3)])
 @once
 async def test_a_task_has_a_limit_of_steps_and_of_bytes(sim, monkeypatch, size, n):
@@ -502,6 +505,7 @@ async def test_a_task_has_a_limit_of_steps_and_of_bytes(sim, monkeypatch, size, 
     assert len(saga.calls) == 1 + n
 
 
+@pytest.mark.long
 @on_both_loops
 @once
 async def test_a_result_that_no_longer_decodes_waits_for_a_rollback(sim, loop, caplog):

@@ -126,7 +126,7 @@ class OtherKind(Parcel, kind="letter"):
     pass
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize(
     "classes", [[Bare], [Volatile], [OtherTask], [Bare, OtherKind]]
 )

@@ -213,6 +213,7 @@ def group(*errors):
     return ExceptionGroup("", errors)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("error", "bug"),
     [
@@ -254,6 +255,7 @@ async def test_after_a_deploy_of_a_plain_task_the_error_reaches_the_hook(sim):
     assert saga.calls == ["charge"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("mark", [clusterkit.saga, clusterkit.task(durable=True)])
 @once
 async def test_arguments_that_do_not_fit_wait_for_a_rollback(sim, mark):

@@ -2,6 +2,7 @@
 
 import json
 
+import pytest
 import trio
 
 from clusterkit import Limit
@@ -51,6 +52,7 @@ async def test_an_entity_with_a_task_tells_why_it_ends(sim):
     assert reasons == ["idle"]
 
 
+@pytest.mark.long
 @once
 async def test_a_loop_that_hides_its_timers_is_reported_once(sim, caplog, monkeypatch):
     monkeypatch.setattr(aio_tasks, "patch", lambda *_: False)

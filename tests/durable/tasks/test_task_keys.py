@@ -24,6 +24,7 @@ def keys_in(sim):
     return days_left(sim.store(STORE).execute(KEYS), sim.wall())
 
 
+@pytest.mark.long
 @on_both_loops
 @pytest.mark.parametrize("verb", ["call", "post"])
 @once
@@ -46,6 +47,7 @@ async def test_a_step_acts_once_however_long_it_fails(sim, loop, verb):
     assert await saga.call("show", key="other") == (False, [500], 0)
 
 
+@pytest.mark.long_cases
 @on_both_loops
 @pytest.mark.parametrize("verb", ["step", "update"])
 @pytest.mark.parametrize("is_saga", [False, True])

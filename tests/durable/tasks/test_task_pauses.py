@@ -84,6 +84,7 @@ async def test_a_task_that_its_hook_starts_again_slows_down(sim):
     await until(lambda: len(world.requests) == 2, 0.2)
 
 
+@pytest.mark.long
 @once
 async def test_a_pause_holds_up_no_shutdown_and_goes_on_at_the_next_host(sim):
     world = Webhooks(sim)
@@ -155,6 +156,7 @@ async def test_deaths_during_a_pause_cost_no_attempt(sim):
     assert (len(world.begun), world.outcomes()) == (3, ["done"])
 
 
+@pytest.mark.long
 @once
 async def test_a_crash_of_a_handler_does_not_prolong_a_pause(sim):
     world = await World(sim).start()
@@ -183,6 +185,7 @@ async def test_a_task_that_crashes_does_not_wait_for_the_others(sim, culprit):
     assert await world.do() == ["other"]
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("has_begun", [False, True])
 @once
 async def test_a_single_attempt_is_used_up_only_if_it_has_begun(sim, has_begun):

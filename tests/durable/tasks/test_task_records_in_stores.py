@@ -144,7 +144,7 @@ async def test_a_commit_finds_the_records_that_a_release_changes_meanwhile(postg
         hook_may_end.set()
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 async def test_a_record_keeps_its_arguments_and_counts_its_deaths(store_url):
     died = "update ck_task set unfinished = unfinished + 1"
     async with node_with(store_url, entities=[SlowOven]) as node:

@@ -86,7 +86,7 @@ class Sides:
         return winner, "b" if winner == "a" else "a"
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("hosts", "init_writes"),
     [("ab", False), ("ab", True), pytest.param("abcd", False, marks=pytest.mark.long)],
@@ -171,7 +171,7 @@ async def test_the_loser_survives_a_deploy_on_the_other_side(sim, caplog):
     await eventually(lambda: world.running == ["new"], 60)
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("gap", [2, 0])
 @once
 async def test_a_task_begins_after_a_deletion_on_the_losing_side(sim, gap):

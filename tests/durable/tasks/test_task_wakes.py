@@ -33,6 +33,7 @@ async def ring_alarm(saga):
     await saga.node._runtime.call(OWNER, "order/k", WAKE, ("alarm", id_), {}, 5)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("cls", [Bare, Renamed])
 @once
 async def test_a_release_without_the_task_keeps_its_record_and_its_alarm(sim, cls):

@@ -141,6 +141,7 @@ async def test_work_goes_on_if_it_is_new_or_still_remembered(sim, way, has_run):
     assert (await results(node, way), World.runs) == ([9], 1)
 
 
+@pytest.mark.long
 @one_seed
 async def test_an_entity_can_move_while_its_reminder_fails(sim):
     await begin(sim, "reminder")

@@ -201,6 +201,7 @@ def test_a_write_on_a_second_connection_is_refused(app):
     assert app.count("bill") == app.count("note") == app.count("ck_post") == [0, 0]
 
 
+@pytest.mark.long
 @with_each(POSTGRES)
 def test_a_select_cannot_write_on_a_second_connection(app):
     with pytest.raises(sa.exc.DBAPIError, match="read-only"):

@@ -32,6 +32,7 @@ async def ended(trip):
     return run.outcome, run.final_outcome, trip.seen
 
 
+@pytest.mark.long
 @on_both_loops
 @on_each_delay
 @once
@@ -46,6 +47,7 @@ async def test_a_cancel_waits_for_the_outcome(sim, loop, troubles, crashes):
     assert await ended(trip) == ("cancelled", "done", ["charge", "ship"])
 
 
+@pytest.mark.long
 @on_both_loops
 @on_each_delay
 @pytest.mark.parametrize("goes_on", [False, True])
@@ -72,6 +74,7 @@ async def test_a_time_limit_waits_for_the_outcome(
     assert trip.ends["p"].result == (None if goes_on else "SHIP")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("way", ["trio", "asyncio", "gather"])
 @on_each_delay
 @once
@@ -100,6 +103,7 @@ async def test_a_failure_beside_it_waits_for_the_outcome(sim, way, troubles, cra
     )
 
 
+@pytest.mark.long
 @once
 async def test_later_steps_are_undone(sim):
     await (trip := Trip(sim)).begin(order)
@@ -153,6 +157,7 @@ async def test_no_second_one_begins_while_a_cancel_waits(sim, loop):
     assert await ended(trip) == ("cancelled", "done", ["ship"])
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("slow", "seen"),
     [("charge", ["charge", "-charge"]), ("ship", ["charge", "ship", "-child"])],
@@ -167,6 +172,7 @@ async def test_a_parent_undoes_a_child_that_cannot_undo_itself(sim, slow, seen):
     assert await ended(trip) == ("cancelled", None, seen)
 
 
+@pytest.mark.long
 @once
 async def test_an_operator_gives_up_one_that_keeps_failing(sim, caplog):
     trip = Trip(sim)
@@ -201,6 +207,7 @@ async def test_a_host_stops_while_a_group_waits_for_one(sim, loop):
     assert await ended(trip) == ("failed", "done", ["ship"])
 
 
+@pytest.mark.long
 @on_both_loops
 @pytest.mark.parametrize("new_name", [None, "send"])
 @pytest.mark.parametrize("goes_back", [False, True])

@@ -165,7 +165,7 @@ async def test_a_lost_connection_costs_no_event_and_no_name(sim):
 
 
 @pytest.mark.parametrize("end", ["stop", "crash"])
-@pytest.mark.long_cases
+@pytest.mark.long
 @once
 async def test_clients_and_members_follow_an_entity_to_its_next_host(sim, end):
     a, _ = await hosts(sim)

@@ -157,6 +157,7 @@ async def test_calls_that_were_given_up_leave_a_full_mailbox(sim):
     assert cls.begun == [0, 1]
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(("disk", "count"), [(True, 150), (False, 40)])
 @once
 async def test_a_restart_of_the_node_loses_no_waiting_cast(sim, disk, count):
@@ -286,7 +287,7 @@ async def check_order(sim, loop, base):
             assert cls.begun.index(first) < cls.begun.index(second), (event, later)
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("base", ["GenServer", "Entity"])
 @pytest.mark.parametrize("loop", ["trio", "asyncio"])
 @simulated(seeds=range(3))

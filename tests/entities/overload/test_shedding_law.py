@@ -42,6 +42,7 @@ async def play(sim, seed):
     scene.check()
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     "seed", [0, *(pytest.param(n, marks=pytest.mark.full) for n in range(1, 12))]
 )

@@ -55,6 +55,7 @@ async def test_retries_keep_a_slow_service_busy_without_overloading_it(sim, n, h
     assert len(world.rung) < 2.3 * n
 
 
+@pytest.mark.long
 @once
 async def test_retries_that_hang_hold_up_neither_first_tries_nor_other_retries(sim):
     async def hook(alarm):

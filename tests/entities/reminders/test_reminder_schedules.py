@@ -26,6 +26,7 @@ def set_store_time(world, moment):
     world.store.set_clock(moment.timestamp() - world.sim.wall())
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("every", "zone", "cron"),
     [
@@ -161,6 +162,7 @@ async def test_a_cron_line_that_init_changes_drops_the_old_next_time(sim):
     assert [r.due.hour for r in await world.call("listed")] == [9]
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("times", "warnings"),
     [

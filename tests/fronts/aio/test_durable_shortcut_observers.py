@@ -83,7 +83,7 @@ def test_traces(both_ways, traces):
     assert "request" in {parent for parent, *_ in both_ways(program)}
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 def test_callers_take_turns_and_let_the_loop_run(both_ways, taken):
     async def repeat(box):
         answers = []

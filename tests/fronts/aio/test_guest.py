@@ -98,6 +98,7 @@ def test_the_arguments_are_those_of_trio_and_run_in(name):
     assert last.name == "run_in"
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     "factory", [OnLoop, OnLoop(), partial(OnLoop), annotated, OnLoop.made]
 )
@@ -158,6 +159,7 @@ def test_a_guest_can_start_while_the_last_one_ends(run):
     run(main())
 
 
+@pytest.mark.long
 def test_a_block_that_is_cancelled_at_any_time_ends_its_actors(run):
     class Counted(OnTrio):
         async def init(self):

@@ -88,6 +88,7 @@ async def test_the_post_of_a_blocking_client_joins_the_turn(tmp_path, is_in_thre
             await asyncio.to_thread(block.__exit__, None, None, None)
 
 
+@pytest.mark.long
 @on_asyncio
 async def test_a_cluster_on_a_copy_of_the_store_is_another_one(tmp_path):
     async with host(tmp_path / "a.db"):

@@ -106,6 +106,7 @@ async def answer(site, path, keys, query):
     return tab.sent
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("name", PAIRS)
 def test_the_documents_are_the_same(name):
     ours, theirs = (

@@ -211,6 +211,7 @@ def test_each_mistake_names_the_base_class(host, cls, mistakes, remedy, caplog):
     HOSTS[host](test)
 
 
+@pytest.mark.long_cases
 @cases
 def test_an_entity_is_told_the_base_class_of_entities(host, cls, mistakes, remedy):
     entity = EntityOnTrio if cls is OnTrio else EntityOnAsyncio

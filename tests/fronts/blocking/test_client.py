@@ -95,6 +95,7 @@ def test_a_handler_of_a_channel_runs_in_a_thread():
         assert client.channels.leave("news")
 
 
+@pytest.mark.long
 def test_a_refused_client_raises_the_reason():
     with hub() as a:
         nodes = [a.address]

@@ -61,7 +61,7 @@ async def test_on_a_terminal_bench_shows_progress_and_then_a_table(
     assert "\x1b" not in ran.out
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("words", "status", "text"),
     [

@@ -84,6 +84,7 @@ async def test_failed_outcomes_follow_the_tasks_page_by_page(foo, at_foo, guard)
     assert (await listed())[0][1] == ["a", "c"]
 
 
+@pytest.mark.long
 @both
 async def test_they_show_errors_and_steps_but_no_secrets(foo, at_foo):
     await place(foo, "a")

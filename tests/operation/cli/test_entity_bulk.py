@@ -319,6 +319,7 @@ async def test_check_runs_the_load_of_a_plain_entity(at_foo, foo, name):
     assert "loading good" in ran.err
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("engine", ENGINES)
 async def test_rewrite_stores_only_outdated_rows(at_foo, foo):
     new = row(cents=100, notes=[])
@@ -386,6 +387,7 @@ async def test_pages_fit_into_messages(at_foo, foo, file):
     assert ([k for k, _ in failures(ran)], ran.json["data"]["created"]) == (["nc"], 3)
 
 
+@pytest.mark.long
 async def test_ctrl_c_leaves_no_half_file_and_a_repeat_does_the_rest(
     at_foo, foo, file, monkeypatch
 ):

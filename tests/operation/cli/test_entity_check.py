@@ -161,6 +161,7 @@ async def test_a_removed_task_fails(foo, check):
     assert (ran.status, "has no durable task 'work'" in ran.err) == (1, True)
 
 
+@pytest.mark.long
 async def test_init_meets_the_limits_of_a_log(foo, check, monkeypatch):
     monkeypatch.setattr(entry, "MAX_ENTRY", 100)
     monkeypatch.setattr(logs, "MAX_APPENDS", 5)
@@ -231,6 +232,7 @@ async def test_init_gets_no_paths(foo, check, tmp_path):
     assert (file.exists(), ran.data.get("unchecked")) == (True, 1)
 
 
+@pytest.mark.long
 async def test_init_has_no_effects(foo, check, tmp_path):
     file = tmp_path / "effect"
     await foo.entity(Desk, "a").call(Desk.write, str(file))

@@ -153,6 +153,7 @@ async def test_a_value_of_another_type_is_in_no_cursor_and_ends_no_search(foo, f
     assert await pages(find, "paid=false") == [*"abcde"]
 
 
+@pytest.mark.long
 async def test_it_says_why_it_cannot_search(foo, find, monkeypatch):
     for line, cause in {
         "parcel": "needs field=value; search by status, or by status and at, or by",

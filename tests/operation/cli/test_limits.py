@@ -117,7 +117,7 @@ async def test_a_cancel_of_a_holder_lets_the_queue_move(sim):
     assert data["limits"][0]["stalled"] < 2
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize(
     "options", [{"secret": True}, {"config": Config(show_values=False)}]
 )

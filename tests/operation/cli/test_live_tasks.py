@@ -81,6 +81,7 @@ async def listed(sim, options=""):
     return (await typed(sim, f"tasks list {options}"))["tasks"]
 
 
+@pytest.mark.long
 @on_both_loops
 @pytest.mark.parametrize("verb", ["step", "update"])
 @once
@@ -144,6 +145,7 @@ async def test_a_slow_host_does_not_hide_its_kind_from_a_node_without_it(sim):
         sim.resume("b")
 
 
+@pytest.mark.long
 @once
 async def test_an_error_is_present_until_a_try_succeeds(sim):
     async def charge() -> None:
@@ -175,6 +177,7 @@ async def test_an_error_is_present_until_a_try_succeeds(sim):
         await trio.sleep(5)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("hung_try", [1, 2])
 @once
 async def test_a_hung_branch_and_a_failing_one_both_show(sim, hung_try):
@@ -204,6 +207,7 @@ async def test_middleware_hides_a_running_step(sim):
     assert [key for key, *_ in found] == ["l"]
 
 
+@pytest.mark.long
 @once
 async def test_children_and_waits_for_a_limit_are_found(sim):
     async def keys(options):

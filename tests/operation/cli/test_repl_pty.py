@@ -36,6 +36,7 @@ def screen(node):
         yield screen
 
 
+@pytest.mark.long
 def test_the_banner_and_the_prompt(screen):
     assert screen.lines == [
         'connected to foo · ring "ring" · 1 node · protocol 1',

@@ -41,6 +41,7 @@ async def test_a_node_that_reaches_no_majority_warns(at_foo, foo, port):
     assert (await at_foo("remove", "z")).err == ""
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("command", ["insert", "minsert"])
 async def test_an_insert_says_that_a_member_keeps_its_weight(at_foo, port, command):
     for weight in 5, 5, 6:

@@ -150,6 +150,7 @@ async def test_retry_and_cancel_reach_running_tasks(foo, at_foo, caplog):
     )
 
 
+@pytest.mark.long
 async def test_a_cancel_of_many_reaches_the_tasks_that_it_has_counted(
     foo, at_foo, monkeypatch
 ):

@@ -20,6 +20,7 @@ async def locked(start_node):
         yield node
 
 
+@pytest.mark.long
 async def test_a_command_works_with_a_certificate(cli, locked):
     ran = await cli("-p", locked.port, *words(), "ping")
     assert (ran.status, ran.data) == (0, "pong")

@@ -77,6 +77,7 @@ async def test_a_stall_begins_only_when_a_step_waits(sim):
     assert figures(metrics) == [1, 1, about(10), about(10)]
 
 
+@pytest.mark.long
 @once
 async def test_longer_queues_hide_no_stalled_one(sim, monkeypatch):
     monkeypatch.setattr(usage, "LONGEST", 1)
@@ -87,6 +88,7 @@ async def test_longer_queues_hide_no_stalled_one(sim, monkeypatch):
     assert labels(metrics, "limit") == {"b", "z"}
 
 
+@pytest.mark.long
 @once
 async def test_another_host_reports_the_stall_of_a_kind_without_a_host(sim):
     saga, metrics = queue(lambda _: Limit("smtp", concurrency=5)), Metrics()

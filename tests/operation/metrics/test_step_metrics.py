@@ -9,6 +9,7 @@ from tests.durable.tasks.sagas import DAY, STORE, Saga, once
 from tests.operation.metrics.samples import labels, total
 
 
+@pytest.mark.long
 @once
 async def test_outcomes_and_retries_count_once_although_the_task_starts_again(sim):
     errors = [OSError() for _ in range(11)]

@@ -11,6 +11,7 @@ PG = "postgresql://db/app"
 scenario = simulated(seeds=[0])
 
 
+@pytest.mark.long
 @scenario
 async def test_only_the_front_of_a_queue_listens_and_only_while_it_waits(sim):
     first, *others = await start(sim, "abcdefg", PG)

@@ -114,6 +114,7 @@ def test_lines_are_counted_across_comments_and_long_text(shapes):
     assert found == expected
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("content", "message"),
     [

@@ -118,6 +118,7 @@ async def test_now_is_the_clock_of_the_node(sim, base):
     assert now().timestamp() == pytest.approx(sim.wall(), abs=1e-5)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("base", [DurableEntity, aio.DurableEntity])
 def test_now_moves_within_a_turn_and_a_seed_repeats_it(base):
     class Watch(base[int], kind="watch"):

@@ -65,7 +65,7 @@ async def client_with(file):
         yield client, reaches
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("damage", DAMAGES)
 @virtual
 async def test_a_client_outlasts_a_damaged_file_and_takes_the_next(

@@ -133,6 +133,7 @@ async def test_an_invalid_cookie_changes_nothing(none):
         assert node.kernel.cookies == [b"old"]
 
 
+@pytest.mark.long
 @virtual
 async def test_concurrent_changes_are_made_one_after_the_other():
     async with alone(cookie="one") as node, trio.open_nursery() as nursery:

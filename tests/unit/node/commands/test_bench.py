@@ -76,6 +76,7 @@ async def test_calls_are_made_64_at_a_time():
         assert result["per_second"] == pytest.approx(64 / (2 * DELAY), rel=0.1)
 
 
+@pytest.mark.long
 @virtual
 async def test_bytes_per_second_count_the_payload_of_large_calls():
     async with bench() as (_, _, client):
@@ -172,6 +173,7 @@ async def test_two_nodes_cannot_measure_a_third_one_at_once():
                 assert (await measure(other, "calls", 1.0))["count"] > 0
 
 
+@pytest.mark.long
 @virtual
 async def test_a_node_that_runs_a_bench_is_no_target():
     async with bench() as (a, b, client), tool(a.network, "other", at="b") as other:

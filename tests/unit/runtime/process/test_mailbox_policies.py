@@ -87,6 +87,7 @@ async def settled(sender, owner):
     await trio.sleep(3)
 
 
+@pytest.mark.long_cases
 @WHERE
 @SEEDS
 @virtual
@@ -109,6 +110,7 @@ async def test_wait_loses_only_casts_sent_before_the_choke_arrived(where, seed):
         assert where is there or not reported
 
 
+@pytest.mark.long_cases
 @WHERE
 @SEEDS
 @virtual
@@ -137,6 +139,7 @@ async def test_raise_makes_no_cast_wait_and_handles_all_it_accepted(where, seed)
         assert got(owner) == sorted(got(owner))
 
 
+@pytest.mark.long_cases
 @WHERE
 @SEEDS
 @virtual

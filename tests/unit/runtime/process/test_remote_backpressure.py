@@ -41,6 +41,7 @@ async def test_a_paused_actor_chokes_its_senders_and_loses_no_cast():
         assert statistics_of(b, "sink").dropped == 0
 
 
+@pytest.mark.long
 @virtual
 async def test_senders_of_the_smallest_casts_are_choked_in_time():
     class S(GenServer):

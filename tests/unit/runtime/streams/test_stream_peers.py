@@ -309,6 +309,7 @@ async def test_additional_fields_of_a_request_are_ignored():
         assert server_of(nodes).log == ["wait begins"]
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("window", [0, -5, 2**64 - 1])
 @virtual
 async def test_any_window_and_any_idle_timeout_are_accepted(window):
