@@ -9,11 +9,11 @@ CALL = Promise("A durable call takes effect once")
 REPEATED = Promise("clusterkit repeats it until its deadline")
 KEY = Promise("An idempotency key takes effect once")
 POST = Promise("A post takes effect once, or is set aside for an operator")
-REMINDER = Promise("A durable entity's reminder takes effect once when it is due")
+REMINDER = Promise("A durable entity's reminder takes effect once when due")
 HOOK = Promise("A durable task's hook and each run.update take effect once")
 LOG = Promise("A log has each committed append once, in order")
-READ = Promise("A read sees every turn that was answered before it began")
-COMMITTED = Promise("An answer means that the turn is committed")
+READ = Promise("A read sees every turn answered before it began")
+COMMITTED = Promise("An answer means the turn is committed")
 MESSAGE_ID = Promise(
     "message_id is the same in each run of one message, step, update or hook, and differs between them"
 )
@@ -39,13 +39,13 @@ IN_ORDER = Promise(
     "Posts from one sender to one receiver keep their order, except those set aside"
 )
 PARKING = Promise("Parking changes no outcome")
-FACT = Promise("A fact posted in time wins")
+FACT = Promise("A post sent in time wins")
 PARENT = Promise("A parent's end cancels its open children")
 RESULT = Promise(
     "A child or posted task starts once, and each waiting caller gets its result"
 )
 KEEPS_WORKING = Promise(
-    "Documented names, arguments and settings keep their meaning, also deprecated ones like compensates"
+    "Documented names, arguments and settings keep their meaning, even deprecated ones"
 )
 
 SPIKES = {
@@ -139,7 +139,7 @@ SAGAS = (
 WAITS = Promise(
     "A sure bug or a dead host does not give up, reorder or compensate stored work, except in plain tasks, or with attempts"
 )
-HELD = Promise("Work that kills hosts is held, and goes on after a rollback")
+HELD = Promise("Work that kills hosts is held, and goes on after a timely rollback")
 FAILS_ON = Promise(
     "A failing step is retried until Rejected, or until errors in fails_on (by default, all but sure bugs) use up its tries"
 )

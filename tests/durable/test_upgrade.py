@@ -230,7 +230,9 @@ class Deployment:
         for key, rows in logs:
             assert [json.loads(row)["state"] for row in rows] == books[key]["journal"]
         assert self.casts()
-        assert Counter(self.lines("casts")) == Counter(self.casts())
+        handled = Counter(self.lines("casts"))
+        lost = [r for r in requests if "casts" in r and not handled[r["casts"]]]
+        assert handled == Counter(self.casts()), f"lost: {lost}; logs: {self.folder}"
         tries = {f"for {a} {b}" for a in RELEASES for b in RELEASES}
         assert tries <= {*self.lines("tries")}
         repeats = sum("repeats" in request for request in requests)

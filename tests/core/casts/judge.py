@@ -219,13 +219,13 @@ CHECKS = {
     begun_in_order: LAW,
     no_deadlock: LAW,
     nobody_given_up: Promise(
-        "A few bad casts or another actor's short outage do not end them"
+        "They outlast a few bad casts, or another actor's short outage"
     ),
     no_refusal: Promise(
         "a slow actor slows its senders, and refuses no cast while it makes progress"
     ),
     calls_are_answered: Promise(
-        "A call from a cast's handler waits for a full or restarting callee, within its timeout"
+        "a call from a cast's handler waits for a full or restarting callee, within its timeout"
     ),
     handled_to_its_end: LAW,
     losses_are_counted: Promise("Only a killed process loses casts without a trace"),

@@ -14,12 +14,12 @@ from tests.sim.rings import agree, form, until
 NAMES = "abcde"
 
 UNIQUE = Promise(
-    "Each term of a master has its own epoch, and epochs grow if clocks are right"
+    "Each master's term has its own epoch, and epochs grow if clocks are right"
 )
 AGREED = Promise(
     "Nodes that reach each other come to agree on the ring, who is alive, published keys, services and masters"
 )
-TOLD = Promise("Each term of a master has its own epoch")
+TOLD = Promise("Each master's term has its own epoch")
 
 
 async def disturb(sim, terms):

@@ -19,10 +19,10 @@ UNDONE = Promise(
 )
 DROPPED = Promise("If it returns, only steps whose results it never got are undone")
 RETRIED = Promise(
-    "An undo gets its step's result and arguments, and is retried until it returns or an operator skips it"
+    "An undo gets its step's arguments and any result, and is retried until it returns or an operator skips it"
 )
 FINAL = Promise(
-    "A cancel or deadline waits for a final=True step. Once that may have acted, the earlier steps stay"
+    "A cancel or deadline waits for a final=True step. Once that may have acted, its saga's earlier steps stay"
 )
 AWAITED = Promise("new steps wait for a cancelled try")
 
@@ -52,7 +52,7 @@ PROMISES = dict.fromkeys(MARGINS, STRICTER) | {
     "spared": [UNDONE],
     "undo_order": [UNDONE],
     "undos_come_last": [AWAITED, Promise("Undos wait for children")],
-    "undo_arguments": [Promise("An undo gets its step's result and arguments")],
+    "undo_arguments": [Promise("An undo gets its step's arguments and any result")],
     "tries_finish": [FINAL, Promise("Tries with an undo get time to finish")],
     "cancel_stops": [Promise("Once that cancel takes effect, no step begins")],
     "finals_end": [FINAL],

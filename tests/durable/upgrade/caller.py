@@ -8,9 +8,11 @@ the requests of other callers. Any error ends it.
 
 import asyncio  # noqa: TID251 - the application runs on it
 import json
+import logging
 import random
 import signal
 import sys
+from datetime import UTC, datetime
 from itertools import count
 from pathlib import Path, PurePosixPath
 from uuid import UUID, uuid4
@@ -99,7 +101,7 @@ async def stumble(node, key, text):
 
 async def cast(node, key, text):
     await node.entity(Tally, key).cast(Tally.add, text)
-    record(REQUESTS, casts=text, lines=[])
+    record(REQUESTS, casts=text, key=key, at=str(datetime.now(UTC)), lines=[])
 
 
 async def queue(node, _key, text):
@@ -182,4 +184,5 @@ async def main():
             group.create_task(watch(node, key, stop))
 
 
+logging.basicConfig(level=logging.INFO, format="%(asctime)s %(message)s")
 asyncio.run(main())

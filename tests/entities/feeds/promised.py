@@ -21,7 +21,7 @@ ROOMS = {
     "readable": [SHOWN],
     "final": [GOES_ON],
     "errors": [GOES_ON],
-    "presence": [Promise("watchers follows who watches")],
+    "presence": [Promise("watchers lists current watchers")],
     "turns": [
         Promise("A task changes the state only between handlers"),
         Promise("Snapshots are taken between handlers"),
@@ -34,7 +34,7 @@ ROOMS = {
     ],
     "hooks": [HOOK, STOPS],
     "lost": [STARTS_AGAIN, HOOK],
-    "outcomes": [ATTEMPTS, Promise("Its hook learns the outcome")],
+    "outcomes": [ATTEMPTS, Promise("A begun task's hook learns the outcome")],
     "attempts": [Promise("again after a crash or a move, with a higher attempt")],
     "grace": [Promise("A task gets its grace")],
     "gaps": STRICTER,

@@ -17,7 +17,7 @@ ALONE = Promise("A writer's lease overlaps no other")
 SIZE = Promise("a semaphore keeps its size")
 SERVED = Promise("Nodes are served in order")
 TOKEN = Promise("Each writer's token exceeds all earlier ones")
-ONE_NODE = Promise("One node runs a job when it is due")
+ONE_NODE = Promise("One node runs a due job")
 ATTEMPTS = Promise("up to attempts times")
 MISSED = Promise("missed counts skipped times")
 
