@@ -188,6 +188,7 @@ def check_printed(example, *arguments) -> None:
     assert re.fullmatch(expected, run.stdout), run.stdout
 
 
+@pytest.mark.long
 def test_commands_that_run_an_example_use_the_virtual_environment() -> None:
     commands = [
         (name_of(page), command)

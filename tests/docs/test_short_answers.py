@@ -26,7 +26,7 @@ def readable(cls):
     return Readable
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("end", ["stop", "crash"])
 @once
 async def test_all_nodes_share_one_lobby_that_outlives_its_host(sim, load, end):

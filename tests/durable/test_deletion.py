@@ -129,7 +129,7 @@ async def test_a_watcher_creates_no_row_and_a_call_does(sim, effect):
 
 @pytest.mark.parametrize("by", ["handler", "store"])
 @pytest.mark.parametrize("effect", EFFECTS[:3] + EFFECTS[4:])
-@pytest.mark.long_cases
+@pytest.mark.long
 @once
 async def test_no_read_revives_a_deleted_key_and_a_change_does(sim, effect, by):
     cls = member_with(effect)
@@ -220,6 +220,7 @@ def store(request, tmp_path):
     return request.getfixturevalue("postgres_url")
 
 
+@pytest.mark.long
 async def test_a_deletion_removes_own_and_set_aside_posts_and_no_others(store, caplog):
     cls = member_with(seen=(seen := []))
     options = {"port": 0, "cookie": "x", "entities": [cls], "store": store}
@@ -263,6 +264,7 @@ async def test_posts_that_wait_for_another_try_end_only_if_they_are_its_own(sim)
     assert await member.call(cls.note, "end") == ["other", "end"]
 
 
+@pytest.mark.long
 @once
 async def test_a_second_deletion_leaves_nothing_of_init(sim):
     class Eager(member_with("reminder", "task"), kind="member"):

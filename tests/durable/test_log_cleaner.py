@@ -250,7 +250,7 @@ async def test_an_erasure_during_the_work_gets_a_round_of_its_own(sim, times_of)
     assert len(times) == 2
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("erases", [True, False])
 @once
 async def test_a_long_erasure_removes_copies_after_each_ten_seconds(

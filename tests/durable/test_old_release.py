@@ -88,6 +88,7 @@ async def test_a_rollback_before_any_change_is_quiet(sim, caplog):
     assert (alert(), SAID in caplog.text) == (0, False)
 
 
+@pytest.mark.long
 @once
 async def test_a_row_without_a_pointer_is_known_from_its_first_load_on(sim):
     await released(sim, New, "k")
@@ -145,6 +146,7 @@ async def test_calls_stop_waiting_for_a_newer_host_that_stays_away(sim):
     assert alert() == 1
 
 
+@pytest.mark.long
 @once
 async def test_old_hosts_raise_the_alert_without_a_call(sim):
     _, alert, _, _ = await mid_deploy(sim)

@@ -225,6 +225,7 @@ async def test_it_answers_only_what_the_store_has(sim):
     assert await ref.call(OnTrio.read) == ["of another host"]
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("key", [None, "request"])
 @once
 async def test_it_creates_no_state(sim, key):

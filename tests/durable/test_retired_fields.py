@@ -130,7 +130,7 @@ async def test_a_check_follows_the_history_for_states_and_posts(sim):
     check.bind_post(post, checks_types=False)
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @on_asyncio
 async def test_a_real_store_keeps_the_history(store_url):
     for n, cls in enumerate(map(release, ["a badge", "a", "a streak"])):
@@ -186,6 +186,7 @@ async def test_a_waiting_post_and_a_task_run_after_a_removal_and_an_addition(sim
     assert got == [500, 500]
 
 
+@pytest.mark.long
 @once
 async def test_a_host_whose_store_fails_at_the_start_records_before_a_load(
     sim, monkeypatch

@@ -153,6 +153,7 @@ async def real_box(sim):
     return node.entity(Mailbox, "ann")
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("message", "place"),
     [

@@ -51,7 +51,7 @@ async def test_a_slow_handler_runs_once(sim, how):
 
 @pytest.mark.parametrize("caller", ["client", "node"])
 @pytest.mark.parametrize("how", OUTCOMES)
-@pytest.mark.long_cases
+@pytest.mark.long
 @once
 async def test_a_repeat_joins_the_try_that_is_running(sim, how, caller):
     cls = desk_with(seen := Seen())

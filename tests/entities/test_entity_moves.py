@@ -44,7 +44,7 @@ async def test_a_drain_hands_over_thousands_of_keys(sim, n):
     await assert_kept(web, keys)
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("seeds", [[], [at("dead"), at("web")]])
 @once
 async def test_a_new_host_that_calls_at_once_gets_the_values(sim, seeds):

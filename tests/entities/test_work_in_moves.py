@@ -76,7 +76,7 @@ async def test_a_promise_that_is_made_during_a_move_gets_its_time(sim):
     assert await ref.call(Busy.answer_later) == "later"
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize(("seconds", "took"), [(1, 2.5), (4, 4), (inf, 7.5)])
 @once
 async def test_a_move_waits_longer_for_casts_than_for_streams(sim, seconds, took):
@@ -99,7 +99,7 @@ class Relay(GenServer):
         return await ref.call(Cart.get)
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("store", [None, "app.db"])
 @ways
 @once

@@ -362,6 +362,7 @@ async def test_a_hanging_resolver_does_not_delay_the_shutdown(monkeypatch, hangi
     assert not hanging.timed_out
 
 
+@pytest.mark.long
 async def test_unresolvable_names_do_not_use_up_the_threads(
     monkeypatch, hanging, tmp_path
 ):

@@ -111,6 +111,7 @@ async def test_a_connection_silent_in_one_direction_loses_nothing():
         assert got(b) == list(range(1000))
 
 
+@pytest.mark.long
 async def test_a_pending_call_survives_a_cut():
     async with wired(config=FAST) as (a, _, wires), trio.open_nursery() as nursery:
         answers = []
@@ -162,6 +163,7 @@ async def test_an_unreachable_peer_is_down_and_comes_back():
         await until(lambda: got(b) == ["kept"])
 
 
+@pytest.mark.long
 async def test_a_cut_link_reconnects_at_once():
     """The first pauses between dials are at most some hundredths of a second."""
     async with wired() as (a, b, wires):

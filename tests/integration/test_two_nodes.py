@@ -46,6 +46,7 @@ async def test_answers_use_the_connection_of_their_call():
         assert await b.ping("a") == "pong"
 
 
+@pytest.mark.long
 async def test_many_callers_share_one_connection():
     async with linked() as (a, b):
         answers = set()

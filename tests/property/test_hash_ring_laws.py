@@ -176,7 +176,7 @@ def test_removing_a_node_keeps_the_order_of_the_other_owners(ring, id, keys):
 
 
 # CH20
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("n", [4, 19, 50])
 def test_added_node_gets_about_its_share_of_the_keys(n):
     nodes = [NodeInfo(f"node-{i}", "here", 7022) for i in range(n + 1)]

@@ -87,6 +87,7 @@ def test_merge_of_states_is_associative(one, two, three):
     assert one.merge(two).merge(three) == one.merge(two.merge(three))
 
 
+@pytest.mark.long
 @given(states, states)
 def test_merge_of_states_is_idempotent_and_includes_both(one, other):
     merged = one.merge(other)
@@ -133,6 +134,7 @@ def test_both_sides_find_the_same_conflicts(one, other):
     )
 
 
+@pytest.mark.long
 @given(maps, maps)
 def test_older_map_merged_with_the_changes_equals_the_newer(one, other):
     newer = one.merge(other)

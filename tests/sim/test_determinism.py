@@ -126,6 +126,7 @@ def test_two_processes_give_the_same_trace():
     assert hashes == {simulate(everything, seed=7).hash}
 
 
+@pytest.mark.long
 def test_the_same_seed_gives_the_same_lines(sim_seed):
     first, second = (simulate(everything, seed=sim_seed) for _ in range(2))
     assert first.lines == second.lines

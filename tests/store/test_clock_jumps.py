@@ -35,7 +35,7 @@ async def test_an_idempotency_key_counts(sim, ahead):
         await trio.sleep(10)
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @both_ways
 @once
 async def test_exactly_once_keeps_its_ids(sim, ahead):

@@ -45,7 +45,7 @@ def journal(got, *, in_init=None):
     return Journal
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("silent", [False, True])
 def test_casts_wait_while_the_store_is_away(silent, sim_seed):
     got = {}
@@ -79,6 +79,7 @@ async def remind(entity):
     await entity.remind("later", after=3600)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("in_init", [save, remind])
 def test_casts_wait_while_init_cannot_write(in_init, sim_seed):
     got = {}
@@ -179,6 +180,7 @@ def test_casts_from_the_full_host_itself_wait_until_its_list_is_full(
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_a_full_waiting_list_stops_casts_to_the_whole_kind(sim_seed, monkeypatch):
     monkeypatch.setattr(waiting_list, "LIMIT", 10)
 

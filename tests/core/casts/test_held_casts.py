@@ -141,6 +141,7 @@ async def test_a_down_follows_only_the_held_casts_of_its_watcher(sim, is_held):
     await until(lambda: got(b) == [*range(200), "down"])
 
 
+@pytest.mark.long
 @once
 async def test_a_surplus_fails_no_cast_while_the_actor_makes_progress(sim):
     a, b = await two(sim, Config(busy_wait=0.05, refused_interval=0.01))
@@ -177,6 +178,7 @@ async def test_nodes_and_clients_together_lose_no_cast(sim):
         assert [number for by, number in got(b) if by == name] == [*range(40)]
 
 
+@pytest.mark.long
 @once
 async def test_a_sender_that_shuts_down_sends_its_held_casts(sim):
     a, b = await two(sim)
@@ -188,6 +190,7 @@ async def test_a_sender_that_shuts_down_sends_its_held_casts(sim):
     await until(lambda: got(b) == [*range(200)])
 
 
+@pytest.mark.long
 @once
 async def test_held_casts_go_to_the_next_process_of_their_node(sim):
     a, b = await two(sim)

@@ -151,6 +151,7 @@ async def test_a_local_backlog_that_is_too_long_costs_no_handled_change(sim):
     assert await readings_of(web, "k") == list(range(300 - lost))
 
 
+@pytest.mark.long
 @once
 async def test_entities_finish_before_the_actors_that_they_cast_to(sim):
     actors = {"sink": sink(done := []), "relay": relay("meter/k")}

@@ -121,7 +121,7 @@ async def test_a_crash_returns_the_casts_of_peers(sim):
     assert done == list(range(5))
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("order", [1, -1])
 @once
 async def test_the_casts_of_answered_calls_are_handled(sim, order):

@@ -59,6 +59,7 @@ def test_an_idle_client_reaches_a_host_that_was_away(sim_seed, how, address):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_a_link_with_queued_casts_does_not_wait_for_its_next_dial(sim_seed):
     async def main(sim):
         await hosts(sim, "ac")

@@ -96,6 +96,7 @@ def test_the_members_never_notice_a_client(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_owners_are_those_that_the_members_know(sim_seed):
     async def main(sim):
         a, *_ = await cluster(sim)
@@ -115,6 +116,7 @@ def test_owners_are_those_that_the_members_know(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_another_node_takes_over_when_the_connected_one_crashes(sim_seed):
     async def main(sim):
         await cluster(sim)
@@ -154,7 +156,7 @@ def test_a_node_that_shuts_down_hands_its_clients_over_first(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("how", ["leaves", "is removed"])
 def test_a_node_outside_the_ring_is_replaced(sim_seed, how):
     async def main(sim):

@@ -45,7 +45,7 @@ def test_a_node_whose_clock_was_set_back_rejoins(sim_seed, directory, end, disk)
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("end", ["stop", "crash"])
 def test_a_seed_whose_clock_was_set_back_is_met_again(sim_seed, end):
     async def main(sim):
@@ -60,7 +60,7 @@ def test_a_seed_whose_clock_was_set_back_is_met_again(sim_seed, end):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("end", ["stop", "crash"])
 def test_a_node_with_its_clock_set_back_meets_first_who_does_not_know_it(sim_seed, end):
     async def main(sim):

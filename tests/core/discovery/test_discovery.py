@@ -66,6 +66,7 @@ def test_many_nodes_that_start_together_form_one_ring(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_a_removed_node_stays_out_until_it_is_met_or_restarted(sim_seed):
     async def main(sim):
         (a, b), _ = await together(sim, "a", "b")
@@ -78,6 +79,7 @@ def test_a_removed_node_stays_out_until_it_is_met_or_restarted(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_a_node_that_has_left_is_not_found_until_it_joins_again(sim_seed):
     async def main(sim):
         (a, b), _ = await together(sim, "a", "b")
@@ -156,6 +158,7 @@ def test_clocks_that_are_hours_apart_are_logged_with_the_difference(sim_seed, ca
     assert "NTP" in logged[0]
 
 
+@pytest.mark.long
 def test_nodes_find_each_other_after_a_partition(sim_seed):
     async def main(sim):
         sim.partition({"a"}, {"b"})
@@ -212,6 +215,7 @@ def test_dead_hosts_are_dialled_a_few_at_a_time(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_a_source_that_fails_is_logged_and_restarted(sim_seed, caplog):
     class Broken(Listed):
         async def run(self, found, node):

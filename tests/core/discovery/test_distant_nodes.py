@@ -14,7 +14,7 @@ from .directory import united
 DELAYS = pytest.mark.parametrize("delay", [0.05, 0.1, 0.2, 0.35])
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @DELAYS
 def test_nodes_meet_over_any_distance(sim_seed, delay):
     async def main(sim):

@@ -34,6 +34,7 @@ def test_a_node_that_restarts_at_another_port_is_found(sim_seed, silent):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_a_node_that_restarts_with_its_clock_set_back_is_found(sim_seed):
     async def main(sim):
         wall = sim.wall

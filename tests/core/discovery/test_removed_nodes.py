@@ -23,7 +23,7 @@ class Slow(GenServer):
 BY = pytest.mark.parametrize("disk", [True, False], ids=["file", "no_file"])
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @BY
 def test_a_node_removed_while_it_was_down_comes_back(sim_seed, directory, disk):
     async def main(sim):

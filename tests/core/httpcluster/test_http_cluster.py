@@ -294,6 +294,7 @@ def test_a_node_with_members_does_not_log_missing_seeds(caplog):
     run_world(scenario)
 
 
+@pytest.mark.long
 def test_a_cookie_rotation_loses_no_member(sim_seed):
     async def scenario(world):
         nodes = await formed(world, 4, cookie="old")

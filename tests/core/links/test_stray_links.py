@@ -67,7 +67,7 @@ def test_nodes_that_leave_together_leave_no_links(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("how", ["left", "removed", "reaped"])
 def test_messages_for_a_former_member_do_not_keep_its_link(sim_seed, how):
     async def main(sim):

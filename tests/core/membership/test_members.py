@@ -247,6 +247,7 @@ def test_why_returns_the_observations_of_each_node(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_a_false_claim_is_refuted(sim_seed):
     """Only the member that a claim is about can refute it."""
 

@@ -28,6 +28,7 @@ def test_owners_are_those_of_the_ring_while_all_members_are_alive(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_a_dead_member_owns_nothing_until_it_is_back(sim_seed):
     async def main(sim):
         a, b, _ = await form(sim, "abc")

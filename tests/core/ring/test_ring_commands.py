@@ -39,6 +39,7 @@ def test_meeting_unites_two_nodes_in_one_ring(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_meeting_unites_all_members_of_both_rings(sim_seed):
     async def main(sim):
         a, _ = await form(sim, "ab")
@@ -132,6 +133,7 @@ def test_inserting_a_member_at_another_address_is_refused():
     simulate(main)
 
 
+@pytest.mark.long
 def test_minsert_inserts_only_nodes_that_are_not_members(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab")
@@ -193,6 +195,7 @@ def test_a_node_can_update_its_weight_but_not_its_address(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_a_member_corrects_a_wrong_address(sim_seed):
     async def main(sim):
         a, b, c = await form(sim, "abc")
@@ -230,6 +233,7 @@ def test_a_removed_node_learns_of_it_and_is_alone(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_mremove_removes_several_but_not_the_node_itself(sim_seed):
     async def main(sim):
         a, b, c, d = await form(sim, "abcd")
@@ -317,6 +321,7 @@ def test_a_node_can_return_after_leave_with_join_and_meet(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_a_leave_that_no_member_confirmed_is_still_valid(sim_seed):
     async def main(sim):
         a, b, c = await form(sim, "abc")
@@ -413,6 +418,7 @@ def test_remove_sends_queued_messages_first(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_a_forced_remove_drops_queued_messages(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab", actors={"list": Collector})
@@ -430,6 +436,7 @@ def test_a_forced_remove_drops_queued_messages(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_every_change_is_published_once_and_in_order(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab")

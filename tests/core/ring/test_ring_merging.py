@@ -45,6 +45,7 @@ def test_inserts_on_both_sides_of_a_partition_all_succeed(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_a_remove_wins_over_a_concurrent_update(sim_seed):
     async def main(sim):
         a, b, c = await form(sim, "abc")
@@ -321,7 +322,7 @@ COMMANDS = {
 }
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("command", COMMANDS)
 def test_every_command_waits_for_a_running_hook(command):
     async def main(sim):

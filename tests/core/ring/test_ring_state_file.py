@@ -109,6 +109,7 @@ def test_a_node_removed_while_it_was_down_learns_of_it(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_a_confirmed_change_survives_an_immediate_crash(sim_seed):
     async def main(sim):
         a, *_ = await form(sim, "abc", disk=True)
@@ -124,6 +125,7 @@ def test_a_confirmed_change_survives_an_immediate_crash(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_a_leave_survives_an_immediate_crash(sim_seed):
     async def main(sim):
         a, b, c = await form(sim, "abc", disk=True)
@@ -389,6 +391,7 @@ def test_a_change_is_published_once_it_can_be_saved(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_a_leave_is_announced_once_it_can_be_saved(sim_seed):
     async def main(sim):
         a, b, c = await form(sim, "abc", disk=True)

@@ -89,7 +89,7 @@ def test_a_stale_node_does_not_bring_back_a_removed_majority(sim_seed, outage):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("pair", ["ad", "da"])
 def test_a_meeting_keeps_a_member_that_the_other_ring_once_removed(sim_seed, pair):
     async def main(sim):

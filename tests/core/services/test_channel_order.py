@@ -155,6 +155,7 @@ def test_strangers_and_invalid_notices_join_nothing():
     simulate(main)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("receiver", ["a", "b"])
 def test_a_kept_message_stays_behind_earlier_ones(sim_seed, receiver):
     async def main(sim):

@@ -35,7 +35,7 @@ async def form_candidates(sim, letters, weights=(), **options):
     return nodes
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("required", [1, 2, 3])
 def test_the_candidates_with_the_greatest_weights_are_chosen(sim_seed, required):
     async def main(sim):
@@ -148,6 +148,7 @@ def test_a_promoted_node_replaces_the_earliest_master(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_a_demoted_master_is_replaced_and_can_return(sim_seed):
     async def main(sim):
         nodes = await form_candidates(sim, "abc", [3, 2, 1])
@@ -225,6 +226,7 @@ def test_an_epoch_known_from_a_message_only_is_overruled_for_all(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_a_master_that_crashes_at_once_does_not_block_the_next(sim_seed):
     async def main(sim):
         nodes = a, b, c = await form_candidates(sim, "abc")
@@ -443,7 +445,7 @@ def test_invalid_epochs_are_rejected(wrong):
     simulate(main)
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("busy", [False, True])
 def test_a_master_that_shuts_down_steps_down_first(sim_seed, busy):
     class Slow(GenServer):

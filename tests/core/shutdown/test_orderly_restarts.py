@@ -326,6 +326,7 @@ async def test_a_sender_takes_back_a_bounded_number_of_casts(sim):
     assert a.statistics().refused == {"b": 20}
 
 
+@pytest.mark.long
 @once
 async def test_init_reaches_the_members_of_the_state_file(sim):
     seen = []
@@ -465,6 +466,7 @@ async def test_a_node_that_left_keeps_held_casts_for_an_actor_that_starts_late(s
     assert await eventually(lambda: seen) == [1]
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("pause", [0, 15])
 def test_a_node_that_rejoins_keeps_casts_for_an_actor_that_starts_late(sim_seed, pause):
     async def main(sim):

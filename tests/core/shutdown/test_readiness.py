@@ -145,6 +145,7 @@ def test_a_node_that_an_operator_keeps_offline_starts_offline(sim_seed, end):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("content", [b"", b"off", b"\0" * 8])
 def test_a_node_does_not_start_online_because_its_status_file_is_damaged(content):
     async def main(sim):

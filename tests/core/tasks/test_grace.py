@@ -58,7 +58,7 @@ async def test_a_shutdown_waits_for_a_task_and_answers_meanwhile(sim, cls, caplo
     assert "waiting_for_tasks n=1 seconds=6" in caplog.text
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @both
 @once
 async def test_a_new_host_waits_for_a_task_that_a_running_handler_starts(sim, cls):
@@ -94,6 +94,7 @@ async def test_later_tasks_do_not_extend_the_grace(sim):
     assert await writer.call(Plain.get) == ["done"]
 
 
+@pytest.mark.long
 @once
 async def test_a_key_that_stays_after_all_has_its_whole_grace_again(sim):
     story, web, a, _ = await hosts(sim, "ab", Plain)

@@ -342,6 +342,7 @@ async def test_few_keys_need_no_read_and_many_share_one(sim, reads, monkeypatch)
     assert len(shop.runs) == KNOWN_KEYS + 101
 
 
+@pytest.mark.long
 @once
 async def test_random_keys_need_no_read(sim, reads):
     shop, rng = await Shop.open(sim), Random(0)
@@ -504,7 +505,7 @@ async def test_a_malformed_head_is_refused_and_crashes_nothing(sim):
     assert shop.activation.server is entity
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("engine", ["sqlite", "postgres", "pgbouncer"])
 async def test_answers_pages_and_keys_outlast_their_node(engine, request):
     url, runs = request.getfixturevalue(f"{engine}_url"), []

@@ -253,6 +253,7 @@ class Renamed(Order, version=2):
         return old | {"note": "migrated", "user": old["user"].replace("ann", "anna")}
 
 
+@pytest.mark.long
 @few_seeds
 async def test_the_caller_migrates_older_rows_and_refuses_newer_ones(sim):
     await place(node := await host(sim), 2)
@@ -361,7 +362,7 @@ async def test_a_host_of_an_earlier_release_is_passed_over(sim):
         assert keys_of(await client.find(Order, OPEN)) == ["o0"]
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @few_seeds
 @pytest.mark.parametrize("fault", ["crash", "pause"])
 async def test_another_host_answers_for_one_that_goes(sim, fault):

@@ -72,6 +72,7 @@ async def test_a_runner_that_is_not_woken_follows_within_a_minute(sim):
     assert work.runs == [("14 22:13", 1, 0)]
 
 
+@pytest.mark.long
 @scenario
 async def test_run_ends_a_pause_and_reset_forgets_the_failures(sim):
     work = Work(failures=2)
@@ -147,6 +148,7 @@ async def test_changes_never_repeat_or_overlap_a_run(sim):
     assert dues == sorted(set(dues))
 
 
+@pytest.mark.long
 @scenario
 async def test_odd_rows_and_absent_members_are_named(sim):
     node = await start(sim, "a")

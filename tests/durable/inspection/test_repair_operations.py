@@ -124,6 +124,7 @@ async def test_a_row_is_checked_and_starts_no_entity(sim):
     assert not active(a)
 
 
+@pytest.mark.long
 @once
 async def test_a_row_that_cannot_be_loaded_is_read_repaired_or_deleted(sim):
     web, a = await hosts(sim)
@@ -187,7 +188,7 @@ async def test_an_entity_without_a_store_is_ended_with_its_value_or_deleted(sim)
     assert await cart.call(Cart.add, 0) == 0
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("by_program", [False, True])
 @once
 async def test_a_delete_removes_all_rows_of_the_key_and_no_others(sim, by_program):
@@ -364,6 +365,7 @@ async def test_an_edit_and_a_delete_on_both_engines(store_url):
         assert await ann.idempotent("once").call(Account.add, 6) == 6
 
 
+@pytest.mark.long
 @once
 async def test_the_tasks_and_posts_of_a_deleted_entity_do_not_bring_it_back(sim):
     class Counted(Account, kind="payments", version=2):
@@ -395,6 +397,7 @@ async def test_a_cast_that_arrives_during_an_edit_waits_for_it(sim):
     assert await ann.call(Late.get) == 8
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("where", ["init", "terminate", "beside", "stubborn"])
 @once
 async def test_a_plain_entity_is_ended_wherever_it_hangs(sim, where):

@@ -100,6 +100,7 @@ async def test_a_host_that_is_new_offline_or_silent_is_not_passed_over(sim):
     sim.resume("a")
 
 
+@pytest.mark.long
 @once
 async def test_a_kind_is_asked_at_a_host_that_knows_the_request(sim):
     web, a, _ = await hosts(sim, "ab")

@@ -177,6 +177,7 @@ async def test_groups_name_each_cause_and_lead_to_their_tasks(sim):
     assert counts(await groups(web, failed=True)) == [("retrying", 2), ("failed", 4)]
 
 
+@pytest.mark.long
 @once
 async def test_an_overview_reads_only_some_parked_tasks(sim, monkeypatch):
     monkeypatch.setitem(task_groups.SAMPLE, task_groups.WAITING, 3)
@@ -236,6 +237,7 @@ async def test_a_change_outlasts_a_host(sim, fault, action, monkeypatch):
         sim.resume("b")
 
 
+@pytest.mark.long
 @once
 async def test_a_change_gives_up_without_any_host(sim):
     web = await cluster(sim)
@@ -379,6 +381,7 @@ async def test_a_change_of_running_tasks_needs_the_word_of_their_host(sim):
     assert (await request(web, "repair_group", "payments/", **order))["changed"] == 1
 
 
+@pytest.mark.long
 @once
 async def test_active_groups_leave_out_parked_tasks(sim):
     web = await cluster(sim)

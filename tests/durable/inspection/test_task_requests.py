@@ -168,6 +168,7 @@ async def test_a_refused_change_says_why_and_what_to_do(sim, caplog):
     )
 
 
+@pytest.mark.long
 @once
 async def test_ten_retries_and_all_cancels_have_a_line_in_the_log(sim, caplog):
     caplog.clear()
@@ -387,6 +388,7 @@ async def test_a_group_can_cancel_a_diverged_saga_but_only_its_id_retries_it(sim
     assert await send(order.node, retry) == {"action": "retry", "changed": 1}
 
 
+@pytest.mark.long
 @once
 async def test_a_task_that_a_silent_host_leaves_in_its_group_is_no_failure(sim):
     web = await prepared(sim, "ab")

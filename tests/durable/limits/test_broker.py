@@ -31,6 +31,7 @@ async def test_a_slot_is_renewed_and_is_lost_before_another_host_gets_it(sim):
     await until(lambda: second.is_valid, 20)
 
 
+@pytest.mark.long
 @once
 async def test_a_slot_whose_row_is_gone_is_lost(sim):
     a, _ = await two_hosts(sim)
@@ -39,6 +40,7 @@ async def test_a_slot_whose_row_is_gone_is_lost(sim):
     await until(lambda: slot.state == "lost", 6)
 
 
+@pytest.mark.long
 @once
 async def test_only_another_host_grants_a_slot(sim):
     a, b = await two_hosts(sim)
@@ -96,6 +98,7 @@ async def test_a_rate_is_used_and_kept_while_the_clock_jumps(sim, jump):
     assert times[-1] - times[0] < (10 if jump else 5.2)
 
 
+@pytest.mark.long
 @once
 async def test_a_rate_follows_a_skip(sim):
     a, _ = await two_hosts(sim)
@@ -211,6 +214,7 @@ async def test_a_rate_lets_a_step_start_on_time_between_two_polls(sim):
     assert all(10.3 <= later - first < 10.5 for first, later in pairwise(times))
 
 
+@pytest.mark.long
 @once
 async def test_the_span_of_a_rate_begins_while_the_try_still_runs(sim):
     a, b = await two_hosts(sim)
@@ -335,6 +339,7 @@ async def test_a_start_counts_from_the_later_side_of_a_jump(sim, jump, ahead):
         assert store.execute(query) == [(ahead,)]
 
 
+@pytest.mark.long
 @once
 async def test_a_host_shows_no_old_figures_in_an_outage_and_polls_on(sim):
     a, store = await sim.start("a", entities=ENTITIES, store=STORE), sim.store(STORE)

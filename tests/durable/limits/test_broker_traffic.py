@@ -233,6 +233,7 @@ async def test_each_grant_for_another_host_is_sent_once(sim, monkeypatch):
     assert all(grant[6] for some in messages for grant in some)
 
 
+@pytest.mark.long
 @once
 async def test_a_host_polls_every_five_seconds_while_a_limit_is_busy(sim, monkeypatch):
     def spy(*arguments):
@@ -309,6 +310,7 @@ async def test_an_open_offer_is_repeated_each_second_of_its_lease(sim, monkeypat
     assert pauses(times) == [1, 1]  # only those of the next offer
 
 
+@pytest.mark.long
 @once
 async def test_a_grant_whose_transaction_has_failed_starts_nothing(sim, monkeypatch):
     async def fail_once(work):

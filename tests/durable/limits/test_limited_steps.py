@@ -176,6 +176,7 @@ def task_id(jobs, key):
     return jobs.store.execute("select id from ck_task where key = :key", key=key)[0][0]
 
 
+@pytest.mark.long
 @once
 async def test_the_daily_wake_mends_a_lost_row(sim):
     jobs = Jobs()

@@ -89,6 +89,7 @@ async def test_a_client_without_a_view_finds_its_cluster_first(sim):
     assert await paid(a, deed) == [0, 5]
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("store", [STORE, "other.db"])
 @once
 async def test_a_post_to_another_cluster_is_a_call(sim, store):

@@ -42,6 +42,7 @@ async def test_a_cancel_stops_no_refund_that_the_saga_has_decided(
     assert saga.calls == ["debit", "refund"]
 
 
+@pytest.mark.long_cases
 @on_both_loops
 @pytest.mark.parametrize("when", ["deploy", "crash", "crash in the try"])
 @once

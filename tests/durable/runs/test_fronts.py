@@ -69,6 +69,7 @@ async def results(till, keys):
     return [await till.within(120).result(Till.pay, key=key) for key in keys]
 
 
+@pytest.mark.long
 @once
 async def test_a_client_gets_the_same_key_for_a_repeated_post(sim):
     async with await client_of(sim, Till) as client:

@@ -24,7 +24,7 @@ from tests.store.nodes import together
 both = pytest.mark.parametrize("loop", ["trio", "asyncio"])
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @both
 @once
 async def test_starts_and_posts_wait_in_one_line(sim, loop):
@@ -128,6 +128,7 @@ async def test_a_hook_changes_the_line_behind_its_run(sim, loop, words, booked):
     assert not tills.count()
 
 
+@pytest.mark.long
 @once
 async def test_a_hook_cancels_the_next_runs_by_their_keys(sim):
     async def hook(till, run):
@@ -176,6 +177,7 @@ async def test_a_line_keeps_its_order_when_the_clock_is_set_back(sim):
     assert await tills.do() == [-1, 0, 1, 2]
 
 
+@pytest.mark.long
 @once
 async def test_a_deploy_gives_and_takes_the_option_while_runs_wait(sim):
     tills = await Tills(sim, first_waits).deploy(queue=False)

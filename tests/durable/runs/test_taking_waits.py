@@ -47,6 +47,7 @@ async def check_nothing_is_lost(saga, taken, items, caplog):
     assert not events(caplog, "task_stuck")
 
 
+@pytest.mark.long_cases
 @on_both_loops
 @pytest.mark.parametrize("latency", [0.001, 1.5])
 @once
@@ -166,6 +167,7 @@ async def test_a_timer_of_the_loop_ends_a_loop_of_updates_between_two(sim, form)
     assert (await saga.call("show"))[2] == counts[-1]
 
 
+@pytest.mark.long
 @on_both_loops
 @pytest.mark.parametrize("latency", [0.001, 1.5])
 @once

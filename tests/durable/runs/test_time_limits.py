@@ -348,7 +348,7 @@ async def test_a_deploy_replaces_the_timer_of_a_running_saga(sim, loop, where):
     assert saga.calls == ["ship", "thanks" if where == "in time" else "sorry"]
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("is_replaced", [False, True])
 @once
 async def test_a_shielded_step_stays_late_only_under_its_first_timer(sim, is_replaced):

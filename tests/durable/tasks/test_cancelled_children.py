@@ -13,7 +13,7 @@ from tests.durable.tasks.sagas import DAY, events, on_both_loops, once
 from tests.waiting import eventually
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @on_both_loops
 @pytest.mark.parametrize("how", ["cancel", "remove", "operator"])
 @once
@@ -48,7 +48,7 @@ async def test_a_failed_child_ends_the_siblings_that_gather_leaves(sim):
     assert family.job_ends == [("1", "failed"), (str(DAY), "cancelled")]
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("seconds", [0, 1e-6, 0.002, 1])
 @once
 async def test_a_timeout_cancels_the_child_even_during_its_start(sim, seconds):
@@ -186,6 +186,7 @@ async def test_an_erasure_cancels_children_and_tells_parents(sim, erased, when):
     )
 
 
+@pytest.mark.long
 @once
 async def test_an_erasure_posts_nothing_to_its_own_key(sim):
     async def job(entity, run, number):
@@ -222,6 +223,7 @@ async def test_an_erasure_reads_a_longer_post_and_skips_a_damaged_one(sim):
     assert (error.step, error.type) == ("c2", "Cancelled")
 
 
+@pytest.mark.long
 @once
 async def test_an_erasure_cancels_only_open_children_whatever_their_keys(sim):
     async def script(entity, run):
@@ -236,6 +238,7 @@ async def test_an_erasure_cancels_only_open_children_whatever_their_keys(sim):
     assert family.store.execute("select kind, key from ck_post") == [("job", "a/b/c")]
 
 
+@pytest.mark.long
 @once
 async def test_the_late_outcome_of_a_cancelled_child_wakes_no_parent(sim):
     async def script(entity, run):

@@ -65,6 +65,7 @@ async def ends_quietly(saga, caplog):
     return run
 
 
+@pytest.mark.long_cases
 @on_both_loops
 @pytest.mark.parametrize(("is_saga", "seen"), [(True, "node"), (False, "starter")])
 @once
@@ -369,7 +370,7 @@ async def test_a_simulation_finds_a_random_field(sim, wrap, caplog):
     await saga.end()
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @on_both_loops
 @pytest.mark.parametrize("is_branch", [False, True])
 @pytest.mark.parametrize("bug", ["name", "method", "key"])
@@ -404,6 +405,7 @@ async def test_a_bug_never_leads_to_both_paths(sim, loop, is_branch, bug, caplog
     await saga.end()
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("limit", [2, 100])
 def test_a_failed_simulation_names_the_tasks_that_cannot_go_on(limit):
     async def script(_, run):
@@ -442,6 +444,7 @@ def test_a_saga_may_handle_its_own_errors_and_run_in_a_handler(caplog):
         simulate(main, seed=0)
 
 
+@pytest.mark.long
 @on_both_loops
 @once
 async def test_a_plain_task_logs_a_divergence_and_goes_on(sim, loop, caplog):
@@ -526,7 +529,7 @@ async def test_a_task_that_returns_at_a_cancel_has_skipped_no_step(sim, caplog):
     assert not events(caplog, "task_diverged")
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("skipped", "named"),
     [("a", "a"), ("ab", "a"), ("b", None), ("bc", None), ("c", "c")],

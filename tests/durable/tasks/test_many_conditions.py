@@ -77,6 +77,7 @@ async def test_false_conditions_share_a_turn_that_needs_no_store(
     assert (len(gated), len(undos)) == (1, 1)
 
 
+@pytest.mark.long
 @once
 async def test_they_need_no_store_when_their_task_starts_again(sim, monkeypatch):
     saga = await waiting(sim, reads)

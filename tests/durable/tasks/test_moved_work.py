@@ -140,6 +140,7 @@ async def test_a_plain_task_logs_it_and_goes_on(sim, caplog):
     assert len(events(caplog, "task_diverged")) == 1
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("change", ["constant", "secret"])
 @once
 async def test_other_arguments_alone_are_no_divergence(sim, change):

@@ -58,7 +58,7 @@ async def test_a_deploy_may_add_a_step_after_a_timeout(sim, limit, outer):
     assert saga.calls == ["added"]
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("limit", [by_wait_for, by_timeout, by_scope])
 @once
 async def test_no_fallback_of_nested_timeouts_overtakes_the_outermost(sim, limit):
@@ -169,7 +169,7 @@ async def test_no_branch_begins_a_step_that_a_timeout_has_ruled_out(sim, limit):
     assert saga.calls == ["pack", "refund"]
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("limit", "seconds", "waits"),
     [(by_timeout, 100, 3), (by_scope, 100, 3), (by_timeout, None, 0)],
@@ -236,6 +236,7 @@ async def test_an_outcome_awaits_a_removed_step_for_the_time_that_its_timer_has_
     assert (await saga.end()).result == pytest.approx(waits, abs=0.1)
 
 
+@pytest.mark.long
 @once
 async def test_each_outcome_waits_only_for_the_timers_before_it(sim):
     async def script(_, run):

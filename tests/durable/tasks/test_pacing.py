@@ -179,7 +179,7 @@ async def test_many_children_start_and_are_cancelled_in_batches(sim, loop, monke
     assert_paced(cancelled)
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("caller", ["a", "b"])
 @pytest.mark.parametrize("verb", ["call", "cast"])
 @once

@@ -29,6 +29,7 @@ def nap(order, run):
     return run.sleep("nap", 3600)
 
 
+@pytest.mark.long
 @on_both_loops
 @once
 async def test_a_change_wakes_a_parked_task_and_a_read_does_not(sim, loop, caplog):
@@ -54,6 +55,7 @@ async def test_a_change_wakes_a_parked_task_and_a_read_does_not(sim, loop, caplo
     assert not events(caplog, "task_restarted")
 
 
+@pytest.mark.long
 @once
 async def test_the_commit_of_a_change_unparks_the_task(sim):
     async def script(order, run):
@@ -69,6 +71,7 @@ async def test_the_commit_of_a_change_unparks_the_task(sim):
     assert (await saga.end()).result == [1]
 
 
+@pytest.mark.long_cases
 @on_both_loops
 @pytest.mark.parametrize("parks", [False, True])
 @once
@@ -84,6 +87,7 @@ async def test_an_append_wakes_a_condition(sim, loop, parks):
     assert (await saga.end(within=1)).result is True
 
 
+@pytest.mark.long
 @on_both_loops
 @once
 async def test_an_alarm_wakes_a_sleeper_on_any_host_and_a_change_does_not(sim, loop):
@@ -205,6 +209,7 @@ async def test_kills_do_not_use_up_the_attempts_of_a_task_that_waits(sim, loop):
     assert (await saga.end()).outcome == "done"
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("by_operator", [False, True])
 @once
 async def test_cancelling_a_parked_task_runs_only_its_hook(sim, by_operator):
@@ -215,7 +220,7 @@ async def test_cancelling_a_parked_task_runs_only_its_hook(sim, by_operator):
     assert ((await saga.end()).outcome, saga.attempts) == ("cancelled", [1])
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @on_both_loops
 @pytest.mark.parametrize("parks", [False, True])
 @once
@@ -356,6 +361,7 @@ async def test_the_first_step_of_another_task_wakes_no_condition(sim):
     assert [state for _, state in saga.records()] == ["parked", "running"]
 
 
+@pytest.mark.long
 @once
 async def test_the_alarm_is_that_of_the_first_deadline_or_retry(sim):
     def pay() -> None:

@@ -37,6 +37,7 @@ def request(node, operation="result", task="work", hold=0, room=10_000):
     return ask(node._runtime, operation, "job/k", arguments, action=action, timeout=60)
 
 
+@pytest.mark.long
 @once
 async def test_the_owner_holds_a_request_for_20_seconds_and_another_host_for_one(sim):
     for name in "ab":

@@ -8,6 +8,7 @@ import trio
 from tests.durable.tasks.sagas import DAY, IDLE, Saga, on_both_loops, once
 
 
+@pytest.mark.long
 @on_both_loops
 @once
 async def test_a_skip_stops_at_each_sleep_and_timeout(sim, loop):

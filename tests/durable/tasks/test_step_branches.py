@@ -44,7 +44,7 @@ async def test_a_sleep_that_has_lost_a_race_does_not_win_it_at_a_later_start(sim
     assert saga.calls == ["approved"] * 3
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("verb", ["step", "update"])
 @once
 async def test_a_new_step_does_not_let_a_cancelled_branch_begin(sim, verb):
@@ -178,6 +178,7 @@ async def wait_in_nested_branches(_, run):
     await asyncio.wait([asyncio.create_task(branch())])
 
 
+@pytest.mark.long
 @once
 async def test_parking_leaves_no_error_in_a_branch_that_awaits_others(sim):
     saga = Saga(wait_in_nested_branches, "asyncio")
@@ -186,6 +187,7 @@ async def test_parking_leaves_no_error_in_a_branch_that_awaits_others(sim):
     assert (await saga.end()).outcome == "done"
 
 
+@pytest.mark.long
 @on_asyncio
 async def test_asyncio_logs_only_the_real_errors_of_branches(tmp_path, caplog):
     saga = Saga(wait_in_nested_branches, "asyncio")

@@ -212,6 +212,7 @@ async def test_no_update_runs_while_a_cancel_awaits_its_commit(sim):
     assert ((await saga.end()).outcome, saga.calls) == ("cancelled", [])
 
 
+@pytest.mark.long
 @once
 async def test_a_stored_rejection_that_is_damaged_is_not_raised(sim, caplog):
     def pay() -> None:

@@ -219,6 +219,7 @@ async def test_sigterm_repeats_no_step(tmp_path, base):
     assert paid.read_text() == "0a 1b 2b "
 
 
+@pytest.mark.long
 @once
 async def test_a_shutdown_goes_on_if_the_store_refuses_to_release_attempts(sim, caplog):
     saga = Saga(lambda _, run: saga.sleep(1000 * (run.attempt == 1)), grace=1)

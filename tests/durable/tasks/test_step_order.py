@@ -144,6 +144,7 @@ async def test_a_timeout_around_several_steps_expires_at_the_same_place(
     assert saga.calls == ["pack", "refund"]
 
 
+@pytest.mark.long
 @once
 async def test_a_step_that_is_cancelled_during_its_commit_stays_cancelled(sim):
     async def script(order, run):
@@ -303,6 +304,7 @@ async def test_the_hook_waits_for_running_tries(sim, outcome):
     assert saga.calls == ["hotel"]
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("end", ["cancel", "stop"])
 @once
 async def test_a_try_that_hangs_holds_up_no_cancel_and_no_shutdown(sim, caplog, end):

@@ -119,7 +119,7 @@ async def test_an_unstorable_result_holds_a_saga(
     assert (await order.end()).result == {"at": "mended"}
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("limit", ["MAX_STEPS", "MAX_RESULT"])
 @on_both_loops
 @once
@@ -153,6 +153,7 @@ async def test_a_full_task_has_the_same_reserve_at_each_start(
     assert order.calls == ["fill", "refund", "mail"]
 
 
+@pytest.mark.long
 @once
 async def test_a_refused_result_opens_the_reserve_for_small_results(sim, monkeypatch):
     monkeypatch.setattr(step_quota, "MAX_RESULT", 1000)
@@ -175,6 +176,7 @@ class Vetoed(Rejected):
     pass
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("secret", [False, True])
 @once
 async def test_a_rejection_that_changes_in_the_store_is_logged(sim, secret, caplog):
@@ -290,7 +292,7 @@ async def test_an_unreadable_result_is_logged_with_its_remedy(
     assert step.retry - step.began == pytest.approx(600e6, abs=1e5)
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize(("limit", "fits"), [(8, False), (9, True)])
 @once
 async def test_a_result_counts_once_if_its_row_is_written_again(

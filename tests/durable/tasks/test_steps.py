@@ -51,6 +51,7 @@ def count(order) -> int:
     return order.state.count
 
 
+@pytest.mark.long
 @on_both_loops
 @once
 async def test_a_task_skips_its_finished_steps_after_a_kill(sim, loop):
@@ -537,6 +538,7 @@ async def test_a_result_that_no_longer_decodes_waits_for_a_rollback(sim, loop, c
     assert saga.calls == ["old"]
 
 
+@pytest.mark.long
 @on_both_loops
 @once
 async def test_branches_behind_an_unreadable_result_only_wait(sim, loop):

@@ -243,6 +243,7 @@ async def test_a_config_error_in_a_step_is_a_failed_try(sim):
     assert saga.steps()["a"].tries > 1
 
 
+@pytest.mark.long
 @once
 async def test_after_a_deploy_of_a_plain_task_the_error_reaches_the_hook(sim):
     saga = buggy("task")
@@ -464,6 +465,7 @@ async def test_the_log_has_a_hint_unless_the_error_is_secret(sim, caplog, secret
     assert ("hint=" in line.getMessage()) != secret
 
 
+@pytest.mark.long
 @once
 async def test_a_stuck_hook_of_a_cancelled_task_keeps_its_pauses(sim, no_jitter):
     saga = buggy("hook")
@@ -476,6 +478,7 @@ async def test_a_stuck_hook_of_a_cancelled_task_keeps_its_pauses(sim, no_jitter)
     assert [round(b - a) for a, b in pairwise(saga.failures)] == [1, 2, 4]
 
 
+@pytest.mark.long
 @once
 async def test_a_count_rises_with_each_page_and_falls_only_at_the_last(
     sim, monkeypatch

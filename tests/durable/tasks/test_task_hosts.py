@@ -10,6 +10,7 @@ from clusterkit.aio import tasks as aio_tasks
 from tests.durable.tasks.sagas import STORE, Saga, events, once
 
 
+@pytest.mark.long
 @once
 async def test_the_first_step_stores_the_version_of_its_release(sim):
     async def script(_, run):

@@ -64,6 +64,7 @@ class Webhooks:
         return ref
 
 
+@pytest.mark.long
 @once
 async def test_a_task_that_its_hook_starts_again_slows_down(sim):
     world = Webhooks(sim)
@@ -119,6 +120,7 @@ async def test_pauses_grow_for_a_task_that_writes_before_each_death(sim, caplog)
     assert caplog.text.count("or its host has died") == 6
 
 
+@pytest.mark.long
 @once
 async def test_a_deploy_after_deaths_causes_no_pause(sim, caplog):
     world = await World(sim, attempts=5).start()
@@ -173,6 +175,7 @@ async def test_a_crash_of_a_handler_does_not_prolong_a_pause(sim):
             assert sim.now - since < 10
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("culprit", ["turn", "hook"])
 @once
 async def test_a_task_that_crashes_does_not_wait_for_the_others(sim, culprit):
@@ -185,7 +188,7 @@ async def test_a_task_that_crashes_does_not_wait_for_the_others(sim, culprit):
     assert await world.do() == ["other"]
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("has_begun", [False, True])
 @once
 async def test_a_single_attempt_is_used_up_only_if_it_has_begun(sim, has_begun):
@@ -285,6 +288,7 @@ async def test_the_next_host_waits_only_for_the_rest_of_a_pause(sim, monkeypatch
     assert [round(b - a) for a, b in pairwise(world.requests)] == [0, 10]
 
 
+@pytest.mark.long
 @once
 async def test_the_age_of_a_task_does_not_shorten_the_pause_after_a_death(
     sim, monkeypatch

@@ -81,7 +81,7 @@ async def finished(url):
         return await node.entity(Oven, KEY).call(Oven.show)
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 async def test_tasks_outlast_a_shutdown_but_not_the_deletion_of_their_key(store_url):
     async with node_with(store_url, entities=[SlowOven]) as node:
         for key in KEY, "gone":

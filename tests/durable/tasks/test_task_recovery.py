@@ -49,6 +49,7 @@ async def test_a_host_reads_often_only_while_tasks_run(sim, monkeypatch, state, 
     assert not counts if state == "none" else 25 <= min(gaps(counts)) <= 30
 
 
+@pytest.mark.long
 @once
 async def test_each_page_begins_after_the_last_record(sim, monkeypatch):
     monkeypatch.setattr(task_recovery, "PAGE", 3)
@@ -84,6 +85,7 @@ async def test_a_page_that_fails_is_logged_and_read_again_each_second(
     assert world.begun == [(1, "n"), (2, "n")]
 
 
+@pytest.mark.long
 @once
 async def test_crashed_entities_start_again_together_after_a_second(sim):
     async def script(_, run):
@@ -137,6 +139,7 @@ async def test_only_a_restart_after_a_death_is_a_warning(sim, caplog):
     ]
 
 
+@pytest.mark.long
 @once
 async def test_an_unknown_task_holds_up_no_later_one_of_its_entity(sim):
     world = await World(sim).start()

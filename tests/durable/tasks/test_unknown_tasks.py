@@ -58,6 +58,7 @@ def test_a_host_searches_once(cls, caplog, monkeypatch):
     assert found == ([] if cls is Old else [True])
 
 
+@pytest.mark.long
 def test_a_task_that_begins_during_the_deploy(caplog):
     async def main(sim):
         old = await sim.start("old", entities=[Old], store="app.db")

@@ -128,6 +128,7 @@ async def test_a_lock_is_kept_through_a_skip(sim, loop, kind, caplog):
     assert f"{kind} 'one'" in warning
 
 
+@pytest.mark.long
 @on_both_loops
 @once
 async def test_a_branch_keeps_its_place_in_the_queue_of_a_lock(sim, loop):

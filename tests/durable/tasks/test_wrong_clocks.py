@@ -79,7 +79,7 @@ async def test_a_clock_that_was_ahead_moves_no_datetime(sim, ahead, seconds):
     await ends_in_time(saga, began, late=5)
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("ahead", [DAY, -DAY])
 @once
 async def test_the_clock_of_the_host_decides_nothing(sim, ahead):
@@ -123,7 +123,7 @@ async def test_a_step_that_failed_at_a_wrong_time_is_tried_again(sim, ahead, sec
     assert len(saga.calls) < 10
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("ahead", [30 * DAY, -30 * DAY])
 @once
 async def test_no_reminder_of_a_durable_entity_comes_early(sim, ahead):

@@ -126,6 +126,7 @@ async def test_a_cancel_before_it_prevents_it(sim):
     assert await ended(trip) == ("cancelled", None, ["charge", "-charge"])
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("troubles", "final"),
     [([Rejected("no")], None), ([OSError(), Rejected("no")], "unknown")],
@@ -157,7 +158,7 @@ async def test_no_second_one_begins_while_a_cancel_waits(sim, loop):
     assert await ended(trip) == ("cancelled", "done", ["ship"])
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("slow", "seen"),
     [("charge", ["charge", "-charge"]), ("ship", ["charge", "ship", "-child"])],
@@ -187,6 +188,7 @@ async def test_an_operator_gives_up_one_that_keeps_failing(sim, caplog):
     assert "final_step_unknown" in caplog.text
 
 
+@pytest.mark.long
 @on_both_loops
 @once
 async def test_a_host_stops_while_a_group_waits_for_one(sim, loop):
@@ -239,6 +241,7 @@ async def test_a_saga_is_stuck_if_a_deploy_takes_its_begun_final_step(
         assert await ended(trip) == ("cancelled", "unknown", ["charge"])
 
 
+@pytest.mark.long
 @on_both_loops
 @once
 async def test_a_deploy_may_add_a_step_before_a_begun_final_step(sim, loop):

@@ -223,6 +223,7 @@ async def test_a_name_stays_until_its_last_subscription_ends(sim):
         assert await present() == []
 
 
+@pytest.mark.long
 @once
 async def test_only_the_opening_raises(sim):
     a = await sim.start("a", **HOST)

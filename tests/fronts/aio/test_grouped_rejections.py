@@ -114,6 +114,7 @@ async def test_a_reminder_rejects_without_a_crash(sim, base, caplog):
     assert "actor_crashed" not in caplog.text
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("base", "group"), [(DurableEntity, in_nursery), (aio.DurableEntity, in_task_group)]
 )

@@ -145,6 +145,7 @@ def test_guests_share_a_run_and_end_in_any_order(run):
     run(main())
 
 
+@pytest.mark.long
 def test_a_guest_can_start_while_the_last_one_ends(run):
     async def visit(turns):
         for _ in range(turns):

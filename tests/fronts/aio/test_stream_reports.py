@@ -139,6 +139,7 @@ async def test_a_crash_reaches_the_task_that_sends(where, caplog):
     assert not [r for r in caplog.records if r.name == "asyncio"]
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("passes", [1, 2])
 @on_asyncio
 async def test_a_reader_that_polls_gets_each_message_in_order(where, passes):

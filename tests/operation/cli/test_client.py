@@ -85,6 +85,7 @@ async def test_a_node_with_another_name_is_refused(foo, destination):
             pass
 
 
+@pytest.mark.long
 async def test_the_second_cookie_is_tried_after_the_first(foo, destination):
     to = destination(foo)
     to = type(to)(address=to.address, cookies=(b"ghost", *to.cookies))

@@ -132,6 +132,7 @@ async def test_meeting_an_unreachable_node_has_status_3(at_foo, free_port):
     assert (ran.status, ran.code) == (3, "nodedown")
 
 
+@pytest.mark.long
 async def test_meeting_a_node_with_another_cookie_has_status_4(at_foo, start_node):
     async with start_node("baz", cookie="ghost") as baz:
         ran = await at_foo("meet", *triple(baz))

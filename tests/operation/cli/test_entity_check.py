@@ -155,6 +155,7 @@ async def catches(self):
         return
 
 
+@pytest.mark.long
 async def test_a_removed_task_fails(foo, check):
     await begin(foo, "a")
     ran = await check(WithLog)

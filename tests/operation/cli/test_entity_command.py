@@ -334,6 +334,7 @@ async def test_a_node_may_forbid_values(cli, start_node, sqlite_url, home):
             assert "show_values" in (await cli("-p", bar.port, "entity", *words)).err
 
 
+@pytest.mark.long
 async def test_mistakes_name_their_cause(entity, monkeypatch):
     monkeypatch.setenv("EDITOR", "true")
     for line, text in {

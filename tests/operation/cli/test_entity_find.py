@@ -171,6 +171,7 @@ async def test_it_says_why_it_cannot_search(foo, find, monkeypatch):
     assert "has no `find` for parcel; upgrade it" in (await find("parcel size=0")).err
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("config", [Config(show_values=False, **PATIENT)])
 async def test_a_host_forbids_values(find):
     assert "show_values is off" in (await find("parcel status=stuck")).err

@@ -259,7 +259,7 @@ async def test_each_engine_leads_from_a_parent_to_its_children(store_url):
         assert child["outcome"] == "failed"
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize(
     "options", [{}, {"secret": True}, {"node": {"config": Config(show_values=False)}}]
 )

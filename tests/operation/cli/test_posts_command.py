@@ -224,6 +224,7 @@ async def test_a_retrying_post_is_due_now_and_runs_once_in_its_place(
     assert (await at_foo("posts")).data["posts"] == []
 
 
+@pytest.mark.long
 async def test_mistakes_name_their_cause(at_foo):
     for line, text in {
         "drop": "say which posts to drop",
@@ -245,6 +246,7 @@ async def test_a_node_without_a_store_or_durable_kinds(cli, start_node, sqlite_u
         assert (await cli("-p", baz.port, "posts")).data["posts"] == []
 
 
+@pytest.mark.long
 async def test_a_client_gains_no_way_around_middleware(at_foo, foo, metrics):
     async def refusals():
         found = {s.name: s.value for f in metrics.collect() for s in f.samples}

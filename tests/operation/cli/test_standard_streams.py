@@ -96,6 +96,7 @@ def interrupted(tmp_path, monkeypatch):
     return run
 
 
+@pytest.mark.long
 def test_ctrl_c_during_start_up_shows_no_traceback(interrupted):
     done = interrupted("-m", "clusterkit", "run", "foo")
     assert (done.returncode, done.stdout, done.stderr) == (INTERRUPTED, b"", b"")

@@ -327,7 +327,7 @@ async def test_middleware_guards_each_action(foo, at_foo, guard):
     assert [each["state"] for each in await stored_tasks(foo)] == ["retrying"] * 2
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("config", [{}, {"show_values": False}])
 async def test_steps_are_shown_without_results_and_secrets(foo, at_foo, config):
     OUTAGE[0] += HOSTILE

@@ -28,6 +28,7 @@ async def test_a_command_works_with_a_certificate(cli, locked):
     assert (ran.status, ran.data) == (0, "pong")
 
 
+@pytest.mark.long
 async def test_the_certificate_may_come_from_variables(cli, locked, monkeypatch):
     for name, path in zip(("CERT", "KEY", "CA"), words()[1::2], strict=True):
         monkeypatch.setenv(f"CLUSTERKIT_TLS_{name}", path)
@@ -48,6 +49,7 @@ async def test_a_node_without_tls_is_refused(cli, foo):
     assert "--tls-cert" not in ran.err
 
 
+@pytest.mark.long
 async def test_a_certificate_of_another_ca_is_refused(cli, locked):
     ran = await cli("-p", locked.port, *words(ca="theirs"), "ping")
     assert (ran.status, ran.code) == (4, "tls")

@@ -504,6 +504,7 @@ def test_a_secret_that_is_no_valid_header_is_refused_and_not_shown(auth):
     assert "shed" not in str(caught.value)
 
 
+@pytest.mark.long
 async def test_the_secret_is_never_logged(server, caplog):
     server.status = 401
     node = Node()

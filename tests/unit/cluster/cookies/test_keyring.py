@@ -104,6 +104,7 @@ async def test_a_dial_in_progress_switches_to_the_new_cookie():
         assert await a.ping("b") == "pong"
 
 
+@pytest.mark.long
 @virtual
 async def test_replacing_cookies_by_the_same_ones_changes_nothing(caplog):
     caplog.set_level(logging.INFO, "clusterkit")

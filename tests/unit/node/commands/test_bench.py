@@ -157,6 +157,7 @@ async def test_a_node_runs_a_bench_for_one_tool_at_a_time():
         assert (await measure(other, "calls", 1.0))["count"] > 0
 
 
+@pytest.mark.long
 @virtual
 async def test_two_nodes_cannot_measure_a_third_one_at_once():
     async with bench() as (a, b, client):
