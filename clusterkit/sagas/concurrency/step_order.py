@@ -114,6 +114,11 @@ class StepOrder:
         if not self.queued:
             self._passes = PASSES
 
+    def reserve(self, name: str) -> None:
+        """Queue a step that has just been stored, and needs some passes to come to `wait`."""
+        if type(order := self._record.notes_of(name).get("order")) is int:
+            self._join(name, order)
+
     async def wait(self, name: str) -> None:
         """Wait until a finished step may return. It stays first until `release`."""
         notes = self._record.steps[name].notes
@@ -121,9 +126,13 @@ class StepOrder:
             await self._wait(name, order, follows="follows" in notes)
             self._last, self._passes = order, 0
 
-    async def _wait(self, name: str, order: float, *, follows: bool = False) -> None:
+    def _join(self, name: str, order: float) -> int:
         ticket = self.queued[name] = self._tickets = self._tickets + 1
         heappush(self._heap, (order, ticket, name))
+        return ticket
+
+    async def _wait(self, name: str, order: float, *, follows: bool = False) -> None:
+        ticket = self.queued.get(name) or self._join(name, order)
         await self._loop.checkpoint()  # the other outcomes of its commit join the queue
         while True:
             if self._heap[0][1] != ticket:

@@ -810,6 +810,10 @@ class StepRunner:
         change = partial(self.outcomes.conclude, name, step, outcome, **options)
         is_shielded = self.forward is not None and name in self.forward.shields
         await self.commits.commit(change, outlasts_stop=is_shielded)
+        if (
+            is_shielded
+        ):  # or later outcomes would overtake it while it leaves its shield
+            self.order.reserve(name)
 
     def is_asked(self, name: str) -> bool:
         """Return whether a request ends an open verb that is in no try."""

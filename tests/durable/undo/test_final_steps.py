@@ -7,6 +7,7 @@ import pytest
 import trio
 
 from clusterkit import Rejected
+from clusterkit.testing import simulated
 from tests.durable.tasks.sagas import on_both_loops, once
 from tests.durable.undo.trips import Trip, refuse
 
@@ -72,6 +73,26 @@ async def test_a_time_limit_waits_for_the_outcome(
     outcome = "failed" if goes_on else "done"
     assert await ended(trip) == (outcome, "done", ["charge", "ship"])
     assert trip.ends["p"].result == (None if goes_on else "SHIP")
+
+
+@pytest.mark.long
+@on_both_loops
+@pytest.mark.parametrize("kind", ["final", "with undo", "plain"])
+@simulated(seeds=range(4))
+async def test_a_step_in_time_beats_a_time_limit_in_the_same_commit(sim, loop, kind):
+    async def script(job, run):
+        options = {"final": {"final": True}, "with undo": {"undo": job.revert}}
+        async with run.timeout("soon", 5):
+            return await run.step("ship", job.act, "ship", **options.get(kind, {}))
+
+    trip = Trip(sim, loop)
+    trip.troubles["ship"] = [4.9]
+    await trip.begin(script)
+    await trio.sleep(4.5)
+    sim.store("db").latency(0.7)
+    await trip.call("count")  # the turns behind its commit share the next one
+    run = await trip.end()
+    assert (run.outcome, run.result, trip.seen) == ("done", "SHIP", ["ship"])
 
 
 @pytest.mark.long

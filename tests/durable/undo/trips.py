@@ -71,6 +71,10 @@ class Trip:
                 await self.work.cancel()
 
             @call
+            def count(self):
+                self.state += 1
+
+            @call
             def remove(self):
                 self.delete()
 
