@@ -107,6 +107,11 @@ class StepOrder:
         await self._wait(name, before - 0.5)
         self.release(name)
 
+    async def wait_to_leave(self, name: str, before: int) -> None:
+        """Wait until a cancelled step may end. The task reacts to that as to an outcome."""
+        await self.settle(name, before)
+        self._passes = 0
+
     async def make_passes(self, *, is_branch: bool) -> None:
         """Let a cancellation arrive that is on its way. A branch may get one for any reason."""
         for _ in range(PASSES if is_branch else max(PASSES - self._passes, 1)):

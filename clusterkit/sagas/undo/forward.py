@@ -110,7 +110,7 @@ class ForwardRun:
 
         if "left" not in record.notes_of(name):
             await self._commits.commit(note)
-        await self._runner.order.settle(name, record.notes_of(name)["left"])
+        await self._runner.order.wait_to_leave(name, record.notes_of(name)["left"])
 
     async def enter(
         self,

@@ -22,6 +22,7 @@ from clusterkit.sagas.children.child_step import ChildStep
 from clusterkit.sagas.concurrency.passed_deadlines import (
     PassedDeadlines,
 )
+from clusterkit.sagas.concurrency.step_order import StepOrder
 from clusterkit.sagas.concurrency.taking_waits import TakingWaits
 from clusterkit.sagas.steps import step_try
 from clusterkit.sagas.steps.runner import StepRunner
@@ -213,6 +214,23 @@ SKIPPED_UNDO = Program(
     (Fault("operator", "undo ended", delay=0.1),),
 )  # fmt: skip
 
+TWO_LOSERS = Program(
+    0,
+    (
+        Node(1, "child", kind="undo", parts=(
+            Node(2, "race", (
+                Node(3, "race", (Node(4, "step"), Node(5, "step", trouble="down", final=True))),
+                Node(6, "cleanup", (
+                    Node(7, "race", (Node(8, "step", seconds=1, undo=True), Node(9, "step"))),
+                )),
+            )),
+            Node(10, "sleep", seconds=6),
+        )),
+    ),
+    parks=True,
+)  # fmt: skip
+"""Each inner race waits for its loser. The end of those waits decides the outer one."""
+
 TWO_FINALS = Program(
     0,
     (
@@ -275,6 +293,11 @@ RULES = {
     "a task group waits for a final step": Rule(cut_final_steps, "tries_finish", 31),
     "a deadline waits for a final step": Rule(
         expire_beside_final_steps, "finals_return", 41
+    ),
+    "a replay reacts to a step that it has waited for": Rule(
+        replaces(StepOrder, "wait_to_leave", StepOrder.settle),
+        "same_outcome",
+        TWO_LOSERS,
     ),
     "no final step begins while a cancel waits": Rule(
         replaces(FinalSteps, "_is_too_late", False), "cancel_stops", TWO_FINALS
