@@ -3,12 +3,13 @@
 import asyncio  # noqa: TID251
 from contextlib import AsyncExitStack, suppress
 from datetime import timedelta
+from functools import partial
 
 import anyio
 import pytest
 import trio
 
-from clusterkit import Limit, Rejected
+from clusterkit import Limit, Rejected, StepFailed
 from clusterkit.errors import ConfigError
 from clusterkit.testing import simulated
 from tests.durable.tasks.sagas import DAY, Saga, events, once
@@ -157,6 +158,63 @@ async def test_a_block_that_misses_its_cancellation_is_late(sim, loop):
         await run.step("after", work, 1)
 
     assert (await finished(sim, script, loop)).outcome == "done"
+
+
+async def survive_a_group():
+    """Before Python 3.13, the task then counts as being cancelled."""
+    with pytest.raises(ExceptionGroup):
+        async with asyncio.TaskGroup() as group:
+            group.create_task(refuse())
+
+
+@pytest.mark.long_cases
+@pytest.mark.parametrize("way", ["alone", "group", "gather"])
+@once
+async def test_a_block_expires_after_a_task_group_has_failed_in_it(sim, way):
+    async def script(saga, order, run):
+        wait = partial(run.sleep, "slow", DAY)
+        ways = {"group": saga.together, "gather": lambda wait: asyncio.gather(wait())}
+        with pytest.raises(TimeoutError):  # noqa: PT012
+            async with run.timeout("limit", 1):
+                await survive_a_group()
+                await (wait() if way == "alone" else ways[way](wait))
+
+    assert (await finished(sim, script, "asyncio")).outcome == "done"
+
+
+@once
+async def test_a_try_times_out_after_a_task_group_has_failed_in_it(sim):
+    async def hang() -> None:
+        await survive_a_group()
+        await work(DAY)
+
+    async def script(saga, order, run):
+        with pytest.raises(StepFailed, match="timeout=1"):
+            await run.step("hang", hang, timeout=1, tries=1)
+
+    assert (await finished(sim, script, "asyncio")).outcome == "done"
+
+
+@pytest.mark.long_cases
+@pytest.mark.parametrize("cancel_at", [0.5, 1], ids=["earlier", "together"])
+@once
+async def test_the_timeout_of_a_try_hides_no_cancel(sim, cancel_at):
+    async def hang() -> None:
+        tries.append(asyncio.current_task())
+        await survive_a_group()
+        asyncio.get_running_loop().call_later(cancel_at, tries[0].cancel)
+        try:
+            await work(DAY)
+        finally:
+            await work(DAY if cancel_at < 1 else 0)
+
+    async def script(saga, order, run):
+        branch = asyncio.create_task(run.step("hang", hang, timeout=1, tries=1))
+        await asyncio.wait([branch])
+        return branch.cancelled()
+
+    tries = []
+    assert (await finished(sim, script, "asyncio")).result is True
 
 
 @pytest.mark.long_cases
