@@ -22,7 +22,8 @@ SEEDS = 2 if STRICT else 12
 
 def check(comparison, seed):
     program, failures = comparison.check(seed)
-    command = f"python -m tests.durable.drawn.comparison {seed} 1 --shrink"
+    mode = "" if STRICT else "CLUSTERKIT_TEST_ONLY_PROMISES=1 "
+    command = f"{mode}python -m tests.durable.drawn.comparison {seed} 1 --shrink"
     judge(failures, PROMISES, f"{program.text()}\n\nto see its journal: {command}")
 
 
