@@ -2,12 +2,24 @@
 
 Before Python 3.13, a group whose task fails may leave `Task.cancelling()` raised for good.
 `asyncio.timeout` then takes its own cancellation for another one, and lets it escape.
+
+So on those versions, the error decides. If a `Timeout` has sent the first `CancelledError` of
+its chain, the requests before that one are over. The price: a request counts as over if the
+code has caught its error, and goes on outside of `except` or `finally`.
 """
 
 from __future__ import annotations
 
 import asyncio
-from typing import Any, Self, cast
+import sys
+from typing import Any, NamedTuple, Self, cast
+
+
+class Expiry(NamedTuple):
+    """The message of a cancellation: the id of its task, and how many requests came before."""
+
+    task: int
+    earlier: int
 
 
 class Timeout:
@@ -20,9 +32,8 @@ class Timeout:
     def __init__(self) -> None:
         self.has_expired = False
         self._task = cast("asyncio.Task[Any]", asyncio.current_task())
-        self._at_entry = self._at_expiry = self._task.cancelling()
+        self._at_entry = self._task.cancelling()
         self._handle: asyncio.Handle | None = None
-        self._message = f"the timeout {id(self):x} has expired"
 
     def __enter__(self) -> Self:
         return self
@@ -31,8 +42,8 @@ class Timeout:
         if self._handle is not None:
             self._handle.cancel()
         if self.has_expired:
-            others = self._task.uncancel()
-            if isinstance(error, asyncio.CancelledError) and self._owns(error, others):
+            left = self._task.uncancel()
+            if isinstance(error, asyncio.CancelledError) and left <= self._over(error):
                 raise TimeoutError from error
 
     def expire_after(self, seconds: float) -> None:
@@ -41,15 +52,18 @@ class Timeout:
 
     def expire(self) -> None:
         """Cancel the block in the next pass, when earlier cancellations have arrived."""
-        self._at_expiry = max(self._task.cancelling(), self._at_entry)
-        self._handle = self._task.get_loop().call_soon(self._cancel)
+        expiry = Expiry(id(self._task), self._task.cancelling())
+        self._handle = self._task.get_loop().call_soon(self._cancel, expiry)
 
-    def _cancel(self) -> None:
+    def _cancel(self, expiry: Expiry) -> None:
         self.has_expired = True
-        self._task.cancel(self._message)
+        self._task.cancel(expiry if sys.version_info < (3, 13) else None)
 
-    def _owns(self, error: asyncio.CancelledError, others: int) -> bool:
-        """Return whether no other cancellation is under way. One that has ended is not."""
-        is_first = not isinstance(error.__context__, asyncio.CancelledError)
-        is_alone = is_first and error.args == (self._message,)
-        return others <= (self._at_expiry if is_alone else self._at_entry)
+    def _over(self, error: BaseException) -> int:
+        """Return how many requests to cancel the task are no reason for this error."""
+        while isinstance(error.__context__, asyncio.CancelledError):
+            error = error.__context__
+        match error.args:
+            case [Expiry(task, earlier)] if task == id(self._task):
+                return max(earlier, self._at_entry)
+        return self._at_entry

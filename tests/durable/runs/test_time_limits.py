@@ -183,6 +183,20 @@ async def test_a_block_expires_after_a_task_group_has_failed_in_it(sim, way):
 
 
 @once
+async def test_two_blocks_expire_after_a_task_group_has_failed_in_them(sim):
+    async def script(saga, order, run):
+        with pytest.raises(TimeoutError):  # noqa: PT012
+            async with run.timeout("outer", 2), run.timeout("inner", 1):
+                await survive_a_group()
+                try:
+                    await run.sleep("slow", DAY)
+                finally:
+                    await run.sleep("cleanup", DAY)
+
+    assert (await finished(sim, script, "asyncio")).outcome == "done"
+
+
+@once
 async def test_a_try_times_out_after_a_task_group_has_failed_in_it(sim):
     async def hang() -> None:
         await survive_a_group()
