@@ -83,7 +83,10 @@ class Undoing:
             return self.has_got(name)
         got, journal = self.journal.first("returned", name), self.journal
         begins = (journal.first("began", final) for final in self.possible_finals())
-        is_earlier = got and any(not began or got.at < began.at for began in begins)
+        # A step finishes a moment before the method gets its result.
+        ends = [e for e in journal.all("ended", name) if e.value == "returned"]
+        end = got and (ends or journal.all("hook", name) or [got])[-1]
+        is_earlier = end and any(not began or end.at < began.at for began in begins)
         return is_earlier and journal.final_outcome(self.run)
 
     def is_undone(self, name):
