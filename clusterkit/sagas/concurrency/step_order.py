@@ -110,7 +110,7 @@ class StepOrder:
     async def wait_to_leave(self, name: str, before: int) -> None:
         """Wait until a cancelled step may end. The task reacts to that as to an outcome."""
         await self.settle(name, before)
-        self._passes = 0
+        self._last, self._passes = -inf, 0
 
     async def make_passes(self, *, is_branch: bool) -> None:
         """Let a cancellation arrive that is on its way. A branch may get one for any reason."""

@@ -220,15 +220,14 @@ class StepRunner:
         call = StepCall(function, args, tries, fails_on, seconds, limit)
         with self._verb(name, function, args):
             if self.forward:
-                await self.forward.step(name, call, undo, final)
-                return await self._result(name, "step", function)
+                return await self.forward.step(name, call, undo, final)
             if undo is not None or final:
                 raise ConfigError(
                     f"{self.record.label_of(name)} has undo= or final=; write "
                     "@saga(undo=True)"
                 )
             codec = await self.finish_step(name, call, self.try_step)
-            return await self._result(name, "step", function, codec)
+            return await self.result(name, "step", function, codec)
 
     async def finish_step(
         self, name: str, call: StepCall, try_step: _Try
@@ -273,7 +272,7 @@ class StepRunner:
                         await self._try_in_turn(name, step, function, args)
                     finally:
                         self._admitted.pop(name).ended += 1
-            return await self._result(name, "update", function)
+            return await self.result(name, "update", function)
 
     async def until(self, name: str, condition: _Function, timeout: object) -> Any:
         """Check a condition after each change, until it holds or its time is over."""
@@ -303,7 +302,7 @@ class StepRunner:
             finally:
                 self.tasks.parking.conditions.discard(watched)
             self.cancelled.note_wait()
-            value = await self._result(name, "until", condition)
+            value = await self.result(name, "until", condition)
             if value is None and self.request:  # a compensation may follow
                 self.request.note_failure(name)
             return value
@@ -322,7 +321,7 @@ class StepRunner:
                 if not await self.fail_if_asked(name, "sleep"):
                     await self._try_sleep(name, expiry, is_timer=role == "timeout")
             if "asked" in self.record.steps[name].notes:
-                await self._result(name, "sleep", self.sleep)
+                await self.result(name, "sleep", self.sleep)
             await self._keep_order(name)
             self.cancelled.note_wait()
             if role == "timeout" and self.request:  # a compensation may follow
@@ -372,7 +371,7 @@ class StepRunner:
             while self.record.acted(name) is None:
                 await child.start(name, args, kwargs)
             await child.wait(name)
-            return await self._result(name, "child", child.spec.function)
+            return await self.result(name, "child", child.spec.function)
 
     # 1. Admit: check the verb, compare it with the stored steps, and wait until it may begin.
 
@@ -810,9 +809,7 @@ class StepRunner:
         change = partial(self.outcomes.conclude, name, step, outcome, **options)
         is_shielded = self.forward is not None and name in self.forward.shields
         await self.commits.commit(change, outlasts_stop=is_shielded)
-        if (
-            is_shielded
-        ):  # or later outcomes would overtake it while it leaves its shield
+        if is_shielded:  # later outcomes must not pass it while it leaves its shield
             self.order.reserve(name)
 
     def is_asked(self, name: str) -> bool:
@@ -835,7 +832,7 @@ class StepRunner:
 
     # 4. Return: give the task what is stored.
 
-    async def _result(
+    async def result(
         self, name: str, verb: str, function: _Function, codec: Codec | None = None
     ) -> Any:
         """Return or raise the outcome of a finished step.

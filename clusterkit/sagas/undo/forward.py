@@ -70,10 +70,8 @@ class ForwardRun:
     def __repr__(self) -> str:
         return f"<ForwardRun of {self._record.label} shields={len(self.shields)}>"
 
-    async def step(
-        self, name: str, call: StepCall, undo: object, final: object
-    ) -> None:
-        """Make the tries of a step, until it has an outcome."""
+    async def step(self, name: str, call: StepCall, undo: object, final: object) -> Any:
+        """Make the tries of a step; return or raise its outcome."""
         check_bool(final, "final")
         if final and undo is not None:
             raise ConfigError(f"the step {name!r} is final, so it can have no undo")
@@ -89,6 +87,7 @@ class ForwardRun:
             else:
                 try_step = runner.try_step if undo is None else self._try_shielded
                 await runner.finish_step(name, call, try_step)
+            return await runner.result(name, "step", call.function)
         except BaseException as error:  # it may be a cancellation
             has_waited = name in self._outlasted or "left" in record.notes_of(name)
             if has_waited and not isinstance(error, Exception | NoTurn):

@@ -8,9 +8,10 @@ from tests.core.casts.comparison import released
 from tests.marks import schedule_seeds
 from tests.promises import STRICT, judge
 
+from .audit import violations
 from .comparison import RELEASE, Comparison
 from .laws import LAWS
-from .programs import Node, Program
+from .programs import Fault, Node, Program
 from .promised import PROMISES
 from .rules import RULES
 from .undo_laws import UNDO_LAWS
@@ -31,6 +32,17 @@ def check(comparison, seed):
 @pytest.mark.parametrize("number", [7, 8])
 def test_a_drawn_program_keeps_the_laws(number):
     check(Comparison(play), number)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("loop", ["trio", "asyncio"])
+def test_a_replay_waits_as_long_for_a_loser_that_has_finished(loop):
+    """The deadline passes during the wait. The crash drops the commit of the hook."""
+    race = Node(3, "race", (Node(4, "step", seconds=1, final=True), Node(5, "until")))
+    root = Node(1, "child", (Node(2, "timeout", (race,), seconds=1),), kind="undo")
+    for seed in range(4):
+        program = Program(seed, (root,), (Fault("crash", "hook"),), loop, latency=0.002)
+        assert not violations(play(program))
 
 
 @pytest.mark.long
