@@ -107,9 +107,12 @@ class StepOrder:
         await self._wait(name, before - 0.5)
         self.release(name)
 
-    async def wait_to_leave(self, name: str, before: int) -> None:
-        """Wait until a cancelled step may end. The task reacts to that as to an outcome."""
-        await self.settle(name, before)
+    async def wait_to_leave(self, name: str, before: int, rank: int) -> None:
+        """Wait until a cancelled step may end. The task reacts to that as to an outcome.
+
+        Steps that end between the same two outcomes do so by their `rank`.
+        """
+        await self.settle(name, before + 0.5 * rank / (rank + 1))
         self._last, self._passes = -inf, 0
 
     async def make_passes(self, *, is_branch: bool) -> None:

@@ -413,7 +413,9 @@ class StepRunner:
                 self.restarts.enter(name, is_finished=is_finished)
             yield
         except BaseException as error:
-            if not (is_decided or isinstance(error, Exception)):
+            # A crash may have come between the result of a loser and its note.
+            lacks_note = self.forward and self.forward.would_keep(name)
+            if (lacks_note or not is_decided) and not isinstance(error, Exception):
                 self.cancelled.add(name)
                 if self.request and self.commits.is_alive and self.threads.get(name):
                     self._bar_for_threads(name, self.threads[name])

@@ -64,6 +64,9 @@ class ForwardRun:
         self._begun: set[str] = set()  # the shielded steps that are in a try
         self._outlasted: set[str] = set()  # a cancellation has waited for them
         self._number = 0  # that of the last stored undo or final step that it came to
+        self._next_rank = sum(
+            "left" in s.notes for s in self._record.all_steps().values()
+        )
         self._is_ending = False
         self._quiet_by = inf  # when the undos no longer wait for threads
 
@@ -105,11 +108,23 @@ class ForwardRun:
 
         def note(turn: Turn) -> None:
             step = record.step(name) or self._runner.waits.current(name, "step")
-            steps.save(turn, record, name, step.noted(left=len(record.steps)))
+            rank, self._next_rank = self._next_rank, self._next_rank + 1
+            step = step.noted(left=len(record.steps), rank=rank or None)
+            steps.save(turn, record, name, step)
 
         if "left" not in record.notes_of(name):
             await self._commits.commit(note)
-        await self._runner.order.wait_to_leave(name, record.notes_of(name)["left"])
+        notes = record.notes_of(name)
+        await self._runner.order.wait_to_leave(
+            name, notes["left"], notes.get("rank", 0)
+        )
+
+    def would_keep(self, name: str) -> bool:
+        """Return whether a final step would keep a verb that the method now cancels."""
+        commits, record = self._commits, self._record
+        goes_on = commits.is_alive and not commits.is_stopped
+        has_undo = UNDO + name in record.open_steps
+        return goes_on and has_undo and was_awaited(record.steps.get(name))
 
     async def enter(
         self,

@@ -181,6 +181,16 @@ def cut_final_steps(run, hurry, name, seconds, ended, shield):
     hurry(run, name, 0 if name in run.finals.open else seconds, ended, shield)
 
 
+@around(StepOrder, "wait_to_leave")
+def leave_without_a_pause(order, _, name, before, rank):
+    return order.settle(name, before)
+
+
+@around(StepOrder, "wait_to_leave")
+def leave_without_a_rank(order, wait_to_leave, name, before, rank):
+    return wait_to_leave(order, name, before, 0)
+
+
 @around(FinalSteps, "_conclude")
 def expire_beside_final_steps(finals, _, name, step, turn):
     finals._outcomes.conclude(name, step, b"null", turn)
@@ -230,6 +240,36 @@ TWO_LOSERS = Program(
     parks=True,
 )  # fmt: skip
 """Each inner race waits for its loser. The end of those waits decides the outer one."""
+
+HANGING_LOSER = Program(
+    0,
+    (
+        Node(1, "child", kind="undo", parts=(
+            Node(2, "race", (
+                Node(3, "race", (
+                    Node(4, "step", trouble="hangs", timeout=2.5, undo=True), Node(5, "step"),
+                )),
+                Node(6, "race", (Node(7, "step", seconds=0.3), Node(8, "step", seconds=2, undo=True))),
+            )),
+            Node(9, "sleep", seconds=6),
+        )),
+    ),
+    parks=True,
+)  # fmt: skip
+"""No outcome comes between the ends of its two losers."""
+
+FINISHED_LOSER = Program(
+    0,
+    (
+        Node(1, "child", kind="undo", parts=(
+            Node(2, "race", (Node(3, "step"), Node(4, "step", seconds=1, undo=True))),
+            Node(5, "step", trouble="broken", tries=2, final=True),
+        )),
+    ),
+    (Fault("crash", "ended", "4", delay=0.003),),
+    latency=0.002,
+)  # fmt: skip
+"""The host dies after the commit of the loser's result, and before that of its notes."""
 
 TWO_FINALS = Program(
     0,
@@ -295,9 +335,13 @@ RULES = {
         expire_beside_final_steps, "finals_return", 41
     ),
     "a replay reacts to a step that it has waited for": Rule(
-        replaces(StepOrder, "wait_to_leave", StepOrder.settle),
-        "same_outcome",
-        TWO_LOSERS,
+        leave_without_a_pause, "same_outcome", TWO_LOSERS
+    ),
+    "losers leave in their first order": Rule(
+        leave_without_a_rank, "same_outcome", HANGING_LOSER
+    ),
+    "a replay notes a loser that has finished": Rule(
+        returns(ForwardRun, "would_keep", False), "all_undone", FINISHED_LOSER
     ),
     "no final step begins while a cancel waits": Rule(
         replaces(FinalSteps, "_is_too_late", False), "cancel_stops", TWO_FINALS
