@@ -8,7 +8,9 @@ import trio
 from clusterkit import GenServer, Supervisor, call, cast
 from clusterkit.errors import ActorDown, ConfigError, NodeDown
 
+from .programs import Actor, Event, Program, Source
 from .scenes import once, restarts, until
+from .world import breaches_of
 
 
 def worker(done, **keywords):
@@ -176,3 +178,12 @@ async def test_a_restarting_actor_begins_no_concurrent_cast(sim):
         await trio.sleep(1)
     await until(lambda: len(done) == 15, within=10)
     assert restarts(a) == 1
+
+
+@pytest.mark.long
+def test_they_survive_an_exit_beside_a_loop_of_casts_while_the_node_leaves():
+    worker = Actor("w0", "c", calls="desk@a", loop="init", keep=True, exits=(2,))
+    sources = Source(via="c", to="w0", count=3), Source(via="a", to="w0", count=1)
+    leave = Event(kind="leave", node="c", after=0.32)
+    program = Program(94000006, ("a", "b", "c"), (worker,), sources, (leave,))
+    assert not breaches_of(program)
