@@ -413,12 +413,8 @@ class StepRunner:
                 self.restarts.enter(name, is_finished=is_finished)
             yield
         except BaseException as error:
-            # A crash may have come between the result of a loser and its note.
-            lacks_note = self.forward and self.forward.would_keep(name)
-            if (lacks_note or not is_decided) and not isinstance(error, Exception):
-                self.cancelled.add(name)
-                if self.request and self.commits.is_alive and self.threads.get(name):
-                    self._bar_for_threads(name, self.threads[name])
+            if not isinstance(error, Exception):
+                self._note_cancel(name, is_decided=is_decided)
             raise
         finally:
             if self.request:
@@ -435,6 +431,14 @@ class StepRunner:
             self.waits.leave(name)
             if name not in self.record.steps and self.commits.is_alive:
                 self.commits.queue(partial(self.outcomes.leave, name), trio.Event())
+
+    def _note_cancel(self, name: str, *, is_decided: bool) -> None:
+        if not is_decided:
+            self.cancelled.add(name)
+            if self.request and self.commits.is_alive and self.threads.get(name):
+                self._bar_for_threads(name, self.threads[name])
+        elif self.forward:
+            self.forward.finals.add_loser(name)
 
     async def _begin(self, name: str, verb: str, limit: Limit | None = None) -> None:
         """Wait for what must come before a step, and store what has led to it."""

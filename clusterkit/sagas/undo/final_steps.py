@@ -8,9 +8,11 @@ from __future__ import annotations
 
 from contextlib import contextmanager
 from functools import partial
+from math import ceil
 from typing import TYPE_CHECKING
 
-from clusterkit.sagas.undo.effects import next_number
+from clusterkit.sagas.undo.effects import next_number, was_awaited
+from clusterkit.store.tasks.step_rows import UNDO
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -32,9 +34,11 @@ class FinalSteps:
         self._commits, self._outcomes = runner.commits, runner.outcomes
         self._waits, self._passed = runner.waits, runner.passed
         self._record, self._replay = runner.record, runner.replay
-        self._divergence = runner.divergence
+        self._divergence, self._steps = runner.divergence, runner.tasks.steps
+        self._now = runner.runtime.now
         self.open: dict[str, Event] = {}
         self._timers: dict[str, None] = {}  # they have passed, and wait
+        self._losers: dict[str, int] = {}  # each with its note `cancelled`
         self._is_closed = False
 
     def __repr__(self) -> str:
@@ -83,6 +87,18 @@ class FinalSteps:
             place = [next_number(self._record), len(self._record.steps)]
             step = self._waits.current(name, "step").noted(final=place)
             self._outcomes.save(name, step, turn)
+            while self._losers:
+                loser, age = self._losers.popitem()
+                self._steps.note(self._record, [loser], turn, cancelled=age)
+
+    def add_loser(self, name: str) -> None:
+        """Note that a replay cancels a finished verb, so that no new final step keeps it.
+
+        A crash has dropped its note, or a bug cancels it. So only `mark` stores the note.
+        """
+        record = self._record
+        if UNDO + name in record.open_steps and was_awaited(record.steps.get(name)):
+            self._losers[name] = ceil(self._now() - self._commits.run.began)
 
     async def expire(self, name: str, step: Step) -> None:
         """Store the expiry of a `run.timeout`, or wait until the marked steps have ended."""

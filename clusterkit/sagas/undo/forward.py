@@ -119,13 +119,6 @@ class ForwardRun:
             name, notes["left"], notes.get("rank", 0)
         )
 
-    def would_keep(self, name: str) -> bool:
-        """Return whether a final step would keep a verb that the method now cancels."""
-        commits, record = self._commits, self._record
-        goes_on = commits.is_alive and not commits.is_stopped
-        has_undo = UNDO + name in record.open_steps
-        return goes_on and has_undo and was_awaited(record.steps.get(name))
-
     async def enter(
         self,
         name: str,

@@ -341,7 +341,7 @@ RULES = {
         leave_without_a_rank, "same_outcome", HANGING_LOSER
     ),
     "a replay notes a loser that has finished": Rule(
-        returns(ForwardRun, "would_keep", False), "all_undone", FINISHED_LOSER
+        returns(FinalSteps, "add_loser"), "all_undone", FINISHED_LOSER
     ),
     "no final step begins while a cancel waits": Rule(
         replaces(FinalSteps, "_is_too_late", False), "cancel_stops", TWO_FINALS

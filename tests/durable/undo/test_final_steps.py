@@ -279,3 +279,31 @@ async def test_a_deploy_may_add_a_step_before_a_begun_final_step(sim, loop):
     is_deployed = True
     await trip.kill()
     assert await ended(trip) == ("done", "done", ["check", "ship"])
+
+
+@pytest.mark.long
+@on_both_loops
+@once
+async def test_a_step_stays_although_a_bad_deploy_cancels_it_in_a_replay(sim, loop):
+    async def script(job, run):
+        async def charge():
+            await job.book(run, "charge")
+            if is_broken:
+                raise KeyError("a bug")
+
+        try:
+            await trip.together(charge, partial(job.book, run, "seat"))
+            await job.ship(run)
+            await run.sleep("wait", 3600)
+        finally:
+            await run.step("log", job.act, "log")
+
+    is_broken, trip = False, Trip(sim, loop)
+    trip.troubles["seat"] = [1]
+    await trip.begin(script)
+    await trio.sleep(3)
+    is_broken = True
+    await trip.kill()
+    await trio.sleep(20)
+    await trip.call("cancel")
+    assert await ended(trip) == ("cancelled", "done", ["charge", "seat", "ship", "log"])
