@@ -432,10 +432,16 @@ class World:
         """Return the nodes that a node need not find.
 
         Both have moved, neither has a source, and no node that has stayed lists both.
+        Or it was removed, so that nobody dials it, and all members that it lists have moved.
         """
-        if self.schedule.source != "files" or not self.lives[name].has_moved:
+        if self.schedule.source != "files":
             return set()
         moved = {other for other, life in self.lives.items() if life.has_moved}
+        if name not in moved:
+            others = self.node(name).ring.weights().keys() - {name}
+            is_listed = any(name in self.node(n).ring for n in {*self.up()} - {name})
+            is_out = not (self.lives[name].belongs or is_listed)
+            return others if is_out and others <= moved else set()
         rings = [self.node(other).ring for other in self.up() if other not in moved]
         known = {other for ring in rings if name in ring for other in ring.weights()}
         return moved - known - {name}

@@ -56,6 +56,15 @@ def test_two_nodes_that_have_moved_need_not_find_each_other_without_a_source():
 
 
 @pytest.mark.long
+def test_a_removed_node_need_not_find_members_that_have_moved_without_a_source():
+    steps = Step(15.0, "remove_down", "a", "b", 0.5), Step(0.0, "hang", "b", "a", 5.0)
+    schedule = Schedule(19200000, "files", "ab", "ab", steps)
+    faults, story = play(schedule)
+    assert not faults, report(schedule, faults, story)
+    assert story[-1].endswith("a:ab b:b")
+
+
+@pytest.mark.long
 def test_a_former_process_on_the_other_side_of_a_partition_may_go_on():
     steps = (
         Step(0.0, "partition", "c", "a", 0.0),
