@@ -807,6 +807,8 @@ class StepRunner:
         await self.waits.deadlines.wait(name)
         step, outcome, is_last_try = tried
         step = with_function(step, call.function, self.tasks.server)
+        if self.forward:
+            step = self.forward.noted(name, step)
         options: dict[str, Any] = {
             "is_last_try": is_last_try,
             "tries": call.tries,

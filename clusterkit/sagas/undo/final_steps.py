@@ -34,7 +34,7 @@ class FinalSteps:
         self._commits, self._outcomes = runner.commits, runner.outcomes
         self._waits, self._passed = runner.waits, runner.passed
         self._record, self._replay = runner.record, runner.replay
-        self._divergence, self._steps = runner.divergence, runner.tasks.steps
+        self._divergence, self._tasks = runner.divergence, runner.tasks
         self._now = runner.runtime.now
         self.open: dict[str, Event] = {}
         self._timers: dict[str, None] = {}  # they have passed, and wait
@@ -89,7 +89,7 @@ class FinalSteps:
             self._outcomes.save(name, step, turn)
             while self._losers:
                 loser, age = self._losers.popitem()
-                self._steps.note(self._record, [loser], turn, cancelled=age)
+                self._tasks.steps.note(self._record, [loser], turn, cancelled=age)
 
     def add_loser(self, name: str) -> None:
         """Note that a replay cancels a finished verb, so that no new final step keeps it.

@@ -92,7 +92,7 @@ class ForwardRun:
                 await runner.finish_step(name, call, try_step)
             return await runner.result(name, "step", call.function)
         except BaseException as error:  # it may be a cancellation
-            has_waited = name in self._outlasted or "left" in record.notes_of(name)
+            has_waited = self._has_waited(name)
             if has_waited and not isinstance(error, Exception | NoTurn):
                 self._commits.require_alive()
                 self._begun.add(name)
@@ -226,10 +226,27 @@ class ForwardRun:
 
         has_begun = name in self._begun or name in self._record.finals
         if has_begun and self._runner.runtime.nursery:
+            if self._commits.is_alive and not self._has_waited(name):
+                self._commits.queue(partial(self._store_wait, name), trio.Event())
             self._outlasted.add(name)
             self._runner.runtime.spawn(limit)
         else:
             shield.cancel()
+
+    def _has_waited(self, name: str) -> bool:
+        """Return whether a cancellation has waited for a step, in this run or an earlier one."""
+        notes = self._record.notes_of(name)
+        return name in self._outlasted or "outlasts" in notes or "left" in notes
+
+    def _store_wait(self, name: str, turn: Turn) -> None:
+        """Let a turn store that a cancellation waits, before other branches get further."""
+        runner, record = self._runner, self._record
+        step = record.step(name) or runner.waits.current(name, "step")
+        runner.tasks.steps.save(turn, record, name, self.noted(name, step))
+
+    def noted(self, name: str, step: Step) -> Step:
+        """Return a step with the note `outlasts`, if a cancellation has waited for it."""
+        return step.noted(outlasts=True) if name in self._outlasted else step
 
     async def follow(self, method: Awaitable[Any]) -> Any:
         """Await the method. If anything is left to undo, store its end and await the cut."""

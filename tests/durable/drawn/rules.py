@@ -258,6 +258,22 @@ HANGING_LOSER = Program(
 )  # fmt: skip
 """No outcome comes between the ends of its two losers."""
 
+CUT_LOSER = Program(
+    0,
+    (
+        Node(1, "child", kind="undo", parts=(
+            Node(2, "race", (
+                Node(3, "race", (Node(4, "step", seconds=5, undo=True), Node(5, "step"))),
+                Node(6, "sequence", (
+                    Node(7, "step", seconds=1), Node(8, "step", undo=True), Node(9, "sleep", seconds=9),
+                )),
+            )),
+        )),
+    ),
+    (Fault("crash", "reached", "9", delay=0.5),),
+)  # fmt: skip
+"""The host dies while the inner race waits for its loser, and the other branch is ahead."""
+
 FINISHED_LOSER = Program(
     0,
     (
@@ -339,6 +355,9 @@ RULES = {
     ),
     "losers leave in their first order": Rule(
         leave_without_a_rank, "same_outcome", HANGING_LOSER
+    ),
+    "a replay knows that a cancellation was waiting": Rule(
+        returns(ForwardRun, "_store_wait"), "all_undone", CUT_LOSER
     ),
     "a replay notes a loser that has finished": Rule(
         returns(FinalSteps, "add_loser"), "all_undone", FINISHED_LOSER
