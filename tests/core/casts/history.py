@@ -139,7 +139,7 @@ class History:
                 seconds = SPIN if cast.event == "spin" else spec.seconds
                 if spec.outage and run.ending < spec.outage[1]:
                     seconds += OUTAGE_PAUSE
-                if cast.call:
+                if cast.call and cast.call.began < run.ended:  # or in the next run
                     seconds += min(cast.call.ended, run.ended) - cast.call.began
                 work[spec].append(seconds)
         for spec, each in work.items():
