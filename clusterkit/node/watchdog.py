@@ -140,10 +140,16 @@ class Watchdog:
         return self._culprit
 
     def _inspect(self) -> None:
-        """Note what the threads are doing whenever the loop is late."""
-        while not self._over.wait(min(self._held_after / 2, threading.TIMEOUT_MAX)):
-            if monotonic() - self._beat - BEAT > self._held_after / 2:
+        """Note what the threads are doing whenever the loop is late.
+
+        It takes two looks to tell many handlers from one, so both precede `held_after`.
+        """
+        pause = 0.0
+        while not self._over.wait(min(pause, threading.TIMEOUT_MAX)):
+            late = monotonic() - self._beat - BEAT
+            if (pause := self._held_after / 2 - late) <= 0:
                 self._look()
+                pause = min(late, self._held_after) / 2
         self._interval.restore()
 
     def _look(self) -> None:

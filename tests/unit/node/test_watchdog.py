@@ -15,7 +15,7 @@ import trio
 from clusterkit import Entity, GenServer, call, create_cluster
 from clusterkit.config import Config
 from clusterkit.introspection import has_gil
-from clusterkit.node import interpreter_load
+from clusterkit.node import interpreter_load, watchdog
 from clusterkit.node.watchdog import culprit
 
 
@@ -119,7 +119,7 @@ async def test_many_short_handlers_are_named_as_such(form, caplog):
     def work():
         time.sleep(0.01)  # noqa: TID251
 
-    class Worker(Entity, kind="worker"):
+    class Worker(GenServer):  # entities would be admitted a few at a time
         @call
         def plain(self) -> None:
             work()
@@ -135,13 +135,36 @@ async def test_many_short_handlers_are_named_as_such(form, caplog):
         def handle_info(self, message):
             work()
 
-    options = {"entities": [Worker], "config": Config(held_after=0.04, call_timeout=60)}
+    actors = {f"worker{number}": Worker for number in range(40)}
+    options = {"actors": actors, "config": Config(held_after=0.2, call_timeout=60)}
     async with create_cluster("a", port=0, cookie="c", **options) as node:
         with trio.fail_after(30):
             while "in a row' remedy='add nodes" not in caplog.text:
                 async with trio.open_nursery() as nursery:
-                    for key in range(40):
-                        nursery.start_soon(node.call, f"worker/{key}", form)
+                    for name in actors:
+                        nursery.start_soon(node.call, name, form)
+
+
+@pytest.mark.parametrize("held_after", [0.2, 0.5, 5.0])
+@pytest.mark.parametrize("phase", range(20))
+def test_the_shortest_pause_that_is_logged_gets_two_looks(
+    held_after, phase, monkeypatch
+):
+    now, looks = 0.0, []
+    held_from = (10 + phase) * watchdog.BEAT
+    dog = watchdog.Watchdog(None, held_after)
+
+    def wait(seconds):
+        nonlocal now
+        now += max(seconds, 0.001)
+        dog._beat = min(now - now % watchdog.BEAT, held_from - watchdog.BEAT)
+        return now > held_from + held_after
+
+    monkeypatch.setattr(watchdog, "monotonic", lambda: now)
+    dog._over.wait, dog._look = wait, lambda: looks.append(now)
+    dog._inspect()
+    assert len(looks) >= 2
+    assert min(looks) > held_from
 
 
 @contextmanager
