@@ -142,9 +142,10 @@ class Watchdog:
     def _inspect(self) -> None:
         """Note what the threads are doing whenever the loop is late.
 
-        It takes two looks to tell many handlers from one, so both precede `held_after`.
+        It takes two looks to tell many handlers from one. They come at 1/2 and 3/4 of
+        `held_after`, and later ones half of it apart. A look itself lasts 20 ms.
         """
-        pause = 0.0
+        pause = self._held_after / 2
         while not self._over.wait(min(pause, threading.TIMEOUT_MAX)):
             late = monotonic() - self._beat - BEAT
             if (pause := self._held_after / 2 - late) <= 0:

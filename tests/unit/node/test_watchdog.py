@@ -17,6 +17,7 @@ from clusterkit.config import Config
 from clusterkit.introspection import has_gil
 from clusterkit.node import interpreter_load, watchdog
 from clusterkit.node.watchdog import culprit
+from tests.waiting import until
 
 
 def look(node):
@@ -29,8 +30,8 @@ def look(node):
 class Hog(GenServer):
     @call
     async def spin(self, seconds: float) -> None:
-        until = time.monotonic() + seconds
-        while time.monotonic() < until:
+        end = time.monotonic() + seconds
+        while time.monotonic() < end:
             pass
 
     @call
@@ -102,12 +103,10 @@ async def test_a_blocked_loop_is_measured_and_logged_with_the_actor(caplog):
             "a", port=0, cookie="c", actors={"hog": Hog}, config=config
         ) as node:
             await node.call("hog", "spin", 0.7)
-            with trio.fail_after(10):
-                while not node.statistics().loop_lag:
-                    await trio.sleep(0.01)
+            await until(lambda: "actor=hog" in caplog.text)
             assert node.statistics().loop_lag >= 0.2
-    [line] = [r.getMessage() for r in caplog.records if "loop_held" in r.getMessage()]
-    assert "actor=hog" in line
+    [line] = [line for line in caplog.messages if "actor=hog" in line]
+    assert line.startswith("loop_held")
     assert "handling=spin" in line
     assert "cause=" not in line
 
@@ -145,23 +144,29 @@ async def test_many_short_handlers_are_named_as_such(form, caplog):
                         nursery.start_soon(node.call, name, form)
 
 
-@pytest.mark.parametrize("held_after", [0.2, 0.5, 5.0])
-@pytest.mark.parametrize("phase", range(20))
+@pytest.mark.parametrize("held_after", [0.1, 0.5, 5.0])
+@pytest.mark.parametrize("beats", range(10, 15))
 def test_the_shortest_pause_that_is_logged_gets_two_looks(
-    held_after, phase, monkeypatch
+    held_after, beats, monkeypatch
 ):
     now, looks = 0.0, []
-    held_from = (10 + phase) * watchdog.BEAT
+    held_from = beats * watchdog.BEAT
+    monkeypatch.setattr(watchdog, "monotonic", lambda: now)
     dog = watchdog.Watchdog(None, held_after)
 
     def wait(seconds):
         nonlocal now
-        now += max(seconds, 0.001)
+        assert seconds > 0
+        now += seconds + 0.0001
         dog._beat = min(now - now % watchdog.BEAT, held_from - watchdog.BEAT)
         return now > held_from + held_after
 
-    monkeypatch.setattr(watchdog, "monotonic", lambda: now)
-    dog._over.wait, dog._look = wait, lambda: looks.append(now)
+    def look():
+        nonlocal now
+        looks.append(now)
+        now += 0.02
+
+    dog._over.wait, dog._look = wait, look
     dog._inspect()
     assert len(looks) >= 2
     assert min(looks) > held_from
