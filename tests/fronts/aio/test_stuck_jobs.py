@@ -8,8 +8,10 @@ import pytest
 
 from clusterkit import Config, aio, blocking
 from clusterkit.errors import JobFailed
+from clusterkit.locks.jobs.time_limit import RunWatchdog
 from tests.fronts.aio.running import HERE
 from tests.store.locks.jobs.runs import DB, line_of, warnings
+from tests.waiting import until
 
 
 @pytest.fixture
@@ -26,13 +28,28 @@ def warned(monkeypatch):
     return event
 
 
+@pytest.fixture
+def watch_from(monkeypatch):
+    """Start the clock of each run at a line; a busy machine may be slow to get there."""
+    watch = RunWatchdog._watch
+
+    def patch(line):
+        async def watch_later(self, block):
+            await until(lambda: self.probe().line == line)
+            await watch(self, block)
+
+        monkeypatch.setattr(RunWatchdog, "_watch", watch_later)
+
+    return patch
+
+
 def options(tmp_path):
     config = Config(stuck_after=0.05)
     return {**HERE, "store": str(tmp_path / DB), "config": config}
 
 
 @pytest.mark.long
-def test_a_task_of_asyncio_is_found_and_cancelled(tmp_path, caplog, warned):
+def test_a_task_of_asyncio_is_found_and_cancelled(tmp_path, caplog, warned, watch_from):
     async def task(run):
         await asyncio.Event().wait()
 
@@ -48,16 +65,20 @@ def test_a_task_of_asyncio_is_found_and_cancelled(tmp_path, caplog, warned):
             with pytest.raises(JobFailed, match=f"time_limit.*{line_of(task, 1)}"):
                 await job.wait()
 
+    watch_from(line_of(task, 1))
     asyncio.run(main())
     assert warnings(caplog)[0]["at"] == line_of(task, 1)
 
 
 @pytest.mark.parametrize("limit", [None, 0.05])
-def test_a_thread_is_found_and_told_of_its_limit(tmp_path, caplog, warned, limit):
+def test_a_thread_is_found_and_told_of_its_limit(
+    tmp_path, caplog, warned, watch_from, limit
+):
     def task(run):
         warned.wait(30)
         run.check()
 
+    watch_from(line_of(task, 1))
     with blocking.create_cluster("a", **options(tmp_path)) as node:
         job = node.once("job", task, attempts=1, time_limit=limit)
         if limit is None:

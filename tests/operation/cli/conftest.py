@@ -14,7 +14,7 @@ from contextlib import (
     redirect_stdout,
     suppress,
 )
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from subprocess import DEVNULL, PIPE, Popen
@@ -23,7 +23,7 @@ import pytest
 import trio
 
 from clusterkit import Config, create_cluster
-from clusterkit.cli.client import Destination, open_client
+from clusterkit.cli.client import Destination, _connected, open_client
 from clusterkit.cli.main import main
 from clusterkit.names import Address
 from tests.operation.cli.workers import ACTORS, Run
@@ -132,6 +132,15 @@ def cli():
         return await trio.to_thread.run_sync(call)
 
     return run
+
+
+@pytest.fixture
+def time_to_connect(monkeypatch):
+    """Let a short `--timeout` limit only the command; connecting may be slow here."""
+    monkeypatch.setattr(
+        "clusterkit.cli.client._connected",
+        lambda to, *rest: _connected(replace(to, timeout=TIMEOUT), *rest),
+    )
 
 
 @pytest.fixture

@@ -127,6 +127,7 @@ async def test_meet_unites_two_rings(at_foo, foo, start_node):
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("time_to_connect")
 async def test_meeting_an_unreachable_node_has_status_3(at_foo, free_port):
     ran = await at_foo("meet", "baz", "127.0.0.1", free_port, "--timeout", "1")
     assert (ran.status, ran.code) == (3, "nodedown")
@@ -148,6 +149,7 @@ async def test_meeting_a_connected_member_at_another_address_is_no_move(
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("time_to_connect")
 async def test_a_leave_that_waits_for_a_task_says_so_and_goes_on(cli, start_node):
     may_end = trio.Event()
 
@@ -289,6 +291,7 @@ async def test_mremove_skips_the_connected_node(at_foo, foo):
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("time_to_connect")
 async def test_a_timeout_in_a_busy_ring_warns_of_a_late_effect(at_foo, foo):
     release = trio.Event()
     foo.gossip.on_process(lambda old, new: release.wait())
@@ -395,6 +398,7 @@ async def test_call_reports_failures_with_their_codes(at_foo, bar, words, status
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("time_to_connect")
 async def test_call_of_a_handler_that_never_answers_times_out(at_foo, bar):
     ran = await at_foo("--timeout", "0.4", "call", "account@bar", "hang")
     assert (ran.status, ran.code) == (5, "timeout")

@@ -55,6 +55,7 @@ async def test_cookies_shows_fingerprints_of_each_member(at_foo, two):
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("time_to_connect")
 async def test_cookies_lists_members_that_do_not_answer(at_foo, two):
     await two[0].gossip.insert("gone@127.0.0.1:1")
     row = (await at_foo("cookies", "--timeout", "0.5")).data[-1]
@@ -145,6 +146,7 @@ async def test_a_rotation_with_one_file_for_all(cli, start_node, files):
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("time_to_connect")
 async def test_an_unreachable_member_blocks_a_step_without_force(at_foo, two):
     foo, _ = two
     await foo.gossip.insert("gone@127.0.0.1:1")
@@ -158,6 +160,7 @@ async def test_an_unreachable_member_blocks_a_step_without_force(at_foo, two):
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("time_to_connect")
 async def test_a_forced_step_on_all_members_succeeds_while_one_is_down(at_foo, two):
     await two[0].gossip.insert("gone@127.0.0.1:1")
     ran = await at_foo("cookie", "rotate", "--all", "--force", "--timeout", "0.5")

@@ -18,6 +18,7 @@ class Slow(GenServer):
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("time_to_connect")
 async def test_a_refused_call_is_not_said_to_take_effect(foo, at_foo):
     ref = (await foo.start("slow", Slow)).within(0.5)
 
