@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from functools import cache
+from itertools import accumulate
 from math import inf
 
 from clusterkit import Config
@@ -107,16 +108,32 @@ class History:
 
     def had_arrived(self, cast, at):
         """Return whether a cast had left its sender, despite its window and a full mailbox."""
-        ahead = [
-            other.sender.run is cast.sender.run
+        ahead = sum(
+            other.sender.run is cast.sender.run and at < other.begun
             for other in self.casts
             if other.to == cast.to and other.accepted_step < cast.accepted_step
-            if at < other.begun
-        ]
+        )
         window = Config(**dict(self.program.config)).window_records
-        spec = self.program.actor(cast.to)
-        has_room = not spec or len(ahead) < spec.mailbox
-        return cast.accepted < at - UNDER_WAY and sum(ahead) < window / 2 and has_room
+        is_sent = cast.accepted < at - UNDER_WAY and ahead < window / 2
+        return is_sent and self._had_room(cast, at)
+
+    def _had_room(self, cast, at):
+        """Return whether its mailbox had room at some time before `at`.
+
+        Earlier casts fill it, and so do later ones from the receiver's own node.
+        """
+        if not (spec := self.program.actor(cast.to)):
+            return True
+        changes = Counter({cast.accepted: 0})
+        for other in self.casts:
+            is_earlier = other.accepted_step < cast.accepted_step
+            is_local = other.sender.run.node == spec.node and other.times
+            if other.to == cast.to and (is_earlier or is_local):
+                changes[other.accepted] += 1
+                changes[other.begun] -= 1
+        times = sorted(changes)
+        lengths = zip(times, accumulate(map(changes.get, times)), strict=True)
+        return any(n < spec.mailbox for t, n in lengths if cast.accepted <= t <= at)
 
     def is_out_of_time(self, run, at):
         return at >= run.ending + RETURNS_AT - UNDER_WAY and self.overran(run)
