@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
+from bisect import bisect_left, bisect_right
+from collections import defaultdict
 from functools import cache
-from itertools import accumulate
 from math import inf
 
 from clusterkit import Config
@@ -17,6 +17,9 @@ DRAIN = 10.0
 
 RETURNS_AT = 0.75 * DRAIN
 """Seconds after which a shutdown returns the casts of peers, and a move cuts handlers."""
+
+STOPS_AT = 0.9 * DRAIN
+"""Seconds after which the actors of a shutdown begin to stop, even with work."""
 
 UNDER_WAY = 0.02
 """Seconds that a message may need. What is sent so late may find the door closed."""
@@ -115,25 +118,42 @@ class History:
         )
         window = Config(**dict(self.program.config)).window_records
         is_sent = cast.accepted < at - UNDER_WAY and ahead < window / 2
-        return is_sent and self._had_room(cast, at)
+        return is_sent and not self._was_choked(cast, at)
 
-    def _had_room(self, cast, at):
-        """Return whether its mailbox had room at some time before `at`.
+    def _was_choked(self, cast, at):
+        """Return whether it met a full mailbox, which no handler left half empty by `at`.
 
         Earlier casts fill it, and so do later ones from the receiver's own node.
         """
         if not (spec := self.program.actor(cast.to)):
-            return True
-        changes = Counter({cast.accepted: 0})
-        for other in self.casts:
-            is_earlier = other.accepted_step < cast.accepted_step
-            is_local = other.sender.run.node == spec.node and other.times
-            if other.to == cast.to and (is_earlier or is_local):
-                changes[other.accepted] += 1
-                changes[other.begun] -= 1
-        times = sorted(changes)
-        lengths = zip(times, accumulate(map(changes.get, times)), strict=True)
-        return any(n < spec.mailbox for t, n in lengths if cast.accepted <= t <= at)
+            return False
+        others = [
+            other
+            for other in self.casts
+            if other.to == cast.to
+            if other.accepted_step < cast.accepted_step
+            or (other.sender.run.node == spec.node and other.times)
+        ]
+        accepted = sorted(other.accepted for other in others)
+        begun = sorted(other.begun for other in others)
+
+        def length(time):
+            return bisect_right(accepted, time) - bisect_left(begun, time)
+
+        return length(cast.accepted) >= spec.mailbox and all(
+            2 * length(other.ended) > spec.mailbox
+            for other in others
+            if cast.accepted < other.ended <= at
+        )
+
+    def has_backlog(self, run):
+        """Return whether handlers that do not hang still worked when the actors should stop."""
+        return any(
+            work.life.run is run and work.ended > run.ending + STOPS_AT
+            for work in (*self.casts, *self.ledger.calls)
+            if work.life and (spec := self.program.actor(work.to))
+            if spec.seconds < DRAIN and self.has_too_much(run)
+        )
 
     def is_out_of_time(self, run, at):
         return at >= run.ending + RETURNS_AT - UNDER_WAY and self.overran(run)
@@ -161,7 +181,9 @@ class History:
                 work[spec].append(seconds)
         for spec, each in work.items():
             most = rounds(spec, len(each)) * max(each)
-            is_spread = spec.concurrent and (spec.loop or self._is_fed_slowly(spec))
+            is_spread = spec.concurrent and (
+                spec.loop or self._is_fed_slowly(spec, run)
+            )
             total += sum(each) if is_spread else min(most, sum(each))
         for call in self.ledger.calls:
             is_open = call.began < run.ended and run.ending < call.ended
@@ -170,8 +192,14 @@ class History:
         here = (spec for spec in self.program.actors if spec.node == run.node)
         return total + sum(spec.copies * spec.closing for spec in here)
 
-    def _is_fed_slowly(self, spec):
-        return any(
+    def _is_fed_slowly(self, spec, run):
+        """Return whether its casts come from an actor, or one by one through the door."""
+        is_at_door = any(
+            cast.sender.run is run and max(cast.tried, run.ending) < cast.accepted < inf
+            for cast in self.casts
+            if cast.to == spec.name
+        )
+        return is_at_door or any(
             spec.name in (*other.to, other.back) for other in self.program.actors
         )
 

@@ -21,15 +21,24 @@ def test_a_program_breaks_the_law_without_a_rule(name):
     assert "nodes_keep_running" not in promises, "the patch is out of date"
 
 
-@pytest.mark.parametrize(("count", "has_arrived"), [(8, True), (20, False)])
-def test_later_casts_keep_a_cast_out_only_if_the_mailbox_never_had_room(
-    count, has_arrived
+@pytest.mark.parametrize(
+    ("count", "local", "handled", "has_arrived"),
+    [
+        pytest.param(8, 20, 4, True, id="it_came_before_the_mailbox_was_full"),
+        pytest.param(17, 20, 15, False, id="later_casts_keep_it_full"),
+        pytest.param(17, 0, 10, False, id="it_is_not_yet_half_empty"),
+        pytest.param(17, 0, 14, True, id="it_is_half_empty"),
+    ],
+)
+def test_a_cast_counts_as_arrived_unless_its_sender_is_choked(
+    count, local, handled, has_arrived
 ):
     actor = Actor("w", "a", mailbox=8, seconds=0.1, back="w")
-    sources = Source(CLIENT, "w", count, laps=1), Source("a", "w", 20, at=0.15)
+    laps = min(local, 1)
+    sources = Source(CLIENT, "w", count, laps=laps), Source("a", "w", local, at=0.15)
     config = (("window_records", 16),)
     history = History(play(Program(0, ("a",), (actor,), sources, config=config)))
-    *_, last = (cast for cast in history.casts if cast.sender.name == "source0")
-    at = last.accepted + 0.1 * (count - 4)
-    assert at < last.begun
-    assert history.had_arrived(last, at) == has_arrived
+    casts = [cast for cast in history.casts if cast.sender.name == "source0"]
+    at = casts[handled].begun + 0.05
+    assert at < casts[-1].begun
+    assert history.had_arrived(casts[-1], at) == has_arrived

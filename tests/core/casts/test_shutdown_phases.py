@@ -190,6 +190,20 @@ async def test_a_quick_terminate_runs_in_time_beside_a_handler_that_hangs(
     assert a.statistics().dropped == {"actor_ended": 1}
 
 
+@pytest.mark.parametrize("count", [17, 60])
+@once
+async def test_a_quick_terminate_runs_after_a_backlog_that_does_not_fit(sim, count):
+    actors = {"first": closer(ended := []), "sink": sink(done := [], 0.6)}
+    a = await sim.start("a", actors=actors)
+    for n in range(count):
+        await a.cast("sink", "put", n)
+    began = trio.current_time()
+    await sim.stop("a")
+    assert len(ended) == 1
+    assert done[:17] == list(range(17))
+    assert trio.current_time() - began <= 15
+
+
 @once
 async def test_the_others_stop_in_turn_beside_a_terminate_that_hangs(sim):
     actors = {
