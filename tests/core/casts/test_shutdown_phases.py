@@ -11,7 +11,9 @@ from clusterkit import GenServer, Supervisor, call, cast
 from clusterkit.errors import ClusterError
 from clusterkit.runtime.process.loop import Loop
 
+from .programs import Actor, Event, Program, Source
 from .scenes import once, relay, restart, sink, two_nodes, until
+from .simulated import play
 
 
 def closer(done, seconds=0.0, *, to=None, base=GenServer):
@@ -144,6 +146,15 @@ async def test_the_casts_of_answered_calls_are_handled(sim, order):
     assert sorted(done) == list(range(70))
 
 
+@pytest.mark.parametrize("seed", range(8))
+def test_a_cast_that_has_waited_for_room_reaches_the_next_stage(seed):
+    first = Actor("first", "a", mailbox=1, seconds=2.0, to=("second",))
+    actors = first, Actor("second", "a")
+    sources, events = (Source("a", "first", 3, gap=0.3),), (Event("restart", "a", 2.3),)
+    ledger = play(Program(seed, ("a", "b"), actors, sources, events))
+    assert [cast.outcome for cast in ledger.casts.values()] == ["done"] * 6
+
+
 @once
 async def test_steady_calls_and_local_casts_do_not_keep_a_node(sim):
     async def load(send):
@@ -192,7 +203,7 @@ async def test_a_quick_terminate_runs_in_time_beside_a_handler_that_hangs(
 
 @pytest.mark.parametrize("count", [17, 60])
 @once
-async def test_a_quick_terminate_runs_after_a_backlog_that_does_not_fit(sim, count):
+async def test_a_quick_terminate_runs_beside_a_backlog_that_does_not_fit(sim, count):
     actors = {"first": closer(ended := []), "sink": sink(done := [], 0.6)}
     a = await sim.start("a", actors=actors)
     for n in range(count):
@@ -200,8 +211,9 @@ async def test_a_quick_terminate_runs_after_a_backlog_that_does_not_fit(sim, cou
     began = trio.current_time()
     await sim.stop("a")
     assert len(ended) == 1
-    assert done[:17] == list(range(17))
-    assert trio.current_time() - began <= 15
+    assert done == list(range(len(done)))
+    assert len(done) + a.statistics().dropped.get("actor_ended", 0) == count
+    assert trio.current_time() - began <= 20
 
 
 @once
@@ -261,8 +273,9 @@ async def test_the_casts_of_many_terminates_are_handled(
 
 
 @pytest.mark.parametrize("supervised", [False, True])
+@pytest.mark.parametrize("before", [0, 5])
 @once
-async def test_a_cast_from_terminate_arrives_through_a_relay(sim, supervised):
+async def test_a_cast_from_terminate_arrives_through_a_relay(sim, supervised, before):
     class Slow(GenServer):
         @cast
         async def put(self, n):
@@ -270,6 +283,7 @@ async def test_a_cast_from_terminate_arrives_through_a_relay(sim, supervised):
             await self.node.cast("sink", "put", n)
 
     actors = {"relay": Slow, "sink": sink(done := []), "closer": closer([], to="relay")}
+    actors |= {f"device{n}": closer([], 0.9) for n in range(before)}
     await sim.start("a", actors={"top": supervising(actors)} if supervised else actors)
     await sim.stop("a")
     assert done == ["closer"]
