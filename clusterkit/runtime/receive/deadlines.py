@@ -13,7 +13,7 @@ has begun by then needs the rest."""
 
 FINISHED_BY: Final = 0.9
 """Share after which the actors stop, even with work. So a quick `terminate` runs within
-`drain_timeout`, also beside a handler that hangs from the start."""
+`drain_timeout` beside a handler that hangs from the start, but not behind a backlog."""
 
 STOPPED_BY: Final = 1.5
 """The longest shutdown, in times `drain_timeout`."""

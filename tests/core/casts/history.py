@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
-from functools import cache
+from functools import cache, partial
 from math import inf
 
 from clusterkit import Config
@@ -32,6 +32,7 @@ class History:
     def __init__(self, ledger):
         self.ledger, self.program = ledger, ledger.program
         self.casts = list(ledger.casts.values())
+        self.window = Config(**dict(self.program.config)).window_records
         self.has_too_much = cache(self._has_too_much)
 
     # Nodes
@@ -111,48 +112,67 @@ class History:
 
     def had_arrived(self, cast, at):
         """Return whether a cast had left its sender, despite its window and a full mailbox."""
-        ahead = sum(
-            other.sender.run is cast.sender.run and at < other.begun
+        ahead = [
+            other.sender.run is cast.sender.run
             for other in self.casts
             if other.to == cast.to and other.accepted_step < cast.accepted_step
-        )
-        window = Config(**dict(self.program.config)).window_records
-        is_sent = cast.accepted < at - UNDER_WAY and ahead < window / 2
-        return is_sent and not self._was_choked(cast, at)
+            if at < other.begun
+        ]
+        spec = self.program.actor(cast.to)
+        has_room = not spec or len(ahead) < spec.mailbox
+        is_sent = cast.accepted < at - UNDER_WAY and sum(ahead) < self.window / 2
+        return is_sent and has_room and not (spec and self._was_choked(spec, cast, at))
 
-    def _was_choked(self, cast, at):
-        """Return whether it met a full mailbox, which no handler left half empty by `at`.
+    def _was_choked(self, spec, cast, at):
+        """Return whether a Choke had stopped it, and no handler has lifted that by `at`.
 
-        Earlier casts fill it, and so do later ones from the receiver's own node.
+        A handler does so if it leaves the mailbox half empty. Earlier casts fill that,
+        and so do later ones from the receiver's own node.
         """
-        if not (spec := self.program.actor(cast.to)):
-            return False
+        copy = partial(self.program.copy_for, cast.to)
         others = [
             other
             for other in self.casts
-            if other.to == cast.to
+            if other.to == cast.to and copy(other.turn) == copy(cast.turn)
             if other.accepted_step < cast.accepted_step
             or (other.sender.run.node == spec.node and other.times)
         ]
-        accepted = sorted(other.accepted for other in others)
-        begun = sorted(other.begun for other in others)
+        came = sorted(other.accepted for other in others)
+        went = sorted(o.ended if spec.concurrent else o.begun for o in others)
 
-        def length(time):
-            return bisect_right(accepted, time) - bisect_left(begun, time)
+        def load(time):
+            return bisect_right(came, time) - bisect_left(went, time)
 
-        return length(cast.accepted) >= spec.mailbox and all(
-            2 * length(other.ended) > spec.mailbox
+        burst = sum(
+            other.sender.run is cast.sender.run
+            and other.accepted > cast.accepted - UNDER_WAY
             for other in others
-            if cast.accepted < other.ended <= at
+        )
+        # The first window of a burst leaves before a Choke can come back.
+        since = cast.accepted - UNDER_WAY * (burst < self.window)
+        return load(since) >= spec.mailbox and all(
+            2 * load(other.ended) > spec.mailbox
+            for other in others
+            if since < other.ended <= at
         )
 
-    def has_backlog(self, run):
-        """Return whether handlers that do not hang still worked when the actors should stop."""
-        return any(
+    def waits_for_work(self, life):
+        """Return whether an actor that stops before this one had work left at `STOPS_AT`.
+
+        Only its own work counts: no endless loop, no wait for a callee, and no handler
+        that has hung since before the shutdown.
+        """
+        run, order = life.run, self.program.start_order(life.run.node)
+        puts = (cast for cast in self.casts if cast.event == "put")
+        orders = (call for call in self.ledger.calls if call.is_order)
+        due = [(c, c.begun) for c in puts if not c.call] + [
+            (c, c.began) for c in orders
+        ]
+        return self.has_too_much(run) and any(
             work.life.run is run and work.ended > run.ending + STOPS_AT
-            for work in (*self.casts, *self.ledger.calls)
-            if work.life and (spec := self.program.actor(work.to))
-            if spec.seconds < DRAIN and self.has_too_much(run)
+            for work, since in due
+            if work.life and work.to in order[order.index(life.actor) + 1 :]
+            if since > run.ending or self.program.actor(work.to).seconds < DRAIN
         )
 
     def is_out_of_time(self, run, at):
@@ -178,12 +198,14 @@ class History:
                     seconds += OUTAGE_PAUSE
                 if cast.call and cast.call.began < run.ended:  # or in the next run
                     seconds += min(cast.call.ended, run.ended) - cast.call.began
-                work[spec].append(seconds)
+                is_local = cast.sender.run is run and cast.sender.code == "outside"
+                if is_local and max(cast.tried, run.ending) < cast.accepted:
+                    total += seconds  # the door admits such casts one by one
+                else:
+                    work[spec].append(seconds)
         for spec, each in work.items():
             most = rounds(spec, len(each)) * max(each)
-            is_spread = spec.concurrent and (
-                spec.loop or self._is_fed_slowly(spec, run)
-            )
+            is_spread = spec.concurrent and (spec.loop or self._is_fed_slowly(spec))
             total += sum(each) if is_spread else min(most, sum(each))
         for call in self.ledger.calls:
             is_open = call.began < run.ended and run.ending < call.ended
@@ -192,14 +214,8 @@ class History:
         here = (spec for spec in self.program.actors if spec.node == run.node)
         return total + sum(spec.copies * spec.closing for spec in here)
 
-    def _is_fed_slowly(self, spec, run):
-        """Return whether its casts come from an actor, or one by one through the door."""
-        is_at_door = any(
-            cast.sender.run is run and max(cast.tried, run.ending) < cast.accepted < inf
-            for cast in self.casts
-            if cast.to == spec.name
-        )
-        return is_at_door or any(
+    def _is_fed_slowly(self, spec):
+        return any(
             spec.name in (*other.to, other.back) for other in self.program.actors
         )
 

@@ -157,7 +157,7 @@ def quick_terminate_is_in_time(ledger, history):
             is_quick = sum(other.copies * other.closing for other in here) <= QUICK
             is_quick = is_quick and all(other.farewell != ECHO for other in here)
             is_idle = not any(cast.to == spec.name for cast in history.casts)
-            if is_quick and is_idle and (STRICT or not history.has_backlog(run)):
+            if is_quick and is_idle and (STRICT or not history.waits_for_work(life)):
                 yield f"terminate of {life.actor} ended at {life.closed - run.ending:.2f} s"
 
 
@@ -235,7 +235,7 @@ CHECKS = {
     poison_is_limited: None,  # the count is tuning
     terminate_finishes: FITTING_WORK,
     quick_terminate_is_in_time: Promise(
-        "Beside such work or already hanging handlers, a quick terminate runs within drain_timeout"
+        "Then a quick terminate runs within drain_timeout, even beside handlers that hung before"
     ),
     values_are_kept: FITTING_WORK,
     timers_go_on: Promise("An entity with a timer starts on its next host"),

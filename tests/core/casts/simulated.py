@@ -157,7 +157,9 @@ class Stage:
             copies = {life.copy for life in lives}
             if spec.beats:
                 since = self.sim.now
-                await trio.sleep(3 * BEAT)
+                # An order whose caller has gone may still keep the entity busy.
+                failed = sum(call.is_order for call in ledger.calls if call.error)
+                await trio.sleep(3 * BEAT + failed * spec.seconds)
                 lives = [life for life in ledger.lives if life.actor == spec.name]
                 beating = {life.copy for life in lives if life.beaten > since}
                 ledger.silent += [(spec.name, copy) for copy in copies - beating]

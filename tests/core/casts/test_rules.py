@@ -25,6 +25,7 @@ def test_a_program_breaks_the_law_without_a_rule(name):
     ("count", "local", "handled", "has_arrived"),
     [
         pytest.param(8, 20, 4, True, id="it_came_before_the_mailbox_was_full"),
+        pytest.param(12, 0, 5, True, id="it_left_before_the_choke_came"),
         pytest.param(17, 20, 15, False, id="later_casts_keep_it_full"),
         pytest.param(17, 0, 10, False, id="it_is_not_yet_half_empty"),
         pytest.param(17, 0, 14, True, id="it_is_half_empty"),

@@ -35,7 +35,8 @@ def watch_from(monkeypatch):
 
     def patch(line):
         async def watch_later(self, block):
-            await until(lambda: self.probe().line == line)
+            scope = self._watching
+            await until(lambda: scope.cancel_called or self.probe().line == line)
             await watch(self, block)
 
         monkeypatch.setattr(RunWatchdog, "_watch", watch_later)
