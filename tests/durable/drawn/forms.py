@@ -38,10 +38,11 @@ class Forms:
         try:
             value = await getattr(self, node.form)(name, node, parts)
         except BaseException as error:
-            if all(isinstance(leaf, FAILURES) for leaf in leaves(error)):
+            failures = [isinstance(leaf, FAILURES) for leaf in leaves(error)]
+            if all(failures):
                 self.note("raised", name, type(error).__name__)
             else:
-                self.note("cut", name)
+                self.note("cut", name, "failing" if any(failures) else None)
             raise
         self.note("returned", name, value)
         if node.raises and (node.form == "step" or value in (None, "expired")):
