@@ -9,7 +9,7 @@ import trio
 
 from clusterkit import Config, Entity, call
 from clusterkit.errors import Rejected
-from clusterkit.testing import simulate
+from clusterkit.testing import simulate, simulated
 from tests.entities.reminders.alarms import STORE, World, logged, once, sleeping
 from tests.marks import some_long
 from tests.promises import OVERTIME, Promise
@@ -127,7 +127,7 @@ async def test_a_handler_replaces_a_failed_reminder_and_what_follows_it(sim, tim
 
 
 @pytest.mark.parametrize("is_offline", [False, True])
-@once
+@simulated(seeds=range(8))
 async def test_a_host_that_ends_or_goes_offline_releases_its_claims(
     sim, caplog, is_offline
 ):
