@@ -26,5 +26,5 @@ def test_the_manual_has_at_most_45000_words():
     assert sum(map(words, pages)) <= 45_000, "cut repeats, or move rare cases to More"
 
 
-def test_the_promises_have_at_most_1500_words():
-    assert words(INDEX.parent / "promises.md") <= 1_500, "fold two promises into one"
+def test_the_promises_have_at_most_2200_words():
+    assert words(INDEX.parent / "promises.md") <= 2_200, "fold two promises into one"

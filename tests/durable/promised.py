@@ -24,22 +24,26 @@ ATTEMPTS = Promise(
     "Only crashes and lost hosts use up attempts; it gives up after the last"
 )
 STEP = Promise(
-    "A stored step never runs again under its name. Each start gets its result or failure"
+    "A stored step never runs again under its name. Each time the task starts again, it gets the step's stored result or failure"
 )
 RACE = Promise("races and run.timeout take the same path")
 STUCK = Promise(
-    "A bug between steps makes a saga stuck, as does diverging. It keeps its steps, is listed, and goes on after a fix"
+    "A bug between steps makes a saga stuck, and so does a replay that diverges from the stored steps. A stuck saga keeps its steps, is listed, and goes on after a fix"
 )
 LIMIT = Promise("A Limit caps tries and undos across all hosts of a store")
-FAIR = Promise("Keys take turns, each first in, first out")
-STOPS = Promise("A cancel or deletion stops its turns and steps")
+FAIR = Promise(
+    "The keys of a limit take turns, and the steps of one key are served first in, first out"
+)
+STOPS = Promise(
+    "If you cancel a task or delete its entity, the task's turns and steps stop"
+)
 REMOVED = Promise("What trim or delete removes leaves the store within minutes")
 CONFIRMED = Promise("committed() waits until the store confirms the earlier turns")
 IN_ORDER = Promise(
     "Posts from one sender to one receiver keep their order, except those set aside"
 )
 PARKING = Promise("Parking changes no outcome")
-FACT = Promise("A post sent in time wins")
+FACT = Promise("a post that was sent before the deadline wins")
 PARENT = Promise("A parent's end cancels its open children")
 RESULT = Promise(
     "A child or posted task starts once, and each waiting caller gets its result"
@@ -67,7 +71,9 @@ BANK = SPIKES | {
         CALL,
         KEY,
         POST,
-        Promise("and a crashed handler change nothing"),
+        Promise(
+            'A call changes nothing if it raises Rejected, has the outcome "not sent", or crashes its handler'
+        ),
         Promise('After the outcome "unknown" it takes effect once or never'),
     ],
     "posts": [POST],
@@ -137,7 +143,7 @@ SAGAS = (
 )
 
 WAITS = Promise(
-    "A sure bug or a dead host does not give up, reorder or compensate stored work, except in plain tasks, or with attempts"
+    "A sure bug or a dead host does not give up, reorder or compensate stored work, except in tasks that are no sagas, or that set attempts"
 )
 HELD = Promise("Work that kills hosts is held, and goes on after a timely rollback")
 FAILS_ON = Promise(
@@ -172,7 +178,9 @@ RELEASES = SPIKES | {
     "outcome": [KEEPS_WORKING],
     "paths": [RACE],
     "line": [
-        Promise("With queue=True, runs wait in order"),
+        Promise(
+            "With queue=True, a further run waits for the earlier ones, and they start in order"
+        ),
         IN_ORDER,
     ],
     "result": [RESULT],

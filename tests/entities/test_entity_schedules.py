@@ -39,7 +39,7 @@ def test_a_store_keeps_what_was_acknowledged_through_all_faults(sim_seed):
     world = played(sim_seed, ALL, store=STORE)
     with SAVED:
         assert world.lost == {}
-    with Promise("A stale save is refused, and stores nothing"):
+    with Promise("its save is stale: it is refused, and stores nothing"):
         assert (
             max(world.sizes.values(), default=1) == 1
         )  # no version is acknowledged twice
@@ -62,7 +62,7 @@ def test_hosts_that_lose_the_store_lose_nothing_and_double_nothing(sim_seed, sav
 @pytest.mark.long
 def test_partitions_lose_nothing_if_values_merge(sim_seed):
     world = played(sim_seed, PARTITIONS)
-    with Promise("After a partition, merge gets the other unsaved value"):
+    with Promise("merge gets the unsaved value of the other one"):
         assert world.lost == {}
 
 

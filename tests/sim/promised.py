@@ -11,7 +11,7 @@ CALLED_ONCE = Promise(
 )
 NOT_SENT = Promise("an error that says whether it may have run")
 UNDELIVERED = Promise(
-    "Senders get Undelivered for casts a dead peer never acknowledged"
+    "Senders get Undelivered for the casts that a dead peer never acknowledged"
 )
 IN_TIME = Promise(
     "Within its timeout it returns the handler's value, or an error that says whether it may have run"

@@ -219,7 +219,7 @@ CHECKS = {
     begun_in_order: LAW,
     no_deadlock: LAW,
     nobody_given_up: Promise(
-        "They outlast a few bad casts, or another actor's short outage"
+        "Such an actor is not given up if a few bad casts crash it, or if it crashes because another actor is down for a short time"
     ),
     no_refusal: Promise(
         "a slow actor slows its senders, and refuses no cast while it makes progress"
@@ -235,7 +235,7 @@ CHECKS = {
     poison_is_limited: None,  # the count is tuning
     terminate_finishes: FITTING_WORK,
     quick_terminate_is_in_time: Promise(
-        "Then a quick terminate runs within drain_timeout, even beside handlers that hung before"
+        "a terminate that needs little time runs within drain_timeout. A handler that was already hanging when the shutdown began does not prevent that"
     ),
     values_are_kept: FITTING_WORK,
     timers_go_on: Promise("An entity with a timer starts on its next host"),

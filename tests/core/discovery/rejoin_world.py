@@ -31,7 +31,7 @@ PROMISES = {
     "visitor": OVERLAP,
     "ended": NOBODY_LOST,
     "error": NOBODY_LOST,
-    "two": Promise("A replaced process ends when it learns so"),
+    "two": Promise("the replaced process ends when it learns of that"),
 }
 """The promise that each kind of fault breaks. The other kinds are about links and the log,
 and count only on fixed seeds."""

@@ -26,7 +26,7 @@ STEPS = 40
 PROVIDED = Promise(
     "Nodes that reach each other come to agree on the ring, who is alive, published keys, services and masters"
 )
-IN_ORDER = Promise("Events and set-ups of a service's provider come in order")
+IN_ORDER = Promise("The events about each provider of a service come in order")
 
 
 class World:

@@ -17,14 +17,16 @@ from .comparison import MARGINS
 UNDONE = Promise(
     "If a saga with undo=True fails or is cancelled, exactly the steps with undo= that may have acted are undone, newest first, before the hook"
 )
-DROPPED = Promise("If it returns, only steps whose results it never got are undone")
+DROPPED = Promise(
+    "If the saga returns, a step is undone only if the saga never got its result"
+)
 RETRIED = Promise(
     "An undo gets its step's arguments and any result, and is retried until it returns or an operator skips it"
 )
 FINAL = Promise(
-    "A cancel or deadline waits for a final=True step. Once that may have acted, its saga's earlier steps stay"
+    "A cancel or deadline waits for a final=True step. Once the final step may have acted, the earlier steps of the same saga are not undone"
 )
-AWAITED = Promise("new steps wait for a cancelled try")
+AWAITED = Promise("new steps wait until it has ended")
 
 PROMISES = dict.fromkeys(MARGINS, STRICTER) | {
     "error": [STEP],
@@ -40,8 +42,16 @@ PROMISES = dict.fromkeys(MARGINS, STRICTER) | {
     "hook_is_last": [AWAITED, UNDONE],
     "compensations": [KEEPS_WORKING],
     "limits": [LIMIT],
-    "lines": [Promise("With queue=True, runs wait in order")],
-    "facts": [Promise("So does what a run.until consumes")],
+    "lines": [
+        Promise(
+            "With queue=True, a further run waits for the earlier ones, and they start in order"
+        )
+    ],
+    "facts": [
+        Promise(
+            "If the condition of a run.until changes the state, as by popping a message, that change also takes effect once"
+        )
+    ],
     "deadlines": [
         Promise(
             "After run.timeout expires, no unshielded try or child begins in its block"
@@ -51,10 +61,20 @@ PROMISES = dict.fromkeys(MARGINS, STRICTER) | {
     "nothing_else_undone": [DROPPED, FINAL],
     "spared": [UNDONE],
     "undo_order": [UNDONE],
-    "undos_come_last": [AWAITED, Promise("Undos wait for children")],
+    "undos_come_last": [
+        AWAITED,
+        Promise("The undos wait until the saga's children have ended"),
+    ],
     "undo_arguments": [Promise("An undo gets its step's arguments and any result")],
-    "tries_finish": [FINAL, Promise("Tries with an undo get time to finish")],
-    "cancel_stops": [Promise("Once that cancel takes effect, no step begins")],
+    "tries_finish": [
+        FINAL,
+        Promise(
+            "If the step of a running try has an undo, that try gets time to finish"
+        ),
+    ],
+    "cancel_stops": [
+        Promise("Once the cancel of a saga with undo=True takes effect, no step begins")
+    ],
     "finals_end": [FINAL],
     "finals_return": [FINAL],
 }

@@ -30,12 +30,15 @@ ROOMS = {
     "smooth": [Promise("Callers of entities notice only a pause in a rolling restart")],
     "starts": [
         STARTS_AGAIN,
-        Promise("start refuses a running task"),
+        Promise("start refuses a task that is already running"),
     ],
     "hooks": [HOOK, STOPS],
     "lost": [STARTS_AGAIN, HOOK],
-    "outcomes": [ATTEMPTS, Promise("A begun task's hook learns the outcome")],
+    "outcomes": [
+        ATTEMPTS,
+        Promise("Once a task has begun, its hook learns how it has ended"),
+    ],
     "attempts": [Promise("again after a crash or a move, with a higher attempt")],
-    "grace": [Promise("A task gets its grace")],
+    "grace": [Promise("A running task gets its grace")],
     "gaps": STRICTER,
 }

@@ -51,7 +51,9 @@ async def test_times_that_pass_while_all_nodes_are_down_are_told(sim):
     await sim.restart("a")
     await trio.sleep(6)
     first, second = (rung.reminder for rung in world.rung)
-    with Promise("Missed periods arrive as one"):
+    with Promise(
+        "If a periodic reminder has missed several periods, it arrives once for all of them"
+    ):
         assert (first.missed, second.missed) == (4, 0)
     assert second.due - first.due == 5 * first.every
 
