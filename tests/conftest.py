@@ -173,6 +173,16 @@ def pytest_runtest_protocol(item, nextitem):
     return result
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(item):
+    """Show the promises that a failed test quotes."""
+    report = yield
+    if report.failed and hasattr(report.longrepr, "addsection"):
+        for mark in item.iter_markers("promise"):
+            report.longrepr.addsection("promise", str(*mark.args))
+    return report
+
+
 def pytest_generate_tests(metafunc):
     """Run a test once for each `sim_seed`, and in the full run the actors' both ways."""
     if FULL and _runs_both_ways(metafunc.definition):

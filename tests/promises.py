@@ -1,7 +1,10 @@
-"""The promises of `docs/promises.md`, as the worlds of random faults guard them.
+"""The promises of `docs/promises.md`, as tests quote them.
 
-`.ci/test-worlds` takes its seeds from the commit, so it may fail only for a broken promise.
-It turns `STRICT` off. The other runs have fixed seeds, and add the stricter checks.
+A written test shows a promise at its edge, and has `@Promise(…)` as its first decorator.
+
+A world of random faults quotes a promise at each check. `bin/explore` plays new seeds, which
+may fail only for a broken promise. So it turns `STRICT` off. The other runs have fixed seeds,
+and add the stricter checks.
 
 | a check that | in a test | in an audit that collects violations |
 |---|---|---|
@@ -14,6 +17,7 @@ from __future__ import annotations
 import os
 from typing import NamedTuple
 
+import pytest
 import trio
 
 STRICT = os.environ.get("CLUSTERKIT_TEST_ONLY_PROMISES") != "1"
@@ -24,7 +28,10 @@ the longest pause that it allows after a fault."""
 
 
 class Promise(NamedTuple):
-    """A quotation from `docs/promises.md`. As a block, it adds itself to each error."""
+    """A quotation from `docs/promises.md`.
+
+    As a block, it adds itself to each error. As a decorator, it gives a test the mark `promise`.
+    """
 
     words: str
     """A part of one promise, without markup. Write it as a literal, since
@@ -32,6 +39,9 @@ class Promise(NamedTuple):
 
     def __str__(self):
         return f'docs/promises.md promises: "{self.words}"'
+
+    def __call__(self, test):
+        return pytest.mark.promise(self)(test)
 
     def __enter__(self):
         pass

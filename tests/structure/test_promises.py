@@ -1,76 +1,92 @@
-"""Tests quote only the page of promises, check all of it, and tell stricter checks apart."""
+"""Each sentence of the page of promises has a written test, and each promise a break."""
 
-import ast
 import re
-from pathlib import Path
 
 import pytest
 
 from tests import promises
 from tests.promises import STRICTER, Promise, Stricter, judge
-
-TOP = Path(__file__).parents[2]
-PAGE = (TOP / "docs/promises.md").read_text("utf-8")
+from tests.structure.breaks.table import FILES, breaks_in
+from tests.structure.quotations import (
+    SENTENCES,
+    quotations,
+    sentences_of,
+    sentences_with,
+    written_tests,
+)
 
 ONCE = Promise("A call to a plain actor or entity runs at most once")
 KINDS = {"twice": [ONCE], "slow": STRICTER}
 
+BREAKS = [one for path in FILES for one in breaks_in(path)]
 
-def plain(text):
-    """Return Markdown without its links, emphasis and line breaks."""
-    text = re.sub(r"\[([^\]]*)\]\([^)]*\)", r"\1", text)
-    return " ".join(re.sub(r"[*`]", "", text).split())
+ABOUT_THE_STORE = re.compile(
+    "Durable entities|Posts and reminders|Tasks and sagas|Limits|Locks and jobs"
+    "|What save has|A durable entity's snapshots|Stored data|Neighbouring releases"
+)
+"""Headings, and the first words of promises under other headings."""
 
-
-def promises_of(page):
-    """Return the list items before "Not promised", each with its indented lines."""
-    promised, _ = page.split("\n## Not promised\n")
-    return [plain(item) for item in re.findall(r"(?m)^- (.*(?:\n .*)*)", promised)]
-
-
-ITEMS = promises_of(PAGE)
+ON_POSTGRES = re.compile(r"store_url|postgres|pgbouncer")
+"""The first letters of the fixtures that give a test a real server."""
 
 
-def items_with(promise):
-    return [item for item in ITEMS if promise.words in item]
+def promises_with(words):
+    return {sentence.promise for sentence in sentences_with(words)}
 
 
-@pytest.fixture(scope="module")
-def quotations():
-    """Each quotation of the other tests, with a file that has it."""
-    return {one: path for path, one in quoted() if path != Path(__file__)}
+def assert_none(advice, found):
+    lines = sorted(map(str, found))
+    assert not lines, "\n".join([advice, *lines])
 
 
-def quoted():
-    for path in TOP.glob("tests/**/*.py"):
-        if re.search(r"\bPromise\(\s*\"", source := path.read_text("utf-8")):
-            for node in ast.walk(ast.parse(source)):
-                match node:
-                    case ast.Call(ast.Name("Promise"), args):
-                        yield path, Promise._make(map(ast.literal_eval, args))
+def test_each_quotation_is_part_of_one_promise():
+    quoted = [(one.path, one.words) for one in quotations()]
+    quoted += [(one.name, one.promise) for one in BREAKS]
+    stale = [f"{at}: {words}" for at, words in quoted if len(promises_with(words)) != 1]
+    assert_none("quote the new words, or correct the check:", stale)
 
 
-def test_each_quotation_is_part_of_one_promise(quotations):
-    stale = [
-        f"{path}: {one}"
-        for one, path in quotations.items()
-        if len(items_with(one)) != 1
-    ]
-    assert not stale, "\n".join(["quote the new words, or correct the check:", *stale])
+def test_each_sentence_has_a_written_test():
+    assert len(SENTENCES) > 100
+    unquoted = [one for one in SENTENCES if not written_tests({one})]
+    assert_none("put @Promise(…) above a test that shows each at its edge:", unquoted)
 
 
-def test_each_promise_has_a_check(quotations):
-    checked = {item for one in quotations for item in items_with(one)}
-    unchecked = [item for item in ITEMS if item not in checked]
-    assert len(ITEMS) > 30
-    assert not unchecked, "\n".join(["quote each in a test that shows it:", *unchecked])
+def test_each_promise_about_the_store_has_a_written_test_on_postgres():
+    wanted = {
+        one.promise
+        for one in SENTENCES
+        if ABOUT_THE_STORE.fullmatch(one.heading) or ABOUT_THE_STORE.match(one.promise)
+    }
+    tested = {
+        promise
+        for one in quotations()
+        if one.test and any(ON_POSTGRES.match(it.arg) for it in one.test.args.args)
+        for promise in promises_with(one.words)
+    }
+    assert len(wanted) > 20
+    assert_none("quote each in a test that takes `store_url`:", wanted - tested)
+
+
+def test_each_promise_has_a_break():
+    broken = {promise for one in BREAKS for promise in promises_with(one.promise)}
+    spared = {one.promise for one in SENTENCES} - broken
+    assert_none("add a break for each to tests/structure/breaks:", spared)
+
+
+@pytest.mark.parametrize("path", FILES, ids=lambda path: path.stem)
+def test_each_break_still_fits_the_package(path):
+    """If the code has moved, move its break too, and run `bin/test-breaks` for it."""
+    for one in breaks_in(path):
+        assert one.new in one.source()
 
 
 def test_other_words_and_what_is_not_promised_are_no_promise():
-    assert items_with(ONCE)
-    assert not items_with(Promise("A call runs twice"))
-    page = "Text.\n\n- **A** [b](c.md)\n  1. `d`\n- E\n\n## Not promised\n\n- F\n"
-    assert promises_of(page) == ["A b 1. d", "E"]
+    assert promises_with(ONCE.words)
+    assert not promises_with("A call runs twice")
+    page = "Text.\n## H\n- **A** [b](c.md):\n  1. `d`.\n- E is `x.y=1`. F.\n"
+    page += "\n## Not promised\n\n- G.\n"
+    assert list(map(str, sentences_of(page))) == ["A b: 1. d.", "E is x.y=1.", "F."]
 
 
 def test_a_failure_quotes_its_promise():

@@ -4,21 +4,15 @@ import argparse
 import ast
 import os
 import re
-import resource
-import signal
 import subprocess
-import sys
 from collections import Counter
-from contextlib import contextmanager, suppress
-from importlib.util import cache_from_source
 from itertools import accumulate, islice
 from pathlib import Path
 
 from coverage import CoverageData
 
 from tests.structure.mutation import durations, mutants
-
-PYTEST = [sys.executable, "-m", "pytest", "-q", "-p", "no:randomly"]
+from tests.structure.mutation.trials import PYTEST, planted, run
 
 
 def main():
@@ -60,7 +54,7 @@ def judge(mutant, seconds, budget):
     reaching = tests_that_reach(mutant, seconds)
     starts = accumulate(map(seconds.get, reaching), initial=0)
     tests = [test for test, at in zip(reaching, starts, strict=False) if at < budget]
-    with planted(mutant):
+    with planted(mutant.path, mutant.code()):
         # Most mutants die at once, and pytest takes long to collect many files.
         for part in filter(None, [tests[:6], tests[6:]]):
             if failure := run(part, 15 + 2 * int(sum(map(seconds.get, part)))):
@@ -90,46 +84,6 @@ def tests_that_reach(mutant, seconds):
         for test in tests:
             weight[test] += 1 / len(tests) / (10 + abs(line - mutant.line))
     return sorted(reaching, key=lambda test: seconds[test] / weight[test])
-
-
-@contextmanager
-def planted(mutant):
-    def write(code):
-        mutant.path.write_text(code)
-        # Python would miss a change of the same size within the same second.
-        Path(cache_from_source(mutant.path)).unlink(missing_ok=True)
-
-    original = mutant.path.read_text()
-    try:
-        write(mutant.code())
-        yield
-    finally:
-        write(original)
-
-
-def run(tests, cpu_seconds):
-    """Return the verdict and its reason, or None if the tests pass."""
-    log = Path("mutant.log")
-    command = [*PYTEST, "-x", "--tb=line", "--timeout=40", *tests]
-    with log.open("w") as file:
-        process = subprocess.Popen(command, stdout=file, stderr=file, process_group=0)
-    try:
-        resource.prlimit(process.pid, resource.RLIMIT_CPU, (cpu_seconds, cpu_seconds))
-        status = process.wait(40 + 2 * cpu_seconds)
-    except subprocess.TimeoutExpired:
-        status = None
-    finally:
-        with suppress(ProcessLookupError):
-            os.killpg(process.pid, signal.SIGKILL)  # with the servers that it has left
-        process.wait()
-    output = log.read_text()
-    if status is None or "from pytest-timeout" in output:
-        return "unclear", "a test hangs, or the machine is busy"
-    if status == -signal.SIGKILL:
-        return "killed", f"the tests used up {cpu_seconds} s of CPU time"
-    if failure := re.search(r"^(FAILED|ERROR|ImportError) \S.*", output, re.MULTILINE):
-        return "killed", failure[0]
-    return ("unclear", output[-300:]) if status else None
 
 
 if __name__ == "__main__":
