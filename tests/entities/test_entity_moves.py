@@ -12,6 +12,7 @@ from clusterkit.entities.handover.actor import HandoverActor
 from clusterkit.errors import ActorDown, RemoteFault
 from clusterkit.events import EntityLost
 from clusterkit.testing import simulated
+from tests.promises import Promise
 from tests.sim.rings import at, listening, until
 
 from .carts import Cart, Streaming, cart, counts, each, hosts, key_at
@@ -80,6 +81,9 @@ async def test_settled_hosts_are_not_asked(sim):
     assert a._runtime.local("_entities").handled == before
 
 
+@Promise(
+    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
+)
 @pytest.mark.long
 @once
 async def test_a_move_waits_for_the_handler_and_takes_the_mailbox_along(sim):

@@ -13,6 +13,7 @@ import trio
 from clusterkit import Config, DurableEntity, GenServer, call, cast, later
 from clusterkit.errors import ActorDown
 from clusterkit.testing import simulated
+from tests.promises import Promise
 from tests.sim.rings import until
 
 from .carts import Cart, Streaming, cart, counts, each, hosts, key_at
@@ -66,6 +67,7 @@ async def busy_cart(sim, **options):
     return web, ref, ends
 
 
+@Promise("Callers of entities notice only a pause in a rolling restart")
 @once
 async def test_a_promise_that_is_made_during_a_move_gets_its_time(sim):
     _, ref, _ = await busy_cart(sim)
@@ -76,6 +78,7 @@ async def test_a_promise_that_is_made_during_a_move_gets_its_time(sim):
     assert await ref.call(Busy.answer_later) == "later"
 
 
+@Promise("a shutdown or move runs out of time")
 @pytest.mark.long
 @pytest.mark.parametrize(("seconds", "took"), [(1, 2.5), (4, 4), (inf, 7.5)])
 @once
@@ -99,6 +102,7 @@ class Relay(GenServer):
         return await ref.call(Cart.get)
 
 
+@Promise("Callers of entities notice only a pause in a rolling restart")
 @pytest.mark.long
 @pytest.mark.parametrize("store", [None, "app.db"])
 @ways
@@ -141,6 +145,7 @@ async def test_steady_calls_do_not_keep_an_entity_from_moving(sim):
         await until(lambda: ends, 1)
 
 
+@Promise("runs at most once, in its sender's order")
 @pytest.mark.long
 @pytest.mark.parametrize("is_pinned", [False, True])
 @once
@@ -197,6 +202,7 @@ class TickingDurable(Ticking, DurableEntity[Nothing]):
     pass
 
 
+@Promise("An entity with a timer starts on its next host")
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("cls", "store"),
@@ -218,6 +224,7 @@ async def test_only_entities_with_timers_start_on_their_next_host(sim, way, cls,
     assert (counts(b).active, counts(b).started) == (12, 12)
 
 
+@Promise("An entity with a timer starts on its next host")
 @once
 async def test_a_timer_that_fires_behind_the_last_handler_counts(sim):
     web, a, b = await hosts(sim, "ab", TickingCart)

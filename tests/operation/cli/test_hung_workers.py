@@ -19,6 +19,7 @@ from clusterkit.cli.run.reloader import Reloader
 from clusterkit.cli.run.settings import run_settings
 from clusterkit.cli.run.supervisor import Supervisor
 from tests.operation.cli.workers import Run
+from tests.promises import Promise
 from tests.unit.nodes import virtual_with_io
 
 REPORT = {"address": "foo@127.0.0.1:1", "port": 1, "url": None, "line": "ready"}
@@ -138,6 +139,7 @@ async def test_a_restart_that_hangs_is_killed_and_the_next_has_longer(attended, 
     assert events(caplog) == ["worker_not_ready", "killing_workers"] * 2
 
 
+@Promise("A running task gets its grace before the shutdown cancels it")
 @pytest.mark.parametrize("cls", [Supervisor, Reloader])
 @pytest.mark.parametrize("grace", [None, 0, 120])
 @virtual_with_io
