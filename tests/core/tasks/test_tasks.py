@@ -23,6 +23,7 @@ from tests.core.tasks.workers import (
     stubborn,
     worker,
 )
+from tests.promises import Promise
 from tests.unit.nodes import alone, statistics_of, virtual
 
 LIMIT = 2.5  # a quarter of `drain_timeout`
@@ -39,6 +40,8 @@ async def running(self):
 # Start and hook.
 
 
+@Promise("start refuses a task that is already running")
+@Promise("Once a task has begun, its hook learns how it has ended")
 @virtual
 async def test_a_task_runs_beside_the_handlers_and_reports_to_its_hook():
     async with worker() as (node, ref, log):
@@ -54,6 +57,7 @@ async def test_a_task_runs_beside_the_handlers_and_reports_to_its_hook():
         assert restarts(node) == 0
 
 
+@Promise("Once a task has begun, its hook learns how it has ended")
 @virtual
 async def test_a_task_that_raises_is_logged_and_the_actor_lives_on(caplog):
     async def fails(self, run):
@@ -82,6 +86,7 @@ async def test_keys_run_at_the_same_time():
         assert sorted(log) == ["a done", "b cancelled", "c done"]
 
 
+@Promise("A task changes the state only between handlers")
 @virtual
 async def test_a_task_counts_as_running_until_its_hook_which_may_start_it_again():
     async def outlast(self):
@@ -117,6 +122,8 @@ async def test_an_error_in_the_hook_crashes_the_actor(caplog):
 # Cancel.
 
 
+@Promise("Once a task has begun, its hook learns how it has ended")
+@Promise("If you cancel a task or delete its entity, the task's turns and steps stop")
 @pytest.mark.parametrize("handler", [Worker.do, Worker.beside], ids=repr)
 @virtual
 async def test_cancel_returns_after_the_task_and_its_hook(handler):
@@ -190,6 +197,7 @@ async def test_a_task_that_ignores_cancel_crashes_its_actor(handler, caplog):
 # Turns.
 
 
+@Promise("A task changes the state only between handlers")
 @virtual
 async def test_a_turn_excludes_handlers_and_other_turns():
     async def section(self):
@@ -272,6 +280,7 @@ async def test_cancel_lets_an_open_turn_end():
         assert answer == (["turn ends", "cancelled"], False)
 
 
+@Promise("If you cancel a task or delete its entity, the task's turns and steps stop")
 @virtual
 async def test_a_cancelled_task_gets_no_turn_while_its_canceller_has_the_actor():
     async def shielded(self, run):
@@ -386,6 +395,7 @@ async def test_the_end_of_the_actor_cuts_its_tasks_before_terminate(how):
         assert not node._runtime.registry.tasks
 
 
+@Promise("Once a task has begun, its hook learns how it has ended")
 @virtual
 async def test_a_task_that_ended_before_the_stop_still_has_its_hook():
     async def again(self, run):
