@@ -19,11 +19,14 @@ from clusterkit.wire.frame import pack
 from tests.durable.diaries import once
 from tests.durable.failures.releases import DAY
 from tests.durable.runs.tills import Tills, first_waits, slow, till_class
+from tests.promises import Promise
 from tests.store.nodes import together
 
 both = pytest.mark.parametrize("loop", ["trio", "asyncio"])
 
 
+@Promise("a further run waits for the earlier ones, and they start in order")
+@Promise("each waiting caller gets its result")
 @pytest.mark.long
 @both
 @once
@@ -164,6 +167,7 @@ async def test_a_full_line_refuses_only_those_who_can_try_again(sim, monkeypatch
     assert not tills.count("post")
 
 
+@Promise("a further run waits for the earlier ones, and they start in order")
 @once
 async def test_a_line_keeps_its_order_when_the_clock_is_set_back(sim):
     tills = await Tills(sim, first_waits).deploy()

@@ -9,6 +9,7 @@ from tests.durable.diaries import once
 from tests.durable.failures.releases import DAY, HOUR
 from tests.durable.runs.tills import STORE, Tills, first_waits, slow, till_class
 from tests.durable.tasks.sagas import events
+from tests.promises import Promise
 
 
 class Payers(Tills):
@@ -62,6 +63,7 @@ class Payers(Tills):
         return (await self.do())[2:]
 
 
+@Promise("a further run waits for the earlier ones, and they start in order")
 @pytest.mark.long
 @once
 async def test_children_and_posts_run_in_the_order_of_their_arrival(sim):
@@ -75,6 +77,7 @@ async def test_children_and_posts_run_in_the_order_of_their_arrival(sim):
     assert (tills.ends, tills.count()) == ({1: 1, 3: 3, 5: 5, 7: 7}, 0)
 
 
+@Promise("a further run waits for the earlier ones, and they start in order")
 @pytest.mark.long
 @pytest.mark.parametrize("end", ["crash", "stop"])
 @once

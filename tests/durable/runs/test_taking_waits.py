@@ -17,6 +17,7 @@ from tests.durable.tasks.saga_parts import (
     refuse,
 )
 from tests.durable.tasks.sagas import Saga, events, on_both_loops, once
+from tests.promises import Promise
 
 pytestmark = [pytest.mark.long_cases, pytest.mark.full_cases]
 
@@ -47,6 +48,7 @@ async def check_nothing_is_lost(saga, taken, items, caplog):
     assert not events(caplog, "task_stuck")
 
 
+@Promise("as by popping a message, that change also takes effect once")
 @pytest.mark.long_cases
 @on_both_loops
 @pytest.mark.parametrize("latency", [0.001, 1.5])
@@ -133,6 +135,7 @@ async def by_trio_sleep(function, seconds):
     await by_nursery([function, partial(trio.sleep, seconds)])
 
 
+@Promise("as by popping a message, that change also takes effect once")
 @pytest.mark.long
 @pytest.mark.parametrize(
     "form", [by_timeout, by_wait_for, by_wait_timeout, by_scope, by_trio_sleep]

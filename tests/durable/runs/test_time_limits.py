@@ -13,6 +13,7 @@ from clusterkit import Limit, Rejected, StepFailed
 from clusterkit.errors import ConfigError
 from clusterkit.testing import simulated
 from tests.durable.tasks.sagas import DAY, Saga, events, once
+from tests.promises import Promise
 
 both = pytest.mark.parametrize("loop", ["trio", "asyncio"])
 
@@ -32,6 +33,9 @@ async def finished(sim, script, loop, **options):
     return await saga.end(60)
 
 
+@Promise("races and run.timeout take the same path as before")
+@Promise("Parking changes no outcome")
+@Promise("Deadlines are stored, and never pass early by the store's clock")
 @pytest.mark.long
 @both
 @pytest.mark.parametrize("is_saga", [True, False])

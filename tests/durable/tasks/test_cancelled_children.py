@@ -10,9 +10,11 @@ from clusterkit import Middleware, Rejected
 from clusterkit.sagas import repairs
 from tests.durable.tasks.families import Family, nap
 from tests.durable.tasks.sagas import DAY, events, on_both_loops, once
+from tests.promises import Promise
 from tests.waiting import eventually
 
 
+@Promise("A parent's end cancels its open children")
 @pytest.mark.long
 @on_both_loops
 @pytest.mark.parametrize("how", ["cancel", "remove", "operator"])
@@ -34,6 +36,7 @@ async def test_the_end_of_a_parked_parent_reaches_its_grandchildren(sim, loop, h
     assert (family.row()[1] is None) == (how == "remove")
 
 
+@Promise("A parent's end cancels its open children")
 @once
 async def test_a_failed_child_ends_the_siblings_that_gather_leaves(sim):
     async def job(entity, run, number):
@@ -85,6 +88,7 @@ async def test_a_race_with_a_sleep_parks_and_keeps_its_winner(sim):
     assert (await family.end()).result is True
 
 
+@Promise("each waiting caller gets its result")
 @pytest.mark.long
 @once
 async def test_a_second_run_gets_no_outcome_of_the_first(sim):

@@ -23,6 +23,7 @@ from clusterkit.sagas.steps.arguments import copied, digest
 from clusterkit.store.tasks.step_rows import STUCK
 from clusterkit.testing import simulate
 from tests.fronts.aio.running import HERE, until
+from tests.promises import Promise
 
 from .sagas import STORE, Facts, Saga, events, on_both_loops, once
 
@@ -192,6 +193,8 @@ async def test_no_restart_loses_work_or_time(sim, loop, case, caplog):
     assert saga.calls == ["slow"]
 
 
+@Promise("and so does a replay that diverges from the stored steps")
+@Promise("A stuck saga keeps its steps, is listed, and goes on after a fix")
 @pytest.mark.long
 @on_both_loops
 @pytest.mark.parametrize("case", ["name", "argument", "return", "reject", "branches"])
@@ -370,6 +373,7 @@ async def test_a_simulation_finds_a_random_field(sim, wrap, caplog):
     await saga.end()
 
 
+@Promise("A bug between steps makes a saga stuck")
 @pytest.mark.long
 @on_both_loops
 @pytest.mark.parametrize("is_branch", [False, True])

@@ -16,7 +16,9 @@ from clusterkit.entities.failures import HELD
 from clusterkit.sagas.concurrency.step_order import StepOrder
 from clusterkit.testing import simulated
 from tests.durable.inspection.repairs import posts
+from tests.promises import Promise
 from tests.store.nodes import node_with
+from tests.waiting import eventually
 
 from .sagas import STORE, events, on_both_loops, once
 
@@ -84,6 +86,13 @@ class Shop:
             return "confirmed" if await until(timeout=self.deadline) else "late"
         if self.form == "absolute":
             return "confirmed" if await until(timeout=self.end) else "late"
+        if self.form == "block":
+            try:
+                async with run.timeout("late", self.deadline):
+                    await until()
+            except TimeoutError:
+                return "late"
+            return "confirmed"
         if self.form == "child":
             bank = order.node.entity(self.bank, order.key)
             until = partial(run.child, "confirmed", bank, self.bank.collect)
@@ -169,6 +178,7 @@ async def test_what_is_posted_in_time_wins_after_any_outage(sim, form, loop):
     assert await shop.ended(6) == expected
 
 
+@Promise("a post that was sent before the deadline wins")
 @pytest.mark.long
 @pytest.mark.full_cases
 @pytest.mark.parametrize("idle", [2, 120])
@@ -188,6 +198,7 @@ async def test_a_failing_post_holds_it_until_the_rollback(sim, caplog, form, idl
     assert await shop.ended(within=400) == {"k": "confirmed"}
 
 
+@Promise("a post that was sent before the deadline wins")
 @pytest.mark.long
 @once
 async def test_a_condition_behind_a_slow_handler_wins_on_a_busy_host(sim, monkeypatch):
@@ -210,6 +221,29 @@ async def test_a_condition_behind_a_slow_handler_wins_on_a_busy_host(sim, monkey
     assert await shop.ended() == {"k": "confirmed"}
 
 
+@Promise("a post that was sent before the deadline wins")
+@pytest.mark.long
+@pytest.mark.parametrize("form", ["timeout", "sleep first", "block"])
+@pytest.mark.parametrize(("sent", "end"), [(-0.1, "confirmed"), (0.1, "late")])
+@once
+async def test_a_post_of_the_last_moment_wins(sim, form, sent, end):
+    shop = Shop(form, "trio", deadline=3)
+    await shop.open(sim)
+    await eventually(lambda: shop.starts)
+    deadline = trio.current_time() + 3
+    await trio.sleep(1)
+    await sim.stop("host")
+    await trio.sleep_until(deadline + sent)
+    await shop.send()
+    await trio.sleep(1)
+    shop.error = OSError()  # so the deadline is ready first
+    await sim.restart("host")
+    await trio.sleep(2)
+    shop.error = None
+    assert await shop.ended() == {"k": end}
+
+
+@Promise("a post that was sent before the deadline wins")
 @pytest.mark.long
 @once
 async def test_a_new_wait_whose_time_is_over_sees_an_earlier_post(sim):
@@ -296,6 +330,7 @@ async def test_a_read_that_fails_is_logged_and_repeated(sim, caplog):
     assert await shop.ended(within=20) == {"k": "late"}
 
 
+@Promise("a post that was sent before the deadline wins")
 @pytest.mark.long
 @once
 async def test_a_post_from_a_transaction_counts(sim):
@@ -316,6 +351,7 @@ async def test_a_post_from_a_transaction_counts(sim):
     assert await shop.ended(6) == dict.fromkeys(keys, "confirmed")
 
 
+@Promise("a post that was sent before the deadline wins")
 @pytest.mark.full
 async def test_a_failing_post_holds_it_in_each_store(store_url):
     shop = Shop("timeout", "trio", deadline=0.5)

@@ -8,6 +8,7 @@ import trio
 
 from clusterkit import Rejected
 from clusterkit.testing import simulated
+from tests.promises import Promise
 
 from .families import Family
 from .sagas import Saga, events, on_both_loops, once
@@ -110,6 +111,7 @@ async def test_a_deploy_may_change_the_items_of_numbered_steps(sim):
     assert (payroll.calls, len(payroll.ends)) == ([101, 102, 203], 1)
 
 
+@Promise("and so does a replay that diverges from the stored steps")
 @pytest.mark.long
 @pytest.mark.parametrize("mend", ["order", "retry"])
 @once

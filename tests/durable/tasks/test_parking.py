@@ -17,6 +17,7 @@ from tests.durable.tasks.sagas import (
     on_both_loops,
     once,
 )
+from tests.promises import Promise
 
 pytestmark = pytest.mark.usefixtures("own_names")
 
@@ -29,6 +30,7 @@ def nap(order, run):
     return run.sleep("nap", 3600)
 
 
+@Promise("Parking changes no outcome")
 @pytest.mark.long
 @on_both_loops
 @once
@@ -55,6 +57,7 @@ async def test_a_change_wakes_a_parked_task_and_a_read_does_not(sim, loop, caplo
     assert not events(caplog, "task_restarted")
 
 
+@Promise("Parking changes no outcome")
 @pytest.mark.long
 @once
 async def test_the_commit_of_a_change_unparks_the_task(sim):
@@ -71,6 +74,7 @@ async def test_the_commit_of_a_change_unparks_the_task(sim):
     assert (await saga.end()).result == [1]
 
 
+@Promise("Parking changes no outcome")
 @pytest.mark.long_cases
 @on_both_loops
 @pytest.mark.parametrize("parks", [False, True])
@@ -87,6 +91,8 @@ async def test_an_append_wakes_a_condition(sim, loop, parks):
     assert (await saga.end(within=1)).result is True
 
 
+@Promise("Parking changes no outcome")
+@Promise("Deadlines are stored, and never pass early by the store's clock")
 @pytest.mark.long
 @on_both_loops
 @once
@@ -209,6 +215,8 @@ async def test_kills_do_not_use_up_the_attempts_of_a_task_that_waits(sim, loop):
     assert (await saga.end()).outcome == "done"
 
 
+@Promise("Once a task has begun, its hook learns how it has ended")
+@Promise("If you cancel a task or delete its entity, the task's turns and steps stop")
 @pytest.mark.long_cases
 @pytest.mark.parametrize("by_operator", [False, True])
 @once
@@ -247,6 +255,7 @@ async def test_an_operator_ends_the_pause_of_a_failing_step(sim, loop, parks):
     assert not await saga.repair("retry")
 
 
+@Promise("If you cancel a task or delete its entity, the task's turns and steps stop")
 @pytest.mark.long_cases
 @pytest.mark.parametrize("way", ["turn", "erase", "store", "older release"])
 @once
@@ -361,6 +370,7 @@ async def test_the_first_step_of_another_task_wakes_no_condition(sim):
     assert [state for _, state in saga.records()] == ["parked", "running"]
 
 
+@Promise("Parking changes no outcome")
 @pytest.mark.long
 @once
 async def test_the_alarm_is_that_of_the_first_deadline_or_retry(sim):

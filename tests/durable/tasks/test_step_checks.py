@@ -5,6 +5,7 @@ import trio
 
 from clusterkit.store.database import Database
 from tests.durable.tasks.sagas import Saga, on_both_loops, once
+from tests.promises import Promise
 
 OTHER_HOST = (
     (
@@ -15,6 +16,7 @@ OTHER_HOST = (
 )
 
 
+@Promise("A stored step never runs again under its name")
 @pytest.mark.parametrize(("late_answer", "work"), [(1.1, 0), (0, 0.01)])
 @once
 async def test_an_old_commit_stands_for_no_check(sim, monkeypatch, late_answer, work):
@@ -54,6 +56,7 @@ async def test_no_step_begins_in_a_cancelled_scope(sim):
     assert saga.calls == ["a"]
 
 
+@Promise("If you cancel a task or delete its entity, the task's turns and steps stop")
 @once
 async def test_no_step_begins_while_a_cancel_awaits_its_commit(sim, monkeypatch):
     request, cancels = Database.request, []

@@ -12,8 +12,10 @@ from clusterkit.sagas.limits.step_slot import WARN_AFTER
 from clusterkit.store.tasks.step_rows import NEVER, OPEN, Step, parse_step
 from tests.durable.tasks.families import Family
 from tests.durable.tasks.sagas import STORE, Saga, once
+from tests.promises import Promise
 
 
+@Promise("A durable task's hook and each run.update take effect once")
 @pytest.mark.parametrize(
     "spoil", [lambda items: items[7], lambda items: items.append(object())]
 )
@@ -34,6 +36,7 @@ async def test_a_failed_update_is_undone_and_tried_again(sim, spoil):
     assert saga.row()[1]["items"] == [2]
 
 
+@Promise("A stored step never runs again under its name")
 @once
 async def test_a_finished_step_whose_row_is_damaged_does_not_run_again(sim, caplog):
     async def script(_, run):
@@ -198,6 +201,7 @@ async def test_a_task_whose_stored_arguments_are_damaged_does_not_run(sim, caplo
     assert "holds no arguments" in caplog.text
 
 
+@Promise("If you cancel a task or delete its entity, the task's turns and steps stop")
 @once
 async def test_no_update_runs_while_a_cancel_awaits_its_commit(sim):
     async def script(order, run):

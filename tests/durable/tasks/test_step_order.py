@@ -12,6 +12,7 @@ from clusterkit import Rejected, aio
 from clusterkit.errors import CallError
 from clusterkit.sagas.concurrency import running_tries
 from tests.fronts.aio.running import until
+from tests.promises import Promise
 
 from .saga_parts import (
     act,
@@ -72,6 +73,7 @@ RACES = [by_wait, by_as_completed, by_nursery]
 TIMEOUTS = [by_wait_for, by_timeout, by_shield, by_cancel, by_scope]
 
 
+@Promise("races and run.timeout take the same path as before")
 @pytest.mark.long_cases
 @pytest.mark.parametrize(
     "seed", [0, *(pytest.param(n, marks=long) for n in range(1, 8))]
@@ -92,6 +94,7 @@ async def test_a_race_keeps_its_winners(sim, race, seed):
     assert len(saga.calls) == len(set(saga.calls))
 
 
+@Promise("races and run.timeout take the same path as before")
 @pytest.mark.long_cases
 @pytest.mark.parametrize(
     "verb",
@@ -144,6 +147,7 @@ async def test_a_timeout_around_several_steps_expires_at_the_same_place(
     assert saga.calls == ["pack", "refund"]
 
 
+@Promise("races and run.timeout take the same path as before")
 @pytest.mark.long
 @once
 async def test_a_step_that_is_cancelled_during_its_commit_stays_cancelled(sim):
@@ -165,6 +169,7 @@ async def test_a_step_that_is_cancelled_during_its_commit_stays_cancelled(sim):
     assert seen == [None, None]
 
 
+@Promise("Parking changes no outcome")
 @once
 async def test_a_cancellation_with_no_step_after_it_outlasts_parking(sim):
     async def script(order, run):
@@ -194,6 +199,7 @@ async def test_a_step_that_a_bug_has_cancelled_runs_after_the_rollback(sim, loop
     assert saga.calls == ["a"]
 
 
+@Promise("and so does a replay that diverges from the stored steps")
 @long
 @pytest.mark.parametrize("remedy", [None, "retry", "rollback"])
 @once
@@ -248,6 +254,7 @@ async def test_a_deploy_may_remove_and_reorder_concurrent_steps(sim, limit, late
     assert sorted(saga.calls) == sorted({*"abc", *later})
 
 
+@Promise("new steps wait until it has ended")
 @pytest.mark.parametrize("is_killed", [False, pytest.param(True, marks=long)])
 @pytest.mark.parametrize("verb", ["step", "update"])
 @once
@@ -421,6 +428,7 @@ def test_a_real_node_repeats_races_and_timeouts(library, run_in, tmp_path):
     assert len(saga.calls) == len(set(saga.calls))
 
 
+@Promise("If you cancel a task or delete its entity, the task's turns and steps stop")
 @once
 async def test_a_try_that_gather_has_left_behind_ends_with_a_cut_saga(sim):
     async def refuse() -> None:

@@ -28,6 +28,7 @@ from clusterkit.store.tasks.step_rows import (
 )
 from clusterkit.wire.state import result
 from tests.durable.tasks.sagas import Saga, events, on_both_loops, once
+from tests.promises import Promise
 
 pytestmark = pytest.mark.usefixtures("own_names")
 
@@ -51,6 +52,10 @@ def count(order) -> int:
     return order.state.count
 
 
+@Promise("A durable task's hook and each run.update take effect once")
+@Promise("as by popping a message, that change also takes effect once")
+@Promise("A stored step never runs again under its name")
+@Promise("it gets the step's stored result or failure")
 @pytest.mark.long
 @on_both_loops
 @once
@@ -117,6 +122,7 @@ async def test_each_step_has_its_own_id_in_all_tries(sim, loop):
     assert stable == [True, True, True, False, True, True, False]
 
 
+@Promise("A failing step is retried")
 @pytest.mark.long
 @on_both_loops
 @once
@@ -147,6 +153,7 @@ async def test_pauses_double_up_to_an_hour_and_each_retry_is_one_line(
     assert warnings[0].fields["error"] == "ConnectionError: down"
 
 
+@Promise("it gets the step's stored result or failure")
 @pytest.mark.long
 @on_both_loops
 @once
@@ -190,6 +197,7 @@ async def test_a_final_failure_is_raised_again_at_each_start(sim, loop):
     assert await saga.call("show") == (False, [1], 0)
 
 
+@Promise("races and run.timeout take the same path as before")
 @on_both_loops
 @once
 async def test_a_sibling_that_a_failure_has_cancelled_does_not_run_again(sim, loop):
@@ -223,6 +231,7 @@ async def test_a_sibling_that_a_failure_has_cancelled_does_not_run_again(sim, lo
     assert await saga.call("show") == (False, [1], 0)
 
 
+@Promise("A stored step never runs again under its name")
 @once
 async def test_a_stale_host_does_not_begin_a_step(sim):
     async def script(order, run):
@@ -265,6 +274,7 @@ async def test_a_step_right_after_another_takes_only_a_commit(sim, monkeypatch):
     assert (modes.count("read"), len(modes)) == (0, 20)
 
 
+@Promise("A durable task's hook and each run.update take effect once")
 @on_both_loops
 @once
 async def test_an_error_in_an_update_or_condition_is_a_failed_try(sim, loop, caplog):
@@ -294,6 +304,7 @@ async def test_an_error_in_an_update_or_condition_is_a_failed_try(sim, loop, cap
     assert not [r for r in caplog.records if r.levelno >= logging.ERROR]
 
 
+@Promise("as by popping a message, that change also takes effect once")
 @on_both_loops
 @once
 async def test_a_check_that_finds_nothing_is_undone(sim, loop):
@@ -310,6 +321,7 @@ async def test_a_check_that_finds_nothing_is_undone(sim, loop):
     assert await saga.call("show") == (False, [0], 0)
 
 
+@Promise("A durable task's hook and each run.update take effect once")
 @on_both_loops
 @once
 async def test_a_cancellation_undoes_an_update_and_is_stored(sim, loop):

@@ -9,6 +9,7 @@ from clusterkit.sagas import repairs
 from clusterkit.sagas.recovery import task_recovery
 from clusterkit.sagas.waits import step_waits
 from clusterkit.store.tasks.indexes import ACTIVE_INDEX
+from tests.promises import Promise
 from tests.store.nodes import node_with
 
 KEY = 'ключ "\\'
@@ -57,6 +58,8 @@ async def expect(node, counts):
             await trio.sleep(0.02)
 
 
+@Promise("Parking changes no outcome")
+@Promise("A stored step never runs again under its name")
 @pytest.mark.long
 async def test_parked_tasks_outlast_a_host_and_leave_no_rows(store_url, monkeypatch):
     monkeypatch.setattr(step_waits, "SETTLED", 0.01)

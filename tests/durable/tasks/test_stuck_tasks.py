@@ -26,6 +26,7 @@ from tests.durable.tasks.saga_parts import buggy
 from tests.durable.tasks.sagas import STORE, Facts, Saga, events, on_both_loops, once
 from tests.fronts.aio.running import HERE, until
 from tests.operation.metrics.samples import total
+from tests.promises import Promise
 from tests.store.nodes import node_with
 
 
@@ -45,6 +46,7 @@ async def fail(error) -> None:
     raise error
 
 
+@Promise("A stuck saga keeps its steps, is listed, and goes on after a fix")
 @pytest.mark.long
 @on_both_loops
 @pytest.mark.parametrize(("where", "is_saga"), [("task", True), ("hook", False)])
@@ -64,6 +66,8 @@ async def test_pauses_double_to_ten_minutes_until_a_rollback(sim, loop, where, i
     assert saga.calls == ["charge", "ship"]
 
 
+@Promise("A bug between steps makes a saga stuck")
+@Promise("A stuck saga keeps its steps, is listed, and goes on after a fix")
 @pytest.mark.long
 @pytest.mark.parametrize("where", ["task", "hook"])
 @pytest.mark.parametrize("secret", [False, True])
@@ -213,6 +217,7 @@ def group(*errors):
     return ExceptionGroup("", errors)
 
 
+@Promise("A bug between steps makes a saga stuck")
 @pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("error", "bug"),
@@ -235,6 +240,7 @@ async def test_only_rejections_and_failed_steps_end_a_saga(sim, error, bug):
         assert not any((saga.records(), saga.steps(), saga.alarms()))
 
 
+@Promise("A failing step is retried")
 @once
 async def test_a_config_error_in_a_step_is_a_failed_try(sim):
     saga = Saga(lambda _, run: run.step("a", fail, ConfigError("x")), is_saga=True)
@@ -361,6 +367,7 @@ def test_a_real_node_under_uvloop(tmp_path):
     assert [(run.result, run.attempt) for run in saga.ends] == [([2], 3)]
 
 
+@Promise("A stuck saga keeps its steps, is listed, and goes on after a fix")
 @pytest.mark.long
 @pytest.mark.parametrize("has_index", [False, True])
 async def test_each_engine_counts_the_stuck_and_the_held(

@@ -15,11 +15,14 @@ from clusterkit.sagas.recovery import task_recovery
 from clusterkit.testing import simulated
 from tests.durable.diaries import in_order
 from tests.durable.tasks.scripted_hosts import LONG, STORE, Log, World
+from tests.promises import Promise
 from tests.waiting import eventually, until
 
 once = simulated(seeds=[0])
 
 
+@Promise("A durable task starts after the commit")
+@Promise("A durable task's hook and each run.update take effect once")
 @once
 async def test_a_task_begins_after_the_commit_and_its_hook_removes_the_record(sim):
     world = await World(sim).start()
@@ -37,6 +40,7 @@ async def test_a_task_begins_after_the_commit_and_its_hook_removes_the_record(si
     assert world.begun == [(1, "n")]
 
 
+@Promise("A durable task starts after the commit")
 @pytest.mark.parametrize("end", ["reject", "crash"])
 @once
 async def test_an_undone_turn_starts_nothing(sim, end):
@@ -91,6 +95,7 @@ async def test_a_task_that_its_own_turn_cancels_has_only_its_hook(sim):
     assert (world.begun, world.lines()) == ([], ["cancelled None"])
 
 
+@Promise("If you cancel a task or delete its entity, the task's turns and steps stop")
 @once
 async def test_a_cancelled_task_gets_no_turn_while_the_commit_is_under_way(sim):
     world = await World(sim).start()
@@ -101,6 +106,8 @@ async def test_a_cancelled_task_gets_no_turn_while_the_commit_is_under_way(sim):
     assert world.lines() == ["cancelled None"]
 
 
+@Promise("Once a task has begun, its hook learns how it has ended")
+@Promise("A durable task's hook and each run.update take effect once")
 @once
 async def test_the_hook_of_a_cancelled_task_outlives_its_host(sim):
     world = await World(sim, hook=[1], attempts=1).start()
@@ -111,6 +118,7 @@ async def test_the_hook_of_a_cancelled_task_outlives_its_host(sim):
     assert (world.begun, world.lines()) == ([(1, "n")], ["cancelled None"])
 
 
+@Promise("A task changes the state only between handlers")
 @once
 async def test_only_a_turn_has_the_state_and_its_end_waits_for_the_commit(sim):
     world = await World(sim).start()
@@ -135,6 +143,7 @@ async def test_rejected_undoes_the_turn_of_a_task_and_nothing_else(sim):
     assert (world.begun, world.lines()) == ([(1, "n")], ["z", "done n"])
 
 
+@Promise("Only crashes and lost hosts use up attempts")
 @once
 async def test_a_task_does_not_go_on_after_a_turn_that_is_not_committed(sim):
     world = await World(sim, attempts=1).start()
@@ -185,6 +194,7 @@ async def test_turns_that_share_a_commit_leave_the_last_word(sim):
 # Hosts that end.
 
 
+@Promise("and again after a crash or a move, with a higher attempt")
 @once
 async def test_tasks_go_on_at_another_host_without_a_caller(sim):
     world = await World(sim).start()
@@ -210,6 +220,7 @@ async def test_init_sees_a_task_that_goes_on(sim):
     assert [running for running, _ in world.seen] == [False, True]
 
 
+@Promise("it gives up after the last")
 @pytest.mark.parametrize(
     ("steps", "gives_up"),
     [([], True), ([("turn",)], True), ([("turn", ("add", "x"))], False)],
@@ -230,6 +241,8 @@ async def test_deaths_use_up_the_attempts_unless_a_turn_makes_progress(
     assert [attempt for attempt, _ in world.begun] == [1, 2, 3][: 3 - gives_up]
 
 
+@Promise("and again after a crash or a move, with a higher attempt")
+@Promise("Only crashes and lost hosts use up attempts")
 @once
 async def test_deploys_and_crashes_of_handlers_use_up_no_attempt(sim):
     world = await World(sim, attempts=1).start()
@@ -246,6 +259,7 @@ async def test_deploys_and_crashes_of_handlers_use_up_no_attempt(sim):
     assert world.hooks[0].attempt == len(world.begun) >= 3
 
 
+@Promise("Only crashes and lost hosts use up attempts")
 @pytest.mark.long
 @once
 async def test_two_sides_of_a_partition_do_not_use_up_each_others_attempts(sim):
@@ -261,6 +275,8 @@ async def test_two_sides_of_a_partition_do_not_use_up_each_others_attempts(sim):
     assert world.lines() == ["done n"]
 
 
+@Promise("Only crashes and lost hosts use up attempts")
+@Promise("it gives up after the last")
 @once
 async def test_a_turn_that_always_crashes_uses_up_the_attempts(sim):
     world = await World(sim).start()
@@ -316,6 +332,7 @@ async def test_an_entity_that_cannot_start_keeps_its_task(sim, caplog):
 # Deletions, and other writers.
 
 
+@Promise("If you cancel a task or delete its entity, the task's turns and steps stop")
 @pytest.mark.parametrize("by", ["entity", "task", "store"])
 @once
 async def test_a_deletion_ends_tasks_without_their_hooks(sim, by):
@@ -388,6 +405,7 @@ async def test_records_cost_one_page_at_a_time_until_the_hosts_change(sim, monke
     assert (len(world.begun), world.active()) == (18, 9)
 
 
+@Promise("Only crashes and lost hosts use up attempts")
 @once
 async def test_a_shutdown_without_time_for_an_entity_uses_up_no_attempt(sim):
     world = await World(sim).start()

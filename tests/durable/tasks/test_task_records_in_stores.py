@@ -21,6 +21,7 @@ from clusterkit.store.dialect import Dialect
 from clusterkit.store.location import parse_location
 from clusterkit.store.schema import script
 from tests.durable import kept_stores as without_tasks
+from tests.promises import Promise
 from tests.store.nodes import node_with, together
 from tests.waiting import until
 
@@ -81,6 +82,7 @@ async def finished(url):
         return await node.entity(Oven, KEY).call(Oven.show)
 
 
+@Promise("and again after a crash or a move, with a higher attempt")
 @pytest.mark.long
 async def test_tasks_outlast_a_shutdown_but_not_the_deletion_of_their_key(store_url):
     async with node_with(store_url, entities=[SlowOven]) as node:
@@ -95,6 +97,7 @@ async def test_tasks_outlast_a_shutdown_but_not_the_deletion_of_their_key(store_
     assert await finished(store_url) == [f"{k} 2 done (True, 2)" for k in ("", KEY)]
 
 
+@Promise("Only crashes and lost hosts use up attempts")
 async def test_a_release_counts_once_and_spares_the_attempts_of_other_hosts(store_url):
     taken = "update ck_task set attempt = 2 where task_key = 'taken'"
     async with node_with(store_url, entities=[SlowOven]) as node:
@@ -144,6 +147,7 @@ async def test_a_commit_finds_the_records_that_a_release_changes_meanwhile(postg
         hook_may_end.set()
 
 
+@Promise("and again after a crash or a move, with a higher attempt")
 @pytest.mark.long
 async def test_a_record_keeps_its_arguments_and_counts_its_deaths(store_url):
     died = "update ck_task set unfinished = unfinished + 1"
@@ -158,6 +162,17 @@ async def test_a_record_keeps_its_arguments_and_counts_its_deaths(store_url):
         assert arguments == [[*ARGUMENTS], {"times": 2}]
         assert extras == bytes([0, 0, 0, 1, 0, 0, 0, 1, 0, 0])
     assert await finished(store_url) == [f"{KEY} 3 done (True, 2)"]
+
+
+@Promise("Only crashes and lost hosts use up attempts; it gives up after the last")
+@pytest.mark.long
+async def test_a_task_gives_up_after_its_fifth_death(postgres_url):
+    died = "update ck_task set attempt = task_key::int, unfinished = task_key::int"
+    async with node_with(postgres_url, entities=[SlowOven]) as node:
+        await node.entity(Oven, KEY).call(Oven.order, "4", "5")
+    async with node_with(postgres_url) as node:
+        await node.store.database().transact(lambda t: t.execute(died))
+    assert await finished(postgres_url) == ["4 5 done (True, 2)", "5 5 failed None"]
 
 
 def restored(request, folder, schema):

@@ -9,6 +9,7 @@ from clusterkit import DurableEntity, Rejected, RetryAfter, call
 from clusterkit.store.clock_guard import PROBATION
 from tests.durable.tasks.sagas import DAY, Saga, once
 from tests.marks import some_long
+from tests.promises import Promise
 
 pytestmark = pytest.mark.usefixtures("own_names")
 
@@ -28,6 +29,7 @@ async def ends_in_time(saga, began, *, late):
     assert saga.sim.now >= began + WAIT
 
 
+@Promise("Deadlines are stored, and never pass early by the store's clock")
 @pytest.mark.long_cases
 @pytest.mark.parametrize("wait", [sleep, timeout])
 @pytest.mark.parametrize("ahead", some_long([30 * DAY, -30 * DAY, 55, -55], 55, -55))
@@ -79,6 +81,7 @@ async def test_a_clock_that_was_ahead_moves_no_datetime(sim, ahead, seconds):
     await ends_in_time(saga, began, late=5)
 
 
+@Promise("Deadlines are stored, and never pass early by the store's clock")
 @pytest.mark.long
 @pytest.mark.parametrize("ahead", [DAY, -DAY])
 @once

@@ -10,6 +10,7 @@ from clusterkit import Rejected
 from clusterkit.testing import simulated
 from tests.durable.tasks.sagas import on_both_loops, once
 from tests.durable.undo.trips import Trip, refuse
+from tests.promises import Promise
 
 on_each_delay = pytest.mark.parametrize(
     ("troubles", "crashes"),
@@ -33,6 +34,8 @@ async def ended(trip):
     return run.outcome, run.final_outcome, trip.seen
 
 
+@Promise("A cancel or deadline waits for a final=True step")
+@Promise("the earlier steps of the same saga are not undone")
 @pytest.mark.long
 @on_both_loops
 @on_each_delay
@@ -48,6 +51,8 @@ async def test_a_cancel_waits_for_the_outcome(sim, loop, troubles, crashes):
     assert await ended(trip) == ("cancelled", "done", ["charge", "ship"])
 
 
+@Promise("A cancel or deadline waits for a final=True step")
+@Promise("the earlier steps of the same saga are not undone")
 @pytest.mark.long
 @on_both_loops
 @on_each_delay
@@ -95,6 +100,7 @@ async def test_a_step_in_time_beats_a_time_limit_in_the_same_commit(sim, loop, k
     assert (run.outcome, run.result, trip.seen) == ("done", "SHIP", ["ship"])
 
 
+@Promise("the earlier steps of the same saga are not undone")
 @pytest.mark.long
 @pytest.mark.parametrize("way", ["trio", "asyncio", "gather"])
 @on_each_delay
@@ -124,6 +130,8 @@ async def test_a_failure_beside_it_waits_for_the_outcome(sim, way, troubles, cra
     )
 
 
+@Promise("the earlier steps of the same saga are not undone")
+@Promise("exactly the steps with undo= that may have acted are undone, newest first")
 @pytest.mark.long
 @once
 async def test_later_steps_are_undone(sim):
@@ -137,6 +145,7 @@ async def test_later_steps_are_undone(sim):
     )
 
 
+@Promise("Once the cancel of a saga with undo=True takes effect, no step begins")
 @once
 async def test_a_cancel_before_it_prevents_it(sim):
     trip = Trip(sim)
@@ -147,6 +156,7 @@ async def test_a_cancel_before_it_prevents_it(sim):
     assert await ended(trip) == ("cancelled", None, ["charge", "-charge"])
 
 
+@Promise("the earlier steps of the same saga are not undone")
 @pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("troubles", "final"),
@@ -161,6 +171,7 @@ async def test_only_a_refusal_at_the_first_try_keeps_nothing(sim, troubles, fina
     assert await ended(trip) == ("failed", final, seen)
 
 
+@Promise("A cancel or deadline waits for a final=True step")
 @on_both_loops
 @once
 async def test_no_second_one_begins_while_a_cancel_waits(sim, loop):
@@ -179,6 +190,8 @@ async def test_no_second_one_begins_while_a_cancel_waits(sim, loop):
     assert await ended(trip) == ("cancelled", "done", ["ship"])
 
 
+@Promise("exactly the steps with undo= that may have acted are undone, newest first")
+@Promise("the earlier steps of the same saga are not undone")
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("slow", "seen"),
@@ -194,6 +207,7 @@ async def test_a_parent_undoes_a_child_that_cannot_undo_itself(sim, slow, seen):
     assert await ended(trip) == ("cancelled", None, seen)
 
 
+@Promise("the earlier steps of the same saga are not undone")
 @pytest.mark.long
 @once
 async def test_an_operator_gives_up_one_that_keeps_failing(sim, caplog):
