@@ -45,6 +45,8 @@ async def test_a_drain_hands_over_thousands_of_keys(sim, n):
     await assert_kept(web, keys)
 
 
+@Promise("A move that ends in time loses no value or cast")
+@Promise("A key has one running entity while all hosts reach each other")
 @pytest.mark.long
 @pytest.mark.parametrize("seeds", [[], [at("dead"), at("web")]])
 @once
@@ -81,6 +83,7 @@ async def test_settled_hosts_are_not_asked(sim):
     assert a._runtime.local("_entities").handled == before
 
 
+@Promise("A move that ends in time loses no value or cast")
 @Promise(
     "An accepted cast is begun at most once, in its sender's order, and handled to its end"
 )
@@ -99,6 +102,38 @@ async def test_a_move_waits_for_the_handler_and_takes_the_mailbox_along(sim):
         assert await cart(web, key).call(Cart.get) == list(range(-1, 1200))
     assert ends == [(key, "moved")]
     assert (counts(a).active, counts(a).moved) == (0, 1)
+
+
+@Promise("A key has one running entity while all hosts reach each other")
+@Promise("A move that ends in time loses no value or cast")
+@pytest.mark.long
+@pytest.mark.parametrize("store", [None, "app.db"])
+@once
+async def test_the_next_host_starts_an_entity_only_after_its_end(sim, store):
+    story = []
+
+    class Told(Cart):
+        def init(self):
+            story.append(f"{self.node.name} starts")
+
+        async def terminate(self, reason):
+            await trio.sleep(0.5)
+            story.append(f"{self.node.name} ends")
+
+    web, _, b = await hosts(sim, "ab", Told, store=store)
+    key = key_at(web, "b")
+    b.set_online(False)
+    await trio.sleep(1)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(cart(web, key).within(20).call, Cart.add, "slow", 6.5)
+        await trio.sleep(0.1)
+        await cart(web, key).cast(Cart.put, "behind")
+        await trio.sleep(0.1)
+        b.set_online(True)
+        await until(lambda: b.owner(key, kind="cart").id == "b")
+        assert "slow" in await cart(b, key).within(20).call(Cart.get)
+    assert await cart(web, key).call(Cart.get) == ["slow", "behind"]
+    assert story == ["a starts", "a ends", "b starts"]
 
 
 @once
@@ -120,6 +155,8 @@ async def after(seconds, function, *args):
     await function(*args)
 
 
+@Promise("A move that ends in time loses no value or cast")
+@Promise("A key has one running entity while all hosts reach each other")
 @pytest.mark.long
 @once
 async def test_a_lost_answer_neither_loses_nor_doubles_a_value(sim, monkeypatch):
@@ -144,6 +181,7 @@ async def test_a_lost_answer_neither_loses_nor_doubles_a_value(sim, monkeypatch)
     assert counts(b).lost == 0
 
 
+@Promise("A move that ends in time loses no value or cast")
 @pytest.mark.long
 @once
 async def test_a_value_outlives_a_failed_start_at_its_new_host(sim):
@@ -205,6 +243,33 @@ async def test_without_merge_the_owner_keeps_its_value_after_a_partition(sim):
         await until(lambda: lost)
     assert "no merge" in lost[0].reason
     assert await cart(b, key).call(Cart.get) == ["a"]
+
+
+class Merging(Cart):
+    def merge(self, value):
+        self.items.append({"merged": value})
+
+
+@Promise("merge gets the unsaved value of the other one")
+@pytest.mark.long
+@pytest.mark.parametrize("names", ["ab", "abc"])
+@once
+async def test_the_owner_merges_the_value_of_each_other_side_once(sim, names):
+    web, a, *others = await hosts(sim, names, Merging)
+    key = key_at(web, "a")
+    sim.partition({"a", "web"}, *({node.name} for node in others))
+    await until(lambda: all(n.owner(key, kind="cart") == n.info for n in others), 30)
+    for node in (a, *others):
+        for n in (1, 2):
+            await cart(node, key).call(Cart.add, f"{node.name}{n}")
+    sim.heal()
+    await until(lambda: not any(counts(node).active for node in others), 30)
+    await trio.sleep(3)
+    found = await cart(web, key).call(Cart.get)
+    assert found[:2] == ["a1", "a2"]
+    merged = [{"merged": [f"{name}1", f"{name}2"]} for name in names[1:]]
+    assert sorted(found[2:], key=str) == merged
+    assert [counts(node).lost for node in (a, *others)] == [0] * len(names)
 
 
 @pytest.mark.long

@@ -78,6 +78,7 @@ async def test_a_promise_that_is_made_during_a_move_gets_its_time(sim):
     assert await ref.call(Busy.answer_later) == "later"
 
 
+@Promise("A move that ends in time loses no value or cast")
 @Promise("a shutdown or move runs out of time")
 @pytest.mark.long
 @pytest.mark.parametrize(("seconds", "took"), [(1, 2.5), (4, 4), (inf, 7.5)])
@@ -250,6 +251,7 @@ async def test_a_start_that_fails_on_the_next_host_is_not_repeated(sim):
     assert (counts(b).active, counts(b).crashed) == (0, 1)
 
 
+@Promise("A move that ends in time loses no value or cast")
 @pytest.mark.long
 @pytest.mark.parametrize("removed", ["b", "bc"])
 @once

@@ -9,6 +9,7 @@ from clusterkit import Entity, GenServer, cast
 from clusterkit.events import Dropped
 from clusterkit.node.node import cut_off
 from clusterkit.testing import simulated
+from tests.promises import Promise
 from tests.sim.rings import listening
 
 once = simulated(seeds=[0])
@@ -24,6 +25,7 @@ def worker(base, done):
     return Worker
 
 
+@Promise("Only a killed process loses casts without a trace")
 @pytest.mark.parametrize("target", ["worker/1", "named"])
 @once
 async def test_casts_in_a_mailbox_are_dropped(sim, target):
@@ -46,6 +48,7 @@ async def test_casts_in_a_mailbox_are_dropped(sim, target):
     assert a.statistics().dropped == {"actor_ended": left}
 
 
+@Promise("Only a killed process loses casts without a trace")
 @once
 async def test_casts_are_counted_if_the_shutdown_is_cut_short(sim):
     done = []
@@ -58,6 +61,8 @@ async def test_casts_are_counted_if_the_shutdown_is_cut_short(sim):
     assert a.statistics().dropped == {"actor_ended": 100 - len(done)}
 
 
+@Promise("Only a killed process loses casts without a trace")
+@Promise("Senders get Undelivered for the casts that a dead peer never acknowledged")
 @once
 async def test_casts_for_a_node_that_is_away_are_undelivered(sim):
     a, b = await sim.start("a"), await sim.start("b")

@@ -10,6 +10,7 @@ from clusterkit.entities import waiting_list
 from clusterkit.errors import MailboxFull, RemoteFault
 from clusterkit.testing import simulate
 from tests.marks import some_long
+from tests.promises import Promise
 from tests.waiting import until
 
 STORE = "postgresql://db/app"
@@ -45,6 +46,9 @@ def journal(got, *, in_init=None):
     return Journal
 
 
+@Promise(
+    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
+)
 @pytest.mark.long
 @pytest.mark.parametrize("silent", [False, True])
 def test_casts_wait_while_the_store_is_away(silent, sim_seed):
@@ -98,6 +102,7 @@ def test_casts_wait_while_init_cannot_write(in_init, sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("Only a killed process loses casts without a trace")
 def test_casts_are_dropped_and_counted_if_init_is_at_fault(sim_seed):
     async def fail(entity):
         entity.count = object()
@@ -140,6 +145,9 @@ def gated(**attributes):
     return type("Gated", (Gated,), {"gate": trio.Event(), "got": [], **attributes})
 
 
+@Promise(
+    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
+)
 def test_casts_wait_for_room_on_a_full_host(sim_seed):
     async def main(sim):
         cls = gated()
@@ -204,6 +212,9 @@ def test_a_full_waiting_list_stops_casts_to_the_whole_kind(sim_seed, monkeypatch
     simulate(main, seed=sim_seed)
 
 
+@Promise(
+    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
+)
 @pytest.mark.long
 @pytest.mark.parametrize("max_entities", some_long([1, 100], 100))
 def test_a_host_that_shuts_down_passes_on_held_casts(max_entities, sim_seed):

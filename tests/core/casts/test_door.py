@@ -21,6 +21,7 @@ from clusterkit import (
 )
 from clusterkit.errors import ClusterError, NodeDown
 from clusterkit.events import Dropped, Undelivered
+from tests.promises import Promise
 from tests.sim.rings import listening
 
 from .scenes import once, relay, restart, sink, two_nodes, until
@@ -38,6 +39,8 @@ async def restart_under_load(sim, a, to, *, count=200, gap=0.05):
         await restart(sim, "b")
 
 
+@Promise("a shutdown or move runs out of time")
+@Promise("Work that fits into a shutdown's time is not lost")
 @pytest.mark.parametrize("disk", [True, False])
 @once
 async def test_concurrent_casts_at_work_finish(sim, disk):
@@ -48,6 +51,10 @@ async def test_concurrent_casts_at_work_finish(sim, disk):
     assert sorted(done) == list(range(200))
 
 
+@Promise(
+    "it comes from work that began during a shutdown, and its receiver has already stopped"
+)
+@Promise("Work that fits into a shutdown's time is not lost")
 @once
 async def test_a_pipeline_finishes_in_any_order_of_its_starts(sim):
     actors = {"relay": relay("sink"), "sink": sink(done := [], 0.06)}
@@ -347,6 +354,7 @@ async def test_an_ending_node_does_not_wait_long_for_another_to_restart(sim):
     assert done == [0, 1, 2, "ended"]
 
 
+@Promise("Work that fits into a shutdown's time is not lost")
 @once
 async def test_a_promise_still_gets_its_answer_by_cast(sim):
     class Desk(GenServer):
@@ -495,6 +503,7 @@ async def test_held_casts_go_back_from_an_actor_that_pauses(sim):
     await until(lambda: done)
 
 
+@Promise("Only a killed process loses casts without a trace")
 @pytest.mark.parametrize("concurrent", [False, True])
 @once
 async def test_a_cut_handler_is_counted_while_the_node_has_listeners(sim, concurrent):
@@ -530,6 +539,7 @@ async def test_a_moving_entity_begins_no_concurrent_cast(sim):
     await until(lambda: len(done) == 12)
 
 
+@Promise("Only a killed process loses casts without a trace")
 @once
 async def test_listeners_of_a_client_get_its_last_undelivered(sim):
     async def listen(task_status):

@@ -9,6 +9,7 @@ from clusterkit import Config, GenServer, call, cast, create_client
 from clusterkit.errors import MailboxFull
 from clusterkit.net.peer import Peer
 from clusterkit.testing import simulated
+from tests.promises import Promise
 from tests.waiting import until
 
 once = simulated(seeds=[0])
@@ -72,6 +73,9 @@ async def choked(a):
     await until(lambda: a.kernel.peers["b"].choked)
 
 
+@Promise(
+    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
+)
 @pytest.mark.long_cases
 @pytest.mark.parametrize("size", [0, 70_000, 300_000])
 @once
@@ -112,6 +116,7 @@ async def test_others_pass_casts_that_have_filled_the_outbox(sim):
     await until(lambda: got(b, "other") == [*range(50)])
 
 
+@Promise("runs at most once, in its sender's order")
 @once
 async def test_a_call_does_not_overtake_held_casts(sim):
     a, b = await two(sim)
@@ -141,6 +146,7 @@ async def test_a_down_follows_only_the_held_casts_of_its_watcher(sim, is_held):
     await until(lambda: got(b) == [*range(200), "down"])
 
 
+@Promise("refuses no cast while it makes progress")
 @pytest.mark.long
 @once
 async def test_a_surplus_fails_no_cast_while_the_actor_makes_progress(sim):
@@ -153,6 +159,9 @@ async def test_a_surplus_fails_no_cast_while_the_actor_makes_progress(sim):
     await until(lambda: got(b) == [*range(600)])
 
 
+@Promise(
+    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
+)
 @once
 async def test_nodes_and_clients_together_lose_no_cast(sim):
     b = await sim.start("b", actors={"tiny": Tiny})
@@ -178,6 +187,9 @@ async def test_nodes_and_clients_together_lose_no_cast(sim):
         assert [number for by, number in got(b) if by == name] == [*range(40)]
 
 
+@Promise(
+    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
+)
 @pytest.mark.long
 @once
 async def test_a_sender_that_shuts_down_sends_its_held_casts(sim):
@@ -190,6 +202,9 @@ async def test_a_sender_that_shuts_down_sends_its_held_casts(sim):
     await until(lambda: got(b) == [*range(200)])
 
 
+@Promise(
+    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
+)
 @pytest.mark.long
 @once
 async def test_held_casts_go_to_the_next_process_of_their_node(sim):
@@ -202,6 +217,7 @@ async def test_held_casts_go_to_the_next_process_of_their_node(sim):
     await until(lambda: got(b) == [*range(lost, 200)])
 
 
+@Promise("Only a killed process loses casts without a trace")
 @once
 async def test_held_casts_are_reported_if_their_link_is_dropped(sim):
     a, b = await two(sim)
@@ -211,6 +227,8 @@ async def test_held_casts_are_reported_if_their_link_is_dropped(sim):
     assert a.statistics().undelivered == {"b": 200 - queued(b)}
 
 
+@Promise("it arrives far beyond the mailbox's limit and is refused")
+@Promise("Only a killed process loses casts without a trace")
 @once
 async def test_a_peer_that_holds_nothing_is_refused_beyond_its_allowance(
     sim, monkeypatch

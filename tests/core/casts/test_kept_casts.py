@@ -5,8 +5,18 @@ from __future__ import annotations
 import pytest
 import trio
 
-from clusterkit import GenServer, Supervisor, call, cast
-from clusterkit.errors import ActorDown, ConfigError, NodeDown
+from clusterkit import DurableEntity, Entity, GenServer, Supervisor, call, cast
+from clusterkit.errors import (
+    ActorDown,
+    CallTimeout,
+    ConfigError,
+    MailboxFull,
+    NodeDown,
+    NodeUnknown,
+    OutboxFull,
+    RemoteFault,
+)
+from tests.promises import Promise
 
 from .programs import Actor, Event, Program, Source
 from .scenes import once, restarts, until
@@ -43,6 +53,8 @@ def names(node):
     return {actor.name for actor in node.statistics().actors}
 
 
+@Promise("Only a killed process loses casts without a trace")
+@Promise("Entities and actors with keep_casts=True keep waiting casts through a crash")
 @pytest.mark.parametrize("end", ["bad", "exit"])
 @pytest.mark.parametrize("keeps", [True, False])
 @once
@@ -59,11 +71,41 @@ async def test_the_keyword_decides_whether_queued_casts_survive(sim, end, keeps)
     assert a.statistics().dropped == ({} if keeps else {"actor_ended": 2})
 
 
+@Promise("Such an actor is not given up if a few bad casts crash it")
+@Promise("Entities and actors with keep_casts=True keep waiting casts through a crash")
+@pytest.mark.long_cases
+@pytest.mark.parametrize("base", [GenServer, Entity, DurableEntity[int]])
+@pytest.mark.parametrize("sender", ["a", "b"])
+@once
+async def test_a_few_bad_casts_cost_only_themselves(sim, sender, base):
+    done = []
+
+    class Worker(base, **{"keep_casts": True} if base is GenServer else {}):
+        @cast
+        async def put(self, n):
+            await trio.sleep(0.01)
+            if n == "bad":
+                raise ValueError(n)
+            done.append(n)
+
+    if base is GenServer:
+        to, options = "worker@a", {"actors": {"worker": Worker}}
+    else:
+        to, options = "worker/1", {"entities": {"worker": Worker}, "store": "db"}
+    a = await sim.start("a", **options)
+    await sim.start("b", seeds=[a.address])
+    await sim.converged()
+    await put_all(sim.nodes[sender], [1, "bad", 2, 3, *["bad"] * 10, 4, 5], to)
+    await until(lambda: 5 in done, within=30)
+    assert done == [1, 2, 3, 4, 5]
+
+
 def test_the_keyword_takes_only_a_bool():
     with pytest.raises(ConfigError, match="True or False"):
         worker([], keep_casts="yes")
 
 
+@Promise("Entities and actors with keep_casts=True keep waiting casts through a crash")
 @once
 async def test_they_survive_a_sibling_and_a_failed_init(sim):
     inits = []
@@ -90,6 +132,7 @@ async def test_they_survive_a_sibling_and_a_failed_init(sim):
     assert (done, len(inits)) == (list(range(10)), 3)
 
 
+@Promise("Such an actor is not given up if a few bad casts crash it")
 @once
 async def test_crashes_by_kept_casts_end_no_actor_and_fail_no_call(sim):
     a = await sim.start("a", actors={"worker": worker(done := [], keep_casts=True)})
@@ -100,6 +143,9 @@ async def test_crashes_by_kept_casts_end_no_actor_and_fail_no_call(sim):
     assert (done, restarts(a)) == ([1], 10)
 
 
+@Promise("Only a killed process loses casts without a trace")
+@Promise("Entities and actors with keep_casts=True keep waiting casts through a crash")
+@Promise("Such an actor is not given up if a few bad casts crash it")
 @once
 async def test_after_20_crashes_in_a_row_the_other_kept_casts_are_dropped(sim):
     a = await sim.start("a", actors={"worker": worker(done := [], keep_casts=True)})
@@ -111,6 +157,7 @@ async def test_after_20_crashes_in_a_row_the_other_kept_casts_are_dropped(sim):
     assert a.statistics().dropped == {"actor_ended": 79}
 
 
+@Promise("except an actor's own loop of casts")
 @pytest.mark.parametrize("concurrent", [False, True])
 @pytest.mark.parametrize("begins", ["init", "timer"])
 @once
@@ -147,6 +194,74 @@ async def test_a_loop_of_casts_to_itself_ends_with_its_instance(
     assert set(strays) == {False}
 
 
+@Promise("those that it sends to itself, beginning in init or a timer")
+@once
+async def test_other_casts_of_an_actor_are_no_loop_of_its_own(sim):
+    done = []
+
+    class Busy(worker(done, keep_casts=True)):
+        async def init(self):
+            if self.name == "starter":
+                await put_all(self.node, ["bad", "of another's init"])
+
+        @cast
+        async def pass_on(self):
+            await put_all(self.node, ["bad", "of its own handler"])
+
+    a = await sim.start("a", actors={"worker": Busy, "starter": Busy})
+    await trio.sleep(1)
+    await a.cast("worker", "pass_on")
+    await trio.sleep(1)
+    assert done == ["of another's init", "of its own handler"]
+
+
+def passed_on(text):
+    return RemoteFault("NodeDown", text)
+
+
+async def outlasts(sim, error, seconds, intensity=(3, 5.0)):
+    """Return whether an actor handles a waiting cast after an error has crashed it so long."""
+    done, back = [], None
+
+    class Needy(worker(done, keep_casts=True)):
+        async def init(self):
+            if back and sim.now < back:
+                raise error("away")
+
+        @cast
+        async def fail(self):
+            raise error("away")
+
+    Needy.intensity = intensity
+    a = await sim.start("a", actors={"worker": Needy})
+    back = sim.now + seconds
+    await a.cast("worker", "fail")
+    await put_all(a, [1])
+    await trio.sleep(seconds + 2.5)
+    return done == [1]
+
+
+@Promise("or if it crashes because another actor is down for a short time")
+@pytest.mark.long_cases
+@pytest.mark.parametrize(
+    "error",
+    [ActorDown, CallTimeout, MailboxFull, NodeDown, NodeUnknown, OutboxFull, passed_on],
+)
+@once
+async def test_an_outage_of_nearly_30_s_ends_no_actor(sim, error):
+    assert await outlasts(sim, error, 29.9)
+
+
+@Promise("or if it crashes because another actor is down for a short time")
+@Promise("If its intensity has pauses between restarts, it is never given up")
+@pytest.mark.parametrize("intensity", [(3, 5.0), (3, 5.0, 2.0)])
+@once
+async def test_only_an_actor_with_pauses_outlasts_a_longer_outage(sim, intensity):
+    is_paused = len(intensity) == 3
+    assert await outlasts(sim, NodeDown, 32.1, intensity) == is_paused
+
+
+@Promise("or if it crashes because another actor is down for a short time")
 @once
 async def test_an_outage_pauses_the_actor_and_ends_it_after_30_s(sim):
     a = await sim.start("a", actors={"worker": worker(done := [], keep_casts=True)})
@@ -161,6 +276,7 @@ async def test_an_outage_pauses_the_actor_and_ends_it_after_30_s(sim):
     assert 20 < sim.now - began < 70
 
 
+@Promise("Entities and actors with keep_casts=True keep waiting casts through a crash")
 @once
 async def test_a_restarting_actor_begins_no_concurrent_cast(sim):
     done = []

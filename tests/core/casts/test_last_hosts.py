@@ -11,6 +11,7 @@ import trio
 from clusterkit import Entity, GenServer, call, cast, create_client, later
 from clusterkit.errors import ClusterError
 from tests.marks import some_long
+from tests.promises import Promise
 
 from .scenes import once, relay, sink, until
 
@@ -73,6 +74,7 @@ async def readings_of(web, keys):
     ]
 
 
+@Promise("Work that fits into a shutdown's time is not lost")
 @pytest.mark.long
 @pytest.mark.parametrize("gap", some_long([0.01, 0.0, 0.3], 0.0, 0.3))
 @once
@@ -126,6 +128,9 @@ async def test_hosts_that_end_together_under_a_client_keep_each_answer(sim, capl
     assert "_lost" not in caplog.text
 
 
+@Promise(
+    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
+)
 @pytest.mark.long
 @pytest.mark.parametrize("concurrent", [False, 2])
 @once
@@ -151,6 +156,7 @@ async def test_a_local_backlog_that_is_too_long_costs_no_handled_change(sim):
     assert await readings_of(web, "k") == list(range(300 - lost))
 
 
+@Promise("Work that fits into a shutdown's time is not lost")
 @pytest.mark.long
 @once
 async def test_entities_finish_before_the_actors_that_they_cast_to(sim):
@@ -201,6 +207,9 @@ async def test_an_entity_gets_the_timer_for_an_answer_that_it_has_promised(sim):
     assert done == list(range(20))
 
 
+@Promise(
+    "A handler that was already hanging when the shutdown began does not prevent that"
+)
 @pytest.mark.long_cases
 @pytest.mark.parametrize("names", ["a", "ab"])
 @pytest.mark.parametrize("concurrent", [False, True])

@@ -16,6 +16,7 @@ from clusterkit.errors import (
     NodeUnknown,
     NoSuchActor,
 )
+from tests.promises import Promise
 
 from .scenes import once, relay, restart, restarts, sink, two_nodes, until
 
@@ -50,6 +51,7 @@ async def with_full_sink(sim, place, outcomes, seconds, policy=None):
     return a
 
 
+@Promise("a call from a cast's handler waits for a full or restarting callee")
 @pytest.mark.parametrize("place", ["a", "b"])
 @once
 async def test_a_full_callee_answers_when_it_has_room(sim, place):
@@ -62,6 +64,7 @@ async def test_a_full_callee_answers_when_it_has_room(sim, place):
     assert answer in (3, 4)
 
 
+@Promise("for a full or restarting callee, within its timeout")
 @pytest.mark.parametrize("place", ["a", "b"])
 @pytest.mark.parametrize(("policy", "waits"), [("wait", 2), ("raise", 0)])
 @once
@@ -72,6 +75,8 @@ async def test_a_callee_that_stays_full_refuses(sim, place, policy, waits):
     assert [(type(e), s) for e, s in outcomes] == [(MailboxFull, pytest.approx(waits))]
 
 
+@Promise("an error that says whether it may have run")
+@Promise("for a full or restarting callee, within its timeout")
 @once
 async def test_a_call_that_was_sent_after_the_wait_may_have_run(sim):
     a = await with_full_sink(sim, "a", outcomes := [], 1)
@@ -80,6 +85,7 @@ async def test_a_call_that_was_sent_after_the_wait_may_have_run(sim):
     assert [(type(e), s) for e, s in outcomes] == [(CallTimeout, pytest.approx(2.5))]
 
 
+@Promise("a call from a cast's handler waits for a full or restarting callee")
 @once
 async def test_a_full_entity_is_waited_for(sim):
     class Slow(Entity):
@@ -103,6 +109,7 @@ async def test_a_full_entity_is_waited_for(sim):
     assert outcomes[0][0] == "here"
 
 
+@Promise("a call from a cast's handler waits for a full or restarting callee")
 @pytest.mark.parametrize("disk", [True, False])
 @once
 async def test_a_restarting_callee_answers_when_it_is_back(sim, disk):
@@ -118,6 +125,22 @@ async def test_a_restarting_callee_answers_when_it_is_back(sim, disk):
     assert outcomes[1][0] == 0
 
 
+@Promise("a call from a cast's handler waits for a full or restarting callee")
+@pytest.mark.long_cases
+@pytest.mark.parametrize("disk", [True, False])
+@once
+async def test_a_timeout_of_30_s_covers_a_restart_that_is_nearly_as_long(sim, disk):
+    actors = {"caller": caller(sim, outcomes := [])}, {"sink": sink([])}
+    a, _ = await two_nodes(sim, *actors, disk=disk)
+    await sim.stop("b")
+    await a.cast("caller", "by_cast", "sink@b", 30)
+    await trio.sleep(29)
+    await sim.restart("b")
+    await until(lambda: outcomes)
+    assert outcomes[0][0] == 0
+
+
+@Promise("for a full or restarting callee, within its timeout")
 @once
 async def test_the_wait_ends_with_the_timeout_and_30_s_after_the_end(sim):
     actors = {"caller": caller(sim, outcomes := [])}, {"sink": sink([])}
@@ -133,6 +156,7 @@ async def test_the_wait_ends_with_the_timeout_and_30_s_after_the_end(sim):
     ]
 
 
+@Promise("an error that says whether it may have run")
 @once
 async def test_a_call_without_an_answer_after_a_restart_is_in_doubt(sim):
     class Mute(GenServer):
@@ -150,6 +174,7 @@ async def test_a_call_without_an_answer_after_a_restart_is_in_doubt(sim):
     assert [(type(e), e.outcome) for e, _ in outcomes] == [(NodeDown, "unknown")]
 
 
+@Promise("a call from a cast's handler waits for a full or restarting callee")
 @once
 async def test_a_callee_that_starts_after_its_node_is_waited_for(sim):
     a, b = await two_nodes(sim, {"caller": caller(sim, outcomes := [])}, disk=True)
@@ -186,6 +211,9 @@ async def after_b_has_left(sim, done):
     return a
 
 
+@Promise(
+    "its receiver has ended for good, or its sender ends while the receiver is away"
+)
 @once
 async def test_a_handlers_casts_for_a_node_that_has_left_wait_in_an_outbox(sim):
     a = await after_b_has_left(sim, done := [])
@@ -199,6 +227,10 @@ async def test_a_handlers_casts_for_a_node_that_has_left_wait_in_an_outbox(sim):
     assert (done, restarts(a)) == ([0, 1, 2, 3], 0)
 
 
+@Promise(
+    "its receiver has ended for good, or its sender ends while the receiver is away"
+)
+@Promise("Only a killed process loses casts without a trace")
 @once
 async def test_they_are_undelivered_after_30_s(sim):
     a, began = await after_b_has_left(sim, []), sim.now
@@ -215,6 +247,9 @@ async def test_they_do_not_delay_the_shutdown_of_their_sender(sim):
     assert a.statistics().undelivered == {"b": 3}
 
 
+@Promise(
+    "its receiver has ended for good, or its sender ends while the receiver is away"
+)
 @pytest.mark.parametrize("returns", [True, False])
 @once
 async def test_casts_that_a_leaving_node_has_returned_are_kept_as_long(sim, returns):

@@ -10,6 +10,7 @@ import trio
 from clusterkit import GenServer, Supervisor, call, cast
 from clusterkit.errors import ClusterError
 from clusterkit.runtime.process.loop import Loop
+from tests.promises import Promise
 
 from .programs import Actor, Event, Program, Source
 from .scenes import once, relay, restart, sink, two_nodes, until
@@ -38,6 +39,7 @@ def supervising(actors):
     return Parent
 
 
+@Promise("Work that fits into a shutdown's time is not lost")
 @pytest.mark.long_cases
 @pytest.mark.parametrize("disk", [True, False])
 @pytest.mark.parametrize(("count", "seconds"), [(3, 1.2), (70, 0.1), (2, 4.0)])
@@ -53,6 +55,9 @@ async def test_a_node_that_never_returns_finishes_a_backlog_that_fits(
     assert done == list(range(count))
 
 
+@Promise(
+    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
+)
 @pytest.mark.long_cases
 @pytest.mark.parametrize("disk", [True, False])
 @pytest.mark.parametrize("seconds", [0.3, 2.4, 3.7])
@@ -91,6 +96,7 @@ async def test_a_backlog_that_can_go_back_does_not_become_a_local_one(sim, disk)
     assert done == list(range(150))
 
 
+@Promise("Work that fits into a shutdown's time is not lost")
 @once
 async def test_a_slow_local_backlog_does_not_starve_another_actor(sim):
     actors = {"slow": sink([], 1), "sink": sink(done := [], 0.1)}
@@ -103,6 +109,9 @@ async def test_a_slow_local_backlog_does_not_starve_another_actor(sim):
     assert done == list(range(30))
 
 
+@Promise(
+    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
+)
 @once
 async def test_a_crash_returns_the_casts_of_peers(sim):
     done = []
@@ -123,6 +132,7 @@ async def test_a_crash_returns_the_casts_of_peers(sim):
     assert done == list(range(5))
 
 
+@Promise("Work that fits into a shutdown's time is not lost")
 @pytest.mark.long
 @pytest.mark.parametrize("order", [1, -1])
 @once
@@ -180,6 +190,10 @@ async def test_steady_calls_and_local_casts_do_not_keep_a_node(sim):
         nursery.cancel_scope.cancel()
 
 
+@Promise("a terminate that needs little time runs within drain_timeout")
+@Promise(
+    "A handler that was already hanging when the shutdown began does not prevent that"
+)
 @pytest.mark.long_cases
 @pytest.mark.parametrize("supervised", [False, True])
 @pytest.mark.parametrize("concurrent", [False, True])
@@ -201,6 +215,28 @@ async def test_a_quick_terminate_runs_in_time_beside_a_handler_that_hangs(
     assert a.statistics().dropped == {"actor_ended": 1}
 
 
+@Promise("Work that fits into a shutdown's time is not lost")
+@Promise("a terminate that needs little time runs within drain_timeout")
+@pytest.mark.long_cases
+@pytest.mark.parametrize("supervised", [False, True])
+@pytest.mark.parametrize(("sender", "count"), [("a", 15), ("b", 18)])
+@once
+async def test_a_quick_terminate_runs_in_time_after_the_most_work_that_fits(
+    sim, sender, count, supervised
+):
+    """The last cast of a peer begins before 7.5 s, and the node's own end before 9 s."""
+    ended, done = [], []
+    actors = {"first": closer(ended, 0.1), "sink": closer(ended, base=sink(done, 0.49))}
+    await two_nodes(sim, {}, {"top": supervising(actors)} if supervised else actors)
+    for n in range(count):
+        await sim.nodes[sender].cast("sink@b", "put", n)
+    await trio.sleep(0.01)
+    began = trio.current_time()
+    await sim.stop("b")
+    assert (done, len(ended)) == (list(range(count)), 2)
+    assert max(ended) - began < 10
+
+
 @pytest.mark.parametrize("count", [17, 60])
 @once
 async def test_a_quick_terminate_runs_beside_a_backlog_that_does_not_fit(sim, count):
@@ -216,6 +252,7 @@ async def test_a_quick_terminate_runs_beside_a_backlog_that_does_not_fit(sim, co
     assert trio.current_time() - began <= 20
 
 
+@Promise("a terminate that needs little time runs within drain_timeout")
 @once
 async def test_the_others_stop_in_turn_beside_a_terminate_that_hangs(sim):
     actors = {
@@ -231,6 +268,7 @@ async def test_the_others_stop_in_turn_beside_a_terminate_that_hangs(sim):
     assert trio.current_time() - began <= 15
 
 
+@Promise("Work that fits into a shutdown's time is not lost")
 @once
 async def test_a_slow_cast_leaves_a_terminate_its_time(sim):
     actors = {"sink": sink(done := [], 6), "closer": closer(ended := [], 6)}
@@ -256,6 +294,7 @@ async def test_a_given_timeout_covers_both_phases(sim, timeout):
     assert sim.now - began <= timeout
 
 
+@Promise("Work that fits into a shutdown's time is not lost")
 @pytest.mark.parametrize("supervised", [False, True])
 @pytest.mark.long
 @pytest.mark.parametrize(
@@ -272,6 +311,9 @@ async def test_the_casts_of_many_terminates_are_handled(
     assert sorted(done) == sorted(devices)
 
 
+@Promise(
+    "it comes from work that began during a shutdown, and its receiver has already stopped"
+)
 @pytest.mark.parametrize("supervised", [False, True])
 @pytest.mark.parametrize("before", [0, 5])
 @once

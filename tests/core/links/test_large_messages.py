@@ -11,6 +11,7 @@ from clusterkit import GenServer, call, cast
 from clusterkit.config import Config
 from clusterkit.errors import CallTimeout, ClusterError, MailboxFull, RemoteFault
 from clusterkit.testing.sim import simulate
+from tests.promises import Promise
 from tests.sim.rings import Collector, form, until
 
 LARGE = bytes(5_000_000)
@@ -55,6 +56,7 @@ async def two(sim, **options):
     return a, b
 
 
+@Promise("runs at most once, in its sender's order")
 def test_small_messages_overtake_large_ones_for_other_actors_only(sim_seed):
     async def main(sim):
         a, _ = await two(sim)
@@ -153,6 +155,9 @@ def test_a_call_that_times_out_half_sent_never_runs():
     simulate(main)
 
 
+@Promise(
+    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
+)
 def test_broken_links_lose_no_large_messages(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab", actors={"list": Collector})

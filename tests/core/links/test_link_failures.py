@@ -13,6 +13,7 @@ from clusterkit.errors import ActorDown, CallTimeout, MailboxFull, NodeDown
 from clusterkit.events import LinkDown, LinkUp, Refused, Undelivered
 from clusterkit.node.creation import create_cluster
 from clusterkit.testing.sim import PORT, simulate
+from tests.promises import Promise
 from tests.sim.ledger import Ledger
 from tests.sim.rings import Collector, at, form, links, listening, until
 
@@ -95,6 +96,7 @@ def test_casts_to_a_crashed_peer_reach_its_next_incarnation(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("an error that says whether it may have run")
 def test_a_call_to_a_process_that_crashes_has_an_unknown_outcome(sim_seed):
     async def main(sim):
         a, _ = await form(sim, "ab", actors={"slow": Slow}, disk=True)

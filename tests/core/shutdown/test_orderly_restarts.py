@@ -23,6 +23,7 @@ from clusterkit.events import LinkDown, RingChanged
 from clusterkit.runtime.receive.restart_casts import RESTART_TIME
 from clusterkit.testing import simulated
 from clusterkit.testing.sim import simulate
+from tests.promises import Promise
 from tests.sim.rings import listening
 from tests.waiting import eventually
 
@@ -118,6 +119,9 @@ async def test_terminate_gets_an_answer_by_cast_and_monitors_get_the_reason(
     assert (seen, downs) == (["answer"], ["shutdown"])
 
 
+@Promise(
+    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
+)
 @pytest.mark.long
 @pytest.mark.parametrize("sender", ["node", "client"])
 @pytest.mark.parametrize("start", ["option", "supervised", "later"])
@@ -169,6 +173,9 @@ def test_each_cast_is_handled_once_and_in_order(sim_seed, sender, start):
     simulate(main, seed=sim_seed)
 
 
+@Promise(
+    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
+)
 @pytest.mark.long_cases
 @pytest.mark.parametrize("is_child", [False, True])
 @once
@@ -205,6 +212,7 @@ async def with_a_returned_cast(sim, seen, on_exit):
     return a
 
 
+@Promise("runs at most once, in its sender's order")
 @once
 async def test_a_call_does_not_overtake_a_returned_cast(sim):
     a = await with_a_returned_cast(sim, [], "stay")
@@ -213,6 +221,9 @@ async def test_a_call_does_not_overtake_a_returned_cast(sim):
     assert caught.value.outcome == "not sent"
 
 
+@Promise(
+    "its receiver has ended for good, or its sender ends while the receiver is away"
+)
 @once
 async def test_a_sender_that_ends_too_waits_for_the_next_run(sim):
     seen = []
@@ -233,6 +244,10 @@ async def test_a_sender_does_not_wait_for_a_node_that_has_left(sim):
     assert a.statistics().undelivered == {"b": 1}
 
 
+@Promise(
+    "its receiver has ended for good, or its sender ends while the receiver is away"
+)
+@Promise("Only a killed process loses casts without a trace")
 @once
 async def test_a_kept_cast_survives_a_second_restart_and_expires(sim):
     a, _ = await pair(sim, {}, on_exit="stay")
@@ -246,6 +261,9 @@ async def test_a_kept_cast_survives_a_second_restart_and_expires(sim):
     assert b.statistics().dropped == {"no_actor": 1}
 
 
+@Promise(
+    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
+)
 @once
 async def test_returned_casts_keep_their_order_across_a_broken_connection(sim):
     seen = []
@@ -285,6 +303,7 @@ async def test_a_returned_cast_keeps_its_values_and_metadata(sim):
     assert tenants == ["acme"]
 
 
+@Promise("Only a killed process loses casts without a trace")
 @each_exit
 def test_two_nodes_that_end_at_once_handle_or_count_each_cast(sim_seed, on_exit):
     async def main(sim):
@@ -344,6 +363,9 @@ async def test_init_reaches_the_members_of_the_state_file(sim):
     assert await eventually(lambda: seen) == ["back"]
 
 
+@Promise(
+    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
+)
 @pytest.mark.long
 @pytest.mark.parametrize("disk", [False, True])
 @simulated(seeds=[*range(8), 63])
@@ -404,6 +426,9 @@ def test_nodes_that_end_at_once_do_not_wait_for_each_other(sim_seed, on_exit):
     simulate(main, seed=sim_seed)
 
 
+@Promise(
+    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
+)
 @pytest.mark.parametrize("remedy", ["retry", "rollback"])
 @once
 async def test_kept_casts_survive_a_failed_init(sim, remedy):
@@ -466,6 +491,9 @@ async def test_a_node_that_left_keeps_held_casts_for_an_actor_that_starts_late(s
     assert await eventually(lambda: seen) == [1]
 
 
+@Promise(
+    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
+)
 @pytest.mark.long_cases
 @pytest.mark.parametrize("pause", [0, 15])
 def test_a_node_that_rejoins_keeps_casts_for_an_actor_that_starts_late(sim_seed, pause):

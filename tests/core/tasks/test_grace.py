@@ -4,18 +4,20 @@ from __future__ import annotations
 
 import logging
 from contextlib import asynccontextmanager
+from datetime import timedelta
 from functools import partial
 from itertools import count
 
 import pytest
 import trio
 
-from clusterkit import Config, call, cast, feed, task
+from clusterkit import Config, call, cast, feed, saga, task
 from clusterkit.testing import simulated
 from tests.core.clients.counters import client_of
 from tests.entities import entity_world
-from tests.entities.carts import counts, key_at
+from tests.entities.carts import counts, hosts as hosts_of, key_at
 from tests.entities.entity_world import played
+from tests.promises import Promise
 from tests.sim.rings import form, until
 
 from .writers import GRACE, Durable, Named, Plain, hosts
@@ -38,6 +40,8 @@ async def stopping(sim, host):
         yield
 
 
+@Promise("Callers of entities notice only a pause in a rolling restart")
+@Promise("A running task gets its grace before the shutdown cancels it")
 @pytest.mark.long
 @both
 @once
@@ -77,6 +81,7 @@ async def test_a_new_host_waits_for_a_task_that_a_running_handler_starts(sim, cl
     assert (counts(a).moved, counts(b).moved, counts(b).started) == (1, 0, 1)
 
 
+@Promise("A running task gets its grace before the shutdown cancels it")
 @pytest.mark.long
 @once
 async def test_later_tasks_do_not_extend_the_grace(sim):
@@ -94,6 +99,7 @@ async def test_later_tasks_do_not_extend_the_grace(sim):
     assert await writer.call(Plain.get) == ["done"]
 
 
+@Promise("A running task gets its grace before the shutdown cancels it")
 @pytest.mark.long
 @once
 async def test_a_key_that_stays_after_all_has_its_whole_grace_again(sim):
@@ -202,6 +208,43 @@ class Lasting(Durable):
         await self._work(seconds)
 
 
+class Stepping(Durable):
+    @saga(grace=timedelta(seconds=GRACE))
+    async def write(self, run, seconds):
+        await run.step("work", self.work, seconds)
+
+    async def work(self, seconds: float) -> None:
+        await self._work(seconds)
+
+
+@Promise("A running task gets its grace before the shutdown cancels it")
+@pytest.mark.long_cases
+@pytest.mark.parametrize("cls", [Named, Plain, Durable, Lasting, Stepping])
+@pytest.mark.parametrize("way", ["alone", "with a successor", "leave"])
+@once
+async def test_a_task_gets_its_whole_grace_and_no_more(sim, way, cls):
+    """The grace counts from the shutdown, and is longer than all of its other time."""
+    story, names = [], "a" if way == "alone" else "ab"
+    options = {"config": Config(drain_timeout=1), "store": "app.db"}
+    if cls is Named:
+        a, *_ = await form(sim, names, actors={"w": partial(cls, story)}, **options)
+        writer = a.ref(cls, "w")
+    else:
+        web, a, *_ = await hosts_of(sim, names, partial(cls, story), **options)
+        writer = entity_at(web, "a", cls)
+    await writer.call(cls.begin, 2 + GRACE - 0.1, "fits")
+    await writer.call(cls.begin, 2 + GRACE + 1, "too long")
+    await trio.sleep(2)
+    async with trio.open_nursery() as nursery:
+        if way == "leave" and cls is not Named:
+            nursery.start_soon(a.gossip.leave)
+        else:
+            nursery.start_soon(sim.stop, "a")
+        await trio.sleep(GRACE - 0.01)
+        assert story == ["began on a", "began on a", "done on a"]
+    assert story[3] == "cut on a"
+
+
 @once
 async def test_a_kill_during_the_grace_uses_up_no_attempt(sim):
     a = await sim.start("a", entities={"cart": partial(Lasting, [])}, store="app.db")
@@ -223,6 +266,7 @@ async def test_leave_waits_for_a_task(sim):
     assert await writer.call(Plain.get) == ["done"]
 
 
+@Promise("A running task gets its grace before the shutdown cancels it")
 @pytest.mark.long
 @once
 async def test_the_only_host_answers_until_another_can_take_its_keys(sim):
@@ -243,6 +287,7 @@ async def test_the_only_host_answers_until_another_can_take_its_keys(sim):
     assert await writer.call(Plain.get) == ["kept"]
 
 
+@Promise("A running task gets its grace before the shutdown cancels it")
 @pytest.mark.parametrize(
     ("names", "seconds", "end"), [("a", 2, "done"), ("ab", FOR_EVER, "cut")]
 )

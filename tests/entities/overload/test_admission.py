@@ -9,11 +9,14 @@ import trio
 from clusterkit.testing import simulated
 from tests.entities.overload.busy_hosts import Shop, hold
 from tests.entities.overload.loads import answers_a_second, outcomes
+from tests.promises import Promise
 
 once = simulated(seeds=[0])
 on_both_loops = pytest.mark.parametrize("loop", ["trio", "asyncio"])
 
 
+@Promise("An overloaded actor or host keeps answering at its capacity")
+@Promise('A call refused as "not run" is safe to repeat')
 @pytest.mark.long
 @simulated(seeds=range(4))
 async def test_goodput_holds_under_a_spike_and_returns_after_it(sim):
@@ -64,6 +67,7 @@ async def test_cheap_calls_leave_no_large_portion_for_costly_ones(sim, loop):
     assert shop.longest_pause < 1
 
 
+@Promise("A host with room begins work at once")
 @pytest.mark.long
 @once
 async def test_a_burst_of_handlers_that_only_wait_begins_at_once(sim):
@@ -71,6 +75,7 @@ async def test_a_burst_of_handlers_that_only_wait_begins_at_once(sim):
     assert await shop.burst(range(300), 0, 4.8) == {"answered": 300}
 
 
+@Promise("An overloaded actor or host keeps answering at its capacity")
 @pytest.mark.long
 @once
 async def test_other_code_that_holds_the_loop_starves_no_call(sim):
@@ -86,6 +91,7 @@ async def test_other_code_that_holds_the_loop_starves_no_call(sim):
         nursery.cancel_scope.cancel()
 
 
+@Promise("An overloaded actor or host keeps answering at its capacity")
 @pytest.mark.long
 @pytest.mark.parametrize("wait", [0, pytest.param(0.3, marks=pytest.mark.full)])
 @once
@@ -105,6 +111,7 @@ async def test_a_slow_store_commits_at_its_capacity_and_reads_pass(sim, wait):
     shop.check()
 
 
+@Promise("An overloaded actor or host keeps answering at its capacity")
 @pytest.mark.long
 @once
 async def test_commits_get_short_enough_for_a_short_timeout(sim):
@@ -113,6 +120,7 @@ async def test_commits_get_short_enough_for_a_short_timeout(sim):
     assert answers_a_second(await shop.offer(50, 14, 0, timeout=2), 9) > 15
 
 
+@Promise("An overloaded actor or host keeps answering at its capacity")
 @pytest.mark.long
 @once
 async def test_timers_that_fill_each_commit_starve_no_call(sim):
@@ -134,6 +142,7 @@ async def test_a_slow_load_does_not_slow_the_keys_in_memory(sim):
     assert sim.nodes["a"]._runtime.entities.durables.offer_places() > 50
 
 
+@Promise("An overloaded actor or host keeps answering at its capacity")
 @pytest.mark.long
 @pytest.mark.parametrize("work", ["job", "change", "plan", "posts"])
 @once

@@ -51,6 +51,7 @@ def check_spike(seed):
     require(GOES_ON, breaches_of_spike(load, play(load)), seed, "spike")
 
 
+@Promise("A host with room begins work at once")
 @pytest.mark.long
 def test_one_calm_load_and_one_spike():
     check_calm(92)

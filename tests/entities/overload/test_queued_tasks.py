@@ -8,6 +8,7 @@ from clusterkit.errors import CallError
 from clusterkit.sagas import room
 from tests.durable.tasks.sagas import events, on_both_loops, once
 from tests.entities.overload.mailers import IDLE, STORE, Mailers
+from tests.promises import Promise
 from tests.waiting import until
 
 
@@ -20,6 +21,7 @@ async def full(sim, queued="", seconds=20, loop="trio"):
     return world
 
 
+@Promise("On a full host, durable tasks wait for a place")
 @on_both_loops
 @once
 async def test_queued_tasks_leave_memory_and_begin_oldest_first(sim, loop):
@@ -32,6 +34,24 @@ async def test_queued_tasks_leave_memory_and_begin_oldest_first(sim, loop):
     await world.finish(1)
     assert (world.begun, world.most) == (["first", *"zyx"], 1)
     assert set(world.ends.values()) == {("done", 1)}
+
+
+@Promise("A host with room begins work at once")
+@Promise("On a full host, durable tasks wait for a place")
+@pytest.mark.long
+@once
+async def test_the_last_place_is_taken_at_once_and_so_is_one_that_gets_free(sim):
+    world = Mailers(sim, max_tasks=3)
+    await world.start()
+    began = sim.now
+    await world.post("a", 2)
+    await world.post("bcde", 5)
+    assert world.begun == [*"abc"]
+    await trio.sleep(began + 1.95 - sim.now)
+    assert world.begun == [*"abc"]
+    await trio.sleep(0.2)
+    assert world.begun == [*"abcd"]
+    await world.finish(10)
 
 
 @pytest.mark.long_cases
@@ -51,6 +71,7 @@ async def test_a_cancel_and_a_deletion_need_no_place(sim, pause):
     assert world.begun == ["first", "z"]
 
 
+@Promise("On a full host, durable tasks wait for a place")
 @once
 async def test_a_start_that_is_undone_returns_its_place(sim):
     world = Mailers(sim, max_tasks=1)
@@ -129,6 +150,7 @@ async def test_a_task_of_init_takes_a_place_only_once_its_key_is_stored(sim):
     assert set(world.ends.values()) == {("done", 1)}
 
 
+@Promise("On a full host, durable tasks wait for a place")
 @pytest.mark.long
 @on_both_loops
 @once
@@ -165,6 +187,7 @@ async def test_a_busy_entity_holds_an_offer_only_for_a_while(sim):
     assert world.begun == ["first", "y", "x"]
 
 
+@Promise("On a full host, durable tasks wait for a place")
 @pytest.mark.long
 @once
 async def test_a_crash_of_its_entity_keeps_a_task_in_the_queue(sim):
@@ -175,6 +198,7 @@ async def test_a_crash_of_its_entity_keeps_a_task_in_the_queue(sim):
     assert world.begun == ["first", "x", "y"]
 
 
+@Promise("On a full host, durable tasks wait for a place")
 @pytest.mark.long
 @pytest.mark.parametrize("end", ["stop", "crash"])
 @once
@@ -221,6 +245,7 @@ async def test_a_skip_lets_the_queue_run(sim):
     assert (sim.wall() - began, world.most) == (pytest.approx(86_400, abs=5), 1)
 
 
+@Promise("On a full host, durable tasks wait for a place")
 @pytest.mark.long
 @once
 async def test_max_tasks_never_gives_way(sim, caplog):
@@ -236,6 +261,7 @@ async def test_max_tasks_never_gives_way(sim, caplog):
     await world.finish(20)
 
 
+@Promise("On a full host, durable tasks wait for a place")
 @pytest.mark.long
 @once
 async def test_tasks_leave_room_for_calls_until_their_queue_stands_still(sim, caplog):

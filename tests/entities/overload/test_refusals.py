@@ -14,6 +14,7 @@ from clusterkit.aio.web.statuses import status_of
 from clusterkit.errors import CallTimeout, RemoteFault
 from clusterkit.runtime.process.patience import Patience
 from clusterkit.testing import simulated
+from tests.promises import Promise
 
 from .loads import Scene, answers_a_second, outcomes
 
@@ -55,6 +56,7 @@ async def errors_under_load(scene, ref, make_call, count=12):
     return errors
 
 
+@Promise('A call refused as "not run" is safe to repeat')
 @pytest.mark.long_cases
 @pytest.mark.parametrize("front", ["local", "member"])
 @once
@@ -74,6 +76,7 @@ async def test_a_refusal_is_a_timeout_that_has_not_run(sim, front, caplog):
     assert "spread the calls" in lines[0].getMessage()
 
 
+@Promise('A call refused as "not run" is safe to repeat')
 @pytest.mark.long
 @once
 async def test_a_handler_does_not_pass_the_refusal_of_its_own_call_on(sim):
@@ -96,6 +99,7 @@ async def test_a_handler_does_not_pass_the_refusal_of_its_own_call_on(sim):
     assert {(type(e), status_of(e)) for _, e in errors} == {(RemoteFault, 500)}
 
 
+@Promise('A call refused as "not run" is safe to repeat')
 @pytest.mark.long
 @once
 async def test_a_refused_idempotency_key_stays_free(sim):
@@ -113,6 +117,7 @@ async def test_a_refused_idempotency_key_stays_free(sim):
             assert scene.ran.count(number) == 1
 
 
+@Promise('A call refused as "not run" is safe to repeat')
 @pytest.mark.long
 @once
 async def test_a_refusal_after_a_try_in_doubt_is_unknown(sim):
@@ -135,6 +140,8 @@ async def test_a_refusal_after_a_try_in_doubt_is_unknown(sim):
     assert outcomes(early) == {"unknown"}
 
 
+@Promise("An overloaded actor or host keeps answering at its capacity")
+@Promise('A call refused as "not run" is safe to repeat')
 @pytest.mark.long
 @pytest.mark.parametrize("target", ["server", "pool"])
 @pytest.mark.parametrize("front", ["local", "member"])
@@ -148,6 +155,7 @@ async def test_a_mailbox_that_fills_keeps_its_goodput(sim, target, front, mailbo
     scene.check()
 
 
+@Promise("An overloaded actor or host keeps answering at its capacity")
 @pytest.mark.long
 @once
 async def test_a_cheap_handler_is_not_judged_by_a_costly_one(sim):
@@ -162,6 +170,7 @@ async def test_a_cheap_handler_is_not_judged_by_a_costly_one(sim):
     scene.check()
 
 
+@Promise("An overloaded actor or host keeps answering at its capacity")
 @pytest.mark.long
 @pytest.mark.parametrize("target", ["server", "pool", "durable"])
 @once
@@ -202,6 +211,7 @@ async def test_streams_and_calls_without_a_timeout_are_never_refused(sim):
 # A caller's own timeout
 
 
+@Promise("An overloaded actor or host keeps answering at its capacity")
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("target", "front"),

@@ -9,6 +9,7 @@ from clusterkit import DurableEntity, Entity, TaskRun, call, cast, saga
 from clusterkit.errors import ClusterError
 from clusterkit.testing import simulated
 from tests.entities.overload.busy_hosts import Shop, hold
+from tests.promises import Promise
 
 once = simulated(seeds=[0])
 
@@ -58,6 +59,7 @@ async def ping_all(web, cls, count):
             nursery.start_soon(web.entity(cls, f"idle {key}").call, cls.ping)
 
 
+@Promise("An overloaded actor or host keeps answering at its capacity")
 @pytest.mark.long
 @pytest.mark.parametrize("hosts", ["a", "abc"])
 @once
@@ -82,6 +84,7 @@ async def test_overload_breaks_no_chain_of_plain_calls(sim, hosts):
     assert not any(kind.crashed for kind in kinds)
 
 
+@Promise("A host with room begins work at once")
 @pytest.mark.long
 @pytest.mark.parametrize("cls", [Worker, Ticker])
 @once
@@ -94,6 +97,65 @@ async def test_a_cheap_burst_needs_few_turns_beside_hot_keys(sim, cls):
     began = sim.now
     await ping_all(web, cls, 300)
     assert sim.now - began < 1
+
+
+@Promise("A host with room begins work at once")
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("work", "waits"), [("ask", 2), ("ask", 0), ("tell", 2), ("timer", 2), ("step", 2)]
+)
+@once
+async def test_a_burst_that_leaves_the_loop_free_begins_within_moments(
+    sim, work, waits
+):
+    """One piece waits for nothing. The batches of a burst grow, so it needs few of them."""
+    begun = []
+
+    async def piece() -> None:
+        begun.append(sim.now)
+        if waits:
+            await trio.sleep(waits)
+
+    class Quick(DurableEntity[None] if work == "step" else Entity, kind="quick"):
+        @call
+        async def ask(self) -> None:
+            await piece()
+
+        @cast
+        async def tell(self) -> None:
+            await piece()
+
+        @call
+        async def timer(self) -> None:
+            self.send_after(due - sim.now, None)
+
+        async def handle_info(self, _) -> None:
+            await piece()
+
+        if work == "step":
+
+            @saga(public=True)
+            async def step(self, run: TaskRun) -> None:
+                await trio.sleep(due - sim.now)
+                await run.step("piece", piece)
+
+    async def send(key):
+        ref = node.entity(Quick, key)
+        if work in ("ask", "tell"):
+            await trio.sleep(due - sim.now)
+        verb = {"tell": ref.cast, "step": ref.post}.get(work, ref.call)
+        await verb(getattr(Quick, work))
+
+    node = await sim.start("a", entities=[Quick], store="db")
+    for keys, moments in (["first"], 0.01), (range(200), 0.08):
+        begun.clear()
+        due = sim.now + 2
+        async with trio.open_nursery() as nursery:
+            for key in keys:
+                nursery.start_soon(send, key)
+        await trio.sleep(due + 4 - sim.now)
+        assert len(begun) == len(keys)
+        assert max(begun) - due < moments
 
 
 @pytest.mark.long

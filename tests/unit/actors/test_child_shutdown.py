@@ -9,6 +9,7 @@ import trio
 
 from clusterkit import GenServer, Supervisor, cast
 from clusterkit.errors import ConfigError
+from tests.promises import Promise
 from tests.unit.nodes import alone, statistics_of, virtual
 
 
@@ -63,6 +64,7 @@ async def time_of(work):
     return pytest.approx(trio.current_time() - began, abs=0.3)
 
 
+@Promise("ends them before itself")
 @pytest.mark.parametrize(
     ("cls", "seconds", "ended"),
     [
@@ -92,6 +94,7 @@ async def test_a_handler_that_hangs_leaves_time_for_terminate(stopped):
     assert log == ["+c0", "-c0"]
 
 
+@Promise("A supervisor starts its children in order")
 @pytest.mark.parametrize(
     ("cls", "seconds"), [(Pool, 20), (Limited, 10), (Together, 10), (Both, 5)]
 )

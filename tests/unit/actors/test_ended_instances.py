@@ -10,6 +10,7 @@ import trio
 from clusterkit import GenServer, Supervisor, call, cast
 from clusterkit.errors import ActorDown, RemoteFault
 from clusterkit.runtime.process.instance_end import on_instance_end
+from tests.promises import Promise
 from tests.unit.nodes import alone, statistics_of, virtual
 from tests.waiting import until
 
@@ -69,6 +70,7 @@ async def test_callbacks_run_once_before_the_successor_is_created():
     assert lives == [old, "ended", lives[2], "late"]
 
 
+@Promise("A monitor fires once")
 @virtual
 async def test_a_monitor_from_the_pause_before_a_restart_fires_at_a_stop():
     async with alone() as node:

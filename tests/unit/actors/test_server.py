@@ -15,6 +15,7 @@ from clusterkit.errors import (
     ConfigError,
     NoSuchHandler,
 )
+from tests.promises import Promise
 from tests.unit.nodes import alone, pair, statistics_of, virtual
 from tests.unit.servers import Slow
 from tests.waiting import until
@@ -32,6 +33,7 @@ async def test_one_handler_runs_at_a_time_in_order_of_arrival():
     assert log == [f"{n} {what}" for n in "abc" for what in ("begins", "ends")]
 
 
+@Promise("runs at most once, in its sender's order")
 @virtual
 async def test_a_hundred_calls_of_one_sender_are_handled_in_order():
     async with pair(actors={"slow": Slow}) as (a, _):
@@ -44,6 +46,7 @@ async def test_a_hundred_calls_of_one_sender_are_handled_in_order():
     assert log == [f"{n} {what}" for n in range(100) for what in ("begins", "ends")]
 
 
+@Promise("runs at most once, in its sender's order")
 @virtual
 async def test_casts_and_calls_of_one_sender_are_handled_in_order():
     async with pair(actors={"slow": Slow}) as (a, _):

@@ -11,6 +11,7 @@ from clusterkit import GenServer, call, cast, later
 from clusterkit.errors import ActorDown, NodeDown, RemoteFault
 from clusterkit.node.commands.server import CommandServer
 from clusterkit.testing import MemoryNetwork
+from tests.promises import Promise
 from tests.unit.nodes import alone, on_network, pair, statistics_of, virtual
 
 
@@ -275,6 +276,7 @@ async def test_a_waiting_tool_does_not_delay_a_stop():
         assert trio.current_time() < 1.1
 
 
+@Promise("Work that fits into a shutdown's time is not lost")
 @virtual
 async def test_leaving_the_block_lets_concurrent_handlers_finish():
     network, log, answers = MemoryNetwork(Random(0)), [], []

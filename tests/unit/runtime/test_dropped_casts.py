@@ -10,6 +10,7 @@ import trio
 from clusterkit.errors import NoSuchActor
 from clusterkit.runtime import registry
 from clusterkit.runtime.drop_counts import CAST_SILENCE, MAX_KINDS, DroppedCasts
+from tests.promises import Promise
 from tests.unit.nodes import alone, pair, virtual
 from tests.unit.servers import Counter
 from tests.waiting import until
@@ -56,6 +57,7 @@ async def test_a_local_cast_to_an_unknown_actor_raises_and_is_logged(caplog):
         ]
 
 
+@Promise("Only a killed process loses casts without a trace")
 @virtual
 async def test_a_remote_cast_to_an_unknown_actor_is_logged_at_the_receiver(caplog):
     async with pair() as (a, b):

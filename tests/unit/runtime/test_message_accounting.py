@@ -18,6 +18,7 @@ from clusterkit import Config, GenServer, call, cast, events, later
 from clusterkit.errors import ClusterError, MailboxFull, OutboxFull
 from clusterkit.events import Busy, Dropped, Undelivered
 from clusterkit.wire import messages as m
+from tests.promises import Promise
 from tests.unit.nodes import alone, cut_off, hearing, pair, virtual
 from tests.waiting import until
 
@@ -278,6 +279,7 @@ async def settled(a, b):
     await trio.sleep(3)  # the last counts are published within a second
 
 
+@Promise("Only a killed process loses casts without a trace")
 @pytest.mark.long_cases
 @pytest.mark.parametrize("row", FLOODS)
 @virtual
@@ -363,6 +365,7 @@ async def test_refused_calls_of_a_peer_that_reads_slowly_are_counted():
         assert Minting.handled + sum(seen.values()) == 300
 
 
+@Promise("Only a killed process loses casts without a trace")
 @virtual
 async def test_the_last_counts_are_published_before_the_node_ends():
     async with alone(actors={"x": fresh(Drain)}) as node:

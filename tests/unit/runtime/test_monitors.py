@@ -11,6 +11,7 @@ from clusterkit import Down, GenServer, call, cast
 from clusterkit.errors import ConfigError, NodeDown, RemoteFault
 from clusterkit.testing import MemoryNetwork
 from clusterkit.wire import messages as m
+from tests.promises import Promise
 from tests.unit.nodes import abandon, alone, on_network, pair, statistics_of, virtual
 from tests.waiting import until
 
@@ -66,6 +67,7 @@ async def downs(watcher):
     return await watcher.call(Watcher.read)
 
 
+@Promise("A monitor fires once")
 @pytest.mark.parametrize("remote", [False, True], ids=["local", "remote"])
 @pytest.mark.parametrize(
     ("end", "reason"),
@@ -107,6 +109,7 @@ async def test_a_reference_can_be_monitored():
         assert await downs(watcher) == [("x@a", "shutdown")]
 
 
+@Promise("A monitor fires once")
 @virtual
 async def test_a_monitor_fires_once_for_an_actor_that_restarts():
     async with pair(actors={"x": Lasting}) as (a, b):
@@ -118,6 +121,25 @@ async def test_a_monitor_fires_once_for_an_actor_that_restarts():
         assert await downs(watcher) == [("x@b", "KeyError")]
 
 
+@Promise("A monitor fires once")
+@pytest.mark.parametrize("target", ["x@a", "x@b"])
+@virtual
+async def test_a_monitor_that_has_fired_ignores_a_stop_and_the_loss_of_its_node(target):
+    async with pair(actors={"x": Lasting}) as (a, b):
+        if target == "x@a":
+            await a.start("x", Lasting)
+        watcher = await a.start("watcher", Watcher)
+        await watcher.call(Watcher.watch, target)
+        await a.call(target, "leave")
+        await (a if target == "x@a" else b).stop("x")
+        await trio.sleep(0.1)
+        a.network.partition({"a"}, {"b"})
+        await trio.sleep(10)
+        a.network.heal()
+        assert await downs(watcher) == [(target, "normal")]
+
+
+@Promise("A monitor fires once")
 @pytest.mark.parametrize("target", ["nobody", "nobody@a", "nobody@b"])
 @virtual
 async def test_a_monitor_of_an_unknown_actor_fires_at_once(target):
@@ -162,6 +184,7 @@ async def test_a_monitor_that_was_removed_does_not_fire():
         assert not b._runtime.monitors._theirs
 
 
+@Promise("A monitor fires once")
 @virtual
 async def test_a_monitor_fires_when_the_node_of_the_actor_does_not_answer():
     async with pair(actors={"x": Target}) as (a, _b):
@@ -225,6 +248,7 @@ async def test_a_down_comes_after_everything_the_actor_sent_before():
         assert heard[100].reason == "normal"
 
 
+@Promise("A monitor fires once")
 @virtual
 async def test_a_monitor_of_a_node_that_is_down_fires_at_once():
     async with pair(actors={"x": Target}) as (a, _):
@@ -392,6 +416,7 @@ async def watching_node(node, name):
     return heard, number
 
 
+@Promise("A monitor fires once")
 @virtual
 async def test_a_monitor_of_a_node_fires_when_it_does_not_answer():
     async with pair() as (a, _b):
@@ -418,6 +443,7 @@ async def test_a_short_loss_of_connection_fires_no_monitor_of_a_node():
         assert heard == []
 
 
+@Promise("A monitor fires once")
 @virtual
 async def test_a_node_that_returns_as_a_new_process_was_restarted():
     network = MemoryNetwork(Random(0))

@@ -11,6 +11,7 @@ from clusterkit import GenServer, Rejected, call, cast, later
 from clusterkit.errors import ActorDown, CallTimeout, MailboxFull, RemoteFault
 from clusterkit.net.peer import GATHER
 from clusterkit.wire import messages as m
+from tests.promises import Promise
 from tests.unit.nodes import pair, virtual
 
 
@@ -103,6 +104,7 @@ async def test_calls_to_several_actors_are_answered_at_once_and_counted():
         assert (handled["x"], handled["y"]) == (names.count("x"), 2)
 
 
+@Promise("runs at most once, in its sender's order")
 @pytest.mark.parametrize(
     ("middle", "ends"),
     [

@@ -17,6 +17,7 @@ import trio
 from clusterkit import Entity, GenServer, Middleware, Rejected, cast, shortcuts
 from clusterkit.runtime.process.loop import SLICE_SECONDS
 from clusterkit.wire import messages as m
+from tests.promises import Promise
 from tests.unit.nodes import pair, statistics_of, virtual
 
 OWNER = ContextVar("owner", default=None)
@@ -114,6 +115,9 @@ def compared(monkeypatch):
     return compare
 
 
+@Promise(
+    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
+)
 def test_all_casts_of_several_frames_are_handled_at_once(compared):
     binary = [[m.CAST, "x", "do", [n, -n], None] for n in range(10)]
     assert compared([casts(*range(100)), binary]).direct == 110
@@ -132,6 +136,9 @@ def test_a_read_of_casts_that_all_crash_takes_one_restart(compared):
     assert (statistics.restarts, statistics.dropped) == (1, 49)
 
 
+@Promise(
+    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
+)
 def test_a_burst_stays_behind_what_is_queued(compared):
     assert compared([casts("first"), casts(*range(10))]).direct == 0
 
@@ -199,6 +206,7 @@ def test_a_frame_with_one_other_record_takes_the_mailbox(compared, odd):
     assert compared([[*casts(*range(10)), odd]]).direct == 0
 
 
+@Promise("Entities and actors with keep_casts=True keep waiting casts through a crash")
 @pytest.mark.parametrize("deed", ["crash", "exit"])
 @virtual
 async def test_an_entity_keeps_the_rest_for_its_next_run(deed):

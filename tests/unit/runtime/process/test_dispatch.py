@@ -9,6 +9,7 @@ from clusterkit.errors import (
     BadArguments,
     NoSuchHandler,
 )
+from tests.promises import Promise
 from tests.unit.nodes import alone, pair, statistics_of, virtual
 from tests.unit.servers import Slow
 from tests.waiting import until
@@ -52,6 +53,7 @@ async def test_an_unknown_call_is_refused_without_a_restart():
         assert statistics_of(b, "slow").restarts == 0
 
 
+@Promise("Only a killed process loses casts without a trace")
 @virtual
 async def test_an_unknown_cast_is_counted_without_a_restart():
     async with pair(actors={"slow": Slow}) as (a, b):
@@ -165,6 +167,7 @@ async def test_positional_and_keyword_arguments_arrive(event, args, kwargs, answ
         assert await b.call("x", event, *args, **kwargs) == answer
 
 
+@Promise("Only a killed process loses casts without a trace")
 @virtual
 async def test_a_cast_with_wrong_arguments_is_dropped_and_counted():
     async with pair(actors={"x": Picky}) as (a, b):

@@ -7,6 +7,7 @@ import trio
 
 from clusterkit import GenServer, Supervisor, cast
 from clusterkit.errors import ActorDown
+from tests.promises import Promise
 from tests.unit.nodes import alone, virtual
 from tests.waiting import until
 
@@ -141,6 +142,7 @@ async def test_a_handler_that_crashes_when_it_is_cut_leaves_no_children_behind()
         assert log == ["-a", "-leaf", "-mid", "+a", "+leaf", "+mid"]
 
 
+@Promise("ends them before itself")
 @virtual
 async def test_a_child_that_hangs_leaves_time_for_the_end_of_its_supervisor():
     class Slow(Child):

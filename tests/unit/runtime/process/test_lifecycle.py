@@ -14,6 +14,7 @@ from clusterkit.errors import (
     NameTaken,
     NoSuchActor,
 )
+from tests.promises import Promise
 from tests.unit.nodes import alone, statistics_of, virtual
 from tests.unit.servers import Fragile, Lives
 from tests.waiting import until
@@ -193,6 +194,7 @@ async def test_stop_frees_the_name_and_start_takes_it_again():
                 await ref.call(Fragile.add)
 
 
+@Promise("the actor's instance ends before it has handled the cast")
 @virtual
 async def test_stop_lets_the_actor_handle_queued_messages():
     async with alone() as node:

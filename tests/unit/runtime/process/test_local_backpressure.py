@@ -11,6 +11,7 @@ from clusterkit.errors import (
     MailboxFull,
 )
 from clusterkit.runtime.send.outbound import YIELD_EVERY
+from tests.promises import Promise
 from tests.unit.nodes import (
     alone,
     virtual,
@@ -18,6 +19,7 @@ from tests.unit.nodes import (
 from tests.unit.servers import Sink, SmallSink
 
 
+@Promise("By default, a slow actor slows its senders")
 @virtual
 async def test_a_cast_to_a_full_mailbox_waits_until_half_of_it_is_handled():
     async with alone() as node:
@@ -47,6 +49,7 @@ async def test_a_waiting_sender_continues_before_the_mailbox_is_empty():
             await ref.cast(Slower.put, i)
 
 
+@Promise("refuses no cast while it makes progress")
 @virtual
 async def test_a_cast_that_waits_too_long_raises_mailbox_full():
     async with alone() as node:
@@ -135,6 +138,7 @@ async def test_casts_to_oneself_pass_a_full_mailbox_in_order(event, policy):
     assert taken == [*range(9)]
 
 
+@Promise("it arrives far beyond the mailbox's limit and is refused")
 @pytest.mark.long
 @virtual
 async def test_casts_to_oneself_are_bounded():

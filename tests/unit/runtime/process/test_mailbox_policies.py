@@ -14,6 +14,7 @@ import trio
 from clusterkit import GenServer, call, cast, later
 from clusterkit.errors import ConfigError, MailboxFull
 from clusterkit.events import Refused
+from tests.promises import Promise
 from tests.unit.nodes import alone, hearing, pair, statistics_of, virtual
 from tests.unit.servers import Sink
 from tests.waiting import until
@@ -110,6 +111,7 @@ async def test_wait_loses_only_casts_sent_before_the_choke_arrived(where, seed):
         assert where is there or not reported
 
 
+@Promise("you chose drop_oldest")
 @pytest.mark.long_cases
 @WHERE
 @SEEDS
@@ -165,6 +167,7 @@ async def test_drop_oldest_makes_no_cast_wait_or_raise_and_keeps_the_newest(
         assert sender.statistics().refused == sender.statistics().busy == {}
 
 
+@Promise("you chose drop_oldest")
 @WHERE
 @virtual
 async def test_drop_oldest_keeps_the_last_casts_to_a_paused_actor(where):

@@ -15,6 +15,7 @@ from clusterkit.errors import (
     RemoteFault,
 )
 from clusterkit.events import ActorGaveUp, ActorRestarted
+from tests.promises import Promise
 from tests.unit.nodes import alone, hearing, pair, statistics_of, virtual
 from tests.unit.servers import Fragile, Lives, crashed
 from tests.waiting import until
@@ -48,6 +49,7 @@ async def test_a_restart_passes_the_same_arguments_again():
         assert await ref.call(Fragile.add) == 42
 
 
+@Promise("an error that says whether it may have run")
 @virtual
 async def test_calls_queued_behind_a_crash_get_actor_down():
     async with pair(actors={"x": Fragile}) as (a, _):
@@ -252,6 +254,7 @@ async def test_terminate_gets_the_reason():
             assert log[2] == f"terminate {reason}"
 
 
+@Promise("a terminate that needs little time runs within drain_timeout")
 @virtual
 async def test_leaving_the_block_terminates_every_actor():
     log = []
@@ -384,6 +387,7 @@ class Archive(GenServer):
         return self.notes
 
 
+@Promise("the actor's instance ends before it has handled the cast")
 @pytest.mark.parametrize("event", ["crash", "crash_beside", "leave"])
 @virtual
 async def test_what_is_sent_after_the_end_of_a_run_is_for_the_next(event):

@@ -13,11 +13,13 @@ from clusterkit.errors import (
     MailboxFull,
 )
 from clusterkit.events import Refused
+from tests.promises import Promise
 from tests.unit.nodes import hearing, pair, statistics_of, virtual
 from tests.unit.servers import Sink, SmallSink
 from tests.waiting import until
 
 
+@Promise("By default, a slow actor slows its senders")
 @pytest.mark.long
 @virtual
 async def test_a_paused_actor_chokes_its_senders_and_loses_no_cast():
@@ -123,6 +125,7 @@ async def test_a_call_at_twice_the_mark_gets_mailbox_full():
         assert statistics_of(b, "sink").mailbox == 16
 
 
+@Promise("it arrives far beyond the mailbox's limit and is refused")
 @virtual
 async def test_casts_that_were_on_their_way_are_accepted_beyond_twice_the_mark():
     async with pair(actors={"sink": SmallSink}) as (a, b):
@@ -137,6 +140,7 @@ async def test_casts_that_were_on_their_way_are_accepted_beyond_twice_the_mark()
         assert await a.call("sink@b", "read") == list(range(20))
 
 
+@Promise("By default, a slow actor slows its senders")
 @virtual
 async def test_a_mailbox_counts_bytes_too():
     config = {"mailbox_bytes": 10_000}

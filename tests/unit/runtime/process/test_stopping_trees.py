@@ -7,6 +7,7 @@ import trio
 
 from clusterkit import GenServer, Supervisor, cast
 from clusterkit.node.shutdown import ACTORS_ENDED_BY
+from tests.promises import Promise
 from tests.unit.nodes import alone, virtual
 from tests.waiting import until
 
@@ -71,6 +72,7 @@ NESTED = {"old": writers(70, "a"), "mid": {"low": writers(70, "b"), **writers(60
 SMALL = {"db": 0.1, "mid": {"writer": 0.1, "web": 0.1, "api": 0.1}, "last": 0.1}
 
 
+@Promise("Work that fits into a shutdown's time is not lost")
 @pytest.mark.parametrize("layout", [FLAT, NESTED], ids=["flat", "nested"])
 @virtual
 async def test_all_of_many_children_finish_at_a_shutdown(layout):
@@ -140,6 +142,7 @@ async def test_an_actor_that_ends_before_its_turn_holds_up_no_shutdown():
     assert trio.current_time() - began < 2
 
 
+@Promise("ends them before itself")
 @pytest.mark.parametrize("crashes", ["top", "first"])
 @pytest.mark.parametrize(
     "busy", [None, pytest.param("w100", marks=LONG), pytest.param("mid", marks=LONG)]
@@ -157,6 +160,7 @@ async def test_all_children_finish_before_a_restart(crashes, busy):
         assert sorted({*ended} - {"top"}) == sorted(in_order(layout))
 
 
+@Promise("ends them before itself")
 @LONG
 @virtual
 async def test_a_stop_waits_for_all_children():

@@ -18,6 +18,7 @@ from clusterkit.errors import (
     NoSuchActor,
     RemoteFault,
 )
+from tests.promises import Promise
 from tests.unit.nodes import alone, pair, statistics_of, virtual
 
 
@@ -45,6 +46,7 @@ class Slow(GenServer):
         await trio.sleep(seconds)
 
 
+@Promise("Within its timeout it returns the handler's value, or an error")
 @pytest.mark.parametrize("target", ["slow", "slow@b"])
 @virtual
 async def test_a_call_times_out_after_five_seconds(target):
@@ -70,6 +72,7 @@ async def test_the_default_timeout_is_configured():
         assert trio.current_time() - began == pytest.approx(0.5)
 
 
+@Promise("Within its timeout it returns the handler's value, or an error")
 @virtual
 async def test_within_sets_the_timeout_of_one_reference():
     async with pair(actors={"slow": Slow}) as (a, _):
@@ -81,6 +84,7 @@ async def test_within_sets_the_timeout_of_one_reference():
         assert slow.within(0.25) == slow
 
 
+@Promise("Within its timeout it returns the handler's value, or an error")
 @virtual
 async def test_within_can_lengthen_the_timeout():
     async with pair(actors={"slow": Slow}) as (a, _):
@@ -144,6 +148,7 @@ async def test_a_longer_scope_does_not_swallow_the_call_timeout():
             await node.call("slow", "sleep", 100)
 
 
+@Promise("Within its timeout it returns the handler's value, or an error")
 @virtual
 async def test_calls_time_out_in_the_order_of_their_deadlines():
     async with pair(actors={"slow": Slow}) as (a, _):
@@ -208,6 +213,7 @@ async def test_a_reply_that_crosses_its_cancellation_is_counted_at_the_caller():
         assert b.statistics().late_replies == 0
 
 
+@Promise("Within its timeout it returns the handler's value, or an error")
 @virtual
 async def test_a_late_reply_never_answers_another_call():
     async with pair(actors={"slow": Slow}) as (a, _):
@@ -235,6 +241,7 @@ async def test_a_queued_call_whose_caller_gave_up_does_not_run(target, how):
         assert await node.call(target, "read") == ["first"]
 
 
+@Promise("an error that says whether it may have run")
 @virtual
 async def test_a_cancelled_call_that_was_not_sent_is_withdrawn():
     async with pair(actors={"slow": Slow}) as (a, b):

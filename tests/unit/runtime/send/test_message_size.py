@@ -12,6 +12,7 @@ from clusterkit import GenServer, call, cast
 from clusterkit.errors import MessageTooLarge
 from clusterkit.events import Undelivered
 from clusterkit.testing import MemoryNetwork
+from tests.promises import Promise
 from tests.unit.nodes import hearing, on_network, virtual
 
 SMALL = {"max_message": 64 * 1024}
@@ -49,6 +50,7 @@ async def small_peer(**config):
         yield a, b
 
 
+@Promise("Only a killed process loses casts without a trace")
 @virtual
 async def test_a_cast_queued_for_a_peer_with_a_lower_limit_is_undelivered():
     async with small_peer() as (a, _), hearing(a, Undelivered) as heard:

@@ -22,6 +22,7 @@ from clusterkit.events import Undelivered
 from clusterkit.testing import MemoryNetwork
 from clusterkit.wire import messages as m
 from clusterkit.wire.values import registration
+from tests.promises import Promise
 from tests.unit.nodes import (
     alone,
     cut_off,
@@ -244,6 +245,7 @@ async def test_an_address_in_a_target_is_learned():
             await a.call("sink@b@b:7023", "read")
 
 
+@Promise("Senders get Undelivered for the casts that a dead peer never acknowledged")
 @virtual
 async def test_undelivered_casts_are_counted_per_actor():
     async with pair(actors={"sink": Sink}) as (a, _b):

@@ -12,6 +12,7 @@ from clusterkit.errors import (
     NodeDown,
     OutboxFull,
 )
+from tests.promises import Promise
 from tests.unit.nodes import cut_off, link_of, pair, statistics_of, virtual
 from tests.unit.servers import Sink, SmallSink
 from tests.waiting import until
@@ -107,6 +108,7 @@ async def test_with_the_policy_raise_senders_never_wait():
         a.network.heal()
 
 
+@Promise("Only a killed process loses casts without a trace")
 @virtual
 async def test_the_policy_drop_oldest_counts_what_it_drops():
     config = {"outbox_messages": 1024, "outbox_policy": "drop_oldest"}
@@ -154,6 +156,7 @@ async def test_the_policy_drop_oldest_never_drops_a_call():
         assert await a.call("sink@b", "read") == [9]
 
 
+@Promise("Within its timeout it returns the handler's value, or an error")
 @virtual
 async def test_a_call_waits_for_a_full_outbox_until_its_timeout():
     config = {"outbox_messages": 2, "down_after": 100.0}
@@ -168,6 +171,7 @@ async def test_a_call_waits_for_a_full_outbox_until_its_timeout():
         a.network.heal()
 
 
+@Promise("Within its timeout it returns the handler's value, or an error")
 @virtual
 async def test_the_wait_for_room_counts_towards_the_timeout_of_a_call():
     class Sleepy(Sink):
