@@ -12,6 +12,7 @@ from itertools import pairwise, zip_longest
 import pytest
 
 from clusterkit import ActorRef, events
+from tests.promises import Promise
 
 from . import log_events, reference_pages as pages
 from .checkouts import run_python
@@ -21,6 +22,7 @@ API = pages.FOLDER / "api.md"
 BOTH = [API, pages.FOLDER / "api-more.md"]
 
 
+@Promise("Documented names, arguments and settings keep their meaning")
 @pytest.mark.parametrize("file", pages.PAGES)
 def test_the_committed_page_is_what_the_code_says(file):
     assert (pages.FOLDER / file).read_text() == pages.PAGES[file](), (

@@ -16,6 +16,7 @@ from clusterkit.errors import EncodeError, MessageTooLarge
 from clusterkit.wire.values.registration import record_parts
 from tests.fronts.aio.running import HERE, on_asyncio
 from tests.marks import few_seeds
+from tests.promises import Promise
 from tests.store.awkward_values import values
 from tests.store.nodes import node_with
 
@@ -74,6 +75,7 @@ async def test_they_travel_in_calls_and_with_their_entities(sim, store):
         assert await b.call(f"e/{key}", "swap", None) == values()
 
 
+@Promise("Stored data of every release opens")
 @few_seeds
 async def test_rows_of_the_first_release_open(sim, caplog):
     store = (await sim.start("a", store="app.db")).store

@@ -10,6 +10,7 @@ import pytest
 from clusterkit.errors import ConfigError, StoreError, StoreReadOnly
 from clusterkit.store.dialect import TABLES, Dialect
 from clusterkit.store.schema import script
+from tests.promises import Promise
 from tests.store.nodes import node_with, together
 
 KEPT = Path(__file__).parent / "format1"
@@ -97,10 +98,12 @@ async def use_kept(url):
             assert await store.database().read(f"select * from ck_{table}")
 
 
+@Promise("Stored data of every release opens")
 async def test_a_kept_file_of_format_1_works(sqlite_url):
     await use_kept(shutil.copy(KEPT / "store.db", sqlite_url))
 
 
+@Promise("Stored data of every release opens")
 @pytest.mark.long
 async def test_a_kept_dump_of_format_1_works(postgres):
     postgres.execute("drop schema if exists kept cascade")

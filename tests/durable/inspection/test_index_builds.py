@@ -38,6 +38,7 @@ from tests.durable.inspection.indexed_stores import (
     run,
 )
 from tests.durable.kept_stores import main
+from tests.promises import Promise
 from tests.store.backups import documented_pattern
 from tests.store.nodes import node_with
 from tests.waiting import until
@@ -268,6 +269,7 @@ async def use_kept(url):
         assert len(await node.store.database().read("select * from ck_entity")) == 4
 
 
+@Promise("Stored data of every release opens")
 async def test_a_kept_file_works(sqlite_url, caplog):
     caplog.set_level(logging.INFO, "clusterkit.store")
     await use_kept(shutil.copy(KEPT / "store.db", sqlite_url))
@@ -276,6 +278,7 @@ async def test_a_kept_file_works(sqlite_url, caplog):
         assert connection.execute("pragma integrity_check").fetchall() == [("ok",)]
 
 
+@Promise("Stored data of every release opens")
 async def test_a_kept_dump_works(postgres, caplog):
     caplog.set_level(logging.INFO, "clusterkit.store")
     postgres.execute("drop schema if exists kept_index cascade")

@@ -7,10 +7,12 @@ import trio
 
 from clusterkit import Limit, Rejected, StepFailed
 from tests.durable.tasks.sagas import DAY, Saga, on_both_loops, once
+from tests.promises import Promise
 
 pytestmark = [pytest.mark.long_cases, pytest.mark.full_cases]
 
 
+@Promise("keep their meaning, even deprecated ones")
 @on_both_loops
 @pytest.mark.parametrize("cause", ["expired until", "own rejection"])
 @pytest.mark.parametrize("is_killed", [False, True])

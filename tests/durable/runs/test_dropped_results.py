@@ -6,8 +6,10 @@ import trio
 from clusterkit import DurableEntity, Undo, call, saga
 from tests.durable.diaries import once
 from tests.durable.tasks.sagas import events
+from tests.promises import Promise
 
 
+@Promise("keep their meaning, even deprecated ones")
 @once
 async def test_each_saga_with_the_old_option_is_logged_once(sim, caplog):
     class Job(DurableEntity[None], kind="job"):

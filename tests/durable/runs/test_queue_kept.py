@@ -17,6 +17,7 @@ from clusterkit.durable.posts.post import NO_NEXT_TRY
 from clusterkit.entities.failures import HELD, MAX_TRIES
 from tests.durable.inspection.repairs import TOOL, posts
 from tests.durable.kept_stores import execute, killed_after, main, until_rows
+from tests.promises import Promise
 from tests.store.nodes import node_with
 
 KEPT = Path(__file__).parent / "format1"
@@ -108,10 +109,12 @@ async def use_kept(url):
         assert await account("noted").call(Account.order) == ["late"]
 
 
+@Promise("Stored data of every release opens")
 async def test_a_kept_file_works(sqlite_url):
     await use_kept(shutil.copy(KEPT / "store.db", sqlite_url))
 
 
+@Promise("Stored data of every release opens")
 async def test_a_kept_dump_works(postgres):
     postgres.execute(f"drop schema if exists {SCHEMA} cascade")
     postgres.execute((KEPT / "postgres.sql").read_text(encoding="utf-8"))

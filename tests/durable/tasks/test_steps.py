@@ -92,6 +92,9 @@ async def test_a_task_skips_its_finished_steps_after_a_kill(sim, loop):
     assert await saga.call("show") == (False, [], 1)
 
 
+@Promise(
+    "message_id is the same in each run of one message, step, update or hook, and differs between them"
+)
 @on_both_loops
 @once
 async def test_each_step_has_its_own_id_in_all_tries(sim, loop):

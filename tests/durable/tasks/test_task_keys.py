@@ -12,6 +12,7 @@ from clusterkit import DurableEntity, aio, call, task
 from clusterkit.errors import KeyReused, StepFailed
 from tests.durable.tasks.sagas import DAY, STORE, Saga, on_both_loops, once
 from tests.durable.tries import Tries, till_with
+from tests.promises import Promise
 
 KEYS = "select id, expires / 1e6 from ck_answer where id like 'k%'"
 
@@ -24,6 +25,7 @@ def keys_in(sim):
     return days_left(sim.store(STORE).execute(KEYS), sim.wall())
 
 
+@Promise("An idempotency key takes effect once")
 @pytest.mark.long
 @on_both_loops
 @pytest.mark.parametrize("verb", ["call", "post"])
@@ -74,6 +76,7 @@ async def till(sim):
     return Tries(node, lambda: int(sim.wall() * 1e6))
 
 
+@Promise("for one entity and at least 24 hours")
 @once
 async def test_each_repeat_of_a_task_renews_a_key_and_no_other_shortens_it(sim):
     tries = await till(sim)

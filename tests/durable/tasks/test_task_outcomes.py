@@ -20,6 +20,7 @@ from clusterkit.store.schema import script as store_sql
 from clusterkit.store.sweep import sweep
 from tests.durable.kept_stores import main
 from tests.durable.tasks.sagas import DAY, STORE, Saga, events, on_both_loops, once
+from tests.promises import Promise
 from tests.store.nodes import node_with
 
 KEPT = Path(__file__).parent / "outcomes_format1"
@@ -219,10 +220,12 @@ async def use_kept(url):
         assert await database.read("select key from ck_task_outcome") == [("done",)]
 
 
+@Promise("Stored data of every release opens")
 async def test_a_kept_file_works(sqlite_url):
     await use_kept(shutil.copy(KEPT / "store.db", sqlite_url))
 
 
+@Promise("Stored data of every release opens")
 @pytest.mark.long
 async def test_a_kept_dump_works(postgres):
     postgres.execute(f"drop schema if exists {SCHEMA} cascade")

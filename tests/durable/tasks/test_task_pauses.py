@@ -10,6 +10,7 @@ from clusterkit.entities import failures
 from clusterkit.errors import RemoteFault
 from clusterkit.testing import simulated
 from tests.durable.tasks.scripted_hosts import LONG, STORE, World
+from tests.promises import Promise
 from tests.waiting import eventually, until
 
 once = simulated(seeds=[0])
@@ -245,6 +246,9 @@ async def test_a_task_that_waits_for_an_earlier_hook_loses_no_attempt(sim):
     assert world.begun == [(1, "new")]
 
 
+@Promise(
+    "message_id is the same in each run of one message, step, update or hook, and differs between them"
+)
 @once
 async def test_a_hook_has_one_message_id_for_each_start(sim, caplog):
     of_turns, of_hooks = [], []

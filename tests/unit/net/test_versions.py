@@ -20,6 +20,7 @@ from clusterkit.runtime.process.backpressure import Backpressure
 from clusterkit.testing import MemoryNetwork
 from clusterkit.wire import messages as m
 from clusterkit.wire.handshake_messages import Challenge, Hello, Proof, Welcome
+from tests.promises import Promise
 from tests.unit.nodes import on_network, virtual
 from tests.unit.servers import Sink, SmallSink
 from tests.unit.streams import Files
@@ -67,6 +68,7 @@ BOTH_WAYS = pytest.mark.parametrize(
 )
 
 
+@Promise("Neighbouring releases work together")
 @BOTH_WAYS
 @virtual
 async def test_calls_and_casts_go_both_ways(first, second):
@@ -173,6 +175,7 @@ async def test_every_kind_of_record_may_have_additional_fields(
     assert set(m.FIELDS) <= LaterSession.sent
 
 
+@Promise("Neighbouring releases work together")
 @BOTH_WAYS
 @virtual
 async def test_different_releases_form_one_ring(first, second):
