@@ -12,6 +12,7 @@ from clusterkit import Entity, call, cast
 from clusterkit.entities.saving.autosave import INTERVAL
 from clusterkit.errors import NotSaved, RemoteFault
 from clusterkit.testing import simulated
+from tests.promises import Promise
 from tests.sim.rings import until
 
 from .carts import Cart, cart, counts, each
@@ -154,6 +155,7 @@ async def test_a_change_that_is_undone_after_a_lost_answer_is_undone_in_the_row(
     assert await row(a) == [1]
 
 
+@Promise("its save is stale: it is refused, and stores nothing")
 @once
 async def test_a_background_save_never_replaces_that_of_another_writer(sim):
     a = await host(sim)

@@ -25,6 +25,7 @@ from clusterkit.errors import (
 )
 from clusterkit.testing import simulated
 from clusterkit.testing.recording import Kind
+from tests.promises import Promise
 from tests.sim.rings import Collector, until
 
 from .carts import Cart, Streaming, cart, counts, each, hosts, key_at
@@ -36,6 +37,7 @@ class Brief(Cart):
     idle = 8
 
 
+@Promise("A key has one running entity while all hosts reach each other")
 @once
 async def test_all_nodes_reach_one_entity_at_the_owner_of_its_key(sim):
     nodes = web, a, _ = await hosts(sim, "ab")
@@ -295,6 +297,7 @@ async def test_an_entity_is_an_actor_like_others(sim):
             assert await anext(aiter(items)) == [1]
 
 
+@Promise("A move that ends in time loses no value or cast")
 @once
 async def test_a_client_follows_the_owner(sim):
     web, *_ = await hosts(sim, "ab")

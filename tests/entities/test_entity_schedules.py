@@ -75,6 +75,7 @@ def test_after_crashes_each_key_has_one_entity_and_nothing_ran_twice(sim_seed):
         assert set(world.errors) <= {"NodeDown", "CallTimeout"}
 
 
+@Promise("The simulator repeats the run of a seed")
 @pytest.mark.long
 def test_a_seed_repeats_its_run():
     first, second = (played(3, ALL, 4, store=STORE, keys=10) for _ in range(2))

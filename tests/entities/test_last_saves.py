@@ -11,6 +11,7 @@ from clusterkit.errors import MailboxFull, NotSaved, RemoteFault, StoreReadOnly
 from clusterkit.events import EntityLost
 from clusterkit.testing import simulated
 from clusterkit.testing.store import MemoryStore
+from tests.promises import Promise
 from tests.sim.rings import form, listening
 
 from .carts import Cart, cart, counts, hosts, key_at
@@ -71,6 +72,7 @@ async def test_an_entity_that_ends_saves_later_and_casts_wait(sim, fail, end):
     assert (await row(a), counts(a).lost) == ([0, 1, 2], 0)
 
 
+@Promise("A move that ends in time loses no value or cast")
 @once
 async def test_the_save_follows_its_key_through_a_rolling_restart(sim, fail):
     a, b = await form(sim, "ab", entities={"cart": Cart}, store=STORE)
@@ -126,6 +128,7 @@ async def test_on_a_full_disk_calls_see_the_unsaved_value_even_after_failures(si
     assert (await row(a), counts(a).active, counts(a).lost) == ([0, 1, 2], 0, 0)
 
 
+@Promise("its save is stale: it is refused, and stores nothing")
 @once
 async def test_it_never_replaces_what_another_has_saved_since(sim):
     a = await sim.start("a", entities={"cart": Brief}, store=STORE)

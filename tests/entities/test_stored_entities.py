@@ -10,6 +10,7 @@ import trio
 from clusterkit import call
 from clusterkit.errors import ConfigError, NotSaved, RemoteFault
 from clusterkit.testing import simulated
+from tests.promises import Promise
 
 from .carts import Cart, cart, counts, each, hosts, key_at
 
@@ -59,6 +60,7 @@ async def test_saving_without_a_store_is_an_error(sim):
     assert raised.value.type == ConfigError.__name__
 
 
+@Promise("What save has committed is never lost")
 @once
 async def test_a_crash_keeps_what_was_saved_and_a_shutdown_of_all_keeps_all(sim):
     web, *_ = await hosts(sim, "abc", store=STORE)
@@ -85,6 +87,7 @@ async def test_reading_writes_no_row_and_none_deletes_it(sim):
     assert sim.store(STORE).execute("select key from ck_state") == [("k",)]
 
 
+@Promise("its save is stale: it is refused, and stores nothing")
 @pytest.mark.parametrize(
     "handler", [Cart.buy, Careless.swallow, Careless.beside], ids=repr
 )
@@ -99,6 +102,7 @@ async def test_a_stale_save_is_told_whatever_the_handler_does(sim, handler):
     assert await cart(web).call(Cart.buy, 3) == ["other", 3]
 
 
+@Promise("What save has committed is never lost")
 @pytest.mark.parametrize(
     ("message", "reason"),
     [((Careless.hurry, 2), "cancelled"), ((Careless.spoil,), "EncodeError")],
@@ -113,6 +117,7 @@ async def test_a_save_that_breaks_off_is_told(sim, message, reason):
     assert await cart(web).call(Cart.get) in ([1], [1, 2])
 
 
+@Promise("What save has committed is never lost")
 @once
 async def test_concurrent_handlers_save_in_turn(sim):
     web, a = await hosts(sim, "a", Careless, store=STORE)

@@ -18,6 +18,7 @@ import trio
 from clusterkit import GenServer, aio, call, cast, create_client
 from clusterkit.errors import ClusterError, ConfigError, RemoteFault
 from clusterkit.testing import simulate, simulated
+from tests.promises import Promise
 
 HERE = "127.0.0.1"
 
@@ -75,6 +76,7 @@ async def test_sleeps_and_timeouts_take_virtual_time(sim):
     assert await ref.call(Worker.work) == pytest.approx(3.75)
 
 
+@Promise("The simulator repeats the run of a seed")
 @once
 async def test_equal_sleeps_end_in_the_order_in_which_they_began(sim):
     async def sleepers():
@@ -233,6 +235,7 @@ async def has_children(done):
         await asyncio.shield(cleans_up_slowly(done))
 
 
+@Promise("can crash a node at any moment")
 @pytest.mark.long_cases
 @pytest.mark.parametrize("work", [cleans_up_slowly, ignores_cancellation, has_children])
 @pytest.mark.parametrize("way", ["begin", "spawn"])

@@ -211,6 +211,7 @@ FEATURES = [
 ]
 
 
+@Promise("can crash a node at any moment")
 @pytest.mark.long
 def test_a_crash_at_any_moment_raises_nothing(sim_seed):
     async def main(sim):

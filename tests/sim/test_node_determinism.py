@@ -16,6 +16,7 @@ import clusterkit
 from clusterkit import GenServer, call, cast
 from clusterkit.errors import ClusterError, ConfigError
 from clusterkit.testing.sim import PORT, simulate
+from tests.promises import Promise
 
 NAMES = ("anna", "bert", "cleo")
 
@@ -123,6 +124,7 @@ def trace_in_new_process(seed, hash_seed):
     return done.stdout.splitlines()
 
 
+@Promise("The simulator repeats the run of a seed")
 @pytest.mark.full_cases
 @pytest.mark.long
 @pytest.mark.parametrize("seed", [1, 2])
@@ -132,6 +134,7 @@ def test_nodes_give_the_same_trace_in_every_process(seed):
         assert trace_in_new_process(seed, hash_seed) == here
 
 
+@Promise("The simulator repeats the run of a seed")
 @pytest.mark.long
 def test_nodes_give_the_same_trace_for_the_same_seed(sim_seed):
     first, second = (simulate(everything, seed=sim_seed) for _ in range(2))

@@ -7,6 +7,7 @@ import pytest
 from clusterkit import GenServer, Supervisor, create_cluster
 from clusterkit.errors import LockLost
 from clusterkit.testing import simulate, simulated
+from tests.promises import Promise
 
 
 @pytest.mark.long
@@ -39,6 +40,7 @@ async def generated_names(sim, options):
     return names
 
 
+@Promise("The simulator repeats the run of a seed")
 @pytest.mark.long_cases
 @pytest.mark.parametrize("options", [{}, {"disk": False}])
 def test_a_generated_name_never_comes_back_but_a_seed_repeats_it(options):

@@ -5,9 +5,11 @@ from __future__ import annotations
 import pytest
 import trio
 
+from clusterkit import GenServer
 from clusterkit.errors import ConfigError, NameTaken
 from clusterkit.names import Address
 from clusterkit.testing.sim import PORT, simulate
+from tests.promises import Promise
 
 from .rings import at, form, links, until
 
@@ -37,6 +39,7 @@ def test_a_paused_node_is_silent_until_it_is_resumed(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("can crash a node at any moment")
 def test_a_paused_node_can_be_killed(sim_seed):
     async def main(sim):
         await form(sim, "ab")
@@ -50,6 +53,43 @@ def test_a_paused_node_can_be_killed(sim_seed):
             await sim.crash(sim.nodes["a"].owner("k"))
 
     simulate(main, seed=sim_seed)
+
+
+@Promise("can crash a node at any moment")
+@pytest.mark.parametrize("moment", ["idle", "handler", "terminate"])
+def test_a_crash_lets_no_work_of_its_node_go_on(moment):
+    story = []
+
+    class Worker(GenServer):
+        async def handle_info(self, message):
+            await self.work("handler")
+
+        async def terminate(self, reason):
+            await self.work("terminate")
+
+        def init(self):
+            if moment == "handler":
+                self.send_after(0, "begin")
+
+        async def work(self, what):
+            story.append(what)
+            await trio.sleep(1)
+            story.append("done")
+
+    async def main(sim):
+        await sim.start("a", actors={"worker": Worker})
+        async with trio.open_nursery() as nursery:
+            if moment == "terminate":
+                nursery.start_soon(sim.stop, "a")
+            await trio.sleep(0.5)
+            before = sim.now
+            await sim.crash("a")
+            assert sim.now == before
+        await trio.sleep(5)
+        assert "a" not in sim.nodes
+
+    simulate(main)
+    assert story == ([] if moment == "idle" else [moment])
 
 
 def test_each_host_has_a_clock_of_its_own(sim_seed):

@@ -7,6 +7,7 @@ from clusterkit import Entity, aio, blocking, call
 from clusterkit.errors import ConfigError, DecodeError, NotSaved, Stale
 from tests.fronts.aio.running import HERE, on_asyncio
 from tests.marks import few_seeds
+from tests.promises import Promise
 from tests.store.faults import losing_the_answer
 from tests.store.nodes import node_with
 
@@ -78,6 +79,7 @@ class Account(Entity):
         return self.cents
 
 
+@Promise("its save is stale: it is refused, and stores nothing")
 async def test_an_entity_loses_its_reminders_and_cannot_save_the_past(store_url):
     async with node_with(store_url, entities={"account": Account}) as node:
         for key in "ab":

@@ -5,12 +5,14 @@ import pytest
 from clusterkit.entities.saving.revalidation import close_stale
 from tests.entities.carts import Cart, cart, counts, each
 from tests.marks import also_pooled
+from tests.promises import Promise
 from tests.store.nodes import node_with
 from tests.waiting import until
 
 KEYS = ["alice@example.com", 'a/b "c" \\ %s :kind', "鍵 🙂", "007", "null"]
 
 
+@Promise("What save has committed is never lost")
 @pytest.mark.long_cases
 @also_pooled
 async def test_values_outlive_their_node_and_stale_entities_end(store_url):

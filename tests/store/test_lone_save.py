@@ -8,6 +8,7 @@ from clusterkit.durable.answers.statements import ANSWERED, FORGOTTEN
 from clusterkit.durable.tables import Tables
 from clusterkit.errors import Stale
 from clusterkit.store.compare_and_set import KEPT_US, Save, SaveBatch
+from tests.promises import Promise
 from tests.store.nodes import node_with
 
 ROWS = """select key, stamp, value, id, data from ck_state
@@ -54,6 +55,7 @@ async def test_random_saves_leave_the_same_rows(postgres_url, seed):
         await node.store.database().transact(work)
 
 
+@Promise("its save is stale: it is refused, and stores nothing")
 async def test_the_highest_version_is_stale(postgres_url):
     """The planner of a lone save computes with the version before any row is compared."""
     async with node_with(postgres_url) as node:

@@ -8,11 +8,13 @@ import trio
 
 from clusterkit.errors import StoreDown, StoreFull
 from clusterkit.store.compare_and_set import Save, SaveBatch, find_saved
+from tests.promises import Promise
 from tests.store.faults import saving
 from tests.store.nodes import ROUNDS, node_with, together
 from tests.waiting import until
 
 
+@Promise("What save has committed is never lost")
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("fault", "how"),
@@ -30,6 +32,7 @@ async def test_savers_notice_only_a_pause(postgres, postgres_url, fault, how):
             await progress()
 
 
+@Promise("What save has committed is never lost")
 async def test_a_frozen_server_is_down_and_a_late_save_replaces_nothing(
     postgres, postgres_url
 ):

@@ -17,10 +17,13 @@ from clusterkit.errors import (
 )
 from clusterkit.store import sweep
 from tests.marks import also_pooled
+from tests.promises import Promise
 from tests.store.nodes import node_with, together
 from tests.waiting import until
 
 
+@Promise("its save is stale: it is refused, and stores nothing")
+@Promise("What save has committed is never lost")
 async def test_a_value_outlives_its_node(store_url):
     async with node_with(store_url) as node:
         assert await node.store.load("k", "a") == (0, None)
@@ -41,6 +44,19 @@ async def test_a_value_outlives_its_node(store_url):
         assert await node.store.save("k", "a", 0, 4) > second
 
 
+@Promise("What save has committed is never lost")
+async def test_a_commit_waits_for_the_disk(store_url):
+    def setting(transaction):
+        if transaction.dialect.engine == "sqlite":
+            return transaction.execute("select * from pragma_synchronous") == [(2,)]
+        return transaction.execute("show synchronous_commit") == [("on",)]
+
+    async with node_with(store_url) as node:
+        await node.store.save("k", "a", 0, 1)
+        assert await node.store.database().transact(setting)
+
+
+@Promise("its save is stale: it is refused, and stores nothing")
 async def test_of_many_writers_with_one_version_one_saves(store_url):
     async with node_with(store_url) as a, node_with(store_url, "b") as b:
         versions = [0]
@@ -165,6 +181,7 @@ async def test_notices_reach_other_nodes_also_after_a_restart(
     await until(lambda: not postgres.backends())
 
 
+@Promise("What save has committed is never lost")
 async def test_a_sweep_removes_only_what_is_unused(store_url, monkeypatch):
     def fill(transaction):
         for rows in (

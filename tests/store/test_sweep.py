@@ -1,6 +1,7 @@
 """A sweep of a large table costs what it removes."""
 
 from clusterkit.store import sweep
+from tests.promises import Promise
 from tests.store.nodes import node_with
 
 
@@ -25,6 +26,7 @@ async def test_a_sweep_that_finds_little_stops_and_another_node_goes_on(
             assert await database.read(kept) == places
 
 
+@Promise("What save has committed is never lost")
 async def test_a_sweep_passes_a_row_that_a_commit_has_locked(postgres):
     name = postgres.fresh_name()
     async with node_with(f"{postgres.url()}&schema={name}") as node:

@@ -11,6 +11,7 @@ from clusterkit.events import MemberBack, MemberDown, Undelivered
 from clusterkit.testing.sim import simulate
 from tests.entities.carts import Cart, cart, key_at
 from tests.marks import some_long
+from tests.promises import Promise
 from tests.sim.rings import at, form, listening, until
 
 from .counters import Counter, client_of
@@ -78,6 +79,7 @@ def test_a_link_with_queued_casts_does_not_wait_for_its_next_dial(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("A client reconnects by itself, to its nodes")
 @pytest.mark.long
 @pytest.mark.parametrize("how", ["stop", "kill"])
 def test_a_member_stands_in_for_the_only_given_node(sim_seed, how):
@@ -97,6 +99,7 @@ def test_a_member_stands_in_for_the_only_given_node(sim_seed, how):
     simulate(main, seed=sim_seed)
 
 
+@Promise("A client reconnects by itself, to its nodes")
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("back", "target"), [("ab", "counter"), ("ab", "counter@b"), ("b", "counter@b")]

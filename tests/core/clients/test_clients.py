@@ -30,6 +30,7 @@ from clusterkit.events import (
 )
 from clusterkit.testing.sim import simulate
 from tests.core.clients.counters import Counter, client_of
+from tests.promises import Promise
 from tests.sim.rings import form, listening, quiet, until
 
 KEYS = [f"user:{n}" for n in range(50)]
@@ -116,6 +117,7 @@ def test_owners_are_those_that_the_members_know(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("A client reconnects by itself, to its nodes")
 @pytest.mark.long
 def test_another_node_takes_over_when_the_connected_one_crashes(sim_seed):
     async def main(sim):
@@ -132,6 +134,7 @@ def test_another_node_takes_over_when_the_connected_one_crashes(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("A client reconnects by itself, to its nodes")
 def test_a_node_that_shuts_down_hands_its_clients_over_first(sim_seed):
     async def main(sim):
         nodes = {node.name: node for node in await cluster(sim, "ab")}
@@ -259,6 +262,7 @@ def test_each_call_runs_once_or_says_whether_it_may_have(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("A client reconnects by itself, to its nodes")
 def test_a_node_that_has_moved_is_found_through_another(sim_seed):
     async def main(sim):
         await cluster(sim, "ab", disk=True)
@@ -329,6 +333,7 @@ def test_events_of_members_and_of_published_state(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("A client reconnects by itself, to its nodes and channels")
 @pytest.mark.long
 def test_subscriptions_go_on_at_the_next_node(sim_seed):
     async def main(sim):
@@ -361,6 +366,41 @@ def test_subscriptions_go_on_at_the_next_node(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("A client reconnects by itself, to its nodes and channels")
+@pytest.mark.long
+@pytest.mark.parametrize(("outage", "seconds"), [("crash", 0), ("partition", 40)])
+def test_an_idle_client_returns_to_its_only_node_and_its_channels(
+    sim_seed, outage, seconds
+):
+    async def main(sim):
+        _, b = await cluster(sim, "ab", disk=True)
+        got = []
+        async with client_of(sim, "a") as client:
+            client.channels.join("news", lambda m: got.append(m.value))
+            client.channels.join("price", lambda m: got.append(m.value), kept=True)
+            await b.channels.send("price", "before", keep=True)
+            await until(lambda: got)
+            if outage == "partition":
+                sim.partition({"web"}, {"a", "b"})
+            else:
+                await sim.crash("a")
+            await until(lambda: client.connected_to is None, 60)
+            await b.channels.send("price", "meanwhile", keep=True)
+            await trio.sleep(seconds)
+            if outage == "partition":
+                sim.heal()
+            else:
+                await sim.restart("a")
+            await until(lambda: client.connected_to == "a", 60)
+            await trio.sleep(10)
+            await b.channels.send("news", "after")
+            await trio.sleep(1)
+        assert got == ["before", "meanwhile", "after"]
+
+    simulate(main, seed=sim_seed)
+
+
+@Promise("Channels deliver at most once, in each sender's order")
 def test_channels_between_clients_and_members(sim_seed):
     async def main(sim):
         a, b = await cluster(sim, "ab")
@@ -406,6 +446,7 @@ def test_a_wrong_cookie_is_an_error_at_the_start(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("A client reconnects by itself, to its nodes")
 def test_a_client_may_start_before_the_nodes(sim_seed):
     async def main(sim):
         async with client_of(sim, "ab") as client:

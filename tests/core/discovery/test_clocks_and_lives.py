@@ -8,6 +8,7 @@ import trio
 from clusterkit.core.ring.membership import Membership
 from clusterkit.errors import NameTaken
 from clusterkit.testing.sim import simulate
+from tests.promises import Promise
 from tests.sim.rings import at, form, links, members, until
 
 from .directory import WAYS, united
@@ -98,6 +99,7 @@ def links_of_others_end(sim, name):
     return all(name not in links(node) for node in others)
 
 
+@Promise("the replaced process ends when it learns of that")
 @pytest.mark.long
 @pytest.mark.parametrize("source", ["seeds", "state_file"])
 @pytest.mark.parametrize("restarts", [False, True], ids=["alone", "while_c_restarts"])

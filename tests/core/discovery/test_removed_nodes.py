@@ -9,6 +9,7 @@ import trio
 
 from clusterkit import Config, GenServer, call
 from clusterkit.testing.sim import simulate
+from tests.promises import Promise
 from tests.sim.rings import form, members, until
 
 from .directory import KINDS, alone, united
@@ -37,6 +38,7 @@ def test_a_node_removed_while_it_was_down_comes_back(sim_seed, directory, disk):
     simulate(main, seed=sim_seed)
 
 
+@Promise("A change of the ring holds until a later one")
 @pytest.mark.full_cases
 @pytest.mark.long
 @BY
@@ -168,6 +170,7 @@ def test_a_member_removed_by_remove_after_comes_back(sim_seed, restarts):
     simulate(main, seed=sim_seed)
 
 
+@Promise("A change of the ring holds until a later one")
 @pytest.mark.long
 def test_a_node_that_left_stays_alone_until_it_is_restarted(sim_seed, directory):
     async def main(sim):

@@ -16,6 +16,7 @@ from clusterkit.events import (
 )
 from clusterkit.httpcluster.creation import create_http_cluster
 from tests.marks import some_long
+from tests.promises import Promise
 from tests.sim.rings import listening
 
 from .http_world import formed, run_world, sees, until, url
@@ -50,6 +51,7 @@ def test_ten_nodes_learn_of_each_other_and_of_all_keys(sim_seed):
     run_world(scenario, sim_seed)
 
 
+@Promise("who is alive, published keys")
 @pytest.mark.long
 def test_all_nodes_notice_a_crash_and_a_restart(sim_seed):
     async def scenario(world):
@@ -399,6 +401,7 @@ def test_a_node_ignores_itself_among_its_seeds(sim_seed):
     run_world(scenario, sim_seed)
 
 
+@Promise("who is alive, published keys")
 def test_events_report_new_members_and_new_keys(sim_seed):
     async def scenario(world):
         a = await world.start("a")

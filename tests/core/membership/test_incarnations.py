@@ -11,6 +11,7 @@ import trio
 from clusterkit.errors import NameTaken
 from clusterkit.node.creation import create_cluster
 from clusterkit.testing import simulate
+from tests.promises import Promise
 from tests.sim.rings import form, members, until
 
 HOUR = 3600.0
@@ -49,6 +50,7 @@ def test_a_node_joins_again_after_its_clock_was_set_back(first, sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("the replaced process ends when it learns of that")
 @pytest.mark.long_cases
 @pytest.mark.parametrize("restarted", ["", "a", "ac"])
 def test_an_old_process_that_wakes_up_ends(restarted, sim_seed):

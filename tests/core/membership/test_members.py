@@ -16,6 +16,7 @@ from clusterkit.events import (
     MemberUp,
 )
 from clusterkit.testing.sim import simulate
+from tests.promises import Promise
 from tests.sim.rings import form, form_at_once, links, listening, until
 
 KINDS = (MemberUp, MemberSuspect, MemberDown, MemberLeft, MemberBack)
@@ -68,6 +69,7 @@ def test_running_members_are_alive_on_all_nodes(sim_seed, config, names):
     simulate(main, seed=sim_seed)
 
 
+@Promise("agree on the ring, who is alive")
 @pytest.mark.long
 @BOTH
 def test_all_nodes_learn_of_a_crash_and_a_restart(sim_seed, config, names):
@@ -110,6 +112,7 @@ def test_an_unreachable_member_is_dead_until_it_refutes_it(sim_seed, config, nam
     simulate(main, seed=sim_seed)
 
 
+@Promise("agree on the ring, who is alive")
 @pytest.mark.long
 @BOTH
 def test_members_are_alive_again_after_a_partition(sim_seed, config, names):
@@ -206,6 +209,7 @@ def test_a_removed_member_has_left(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("agree on the ring, who is alive")
 @pytest.mark.long
 @BOTH
 def test_a_member_that_shuts_down_has_left_and_can_return(sim_seed, config, names):

@@ -11,6 +11,7 @@ from clusterkit.errors import ClusterError, MessageTooLarge
 from clusterkit.events import StateDeleted, StateUpdated
 from clusterkit.testing.sim import simulate
 from tests.marks import some_long
+from tests.promises import Promise
 from tests.sim.rings import form, form_at_once, listening, members, until
 
 SMALL_MESH = Config(full_mesh=5, idle_close=3.0)
@@ -37,6 +38,8 @@ def views(nodes):
     }
 
 
+@Promise("They see each node's changes in order")
+@Promise("who is alive, published keys")
 def test_all_members_see_sets_and_deletes(sim_seed):
     async def main(sim):
         nodes = await form(sim, "abc")
@@ -63,6 +66,7 @@ def test_all_members_see_sets_and_deletes(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("who is alive, published keys")
 def test_keys_set_before_a_meeting_spread_after_it(sim_seed):
     async def main(sim):
         a, b = await sim.start("a"), await sim.start("b")
@@ -120,6 +124,7 @@ def test_a_key_is_deleted_after_its_ttl(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("who is alive, published keys")
 def test_a_restart_drops_old_keys_and_keeps_new_ones(sim_seed):
     """In node-gossip, peers ignore a restarted node until it has written as much."""
 
@@ -165,6 +170,7 @@ def test_the_keys_of_a_removed_member_are_dropped(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("who is alive, published keys")
 @pytest.mark.long
 def test_keys_are_reconciled_after_a_partition(sim_seed):
     async def main(sim):
@@ -183,6 +189,28 @@ def test_keys_are_reconciled_after_a_partition(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("They see each node's changes in order")
+def test_changes_that_were_missed_arrive_in_the_order_of_their_writes(sim_seed):
+    async def main(sim):
+        a, b = await form(sim, "ab")
+        a.state.set("gone", 0)
+        await until(all_have([b], "a", "gone", 0))
+        async with listening(b, StateUpdated, StateDeleted) as received:
+            sim.partition({"a"}, {"b"})
+            await until(lambda: a.members.state("b") == "dead", 20)
+            for value, key in enumerate("zaymb"):
+                a.state.set(key, value)
+            a.state.delete("gone")
+            a.state.set("a", "last")
+            sim.heal()
+            await until(all_have([b], "a", "a", "last"), 20)
+            await trio.sleep(3)
+        assert [event.key for event in received] == [*"zymb", "gone", "a"]
+
+    simulate(main, seed=sim_seed)
+
+
+@Promise("who is alive, published keys")
 @pytest.mark.long
 def test_deletions_older_than_the_tombstones_still_reach_a_member(sim_seed):
     async def main(sim):

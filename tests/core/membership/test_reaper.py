@@ -8,6 +8,7 @@ import trio
 from clusterkit.config import Config
 from clusterkit.events import MemberBack, Removed, RingChanged
 from clusterkit.testing import simulate
+from tests.promises import Promise
 from tests.sim.rings import form, listening, members, until
 
 DAY = 30.0
@@ -35,6 +36,7 @@ def all_alive(nodes):
     )
 
 
+@Promise("Nobody leaves the ring without cause")
 @pytest.mark.long
 def test_a_forgotten_member_is_not_dialled_and_loses_its_keys(sim_seed):
     async def main(sim):
@@ -79,6 +81,7 @@ def test_nodes_reconnect_after_a_partition_longer_than_forget_after(sim_seed, gr
     simulate(main, seed=sim_seed)
 
 
+@Promise("Nobody leaves the ring without cause")
 @pytest.mark.long
 def test_dead_members_are_removed_if_configured_but_not_by_a_minority(sim_seed):
     async def main(sim):
@@ -97,6 +100,26 @@ def test_dead_members_are_removed_if_configured_but_not_by_a_minority(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("Nobody leaves the ring without cause")
+@pytest.mark.long
+def test_a_member_is_removed_only_after_it_has_been_dead_without_a_break(sim_seed):
+    async def main(sim):
+        a, *_ = await form(sim, "abc", config=REMOVES, disk=True)
+        for returns in (True, False):
+            await sim.crash("c")
+            await until(lambda: a.members.state("c") == "dead", 20)
+            await trio.sleep(DAY - (5 if returns else 0.1))
+            assert members(a) == "abc"
+            if returns:
+                await sim.restart("c")
+                await until(all_alive([a]))
+        await until(lambda: members(a) == "ab", 2)
+
+    assert Config().remove_after == float("inf")
+    simulate(main, seed=sim_seed)
+
+
+@Promise("Nobody leaves the ring without cause")
 @pytest.mark.long
 def test_a_minority_that_was_cut_off_removes_no_member_and_rejoins(sim_seed):
     async def main(sim):
@@ -112,6 +135,7 @@ def test_a_minority_that_was_cut_off_removes_no_member_and_rejoins(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("Nobody leaves the ring without cause")
 @pytest.mark.long
 def test_a_member_that_shut_down_is_not_removed(sim_seed):
     async def main(sim):

@@ -15,6 +15,7 @@ import trio
 from clusterkit.cluster.gossip.neighbourhood import NEIGHBOURS, choose_neighbours
 from clusterkit.config import Config
 from clusterkit.testing.sim import simulate
+from tests.promises import Promise
 from tests.sim.rings import at, form, form_at_once, links, quiet, until
 
 CONFIG = Config(full_mesh=5, idle_close=3.0)
@@ -56,6 +57,7 @@ def test_a_change_reaches_every_member_in_a_few_rounds(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("Nodes that reach each other come to agree on the ring")
 @pytest.mark.long
 def test_a_change_reaches_every_member_by_anti_entropy_alone(sim_seed):
     """The rumour is lost in a partition."""

@@ -13,9 +13,11 @@ from clusterkit.config import Config
 from clusterkit.events import EventsLost, RingChanged, RingConflict, RingEntry
 from clusterkit.names import NodeInfo
 from clusterkit.testing.sim import PORT, simulate
+from tests.promises import Promise
 from tests.sim.rings import at, causes, form, listening, members, quiet, until
 
 
+@Promise("A change of the ring holds until a later one")
 @pytest.mark.long
 def test_concurrent_inserts_both_succeed(sim_seed):
     async def main(sim):
@@ -29,6 +31,7 @@ def test_concurrent_inserts_both_succeed(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("Nodes that reach each other come to agree on the ring")
 @pytest.mark.long
 def test_inserts_on_both_sides_of_a_partition_all_succeed(sim_seed):
     async def main(sim):
@@ -45,6 +48,7 @@ def test_inserts_on_both_sides_of_a_partition_all_succeed(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("A change of the ring holds until a later one")
 @pytest.mark.long
 def test_a_remove_wins_over_a_concurrent_update(sim_seed):
     async def main(sim):
@@ -62,6 +66,7 @@ def test_a_remove_wins_over_a_concurrent_update(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("Nodes that reach each other come to agree on the ring")
 def test_concurrent_updates_converge_and_are_reported_as_a_conflict(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab")
@@ -102,6 +107,7 @@ def test_a_conflict_over_a_removed_member_shows_no_node(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("Nodes that reach each other come to agree on the ring")
 @pytest.mark.long
 def test_a_concurrent_insert_and_remove_converge(sim_seed):
     async def main(sim):
@@ -120,6 +126,7 @@ def test_a_concurrent_insert_and_remove_converge(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("old data brings nobody back within tombstone_ttl of the removal")
 @pytest.mark.long
 def test_a_member_with_an_old_state_does_not_restore_a_removed_node(sim_seed):
     async def main(sim):
@@ -133,6 +140,36 @@ def test_a_member_with_an_old_state_does_not_restore_a_removed_node(sim_seed):
         assert members(c) == "abcx"
         await quiet(sim)
         assert [members(n) for n in (a, b, c)] == ["abc"] * 3
+
+    simulate(main, seed=sim_seed)
+
+
+@Promise("old data brings nobody back within tombstone_ttl of the removal")
+@pytest.mark.long
+@pytest.mark.parametrize("outage", ["crash", "partition"])
+def test_a_removal_is_remembered_for_seven_days(sim_seed, outage):
+    async def main(sim):
+        a, b, x = await form(sim, "abx", disk=True)
+        await x.gossip.update(x.address, 5)  # which gives it a count in the clock
+        await quiet(sim)
+        await sim.skip(86_400)  # the time counts from the removal
+        await trio.sleep(3)
+        await sim.crash("x")
+        sim.partition({"a"}, {"b"})
+        await a.gossip.remove("x")
+        end = sim.wall() + 7 * 86_400
+        await sim.skip(end - 30 - sim.wall())
+        await trio.sleep(3)
+        if outage == "crash":
+            a, b = await sim.restart("a"), await sim.restart("b")
+        assert members(b) == "abx"
+        sim.heal()
+        await trio.sleep(end - 2 - sim.wall())
+        assert [members(a), members(b)] == ["ab", "ab"]
+        assert a.gossip.clock.has("x")
+        await trio.sleep(6)
+        assert not a.gossip.clock.has("x")
+        assert [members(a), members(b)] == ["ab", "ab"]
 
     simulate(main, seed=sim_seed)
 
@@ -174,6 +211,7 @@ def test_a_meeting_during_a_leave_unites_the_other_members(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("A change of the ring holds until a later one")
 def test_a_removed_node_can_return_by_a_meeting(sim_seed):
     async def main(sim):
         a, b, c = await form(sim, "abc")
@@ -186,6 +224,8 @@ def test_a_removed_node_can_return_by_a_meeting(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("A change of the ring holds until a later one")
+@Promise("Nodes that reach each other come to agree on the ring")
 def test_a_changed_weight_is_published_on_all_members(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab")

@@ -15,6 +15,7 @@ from clusterkit.events import Removed, RingChanged
 from clusterkit.names import Address
 from clusterkit.node.creation import create_cluster
 from clusterkit.testing.sim import simulate
+from tests.promises import Promise
 from tests.sim.rings import at, causes, form, links, listening, members, quiet, until
 
 EIGHT_DAYS = 8 * 86_400
@@ -90,6 +91,7 @@ def test_a_member_with_a_wiped_disk_gets_the_ring_again(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("A change of the ring holds until a later one")
 @pytest.mark.long
 def test_a_node_removed_while_it_was_down_learns_of_it(sim_seed):
     async def main(sim):
@@ -109,6 +111,7 @@ def test_a_node_removed_while_it_was_down_learns_of_it(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("A change of the ring holds until a later one")
 @pytest.mark.long
 def test_a_confirmed_change_survives_an_immediate_crash(sim_seed):
     async def main(sim):
@@ -125,6 +128,7 @@ def test_a_confirmed_change_survives_an_immediate_crash(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("A change of the ring holds until a later one")
 @pytest.mark.long
 def test_a_leave_survives_an_immediate_crash(sim_seed):
     async def main(sim):
@@ -142,6 +146,7 @@ def test_a_leave_survives_an_immediate_crash(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("Nobody leaves the ring without cause")
 def test_a_node_with_a_state_file_stays_in_the_ring_at_shutdown(sim_seed):
     async def main(sim):
         a, _ = await form(sim, "ab", disk=True)
@@ -318,6 +323,7 @@ def test_a_lone_node_keeps_its_weight_when_a_ring_meets_it():
     simulate(main)
 
 
+@Promise("Nobody leaves the ring without cause")
 @pytest.mark.long
 def test_the_file_of_an_idle_ring_does_not_become_too_old(sim_seed):
     async def main(sim):

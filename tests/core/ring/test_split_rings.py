@@ -8,6 +8,7 @@ import trio
 from clusterkit import Config
 from clusterkit.events import Removed
 from clusterkit.testing import simulate
+from tests.promises import Promise
 from tests.sim.rings import at, form, listening, members, quiet, until
 
 
@@ -59,6 +60,7 @@ def test_a_cut_off_side_dissolves_no_ring(sim_seed, small, removal, way_back):
     simulate(main, seed=sim_seed)
 
 
+@Promise("old data brings nobody back within tombstone_ttl of the removal")
 @pytest.mark.long
 @pytest.mark.parametrize("outage", ["crash", "pause", "partition"])
 def test_a_stale_node_does_not_bring_back_a_removed_majority(sim_seed, outage):
@@ -89,6 +91,7 @@ def test_a_stale_node_does_not_bring_back_a_removed_majority(sim_seed, outage):
     simulate(main, seed=sim_seed)
 
 
+@Promise("Nobody leaves the ring without cause")
 @pytest.mark.long
 @pytest.mark.parametrize("pair", ["ad", "da"])
 def test_a_meeting_keeps_a_member_that_the_other_ring_once_removed(sim_seed, pair):
@@ -105,6 +108,7 @@ def test_a_meeting_keeps_a_member_that_the_other_ring_once_removed(sim_seed, pai
     simulate(main, seed=sim_seed)
 
 
+@Promise("Nobody leaves the ring without cause")
 @pytest.mark.long
 def test_a_removed_node_does_not_expel_members_through_its_neighbour(sim_seed):
     async def main(sim):
@@ -120,6 +124,7 @@ def test_a_removed_node_does_not_expel_members_through_its_neighbour(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("Nobody leaves the ring without cause")
 @pytest.mark.long
 @pytest.mark.parametrize(("seconds", "seed"), [(3, 0), (10, 2)])
 def test_gossip_that_was_queued_in_a_partition_dissolves_no_ring(seconds, seed):

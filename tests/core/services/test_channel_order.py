@@ -9,6 +9,7 @@ from clusterkit import GenServer, call, cast, create_client
 from clusterkit.config import Config
 from clusterkit.testing import simulate
 from clusterkit.wire.messages import JOINS, UNCHOKE
+from tests.promises import Promise
 from tests.sim.rings import form, until
 
 
@@ -155,6 +156,7 @@ def test_strangers_and_invalid_notices_join_nothing():
     simulate(main)
 
 
+@Promise("Channels deliver at most once, in each sender's order")
 @pytest.mark.long_cases
 @pytest.mark.parametrize("receiver", ["a", "b"])
 def test_a_kept_message_stays_behind_earlier_ones(sim_seed, receiver):
@@ -177,6 +179,7 @@ def test_a_kept_message_stays_behind_earlier_ones(sim_seed, receiver):
     simulate(main, seed=sim_seed)
 
 
+@Promise("Channels deliver at most once, in each sender's order")
 def test_a_kept_message_precedes_later_ones(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab", actors=DESK)
@@ -189,6 +192,7 @@ def test_a_kept_message_precedes_later_ones(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("A member that returns gets the messages that their senders have kept")
 @pytest.mark.long
 def test_late_handlers_get_the_kept_messages_of_all_senders_oldest_first(sim_seed):
     async def main(sim):

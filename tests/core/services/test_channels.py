@@ -10,6 +10,7 @@ from clusterkit.cluster.services.subscriptions import MAX_WAITING
 from clusterkit.config import Config
 from clusterkit.errors import ConfigError, EncodeError, MessageTooLarge
 from clusterkit.testing import simulate
+from tests.promises import Promise
 from tests.sim.rings import form, links, until
 
 
@@ -29,6 +30,7 @@ async def joined(nodes, channel, at):
     await until(lambda: all(n.channels.members(channel) == tuple(at) for n in nodes), 1)
 
 
+@Promise("Channels deliver at most once, in each sender's order")
 @pytest.mark.long
 def test_members_that_have_joined_get_messages_in_order(sim_seed):
     async def main(sim):
@@ -49,6 +51,7 @@ def test_members_that_have_joined_get_messages_in_order(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("Channels deliver at most once, in each sender's order")
 def test_a_sender_gets_its_own_messages_unless_to_self_is_false(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab")
@@ -161,6 +164,7 @@ def test_a_handler_that_raises_gets_the_next_message(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("Channels deliver at most once, in each sender's order")
 @pytest.mark.long
 def test_a_slow_handler_loses_the_newest_messages_and_delays_no_other(sim_seed):
     async def main(sim):
@@ -195,6 +199,8 @@ def test_a_slow_handler_loses_the_newest_messages_and_delays_no_other(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("A member that returns gets the messages that their senders have kept")
+@Promise("Channels deliver at most once, in each sender's order")
 @pytest.mark.long
 def test_kept_messages_are_delivered_to_handlers_that_join_later(sim_seed):
     async def main(sim):
@@ -366,6 +372,7 @@ def test_a_message_is_not_sent_if_the_outbox_is_full(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("Channels deliver at most once, in each sender's order")
 @pytest.mark.long
 def test_broken_links_cause_no_duplicates_and_keep_the_order(sim_seed):
     async def main(sim):
@@ -456,6 +463,8 @@ def test_each_handler_gets_its_own_copy_of_a_kept_message(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("A member that returns gets the messages that their senders have kept")
+@Promise("Channels deliver at most once, in each sender's order")
 @pytest.mark.long
 def test_a_partition_does_not_repeat_kept_messages(sim_seed):
     async def main(sim):
@@ -479,6 +488,36 @@ def test_a_partition_does_not_repeat_kept_messages(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("A member that returns gets the messages that their senders have kept")
+@pytest.mark.long
+@pytest.mark.parametrize("outage", ["partition", "crash"])
+def test_a_member_that_returns_gets_the_last_kept_message_of_each(sim_seed, outage):
+    async def main(sim):
+        nodes = a, b, c = await form(sim, "abc", disk=True)
+        log = Log()
+        c.channels.join("*", log, kept=True)
+        await joined(nodes, "x", "c")
+        await a.channels.send("x", "seen", keep=True)
+        await until(lambda: log)
+        sim.partition({"a", "b"}, {"c"})
+        await until(
+            lambda: a.channels.members("x") == b.channels.members("x") == (), 20
+        )
+        await a.channels.send("x", "replaced", keep=True)
+        for node, channel in [(a, "x"), (a, "y"), (b, "x")]:
+            await node.channels.send(channel, node.name + channel, keep=True)
+        await trio.sleep(10)
+        if outage == "crash":
+            (await sim.restart("c")).channels.join("*", log, kept=True)
+        sim.heal()
+        await until(lambda: len(log) >= 4, 30)
+        await trio.sleep(10)
+        assert sorted(values(log)) == ["ax", "ay", "bx", "seen"]
+
+    simulate(main, seed=sim_seed)
+
+
+@Promise("Channels deliver at most once, in each sender's order")
 @pytest.mark.long
 def test_a_message_that_is_no_longer_kept_is_not_repeated():
     async def main(sim):

@@ -12,6 +12,7 @@ from clusterkit.core.election import MAX_COUNTER, Epoch
 from clusterkit.errors import ConfigError, MessageTooLarge, NodeDown
 from clusterkit.events import Demotion, MasterDown, MasterUp, Promotion
 from clusterkit.testing import simulate
+from tests.promises import Promise
 from tests.sim.rings import agree, form, listening, until
 
 KINDS = (Promotion, Demotion, MasterUp, MasterDown)
@@ -51,6 +52,8 @@ def test_the_candidates_with_the_greatest_weights_are_chosen(sim_seed, required)
     simulate(main, seed=sim_seed)
 
 
+@Promise("epochs grow if clocks are right")
+@Promise("published keys, services and masters")
 @pytest.mark.long
 def test_another_master_is_chosen_after_a_crash(sim_seed):
     async def main(sim):
@@ -124,6 +127,7 @@ def test_with_0_required_only_promote_makes_masters(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("published keys, services and masters")
 def test_a_promoted_node_replaces_the_earliest_master(sim_seed):
     async def main(sim):
         nodes = await form_candidates(sim, "abc", [3, 2, 1])
@@ -189,6 +193,7 @@ def test_the_only_candidate_is_chosen_again_after_a_demotion(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("published keys, services and masters")
 @pytest.mark.long
 def test_after_a_partition_the_extra_master_is_demoted(sim_seed):
     async def main(sim):
@@ -240,6 +245,7 @@ def test_a_master_that_crashes_at_once_does_not_block_the_next(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("epochs grow if clocks are right")
 def test_epochs_keep_growing_after_all_nodes_restart(sim_seed):
     async def main(sim):
         nodes = await form_candidates(sim, "ab")
@@ -258,6 +264,37 @@ def test_epochs_keep_growing_after_all_nodes_restart(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("Each master's term has its own epoch")
+def test_terms_that_begin_in_the_same_instant_have_growing_epochs(sim_seed):
+    async def main(sim):
+        a, b = await form_candidates(sim, "ab", required=0)
+        epochs = []
+        for _ in range(3):
+            epochs.append(b.masters.promote())
+            b.masters.demote()
+        sim.set_clock("a", -3600)
+        await trio.sleep(1)  # it hears of these terms only after their end
+        epochs.append(a.masters.promote())
+        assert epochs == sorted(set(epochs))
+
+    simulate(main, seed=sim_seed)
+
+
+@Promise("epochs grow if clocks are right")
+def test_an_epoch_grows_across_a_restart_within_milliseconds(sim_seed):
+    async def main(sim):
+        node, epochs = await sim.start("a"), []
+        for _ in range(3):
+            node.masters.stand()
+            epochs.append(node.masters.promote())
+            await trio.sleep(0.002)
+            node = await sim.restart("a")
+        assert epochs == sorted(set(epochs))
+
+    simulate(main, seed=sim_seed)
+
+
+@Promise("published keys, services and masters")
 @pytest.mark.long
 def test_a_node_that_is_not_a_candidate_sees_the_masters(sim_seed):
     async def main(sim):

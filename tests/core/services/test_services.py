@@ -23,6 +23,7 @@ from clusterkit.events import (
     ServiceUp,
 )
 from clusterkit.testing import simulate
+from tests.promises import Promise
 from tests.sim.rings import at, form, listening, until
 
 KINDS = (
@@ -88,6 +89,8 @@ def test_a_node_can_offer_several_services_and_use_its_own(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("The events about each provider of a service come in order")
+@Promise("published keys, services and masters")
 @pytest.mark.long_cases
 @pytest.mark.parametrize("how", ["withdraw", "crash", "stop", "remove"])
 def test_events_report_the_loss_of_a_provider_and_the_next_one(sim_seed, how):
@@ -124,6 +127,7 @@ def test_events_report_the_loss_of_a_provider_and_the_next_one(sim_seed, how):
     simulate(main, seed=sim_seed)
 
 
+@Promise("The events about each provider of a service come in order")
 def test_a_changed_info_is_published(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab")
@@ -141,6 +145,36 @@ def test_a_changed_info_is_published(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("come in order: ServiceUp, any ServiceChanged, then ServiceDown")
+def test_each_life_of_a_provider_has_its_events_in_order(sim_seed):
+    async def main(sim):
+        a, b = await form(sim, "ab", disk=True)
+        kinds = ServiceUp, ServiceChanged, ServiceDown
+        async with listening(a, *kinds) as there:
+            async with listening(b, *kinds) as here:
+                for info in (1, 2, 3, None, 4):
+                    if info is None:
+                        b.services.withdraw("db")
+                    else:
+                        b.services.advertise("db", info)
+                    await trio.sleep(1)
+            b = await sim.restart("b")  # before it is found dead
+            b.services.advertise("db", 5)
+            await trio.sleep(5)
+        down = ServiceDown("db", "b")
+        changes = [ServiceChanged("db", "b", info) for info in (2, 3)]
+        assert here == [
+            ServiceUp("db", "b", 1),
+            *changes,
+            down,
+            ServiceUp("db", "b", 4),
+        ]
+        assert there == [*here, down, ServiceUp("db", "b", 5)]
+
+    simulate(main, seed=sim_seed)
+
+
+@Promise("The hooks of services.setup run in order for each provider")
 def test_hooks_run_in_order_before_a_provider_is_used(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab")
@@ -164,6 +198,37 @@ def test_hooks_run_in_order_before_a_provider_is_used(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("The hooks of services.setup run in order for each provider")
+def test_hooks_keep_their_order_through_a_failure_and_a_new_info(sim_seed):
+    async def main(sim):
+        a, b = await form(sim, "ab")
+        ran = {"a": [], "b": []}
+
+        def hook(label):
+            async def run(service):
+                await trio.sleep({"x": 0.3, "y": 0.2, "z": 0.1}[label])
+                ran[service.node].append(f"{label}{service.info}")
+                if ran[service.node] == ["x1", "y1"]:
+                    raise OSError("not yet")
+
+            return run
+
+        for label in "xy":
+            a.services.setup("db", hook(label))
+        for node in (a, b):
+            node.services.advertise("db", 1)
+        await trio.sleep(0.1)
+        a.services.setup("db", hook("z"))  # while the first one runs
+        await until(lambda: len(a.services.all("db")) == 2)
+        b.services.update("db", 2)
+        await until(lambda: a.services.all("db")[1].info == 2)
+        first = ["x1", "y1", "y1", "z1"]
+        assert ran == {"a": first, "b": [*first, "x2", "y2", "z2"]}
+
+    simulate(main, seed=sim_seed)
+
+
+@Promise("The hooks of services.setup run in order for each provider")
 def test_a_new_hook_runs_for_existing_providers(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab")
@@ -186,6 +251,7 @@ def test_a_new_hook_runs_for_existing_providers(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("The events about each provider of a service come in order")
 @pytest.mark.long
 def test_a_provider_is_not_used_until_its_hook_succeeds(sim_seed):
     async def main(sim):
@@ -222,6 +288,7 @@ def test_a_provider_is_not_used_until_its_hook_succeeds(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("The events about each provider of a service come in order")
 def test_a_provider_withdrawn_during_its_setup_is_never_used(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab")
@@ -245,6 +312,7 @@ def test_a_provider_withdrawn_during_its_setup_is_never_used(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("The events about each provider of a service come in order")
 def test_the_old_info_is_used_until_the_new_one_is_set_up(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab")
@@ -343,6 +411,7 @@ def test_a_live_provider_that_does_not_confirm_its_keys_comes_back(
     simulate(main, seed=sim_seed)
 
 
+@Promise("published keys, services and masters")
 def test_the_same_announcement_counts_after_a_quick_restart(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab", disk=True)
@@ -556,6 +625,7 @@ def test_invalid_announcements_of_services_are_ignored(key, value):
     simulate(main)
 
 
+@Promise("The hooks of services.setup run in order for each provider")
 @pytest.mark.long_cases
 @pytest.mark.parametrize("how", ["update", "withdraw", "restart"])
 def test_a_cancelled_hook_finishes_before_the_next_run(sim_seed, how):

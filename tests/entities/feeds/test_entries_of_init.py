@@ -5,6 +5,7 @@ import trio
 
 from clusterkit import DurableEntity, Log, aio, call, feed
 from tests.durable.diaries import activation, host, once
+from tests.promises import Promise
 
 
 class Greets:
@@ -65,6 +66,7 @@ async def follow(chat, cls, which, shown):
                 shown.append(update.value)
 
 
+@Promise("snapshots, and the events of its turns, show only what is committed")
 @pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("cls", "which"),

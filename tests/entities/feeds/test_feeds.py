@@ -17,6 +17,8 @@ from clusterkit.errors import (
     RemoteFault,
 )
 from clusterkit.testing import simulated
+from tests.promises import Promise
+from tests.store.nodes import node_with
 
 from .boards import STORE, Board, Durable, Named, Plain, board, seen
 
@@ -29,6 +31,7 @@ async def failing(work):
         await work
 
 
+@Promise("A watcher gets a snapshot, then each event once and in order")
 @every
 @once
 async def test_events_wait_for_the_end_of_their_turn(sim, cls):
@@ -45,6 +48,8 @@ async def test_events_wait_for_the_end_of_their_turn(sim, cls):
         assert await seen(updates) == ["paid", "behind"]
 
 
+@Promise("snapshots, and the events of its turns, show only what is committed")
+@Promise("After a move, crash or other gap, it gets a new snapshot")
 @every
 @once
 async def test_a_crash_drops_its_events_and_brings_a_snapshot(sim, cls):
@@ -55,6 +60,7 @@ async def test_a_crash_drops_its_events_and_brings_a_snapshot(sim, cls):
         assert await seen(updates, 1) == [[], "one", [] if cls is Named else ["one"]]
 
 
+@Promise("snapshots, and the events of its turns, show only what is committed")
 @every
 @once
 async def test_the_turn_of_a_task_holds_its_events(sim, cls):
@@ -77,6 +83,7 @@ async def test_a_concurrent_handler_holds_no_events(sim):
         assert await seen(updates) == [[], "now"]
 
 
+@Promise("A watcher gets a snapshot, then each event once and in order")
 @once
 async def test_the_last_turn_of_a_sound_run_sends_its_events(sim):
     _, ref = await board(sim, Plain)
@@ -85,6 +92,7 @@ async def test_the_last_turn_of_a_sound_run_sends_its_events(sim):
         assert await seen(updates, 1) == [[], "bye", ["bye"]]
 
 
+@Promise("A watcher gets a snapshot, then each event once and in order")
 @once
 async def test_a_burst_of_casts_sends_nothing_of_the_one_that_crashes(sim):
     node, _ = await board(sim, Named)
@@ -101,6 +109,7 @@ async def test_a_burst_of_casts_sends_nothing_of_the_one_that_crashes(sim):
         assert found[-1] == []
 
 
+@Promise("snapshots, and the events of its turns, show only what is committed")
 @pytest.mark.parametrize("cls", [Plain, Durable])
 @once
 async def test_a_save_that_fails_drops_the_events(sim, cls):
@@ -114,6 +123,8 @@ async def test_a_save_that_fails_drops_the_events(sim, cls):
         assert found == [[]] * len(found)
 
 
+@Promise("snapshots, and the events of its turns, show only what is committed")
+@Promise("A watcher gets a snapshot, then each event once and in order")
 @once
 async def test_an_undone_turn_drops_only_its_own_events(sim):
     _, ref = await board(sim, Durable)
@@ -124,6 +135,7 @@ async def test_an_undone_turn_drops_only_its_own_events(sim):
         assert await seen(updates) == [[], "of a task", "kept"]
 
 
+@Promise("snapshots, and the events of its turns, show only what is committed")
 @once
 async def test_events_and_snapshots_wait_for_the_commit(sim):
     node, ref = await board(sim, Durable)
@@ -138,6 +150,26 @@ async def test_events_and_snapshots_wait_for_the_commit(sim):
             assert sim.now - began >= 1  # the commit, and then the check
             assert await seen(later) == [["one"]]
         assert await seen(updates) == ["one"]
+
+
+@Promise("snapshots, and the events of its turns, show only what is committed")
+@pytest.mark.long_cases
+async def test_a_turn_that_a_real_store_refuses_is_not_shown(store_url):
+    async with (
+        node_with(store_url, entities=[Durable]) as node,
+        node_with(store_url, "rival", entities=[Durable]) as rival,
+    ):
+        ref = node.entity(Durable, "k").within(60)
+        await ref.call(Durable.say, "first")
+        committed = ["first", "theirs", "mine"]
+        async with ref.subscribe(Durable.lines) as updates:
+            await rival.entity(Durable, "k").within(60).call(Durable.say, "theirs")
+            await ref.call(Durable.say, "mine")  # its first run lacks that line
+            shown = []
+            while shown != committed:
+                update = await anext(updates)
+                shown = update.value if update.is_snapshot else [*shown, update.value]
+                assert shown == committed[: len(shown)]
 
 
 @once
@@ -158,6 +190,7 @@ async def test_a_snapshot_cannot_change_a_durable_state(sim):
         assert await ref.call(Greedy.get) == []
 
 
+@Promise("Snapshots are taken between handlers")
 @once
 async def test_a_snapshot_is_taken_between_turns(sim):
     _, ref = await board(sim, Named)
@@ -166,6 +199,27 @@ async def test_a_snapshot_is_taken_between_turns(sim):
         await trio.sleep(0.1)
         async with ref.subscribe(Named.lines) as updates:
             assert await seen(updates) == [[]]
+
+
+@Promise("Snapshots are taken between handlers")
+@Promise("A watcher gets a snapshot, then each event once and in order")
+@every
+@once
+async def test_a_snapshot_waits_for_the_second_half_of_a_handler(sim, cls):
+    class Halves(cls, **({} if cls is Named else {"kind": "halves"})):
+        @call
+        async def halves(self):
+            self.add("first")
+            await trio.sleep(1)
+            self.add("second")
+
+    _, ref = await board(sim, Halves)
+    async with ref.subscribe(cls.present), trio.open_nursery() as nursery:
+        nursery.start_soon(ref.call, Halves.halves)
+        await trio.sleep(0.1)
+        async with ref.subscribe(cls.lines) as updates:
+            await ref.call(cls.say, "after")
+            assert await seen(updates) == [["first", "second"], "after"]
 
 
 @once
@@ -221,6 +275,7 @@ async def test_a_missing_actor_or_feed_is_named(sim):
     assert node._runtime.feeds.sources == {}
 
 
+@Promise("After a move, crash or other gap, it gets a new snapshot")
 @once
 async def test_watchers_outlast_an_actor_that_stops_and_comes_back(sim):
     node, ref = await board(sim, Named)
@@ -233,6 +288,7 @@ async def test_watchers_outlast_an_actor_that_stops_and_comes_back(sim):
         assert await seen(updates, 10) == [["again"]]
 
 
+@Promise("After a move, crash or other gap, it gets a new snapshot")
 @once
 async def test_a_turn_with_more_events_than_a_buffer_holds_gives_a_snapshot(sim):
     class Counting(Named):

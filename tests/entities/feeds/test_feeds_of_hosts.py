@@ -25,6 +25,7 @@ from clusterkit.wire.feeds import (
 from clusterkit.wire.values.stream_values import encode_value
 from tests.core.clients.counters import client_of
 from tests.entities.carts import counts, hosts, key_at
+from tests.promises import Promise
 from tests.sim.rings import until
 
 from .boards import STORE, Durable, Named, Plain, board, line_to, seen
@@ -118,6 +119,7 @@ async def test_an_entity_that_has_exited_ends_with_its_watchers(
     assert counts(node).active == is_used_again
 
 
+@Promise("After a move, crash or other gap, it gets a new snapshot")
 @once
 async def test_watchers_see_that_idleness_ends_a_state_without_a_store(sim):
     class Brief(Plain, kind="cart"):
@@ -137,6 +139,7 @@ async def test_watchers_see_that_idleness_ends_a_state_without_a_store(sim):
         assert (await seen(updates, 8))[-1] == []
 
 
+@Promise("After a move, crash or other gap, it gets a new snapshot")
 @pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("cls", "is_idle"), [(Plain, True), (Durable, True), (Durable, False)]
@@ -198,6 +201,7 @@ async def test_a_key_that_gets_another_owner_as_it_goes_idle_sends_its_watch_on(
         assert await line.read(1) == [MovedTo(1, "b")]
 
 
+@Promise("After a move, crash or other gap, it gets a new snapshot")
 @once
 async def test_a_merge_and_a_lost_value_give_a_snapshot(sim):
     class Merging(Plain, kind="cart"):
@@ -216,6 +220,7 @@ async def test_a_merge_and_a_lost_value_give_a_snapshot(sim):
         assert await seen(updates, 14) == ["unsendable", ["merged"]]
 
 
+@Promise("After a move, crash or other gap, it gets a new snapshot")
 @once
 async def test_what_a_new_run_publishes_does_not_continue_the_old_epoch(sim):
     class Early(Plain, kind="cart"):
@@ -263,6 +268,7 @@ async def test_watchers_neither_delay_a_shutdown_nor_start_the_entity_again(sim)
             assert kind.started == 1
 
 
+@Promise("watchers lists current watchers")
 @pytest.mark.long_cases
 @both
 @once
@@ -346,6 +352,7 @@ async def test_middleware_sees_each_watch_and_a_refused_one_gets_nothing(sim):
     assert len(guard.messages) == 4
 
 
+@Promise("After a move, crash or other gap, it gets a new snapshot")
 @once
 async def test_a_process_that_does_not_read_slows_nobody_and_gets_a_snapshot(sim):
     node, ref = await board(sim, Named, config=Config(feed_events=8))
@@ -364,6 +371,8 @@ async def test_a_process_that_does_not_read_slows_nobody_and_gets_a_snapshot(sim
         assert (snapshot.number, slow.values(snapshot)) == (60, lines)
 
 
+@Promise("After a move, crash or other gap, it gets a new snapshot")
+@Promise("A watcher gets a snapshot, then each event once and in order")
 @once
 async def test_a_position_gives_the_past_while_the_host_has_it(sim):
     node, ref = await board(sim, Named, config=Config(feed_events=3, feed_age=4))
@@ -392,6 +401,7 @@ async def test_a_position_gives_the_past_while_the_host_has_it(sim):
         assert (feeds.sources, feeds.budget.used) == ({}, 0)
 
 
+@Promise("A watcher gets a snapshot, then each event once and in order")
 @once
 async def test_the_answer_to_a_repeated_watch_leaves_no_gap(sim):
     node, ref = await board(sim, Named, config=Config(feed_events=3))

@@ -14,6 +14,7 @@ from clusterkit.core.replica import (
     Replica,
     Summary,
 )
+from tests.promises import Promise
 
 ANY = 10**6
 
@@ -74,6 +75,7 @@ def test_raising_the_floor_drops_tombstones_up_to_it():
 # Parts for a reader.
 
 
+@Promise("They see each node's changes in order")
 def test_reader_gets_the_changes_after_its_version():
     replica = owner("x=1", "y=2", "z=3")
     assert part(replica, Summary(1, 1, 0)) == Part(
@@ -111,6 +113,7 @@ def test_reader_at_the_floor_gets_only_the_floor():
     assert part(replica, Summary(1, 2, 0)) == Part("a", 1, 2, 2, 2, [])
 
 
+@Promise("They see each node's changes in order")
 def test_changes_that_do_not_fit_are_sent_next_time():
     replica = owner("x=1", "y=2", "z=3")
     first = part(replica, room=2)
@@ -133,6 +136,7 @@ def test_copy_equals_its_owner():
     assert list(copy) == list(replica)
 
 
+@Promise("They see each node's changes in order")
 def test_repeated_part_changes_nothing():
     replica = owner("x=1", "y=2")
     copy = copy_of(replica)
@@ -141,6 +145,7 @@ def test_repeated_part_changes_nothing():
     assert keys(copy) == {"x": b"1", "y": b"2"}
 
 
+@Promise("They see each node's changes in order")
 def test_part_after_a_gap_is_ignored():
     replica = owner("x=1", "y=2", "z=3")
     copy = Replica(1)
@@ -162,6 +167,7 @@ def test_new_incarnation_replaces_the_old_one():
     }
 
 
+@Promise("They see each node's changes in order")
 def test_part_of_an_old_incarnation_is_ignored():
     copy = copy_of(owner("x=2", incarnation=2))
     assert copy.take(part(owner("x=1", "y=1", "z=1"))) == []

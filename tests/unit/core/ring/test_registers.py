@@ -9,6 +9,7 @@ import pytest
 from clusterkit.core.ring.registers import MAX_NAMES, Entry, Record, Registers, Stamp
 from clusterkit.errors import RingError
 from clusterkit.names import NodeInfo
+from tests.promises import Promise
 
 
 def stamp(lamport=1, present=True, name="a", incarnation=1, tick=1):
@@ -55,6 +56,7 @@ def test_merged_removal_has_the_earlier_time():
     assert early.merge(late).removed_at == late.merge(early).removed_at == 10.0
 
 
+@Promise("old data brings nobody back within tombstone_ttl of the removal")
 def test_later_removal_has_its_own_time():
     first = entry(stamp(5, present=False), removed_at=10.0)
     second = entry(stamp(6, present=False), removed_at=30.0)
@@ -105,6 +107,7 @@ def test_map_with_too_many_names_is_refused():
         Registers({**entries, "one-more": entry()})
 
 
+@Promise("old data brings nobody back within tombstone_ttl of the removal")
 def test_plain_form_has_the_age_of_a_removal():
     registers = Registers({"a": entry(stamp(5, present=False), removed_at=100.0)})
     plain = registers.to_plain(now=130.9)

@@ -16,6 +16,7 @@ from clusterkit.core.ring.registers import LATEST
 from clusterkit.core.ring.state import Kind, Message
 from clusterkit.core.validation import U64
 from clusterkit.errors import StateError
+from tests.promises import Promise
 
 from .playbook import Playbook, address, only
 
@@ -35,6 +36,7 @@ def test_restored_node_has_its_state():
     assert play.b.state == before
 
 
+@Promise("old data brings nobody back within tombstone_ttl of the removal")
 def test_restored_node_remembers_the_rings_it_left():
     play = Playbook("abc").ring("a", "b", "c")
     stale = Message(Kind.STATE, play.b.state).to_plain()
@@ -115,6 +117,7 @@ def test_after_declining_the_node_can_meet_another_member():
     assert set(play.views().values()) == {"abc"}
 
 
+@Promise("old data brings nobody back within tombstone_ttl of the removal")
 def test_state_older_than_the_memory_of_removals_keeps_only_the_own_weight():
     before = Membership(address("a"), incarnation=1, rng=Random(7))
     before.insert(address("c"))
@@ -189,6 +192,30 @@ def test_old_removal_is_forgotten_also_in_the_clock():
     assert not play.a.clock.has("b")
 
 
+@Promise("old data brings nobody back within tombstone_ttl of the removal")
+@pytest.mark.parametrize("command", [("a", "remove", "c"), ("c", "leave")], ids=str)
+def test_old_state_brings_nobody_back_until_the_last_second(command):
+    play = Playbook("abcd").ring("a", "b", "c")
+    stale = Message(Kind.STATE, play.b.state).to_plain()
+
+    def set_time(now):
+        for name in "abcd":
+            play.call(name, "expire", now)
+
+    set_time(DAY)
+    play.call(*command)
+    play.gossip()
+    set_time(8 * DAY - 61)
+    play.insert("a", "d")  # it knows the removal only from the others
+    play.gossip()
+    set_time(8 * DAY - 1)
+    for name in "acd":
+        play.call(name, "receive", "b", stale)
+    assert play.views() == {"a": "abd", "b": "abd", "c": "c", "d": "abd"}
+    set_time(8 * DAY)
+    assert not any("c" in play.nodes[name].state.entries for name in "abd")
+
+
 def test_old_departures_and_handovers_are_forgotten():
     play = Playbook("ab").ring("a", "b")
     play.call("b", "leave")
@@ -201,6 +228,7 @@ def test_old_departures_and_handovers_are_forgotten():
     assert (saved["left"], saved["owed"]) == ([], [])
 
 
+@Promise("old data brings nobody back within tombstone_ttl of the removal")
 def test_age_of_a_removal_survives_the_file():
     play = Playbook("ab").ring("a", "b")
     play.call("a", "remove", "b")
@@ -240,6 +268,7 @@ def test_forgotten_removal_does_not_come_back_from_a_peer():
     assert play.run() == ["digest"]
 
 
+@Promise("old data brings nobody back within tombstone_ttl of the removal")
 def test_removal_about_to_be_forgotten_still_takes_effect():
     play = Playbook("abc").ring("a", "b", "c")
     play.lost = {"b"}
