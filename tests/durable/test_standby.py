@@ -11,6 +11,7 @@ from clusterkit.errors import ClusterError, StoreDown
 from clusterkit.store.database import Database
 from clusterkit.store.engine import Transaction
 from clusterkit.store.postgres.primary import Primary
+from tests.promises import Promise
 from tests.store.faults import WAITING, url_of
 from tests.store.nodes import node_with, together
 from tests.store.postgres import replicated
@@ -102,6 +103,7 @@ async def test_a_commit_that_only_the_primary_has_is_not_shown(
         assert await till.call(Till.add, 0) == 101
 
 
+@Promise("snapshots, and the events of its turns, show only what is committed")
 async def test_reads_that_wait_for_the_standby_show_its_rows_once_it_is_promoted(
     postgres_server, monkeypatch
 ):
