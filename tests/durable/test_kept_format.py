@@ -13,12 +13,15 @@ from tests.durable.kept_stores import (
     main,
     use_kept,
 )
+from tests.promises import Promise
 
 
+@Promise("Stored data of every release opens")
 async def test_a_kept_file_works(sqlite_url):
     await use_kept(shutil.copy(KEPT / "store.db", sqlite_url))
 
 
+@Promise("Stored data of every release opens")
 @pytest.mark.long
 async def test_a_kept_dump_works(postgres):
     postgres.execute("drop schema if exists kept_durable cascade")

@@ -13,6 +13,7 @@ import trio
 
 from tests.durable.kept_logs import KEPT, NOTES, LaterShop, Shop, stored_entries
 from tests.durable.kept_stores import ORDER, main
+from tests.promises import Promise
 from tests.store.nodes import node_with
 
 
@@ -43,10 +44,12 @@ async def use_kept(url):
                 await trio.sleep(0.02)
 
 
+@Promise("Stored data of every release opens")
 async def test_a_kept_file_works(sqlite_url):
     await use_kept(shutil.copy(KEPT / "store.db", sqlite_url))
 
 
+@Promise("Stored data of every release opens")
 @pytest.mark.long
 async def test_a_kept_dump_works(postgres):
     postgres.execute("drop schema if exists kept_logs cascade")

@@ -3,6 +3,7 @@
 import pytest
 
 from tests.durable.kept_logs import Shop, stored_entries
+from tests.promises import Promise
 from tests.store.nodes import node_with
 
 LOSE = "delete from ck_reminder where key <> 'k'"
@@ -26,6 +27,7 @@ async def notes(node):
     return [entry.value for entry in await node.entity(Shop, "k").read(Shop.notes)]
 
 
+@Promise("A log has each committed append once, in order")
 @pytest.mark.long_cases
 @pytest.mark.parametrize("damage", DAMAGE.values(), ids=DAMAGE)
 async def test_a_living_key_keeps_its_entries(store_url, damage):
@@ -38,6 +40,7 @@ async def test_a_living_key_keeps_its_entries(store_url, damage):
         assert len(await node.store.database().read("select 1 from ck_entity_log")) == 2
 
 
+@Promise("What trim or delete removes leaves the store within minutes")
 @pytest.mark.long_cases
 @pytest.mark.parametrize("new", [["new"], []], ids=["used again", "unused"])
 @pytest.mark.parametrize(

@@ -7,6 +7,7 @@ import pytest
 from clusterkit import DurableEntity, Log, Rejected, call
 from clusterkit.errors import RemoteFault
 from clusterkit.testing import simulated
+from tests.promises import Promise
 from tests.store.nodes import node_with, together
 
 from .diaries import SLOW, STORE, Pages, host, in_order, once
@@ -117,6 +118,7 @@ async def test_pages_match_a_copy_on_both_engines(store_url):
         await assert_no_garbage(node, ref)
 
 
+@Promise("A log has each committed append once, in order")
 @once
 async def test_a_read_skips_what_an_unconfirmed_turn_has_trimmed(sim):
     ref = (await host(sim, Journal)).entity(Journal, "k")

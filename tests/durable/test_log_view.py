@@ -42,6 +42,8 @@ def old_host(release_without_sagas):
     )
 
 
+@Promise("Stored data of every release opens")
+@Promise("Neighbouring releases work together")
 @pytest.mark.long
 async def test_a_host_replaces_the_view_and_the_release_goes_on(store_url, old_host):
     old_host(store_url)

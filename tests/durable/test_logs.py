@@ -23,6 +23,7 @@ from clusterkit.errors import (
 )
 from clusterkit.store.logs import cleaner as log_cleaner
 from clusterkit.store.logs.rows import PageRequest, discard, read_pages
+from tests.promises import Promise
 from tests.waiting import eventually
 
 from .diaries import SLOW, STORE, Pages, host, in_order, once, overwrite, row, stored
@@ -49,6 +50,9 @@ def visible(sim):
     return values(sim, "ck_entity_log")
 
 
+@Promise("A call changes nothing if it raises Rejected")
+@Promise("or crashes its handler")
+@Promise("A log has each committed append once, in order")
 @once
 async def test_an_append_commits_with_its_turn_and_stores_the_state(sim):
     _, ref = await started(sim)
@@ -67,6 +71,7 @@ async def test_an_append_commits_with_its_turn_and_stores_the_state(sim):
     assert first.at.tzinfo is UTC
 
 
+@Promise("A log has each committed append once, in order")
 @once
 async def test_a_read_joins_stored_and_unconfirmed_entries(sim):
     _, ref = await started(sim)
@@ -89,6 +94,7 @@ async def test_a_read_joins_stored_and_unconfirmed_entries(sim):
     assert found[2:] == [[5, 6], [4, 5, 6], [2, 3, 4], [3, 4, 5], [2, 3], [], []]
 
 
+@Promise("A log has each committed append once, in order")
 @once
 async def test_a_failed_read_repeats_the_turn(sim):
     _, ref = await started(sim)
@@ -103,6 +109,8 @@ async def test_a_failed_read_repeats_the_turn(sim):
     assert found == [(1, "a"), (2, "b")]
 
 
+@Promise("A log has each committed append once, in order")
+@Promise("What trim or delete removes leaves the store within minutes")
 @once
 async def test_a_trim_hides_at_once_and_keeps_the_numbers(sim):
     _, ref = await started(sim)
@@ -115,6 +123,8 @@ async def test_a_trim_hides_at_once_and_keeps_the_numbers(sim):
     assert await ref.call(Journal.add, "d") == 4
 
 
+@Promise("A log has each committed append once, in order")
+@Promise("What trim or delete removes leaves the store within minutes")
 @once
 async def test_a_log_begins_again_after_a_deletion(sim):
     _, ref = await started(sim)
@@ -130,6 +140,7 @@ async def test_a_log_begins_again_after_a_deletion(sim):
     assert (stored(sim), visible(sim), values(sim)) == ([], "g", "g")
 
 
+@Promise("What trim or delete removes leaves the store within minutes")
 @pytest.mark.parametrize("cls", [Journal, Plain])
 @pytest.mark.parametrize("way", ["delete", "erase", "store"])
 @once
@@ -152,6 +163,21 @@ async def test_each_deletion_removes_the_entries_also_after_a_crash(
     await trio.sleep(log_cleaner.INTERVAL + 5 if (cls, way) == (Plain, "delete") else 5)
     tables = "ck_log", "ck_log_entry", "ck_log_removal", "ck_reminder"
     assert not any(sim.store(STORE).execute(f"select 1 from {t}") for t in tables)
+
+
+@Promise("What trim or delete removes leaves the store within minutes")
+@pytest.mark.long
+@pytest.mark.parametrize("step", [3, "delete"], ids=["trim", "delete"])
+@once
+async def test_the_next_host_removes_hidden_entries_within_five_minutes(sim, step):
+    _, ref = await started(sim)
+    await ref.call(Journal.add, *"abc")
+    await ref.call(Journal.do, step)
+    await sim.crash("a")
+    assert values(sim) == "abc"
+    await started(sim)
+    await trio.sleep(300)
+    assert values(sim) == ("c" if step == 3 else "")
 
 
 @once
@@ -282,6 +308,7 @@ async def test_a_deletion_counts_no_entries_in_a_store_without_logs(sim):
     assert await node.store.database().transact(partial(discard, "diary", "k")) == 0
 
 
+@Promise("What trim or delete removes leaves the store within minutes")
 @once
 async def test_each_hidden_entry_is_listed_for_removal_once(sim):
     _, ref = await started(sim)
@@ -332,6 +359,7 @@ async def test_a_page_ends_with_the_entry_that_fills_four_mebibytes(sim):
     assert await pages((5, 1), (6, 1), (0, 9), (6, 1)) == [[6], [7]]
 
 
+@Promise("A log has each committed append once, in order")
 @once
 async def test_a_page_does_not_jump_to_new_entries_over_one_that_the_store_lacks(sim):
     _, ref = await started(sim, Pager)

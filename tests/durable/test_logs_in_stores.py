@@ -15,7 +15,8 @@ from clusterkit.store.schema import script
 from tests.durable.diaries import Pages
 from tests.durable.journals import Journal, Plain, Steps
 from tests.fronts.aio.running import HERE, on_asyncio
-from tests.store.nodes import node_with
+from tests.promises import Promise
+from tests.store.nodes import node_with, together
 
 KEY = 'ключ "\\'
 
@@ -24,6 +25,8 @@ class AioJournal(Steps, aio.DurableEntity[Pages], kind="diary"):
     pass
 
 
+@Promise("A log has each committed append once, in order")
+@Promise("What trim or delete removes leaves the store within minutes")
 async def test_entries_are_read_hidden_and_removed(store_url):
     async with node_with(store_url, entities=[Journal]) as node:
         ref, database = node.entity(Journal, KEY), node.store.database()
@@ -49,6 +52,32 @@ async def test_entries_are_read_hidden_and_removed(store_url):
         assert await database.transact(partial(read_heads, "diary", KEY)) == {}
         await node.store.log_cleaner().clean(sweeps=False)
         assert await database.read("select 1 from ck_log_entry") == []
+
+
+@Promise("A log has each committed append once, in order")
+@Promise("What trim or delete removes leaves the store within minutes")
+@pytest.mark.long
+async def test_turns_that_share_a_commit_append_once_and_in_order(store_url):
+    async def fill(ref):
+        await ref.call(Journal.add, "a")
+        turns = ("b", "c"), ("x", "reject"), ("d",), ("y", "crash"), ("e", "e")
+        await together(*(ref.call(Journal.do, *steps) for steps in turns))
+        return await ref.call(Journal.do)
+
+    async with node_with(store_url, entities=[Journal]) as node:
+        logs = await together(*(fill(node.entity(Journal, key)) for key in "kl"))
+    async with node_with(store_url, entities=[Journal]) as node:
+        for key, log in zip("kl", logs, strict=True):
+            ref, text = node.entity(Journal, key), "".join(value for _, value in log)
+            assert ("".join(sorted(text)), "bc" in text) == ("abcdee", True)
+            assert await ref.call(Journal.do, "f") == [*enumerate(text + "f", 1)]
+            assert await ref.call(Journal.numbers, {"after": 2, "before": 5}) == [3, 4]
+            assert await ref.call(Journal.numbers, {"before": 5, "limit": 2}) == [3, 4]
+        await node.entity(Journal, "k").call(Journal.do, "delete")
+        await node.entity(Journal, "l").call(Journal.do, 6)
+        await node.store.log_cleaner().clean(sweeps=False)
+        left = await node.store.database().read("select key, number from ck_log_entry")
+        assert sorted(left) == [("l", 6), ("l", 7)]
 
 
 @pytest.mark.long

@@ -7,6 +7,7 @@ import pytest
 from clusterkit import Middleware, Rejected, call
 from clusterkit.errors import RemoteFault
 from clusterkit.testing import simulated
+from tests.promises import Promise
 
 from .tills import STORE, Till, cluster, script
 
@@ -58,6 +59,7 @@ async def test_the_rejection_of_an_earlier_host_is_a_fault(sim):
     assert caught.value.type == "MiddlewareFailed"
 
 
+@Promise("Stored data of every release opens")
 @once
 async def test_a_crash_that_an_earlier_release_has_stored_is_a_fault(sim):
     errors = [old_crash()]

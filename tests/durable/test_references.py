@@ -18,6 +18,7 @@ from clusterkit.errors import (
 from clusterkit.runtime.faults import from_fault
 from clusterkit.testing import simulated
 from clusterkit.wire.durable_call import CallHeader, may_be_post_or_repeat, unwrap
+from tests.promises import Promise
 
 from .tills import STORE, Money, PlainTill, Seen, Till, cluster, script
 
@@ -175,6 +176,7 @@ async def test_a_turn_cannot_post_to_hosts_with_another_store(sim):
     assert await safe.call(Safe.add, 0) == 1
 
 
+@Promise("A durable call takes effect once")
 @pytest.mark.long
 @once
 async def test_each_run_of_a_node_is_another_caller(sim):
@@ -194,6 +196,7 @@ def test_posts_and_repeats_are_found_without_validation(mark):
     assert not any(map(may_be_post_or_repeat, ([], [7], [[*head][:7]])))
 
 
+@Promise("Neighbouring releases work together")
 def test_a_head_may_grow_but_must_be_valid():
     head = CallHeader("add", bytes(12), 2, 1, 5)
     assert unwrap([7, [*head, "later"]]) == (head, [7])

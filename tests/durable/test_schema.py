@@ -21,6 +21,7 @@ from clusterkit.store.dialect import (
 from clusterkit.store.location import parse_location
 from clusterkit.store.schema import script
 from tests.durable.tables import LATER, LOGGED, commit, opened
+from tests.promises import Promise
 from tests.store.backups import documented_pattern
 from tests.store.nodes import node_with, together
 
@@ -39,6 +40,8 @@ async def checked(url):
     return found["durable"], [text for text in found["warnings"] if "durable" in text]
 
 
+@Promise("Stored data of every release opens")
+@Promise("Neighbouring releases work together")
 @pytest.mark.long
 async def test_only_hosts_add_the_tables_and_the_format_stays(store_url):
     async def host():

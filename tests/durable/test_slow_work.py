@@ -18,6 +18,7 @@ from clusterkit.errors import (
     RemoteFault,
 )
 from clusterkit.testing import simulated
+from tests.promises import Promise
 from tests.waiting import eventually
 
 from .desks import Seen, desk_with, once
@@ -49,6 +50,7 @@ async def test_a_slow_handler_runs_once(sim, how):
     assert seen.runs == [how]
 
 
+@Promise("A durable call takes effect once")
 @pytest.mark.parametrize("caller", ["client", "node"])
 @pytest.mark.parametrize("how", OUTCOMES)
 @pytest.mark.long
@@ -163,6 +165,7 @@ async def change_row(sim, key):
     )
 
 
+@Promise("committed() waits until the store confirms the earlier turns")
 @once
 async def test_committed_confirms_the_revision_as_of_its_call(sim):
     cls = desk_with(seen := Seen())

@@ -28,6 +28,7 @@ from clusterkit.errors import (
     NoSuchHandler,
     RemoteFault,
 )
+from tests.promises import Promise
 
 from .diaries import (
     STORE,
@@ -53,6 +54,7 @@ async def diary(sim, cls=Diary, **options):
 # Undoing
 
 
+@Promise("A call changes nothing if it raises Rejected")
 @once
 async def test_a_rejection_undoes_its_turn_and_keeps_the_instance(sim):
     ref = await diary(sim)
@@ -87,6 +89,7 @@ async def test_a_rejection_leaves_its_frames_to_no_collector(sim):
         gc.enable()
 
 
+@Promise("or crashes its handler")
 @once
 async def test_a_handler_that_always_raises_changes_nothing_and_blocks_nobody(sim):
     ref = await diary(sim)
@@ -126,6 +129,7 @@ class Clumsy(Diary):
         await trio.sleep(2)
 
 
+@Promise("or crashes its handler")
 @pytest.mark.parametrize(
     ("how", "text"),
     [
@@ -145,6 +149,7 @@ async def test_a_turn_that_cannot_be_committed_is_undone(sim, how, text):
     assert await ref.call(Diary.note, "1") == stored(sim) == ["0", "1"]
 
 
+@Promise("or crashes its handler")
 @once
 async def test_a_time_limit_undoes_its_turn(sim):
     ref = await diary(sim, Clumsy)

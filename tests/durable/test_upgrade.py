@@ -246,6 +246,9 @@ class Deployment:
         assert any(line.endswith(" back") for line in sales)
 
 
+@Promise(
+    "Neighbouring releases work together, in one cluster and store, until you use a new feature"
+)
 async def test_no_call_fails_and_each_takes_effect_once(
     tmp_path, postgres, previous_release, monkeypatch
 ):
@@ -303,6 +306,7 @@ async def test_no_call_fails_and_each_takes_effect_once(
                 await team.audit()
 
 
+@Promise("Stored data of every release opens, after the steps in Upgrade")
 def test_the_owner_brings_an_older_store_up_to_date(
     tmp_path, postgres, release_without_sagas
 ):

@@ -1,7 +1,11 @@
-"""Names that programs rely on, wherever the code moves: import paths and loggers."""
+"""Names that programs rely on, wherever the code moves: imports, arguments and loggers."""
 
+import json
+import os
 import pkgutil
 import re
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -10,6 +14,9 @@ import clusterkit
 from clusterkit.sagas.steps.function import with_function
 from clusterkit.sagas.undo import unwinding
 from clusterkit.store.tasks.step_rows import Step
+from tests.promises import Promise
+from tests.structure import public_names
+from tests.structure.quotations import TOP
 
 ROOT = Path(clusterkit.__file__).parent
 
@@ -62,16 +69,47 @@ LOGGERS = {
 }
 
 
+@Promise("Programs keep working. Documented names")
 @pytest.mark.parametrize("path", [*DOCUMENTED, *MOVED])
 def test_a_released_path_can_be_imported(path):
     assert pkgutil.resolve_name(path) is not None
 
 
+@Promise(
+    "Programs keep working. Documented names, arguments and settings keep their meaning, even deprecated ones. The changelog lists what programs can notice"
+)
+@pytest.mark.long
+def test_names_and_arguments_stay_and_the_changelog_has_each_new_default(
+    previous_release,
+):
+    command = [sys.executable, "-P", public_names.__file__]
+    environment = os.environ | {"PYTHONPATH": str(previous_release)}
+    before = json.loads(subprocess.check_output(command, env=environment))
+    now = public_names.described()
+    assert before["clusterkit.Config"]["call_timeout"][1] == "5.0"
+    assert before.keys() - now.keys() == set()
+
+    entry = (TOP / "docs/changelog.md").read_text("utf-8").split("\n## ")[1]
+    moved, unlisted = [], []
+    for path, arguments in before.items():
+        for name, (place, default) in arguments.items():
+            found = now[path].get(name)
+            if found is None or place not in {None, found[0]}:
+                moved.append((path, name))
+            elif found[1] != default:
+                word = name or path.rpartition(".")[2]
+                if not re.search(rf"(?m)^- (?=.*default).*`{word}\b", entry):
+                    unlisted.append((path, name, default, found[1]))
+    assert (moved, unlisted) == ([], [])
+
+
+@Promise("Stored data of every release opens")
 def test_the_row_of_an_undo_names_no_module_of_ours():
     row = Step("open", "step", 0).noted(undoes="room")
     assert with_function(row, unwinding._undo, object()).notes == {"undoes": "room"}
 
 
+@Promise("Programs keep working. Documented names")
 def test_the_loggers_keep_their_names():
     arguments = {
         argument

@@ -26,6 +26,7 @@ from clusterkit.testing import simulated
 from clusterkit.wire.durable_call import CallHeader, WrongTime, why_no_key
 from tests.durable.answers.shops import Shop, prune_now
 from tests.durable.tries import HOUR, Short, Tries, till_with
+from tests.promises import Promise
 from tests.store.nodes import node_with, together
 
 once = simulated(seeds=[0], limit=3 * 24 * HOUR)
@@ -53,6 +54,7 @@ def error_of(result):
 # Callers.
 
 
+@Promise("A durable call takes effect once")
 @once
 async def test_a_repeat_gets_the_first_answer_without_a_read(sim, reads):
     shop = await Shop.open(sim)
@@ -64,6 +66,8 @@ async def test_a_repeat_gets_the_first_answer_without_a_read(sim, reads):
     assert (len(shop.runs), len(shop.rows()), reads) == (3, 2, [])
 
 
+@Promise("An answer means the turn is committed")
+@Promise("A durable call takes effect once")
 @once
 async def test_a_duplicate_waits_for_the_commit_of_the_first_try(sim):
     shop = await Shop.open(sim)
@@ -77,6 +81,8 @@ async def test_a_duplicate_waits_for_the_commit_of_the_first_try(sim):
     assert len(shop.runs) == 1
 
 
+@Promise("A durable call takes effect once")
+@Promise('After the outcome "unknown" it takes effect once or never, perhaps later')
 @once
 async def test_a_late_try_below_the_floor_is_refused(sim):
     shop = await Shop.open(sim)
@@ -97,6 +103,8 @@ async def test_a_first_try_that_changes_nothing_writes_nothing(sim):
     assert (shop.rows(), shop.version()) == ([], [])
 
 
+@Promise("A call changes nothing if it raises Rejected")
+@Promise("A durable call takes effect once")
 @pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("event", "argument", "cls"), [("add", -1, Short), ("share", 1, RemoteFault)]
@@ -116,6 +124,8 @@ async def test_the_error_of_a_repeat_also_answers_the_late_first_try(
     assert activation.server is entity  # a stored crash is no new one
 
 
+@Promise("A durable call takes effect once")
+@Promise('After the outcome "unknown" it takes effect once or never, perhaps later')
 @once
 async def test_a_call_past_its_end_is_refused_and_its_row_is_pruned(sim):
     shop = await Shop.open(sim)
@@ -135,6 +145,26 @@ async def test_a_call_past_its_end_is_refused_and_its_row_is_pruned(sim):
     assert len(shop.runs) == 1
 
 
+@Promise("A durable call takes effect once")
+@Promise('After the outcome "unknown" it takes effect once or never, perhaps later')
+@pytest.mark.parametrize("size", [1, 5000], ids=["row", "page"])
+@once
+async def test_an_answer_stays_to_the_last_second_of_the_longest_call(sim, size):
+    shop = await Shop.open(sim)
+    receipt = partial(shop.send, 1, "receipt", size, end=shop.end(HOUR))
+    first = await receipt()
+    await shop.send(2, "add", end=shop.end(5))
+    await sim.skip(HOUR - 1)
+    await shop.send(3, "read")
+    await prune_now(shop.node)
+    for _ in range(2):
+        assert await receipt(repeat=True) == first
+        await shop.reload()
+    assert len(shop.runs) == 2
+
+
+@Promise("A durable call takes effect once")
+@Promise('After the outcome "unknown" it takes effect once or never, perhaps later')
 @once
 async def test_a_pruned_call_stays_refused_when_the_clock_goes_back(sim):
     shop = await Shop.open(sim)
@@ -149,6 +179,7 @@ async def test_a_pruned_call_stays_refused_when_the_clock_goes_back(sim):
     assert await shop.ref.call(shop.Till.add) == 2
 
 
+@Promise("A durable call takes effect once")
 @pytest.mark.parametrize("reloads", [False, True])
 @once
 async def test_a_clock_that_is_briefly_ahead_loses_no_awaited_answer(sim, reloads):
@@ -175,6 +206,8 @@ async def test_a_caller_whose_clock_is_a_day_off_keeps_no_row_for_long(sim, ahea
     assert 600 < (expires - shop.now()) / 1e6 < 700
 
 
+@Promise("A durable call takes effect once")
+@Promise("An idempotency key takes effect once")
 @once
 async def test_answers_outlast_delete(sim):
     shop = await Shop.open(sim)
@@ -190,6 +223,7 @@ async def test_answers_outlast_delete(sim):
 # Size.
 
 
+@Promise("A durable call takes effect once")
 @pytest.mark.long
 @once
 async def test_a_slow_call_that_holds_the_floor_makes_no_row_grow(sim, reads):
@@ -210,6 +244,7 @@ async def test_a_slow_call_that_holds_the_floor_makes_no_row_grow(sim, reads):
     assert (len(shop.rows()), len(shop.runs)) == (1, 602)
 
 
+@Promise("A durable call takes effect once")
 @once
 async def test_a_large_answer_is_written_once_and_read_only_for_a_repeat(sim, reads):
     shop = await Shop.open(sim)
@@ -225,6 +260,7 @@ async def test_a_large_answer_is_written_once_and_read_only_for_a_repeat(sim, re
     assert shop.rows("p") == []
 
 
+@Promise("A durable call takes effect once")
 @once
 async def test_a_repeat_finds_a_page_whose_commit_is_under_way(sim):
     shop = await Shop.open(sim)
@@ -238,6 +274,7 @@ async def test_a_repeat_finds_a_page_whose_commit_is_under_way(sim):
     assert len(shop.runs) == 1
 
 
+@Promise("A durable call takes effect once")
 @once
 async def test_a_try_whose_page_was_pruned_does_not_run(sim):
     shop = await Shop.open(sim)
@@ -263,6 +300,8 @@ async def test_a_commit_writes_only_the_callers_that_have_new_answers(sim):
 # Idempotency keys.
 
 
+@Promise("An idempotency key takes effect once, for one entity")
+@Promise("Repeats get the first answer")
 @once
 async def test_a_key_answers_each_way_to_write_its_call(sim):
     shop = await Shop.open(sim)
@@ -281,6 +320,7 @@ async def test_a_key_answers_each_way_to_write_its_call(sim):
     assert len(shop.runs) == 2
 
 
+@Promise("Repeats get the first answer")
 @once
 async def test_a_key_keeps_a_rejection_with_its_class_but_no_failure(sim):
     shop = await Shop.open(sim, config=Config(check_arguments=True))
@@ -299,6 +339,7 @@ async def test_a_key_keeps_a_rejection_with_its_class_but_no_failure(sim):
     assert await ref.idempotent("crashed").call(till.share, 20) == 2
 
 
+@Promise("Repeats get the first answer")
 @once
 async def test_a_repeat_is_never_taken_for_another_call_with_its_key(sim):
     shop = await Shop.open(sim)
@@ -307,6 +348,7 @@ async def test_a_repeat_is_never_taken_for_another_call_with_its_key(sim):
     assert type(error_of(await shop.send(2, "add", 1, "other", key="k"))) is KeyReused
 
 
+@Promise("for one entity and at least 24 hours")
 @once
 async def test_a_key_counts_for_a_day_and_then_is_pruned(sim):
     shop = await Shop.open(sim)
@@ -320,6 +362,47 @@ async def test_a_key_counts_for_a_day_and_then_is_pruned(sim):
         assert await keyed.call(shop.Till.add) == expected
 
 
+@Promise("for one entity and at least 24 hours. Repeats get the first answer")
+@pytest.mark.long
+@once
+async def test_a_host_keeps_a_key_to_the_last_second_of_24_hours(sim):
+    """The host prunes by itself here, about every five minutes."""
+    shop = await Shop.open(sim)
+    await shop.send(1, "add", key="k", end=shop.end(1))
+    await sim.skip(24 * HOUR - 400)
+    await trio.sleep(399)
+    for number in 2, 3:
+        assert await shop.send(number, "add", key="k") == 1
+        await shop.reload()
+    await sim.skip(HOUR)
+    await trio.sleep(400)
+    assert shop.rows("k") == []
+
+
+@Promise(
+    "An idempotency key takes effect once, for one entity and at least 24 hours. Repeats get the first answer"
+)
+@pytest.mark.long
+async def test_a_store_keeps_a_key_for_24_hours_and_for_one_entity(store_url):
+    async def repeat_after(seconds, amounts):
+        async with node_with(store_url, entities=[till]) as node:
+            older = f"update ck_answer set expires = expires - {seconds * 10**6}"
+            await node.store.database().transact(lambda t: t.execute(older))
+            await prune_now(node)
+            keyed = [node.entity(till, name).idempotent("k") for name in "abc"]
+            pairs = zip(keyed, amounts, strict=True)
+            found = await together(*(ref.call(till.add, n) for ref, n in pairs))
+            return [getattr(one, "missing", one) for one in found]
+
+    till = till_with(runs := [])
+    for seconds in 0, 24 * HOUR:
+        assert await repeat_after(seconds, [1, 5, -7]) == [1, 5, 7]
+        assert len(runs) == 3
+    assert await repeat_after(HOUR, [1, 5, 7]) == [2, 10, 7]
+
+
+@Promise("An idempotency key takes effect once")
+@Promise("Repeats get the first answer")
 @pytest.mark.long
 @once
 async def test_few_keys_need_no_read_and_many_share_one(sim, reads, monkeypatch):
@@ -351,6 +434,7 @@ async def test_random_keys_need_no_read(sim, reads):
     assert (len(shop.runs), reads) == (500, [])
 
 
+@Promise("An idempotency key takes effect once")
 @once
 async def test_a_key_whose_commit_is_under_way_is_not_looked_up(sim, monkeypatch):
     monkeypatch.setattr(idempotency_keys, "MAX_KNOWN", 1)
@@ -383,6 +467,8 @@ async def test_a_key_whose_commit_is_under_way_is_not_looked_up(sim, monkeypatch
     assert await shop.ref.call(shop.Till.read) == 3
 
 
+@Promise("An idempotency key takes effect once")
+@Promise("through deploys, outages and up to three crashes")
 @once
 async def test_an_outage_during_the_look_up_of_a_key_is_a_pause(sim):
     shop = await Shop.open(sim)
@@ -398,6 +484,7 @@ async def test_an_outage_during_the_look_up_of_a_key_is_a_pause(sim):
     assert len(shop.runs) == 1
 
 
+@Promise("An idempotency key takes effect once")
 @once
 async def test_a_post_from_outside_is_stored_once(sim):
     shop = await Shop.open(sim)
@@ -407,6 +494,9 @@ async def test_a_post_from_outside_is_stored_once(sim):
     assert await shop.ref.call(shop.Till.read) == 2
 
 
+@Promise(
+    "message_id is the same in each run of one message, step, update or hook, and differs between them"
+)
 @once
 async def test_each_run_of_a_message_has_the_same_id(sim):
     shop = await Shop.open(sim)
@@ -505,6 +595,9 @@ async def test_a_malformed_head_is_refused_and_crashes_nothing(sim):
     assert shop.activation.server is entity
 
 
+@Promise("A durable call takes effect once")
+@Promise("An idempotency key takes effect once")
+@Promise("Repeats get the first answer")
 @pytest.mark.long
 @pytest.mark.parametrize("engine", ["sqlite", "postgres", "pgbouncer"])
 async def test_answers_pages_and_keys_outlast_their_node(engine, request):

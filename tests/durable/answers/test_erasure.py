@@ -8,6 +8,7 @@ from clusterkit import create_cluster
 from clusterkit.errors import RemoteFault
 from clusterkit.wire.values.undecodable import UNDECODABLE
 from tests.durable.tries import Tries, till_with
+from tests.promises import Promise
 
 
 @pytest.fixture(params=["sqlite", pytest.param("postgres", marks=pytest.mark.long)])
@@ -17,6 +18,7 @@ def store(request, tmp_path):
     return request.getfixturevalue("postgres_url")
 
 
+@Promise("A durable call takes effect once")
 async def test_no_open_call_runs_again_after_an_erasure(store):
     cls = till_with(runs := [])
     options = {"port": 0, "cookie": "x", "entities": [cls], "store": store}

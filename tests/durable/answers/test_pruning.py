@@ -20,6 +20,7 @@ from clusterkit.store.schema import script
 from clusterkit.testing import simulated
 from tests.durable.answers.shops import Shop, prune_now
 from tests.durable.tables import commit, opened
+from tests.promises import Promise
 
 ROWS = [(f"k{n}", [2**62, 1, 2**61, 1][n % 4], b"") for n in range(6)]
 
@@ -40,6 +41,8 @@ def advice(caplog):
     return re.search("`(.*)`", text)[1]
 
 
+@Promise("A durable call takes effect once")
+@Promise("for one entity and at least 24 hours")
 @pytest.mark.long
 @pytest.mark.parametrize("is_indexed", [True, False])
 async def test_only_expired_answers_go(store_url, monkeypatch, is_indexed):
@@ -54,6 +57,7 @@ async def test_only_expired_answers_go(store_url, monkeypatch, is_indexed):
         assert left == [(key, f"k{n}") for key in ("", "a") for n in (0, 2, 4)]
 
 
+@Promise("Stored data of every release opens")
 async def test_a_host_adds_the_index_to_an_older_store(store_url, monkeypatch):
     async with opened(store_url) as (_, database):
         await drop_index(database)
@@ -95,6 +99,7 @@ async def test_a_user_without_the_right_prunes_and_names_the_sql(postgres, caplo
         assert await prune(database, 2)
 
 
+@Promise("A durable call takes effect once")
 def test_the_indexed_column_of_a_caller_seldom_changes():
     row, stored = CallerRow(), []
     for row.expires in 1, EXPIRY_GRAIN, EXPIRY_GRAIN + 1:
@@ -116,6 +121,8 @@ def test_sqlite_reads_no_live_answer_to_find_the_expired():
     assert len(steps) < 50
 
 
+@Promise("A durable call takes effect once")
+@Promise("for one entity and at least 24 hours")
 @pytest.mark.long_cases
 @pytest.mark.parametrize(
     "ahead", [["store"], ["host"], ["store", "host"]], ids="+".join
@@ -143,6 +150,7 @@ async def test_a_clock_that_is_ahead_lets_no_call_run_twice(sim, ahead, key):
     assert await shop.send(1, "add", end=end, key=key, repeat=True) == 1
 
 
+@Promise("A durable call takes effect once")
 @pytest.mark.long_cases
 @pytest.mark.parametrize("key", [None, "k"])
 @simulated(seeds=[0])

@@ -29,6 +29,7 @@ from clusterkit.runtime.send.entity_router import LOCATE
 from clusterkit.testing import simulated
 from clusterkit.testing.recording import Kind
 from clusterkit.wire.durable_call import LINGER, LONGEST_CALL, WrongTime
+from tests.durable.diaries import in_order
 from tests.durable.tills import (
     STORE,
     Money,
@@ -40,6 +41,8 @@ from tests.durable.tills import (
     key_at,
     script,
 )
+from tests.promises import Promise
+from tests.waiting import until
 
 once = simulated(seeds=[0])
 DAY = 86_400
@@ -56,6 +59,8 @@ def client_of(sim, node, **options):
     )
 
 
+@Promise("A durable call takes effect once")
+@Promise("through deploys, outages and up to three crashes")
 @pytest.mark.parametrize(
     ("names", "silent", "most"), [("ab", False, 2.3), ("ab", True, 5.0)]
 )
@@ -75,6 +80,7 @@ async def test_the_crash_of_a_host_is_a_pause(sim, names, silent, most):
     assert await web.entity(Till, key).call(Till.add, 0) == 3
 
 
+@Promise("through deploys, outages and up to three crashes")
 @pytest.mark.long
 @once
 async def test_a_client_waits_for_the_restart_of_its_only_node(sim):
@@ -90,6 +96,7 @@ async def test_a_client_waits_for_the_restart_of_its_only_node(sim):
     assert await a.call("till/k", "add", 0) == 3
 
 
+@Promise("through deploys, outages and up to three crashes")
 @pytest.mark.long
 @once
 async def test_a_kind_stays_durable_while_it_has_no_host(sim):
@@ -102,6 +109,7 @@ async def test_a_kind_stays_durable_while_it_has_no_host(sim):
     assert await web.call("till/k", "add", 0) == 1
 
 
+@Promise("A durable call takes effect once. clusterkit repeats it until its deadline")
 @once
 async def test_every_way_to_an_entity_is_a_durable_call(sim):
     web, a = await cluster(sim, "a")
@@ -119,6 +127,7 @@ async def test_every_way_to_an_entity_is_a_durable_call(sim):
     assert len({(head.caller, head.number) for head in heads}) == 5
 
 
+@Promise("A durable call takes effect once")
 @pytest.mark.long
 @once
 async def test_the_floor_is_the_lowest_number_awaited_from_that_entity(sim):
@@ -141,6 +150,7 @@ async def test_the_floor_is_the_lowest_number_awaited_from_that_entity(sim):
     assert web._runtime.durable._awaited == {}
 
 
+@Promise("clusterkit repeats it until its deadline")
 @pytest.mark.parametrize(("within", "seconds"), [(None, 12), (2, 2)])
 @pytest.mark.long_cases
 @once
@@ -155,6 +165,7 @@ async def test_the_deadline_is_that_of_within_or_a_setting(sim, within, seconds)
     assert sim.now - began == pytest.approx(seconds)
 
 
+@Promise("clusterkit repeats it until its deadline")
 @once
 async def test_no_call_is_repeated_for_more_than_an_hour(sim):
     web, a = await cluster(sim, "a")
@@ -185,6 +196,8 @@ async def test_calls_that_outlast_a_try_succeed_once(sim):
         nursery.cancel_scope.cancel()
 
 
+@Promise("clusterkit repeats it until its deadline")
+@Promise('After the outcome "unknown" it takes effect once or never, perhaps later')
 @pytest.mark.parametrize(
     "error",
     [
@@ -227,6 +240,7 @@ async def test_the_errors_of_a_turn_settle_a_call_in_doubt(sim):
         assert "_turn" not in str(raised.value)
 
 
+@Promise("clusterkit repeats it until its deadline")
 @pytest.mark.parametrize(
     "error",
     [NewerState("2"), RemoteFault("DecodeError"), RemoteFault("StoreDown")],
@@ -254,6 +268,7 @@ async def test_an_answer_that_cannot_be_decoded_is_no_crash(sim):
         await web.call("till/k", "add", 1)
 
 
+@Promise("through deploys, outages and up to three crashes")
 @pytest.mark.long
 @once
 async def test_a_handler_that_ends_its_process_kills_four_hosts(sim):
@@ -279,6 +294,55 @@ async def test_a_handler_that_ends_its_process_kills_four_hosts(sim):
     assert len(sim.nodes) == 2
 
 
+@Promise("A durable call takes effect once")
+@Promise("through deploys, outages and up to three crashes")
+@pytest.mark.long
+@pytest.mark.parametrize(("end", "times"), [("crash", 3), ("stop", 2)])
+@once
+async def test_a_call_outlasts_three_crashes_or_deploys(sim, end, times):
+    async def restart():
+        for n in range(1, times + 1):
+            await until(lambda n=n: len(runs) == n)
+            await getattr(sim, end)("a")
+            await sim.restart("a")
+
+    class Slow(Till, kind="till"):
+        @call
+        async def outlast(self) -> int:
+            runs.append(self.message_id)
+            if len(runs) <= times:
+                await trio.sleep_forever()
+            return self.add(1)
+
+    runs = []
+    web, _ = await cluster(sim, "a", Slow)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(restart)
+        assert await web.entity(Slow, "k").within(200).call(Slow.outlast) == 1
+    assert runs == runs[:1] * (times + 1)
+
+
+@Promise("clusterkit repeats it until its deadline, through deploys, outages")
+@Promise('After the outcome "unknown" it takes effect once or never, perhaps later')
+@pytest.mark.long
+@pytest.mark.parametrize("seconds", [28, 31])
+@once
+async def test_a_call_outlasts_an_outage_that_ends_within_30_seconds(sim, seconds):
+    async def outage():
+        sim.store(STORE).down()
+        await trio.sleep(seconds)
+        sim.store(STORE).up()
+
+    till = (await sim.start("a", entities=[Till], store=STORE)).entity(Till, "k")
+    await till.call(Till.add, 1)
+    _, found = await in_order(outage(), till.call(Till.add, 1))
+    if seconds < 30:
+        assert found == await till.call(Till.add, 0) == 2
+    else:
+        assert (type(found), found.outcome) == (CallTimeout, "unknown")
+        assert await till.call(Till.add, 0) in {1, 2}
+
+
 @pytest.mark.long
 @once
 async def test_a_host_that_restarts_counts_each_time(sim):
@@ -295,6 +359,7 @@ async def test_a_host_that_restarts_counts_each_time(sim):
             await client.entity(Till, "k").within(100).call(Till.add_slowly, 20)
 
 
+@Promise("through deploys, outages and up to three crashes")
 @pytest.mark.long
 @once
 async def test_a_link_that_breaks_again_and_again_is_no_host_that_dies(sim):
@@ -324,6 +389,8 @@ async def test_a_caller_corrects_its_clock_by_that_of_the_store(sim, ahead):
     assert heads[-1].end / 1000 == pytest.approx(end, abs=5)
 
 
+@Promise("A durable call takes effect once")
+@Promise('After the outcome "unknown" it takes effect once or never, perhaps later')
 @once
 async def test_a_call_in_doubt_gets_no_new_end_after_its_own(sim):
     web, a = await cluster(sim, "a")
@@ -334,6 +401,8 @@ async def test_a_call_in_doubt_gets_no_new_end_after_its_own(sim):
     assert (raised.value.outcome, len(heads)) == ("unknown", 2)
 
 
+@Promise('has the outcome "not sent"')
+@Promise('After the outcome "unknown" it takes effect once or never, perhaps later')
 @once
 async def test_the_end_of_the_caller_leaves_a_call_in_doubt(sim):
     web, _ = await cluster(sim, "a")
@@ -350,6 +419,7 @@ async def test_the_end_of_the_caller_leaves_a_call_in_doubt(sim):
     assert sim.now < 25
 
 
+@Promise("A durable call takes effect once")
 @once
 async def test_a_repeat_on_the_same_node_has_the_first_arguments(sim):
     a = await sim.start("a", entities=[Till], store=STORE)
@@ -397,6 +467,7 @@ async def test_middleware_and_diagrams_show_the_handler(sim):
 # Hosts of the release before
 
 
+@Promise("Neighbouring releases work together")
 @once
 async def test_a_plain_host_gets_one_plain_call(sim):
     web, a = await cluster(sim, "a", PlainTill)
@@ -424,6 +495,8 @@ async def test_a_client_with_outdated_announcements_falls_back_after_a_refusal(s
     assert await a.call("till/k", "add", 0) == 2
 
 
+@Promise('has the outcome "not sent"')
+@Promise("Neighbouring releases work together")
 @pytest.mark.long
 @once
 async def test_keys_posts_and_repeats_wait_for_a_durable_host(sim):
@@ -449,6 +522,7 @@ async def test_keys_posts_and_repeats_wait_for_a_durable_host(sim):
     assert await till.call(Till.add, 0) == 111
 
 
+@Promise('has the outcome "not sent"')
 @pytest.mark.long_cases
 @pytest.mark.parametrize("seconds", [1, 7])
 @pytest.mark.parametrize("till", [Till, PlainTill])
@@ -466,6 +540,8 @@ async def test_a_call_that_never_left_the_client_has_had_no_effect(sim, till, se
         assert await client.call("till/k", "add", 0) <= 1
 
 
+@Promise('has the outcome "not sent"')
+@Promise('After the outcome "unknown" it takes effect once or never, perhaps later')
 @pytest.mark.parametrize("till", [Till, PlainTill])
 @once
 async def test_a_call_that_was_sent_into_silence_stays_in_doubt(sim, till):

@@ -14,6 +14,7 @@ import trio
 from clusterkit import DurableEntity, Limit, Rejected, call, saga
 from clusterkit.errors import StepFailed
 from tests.durable.kept_stores import execute, killed_after, main, until_rows
+from tests.promises import Promise
 from tests.store.nodes import node_with, together
 
 KEPT = Path(__file__).parent / "format1"
@@ -77,10 +78,12 @@ async def use_kept(url):
         await until_rows(node, 0, ROWS)
 
 
+@Promise("Stored data of every release opens")
 async def test_a_kept_file_works(sqlite_url):
     await use_kept(shutil.copy(KEPT / "store.db", sqlite_url))
 
 
+@Promise("Stored data of every release opens")
 async def test_a_kept_dump_works(postgres):
     postgres.execute(f"drop schema if exists {SCHEMA} cascade")
     postgres.execute((KEPT / "postgres.sql").read_text(encoding="utf-8"))

@@ -13,6 +13,7 @@ import pytest
 
 from clusterkit import DurableEntity, call, cast
 from tests.durable.kept_stores import execute, killed_after, main, until_rows
+from tests.promises import Promise
 from tests.store.nodes import node_with
 
 KEPT = Path(__file__).parent / "format1"
@@ -48,10 +49,12 @@ async def use_kept(url):
     assert {*seen} == {ARGUMENTS, "clean"}
 
 
+@Promise("Stored data of every release opens")
 async def test_a_kept_file_works(sqlite_url):
     await use_kept(shutil.copy(KEPT / "store.db", sqlite_url))
 
 
+@Promise("Stored data of every release opens")
 async def test_a_kept_dump_works(postgres):
     postgres.execute(f"drop schema if exists {SCHEMA} cascade")
     postgres.execute((KEPT / "postgres.sql").read_text(encoding="utf-8"))

@@ -19,6 +19,7 @@ from clusterkit.entities import failures
 from clusterkit.sagas import repairs, stuck
 from tests.durable.kept_stores import CENTURY, LEFT, expect, main
 from tests.operation.cli.listings import eventually, stored_tasks
+from tests.promises import Promise
 from tests.store.nodes import node_with
 
 KEPT = Path(__file__).parent / "sagas_format1"
@@ -127,10 +128,12 @@ def long_pauses(monkeypatch):
     monkeypatch.setattr(failures, "retry_pause", lambda *_: CENTURY)
 
 
+@Promise("Stored data of every release opens")
 async def test_a_kept_file_works(sqlite_url):
     await use_kept(shutil.copy(KEPT / "store.db", sqlite_url))
 
 
+@Promise("Stored data of every release opens")
 @pytest.mark.long
 async def test_a_kept_dump_works(postgres):
     postgres.execute("drop schema if exists kept_sagas cascade")

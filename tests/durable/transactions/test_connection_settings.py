@@ -14,6 +14,7 @@ from clusterkit import aio, blocking
 from clusterkit.errors import ConfigError
 from tests.durable.transactions.databases import Basket, Database
 from tests.durable.transactions.shops import LIBRARIES, POSTGRES, Shop, with_each
+from tests.promises import Promise
 
 
 @pytest.fixture
@@ -34,6 +35,7 @@ async def done(result):
     return await result if isawaitable(result) else result
 
 
+@Promise("Your SQL commits once under ExactlyOnce")
 @with_each(LIBRARIES)
 async def test_a_function_cannot_end_its_transaction_by_text(shop):
     async with shop.open() as once:
@@ -56,6 +58,7 @@ async def test_the_guard_against_commits_lets_other_statements_pass(shop):
     assert shop.stock == 7
 
 
+@Promise("Your SQL commits once under ExactlyOnce")
 @with_each(["engine-psycopg"])
 async def test_a_function_cannot_commit_on_the_raw_connection(shop):
     async with shop.open() as once:
@@ -150,6 +153,7 @@ def test_a_pool_may_make_any_cursors_and_rows(shop, cursor, row, request):
     assert (shop.stock, database.items()) == (9, [1])
 
 
+@Promise("a post with using commits with your transaction")
 @pytest.mark.long
 @pytest.mark.parametrize("cls", [psycopg.Connection, psycopg.AsyncConnection])
 def test_a_post_in_a_pipeline_needs_a_transaction(cls, request):

@@ -36,6 +36,7 @@ from clusterkit.errors import ConfigError
 from clusterkit.runtime import django_connections
 from clusterkit.transactions import django_transactions
 from tests.durable.transactions.databases import Basket, Database, Undone
+from tests.promises import Promise
 
 pytestmark = pytest.mark.long
 
@@ -125,6 +126,7 @@ def execute(sql, alias="default"):
         cursor.execute(sql)
 
 
+@Promise("a post with using commits with your transaction")
 @pytest.mark.parametrize("setup", SETUPS)
 def test_rows_and_posts_commit_together(make_site, request, setup):
     site = make_site(ATOMIC_REQUESTS=True, **SETUPS[setup])
@@ -265,6 +267,7 @@ def test_a_read_only_alias_is_refused(make_site, request):
         post(Database("postgresql", request), 1)
 
 
+@Promise("a post with using commits with your transaction")
 def test_a_post_needs_the_transaction_of_its_own_alias(make_site, request):
     make_site()
     store = Database("postgresql", request)

@@ -14,6 +14,7 @@ from clusterkit.errors import ConfigError, RemoteFault
 from clusterkit.inspection.tasks import listing as task_list
 from clusterkit.sagas import repairs
 from tests.marks import some_long
+from tests.promises import Promise
 from tests.waiting import until
 
 from .simulated_shop import World, nothing, one_seed, open_shop, sell, sql
@@ -94,6 +95,7 @@ async def retry_failed(node):
     assert await repairs.request(node._runtime, name, "retry", held["id"], 5)
 
 
+@Promise("Your SQL commits once under ExactlyOnce")
 @pytest.mark.long
 @pytest.mark.parametrize("way", some_long(WAYS, *WAYS[1:]))
 @pytest.mark.parametrize(("prefix", "left", "stock"), [("", 5, 9), ("run:", 8, 8)])

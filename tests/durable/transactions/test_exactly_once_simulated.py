@@ -60,6 +60,7 @@ def test_plain_sql_applies_twice_after_some_kill():
     assert {stock for stock, *_ in outcomes_of(Order.plain, [0, 1])} == {8, 9}
 
 
+@Promise("Your SQL commits once under ExactlyOnce")
 @pytest.mark.parametrize(
     "handler",
     [Order.by_post, Order.by_reminder, Order.by_step],
@@ -83,6 +84,7 @@ async def test_a_result_travels_without_register(sim):
     assert await order.call(Order.sale) == Sale(8)
 
 
+@Promise("Your SQL commits once under ExactlyOnce")
 @one_seed
 async def test_one_id_twice_in_a_turn_is_refused(sim):
     order = await open_shop(sim)
@@ -92,6 +94,7 @@ async def test_one_id_twice_in_a_turn_is_refused(sim):
     assert "add a suffix" in refusal
 
 
+@Promise("Your SQL commits once under ExactlyOnce")
 @one_seed
 async def test_each_try_of_a_step_is_checked_and_a_random_id_is_refused(sim):
     order = await open_shop(sim)
@@ -104,6 +107,7 @@ async def test_each_try_of_a_step_is_checked_and_a_random_id_is_refused(sim):
     assert all("is random" in refusal for refusal in seen[7:])
 
 
+@Promise("a post with using commits with your transaction")
 @one_seed
 async def test_a_post_inside_commits_or_rolls_back_with_the_sql(sim):
     order = await open_shop(sim)
@@ -127,6 +131,7 @@ async def test_a_step_is_tried_again_while_the_database_lacks_something(sim):
     assert (World.runs, await sql("select n from stock")) == (3, 9)
 
 
+@Promise("Your SQL commits once under ExactlyOnce")
 @pytest.mark.parametrize("cls", [Order, OnTrio])
 @one_seed
 async def test_it_waits_for_earlier_turns(sim, cls):
@@ -144,6 +149,7 @@ async def test_it_waits_for_earlier_turns(sim, cls):
     assert World.runs == 1
 
 
+@Promise("Your SQL commits once under ExactlyOnce")
 @one_seed
 async def test_a_post_that_is_older_than_keep_is_refused(sim):
     await open_shop(sim, keep=timedelta(days=1))

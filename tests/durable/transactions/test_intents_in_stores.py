@@ -22,6 +22,7 @@ from clusterkit.store.dialect import Dialect
 from clusterkit.store.erasure import Erasure
 from clusterkit.store.schema import script
 from tests.durable.kept_stores import main
+from tests.promises import Promise
 from tests.store.nodes import node_with
 
 from .databases import engine_of, eventually
@@ -120,10 +121,12 @@ async def test_a_call_does_not_run_a_held_reminder(sqlite_url):
         assert ("ann",) in await node.store.database().read("select key from ck_intent")
 
 
+@Promise("Stored data of every release opens")
 async def test_a_kept_file_works(sqlite_url):
     await use_kept(shutil.copy(KEPT / "store.db", sqlite_url))
 
 
+@Promise("Stored data of every release opens")
 @pytest.mark.long
 async def test_a_kept_dump_works(postgres):
     postgres.execute(f"drop schema if exists {SCHEMA} cascade")

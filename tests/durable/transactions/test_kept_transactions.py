@@ -23,6 +23,7 @@ from clusterkit import DurableEntity, aio, blocking, call
 from clusterkit.errors import KeyReused, Rejected
 from tests.durable.kept_stores import ORDER, Order, main
 from tests.durable.transactions.databases import engine_of
+from tests.promises import Promise
 from tests.store.nodes import node_with
 
 KEPT = Path(__file__).parent / "format1"
@@ -119,10 +120,12 @@ async def use_kept(url):
         assert lines == ["first", "ключключ"]
 
 
+@Promise("Stored data of every release opens")
 async def test_a_kept_file_works(sqlite_url):
     await use_kept(shutil.copy(KEPT / "store.db", sqlite_url))
 
 
+@Promise("Stored data of every release opens")
 @pytest.mark.long
 async def test_a_kept_dump_works(postgres):
     postgres.execute(f"drop schema if exists {SCHEMA} cascade")

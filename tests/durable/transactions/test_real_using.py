@@ -11,6 +11,7 @@ from trio.to_thread import run_sync
 from tests.durable.hosts import Hosts, until_hosted_by
 from tests.durable.transactions.applications import LIBRARIES
 from tests.durable.transactions.databases import Basket, post_and_undo
+from tests.promises import Promise
 from tests.store.nodes import node_with
 
 BULK = int(os.environ.get("CLUSTERKIT_TEST_SQL_POSTS", "300"))
@@ -43,6 +44,7 @@ async def items_of(client, key, count):
     return items
 
 
+@Promise("a post with using commits with your transaction")
 @pytest.mark.long
 @pytest.mark.parametrize("is_old", [False, True], ids=["ours", "earlier"])
 async def test_a_host_delivers_the_committed_posts_in_order(

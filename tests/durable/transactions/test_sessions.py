@@ -21,6 +21,7 @@ from clusterkit.store import schema
 from clusterkit.store.dialect import Dialect
 from tests.durable.transactions.applications import alchemy_url
 from tests.durable.transactions.databases import Basket, Undone
+from tests.promises import Promise
 from tests.store.postgres import Postgres
 
 POSTGRES = ("psycopg", "psycopg2", "asyncpg")
@@ -160,6 +161,9 @@ def fail(_):
     raise Undone
 
 
+@Promise(
+    "Your SQL commits once under ExactlyOnce, and a post with using commits with your transaction"
+)
 @with_each(DRIVERS)
 def test_the_id_and_the_post_go_where_the_writes_go(app):
     def read_and_bill(db):
@@ -182,6 +186,7 @@ def test_the_id_and_the_post_go_where_the_writes_go(app):
     assert (app.count("bill"), app.count("ck_post")) == ([2, 0], [5, 0])
 
 
+@Promise("Your SQL commits once under ExactlyOnce")
 @with_each(DRIVERS)
 def test_a_write_on_a_second_connection_is_refused(app):
     autocommit = app.other.execution_options(isolation_level="AUTOCOMMIT")
@@ -246,6 +251,7 @@ def test_binds_and_shards_work_if_they_lead_to_one_database(app):
     assert app.count("bill") == app.count("ck_post") == [3, 0]
 
 
+@Promise("a post with using commits with your transaction")
 @with_each(DRIVERS)
 def test_a_post_in_a_first_savepoint_ends_with_the_transaction(app):
     for db in (orm.Session(app.main), app.main.connect()):

@@ -37,6 +37,7 @@ async def post_one(library, url, *, autocommit=False, **options):
         await app.post(Basket, "k", Basket.add, 1, **options)
 
 
+@Promise("a post with using commits with your transaction")
 @pytest.mark.long_cases
 @each_library
 def test_posts_commit_and_roll_back_in_order_and_never_alone(library, request):
@@ -178,6 +179,7 @@ def test_importing_the_fronts_imports_no_driver():
     assert not drivers.intersection(loaded.split())
 
 
+@Promise("a post with using commits with your transaction")
 def test_a_post_begins_the_transaction_of_a_fresh_connection(request):
     import sqlalchemy as sa
 

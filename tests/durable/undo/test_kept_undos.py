@@ -129,10 +129,12 @@ async def use_kept(url):
     assert acts == UNDONE
 
 
+@Promise("Stored data of every release opens")
 async def test_a_kept_file_works(sqlite_url):
     await use_kept(shutil.copy(KEPT / "store.db", sqlite_url))
 
 
+@Promise("Stored data of every release opens")
 async def test_a_kept_dump_works(postgres):
     postgres.execute(f"drop schema if exists {SCHEMA} cascade")
     postgres.execute((KEPT / "postgres.sql").read_text(encoding="utf-8"))
@@ -145,6 +147,7 @@ def rows_of_tasks(path):
         return [sorted(connection.execute(query)) for query in queries]
 
 
+@Promise("Neighbouring releases work together")
 @pytest.mark.full
 async def test_the_release_without_undos_leaves_them_alone(
     tmp_path, sqlite_url, release_without_undos
