@@ -15,7 +15,7 @@ from clusterkit.sagas.steps.function import with_function
 from clusterkit.sagas.undo import unwinding
 from clusterkit.store.tasks.step_rows import Step
 from tests.promises import Promise
-from tests.structure import public_names
+from tests.structure import signatures
 from tests.structure.quotations import TOP
 
 ROOT = Path(clusterkit.__file__).parent
@@ -82,10 +82,10 @@ def test_a_released_path_can_be_imported(path):
 def test_names_and_arguments_stay_and_the_changelog_has_each_new_default(
     previous_release,
 ):
-    command = [sys.executable, "-P", public_names.__file__]
+    command = [sys.executable, "-P", signatures.__file__]
     environment = os.environ | {"PYTHONPATH": str(previous_release)}
     before = json.loads(subprocess.check_output(command, env=environment))
-    now = public_names.described()
+    now = signatures.described()
     assert before["clusterkit.Config"]["call_timeout"][1] == "5.0"
     assert before.keys() - now.keys() == set()
 
