@@ -12,6 +12,7 @@ from clusterkit.entities.reminders import sql
 from clusterkit.entities.reminders.rows import rows_of
 from clusterkit.entities.reminders.schedule import Schedule, postponed, renewed
 from tests.durable.tables import WAITING, commit, opened
+from tests.promises import Promise
 from tests.waiting import until
 
 POST = {POSTED: [("k", "a", "sender", b"")]}
@@ -28,6 +29,7 @@ async def overtaken(postgres, database, change, work):
             other.commit()
 
 
+@Promise("A post takes effect once")
 async def test_a_post_that_is_updated_meanwhile_is_taken(postgres, postgres_url):
     async with opened(postgres_url) as (tables, database):
         await commit(tables, "a", rows=POST)
@@ -69,6 +71,7 @@ async def test_posts_are_taken_by_the_index_among_dead_rows(postgres, postgres_u
         assert "Seq Scan" not in plan
 
 
+@Promise("A durable entity's reminder takes effect once")
 @pytest.mark.long
 @pytest.mark.parametrize("cleared", [False, True])
 async def test_a_reminder_that_is_claimed_meanwhile_ends(
@@ -83,6 +86,7 @@ async def test_a_reminder_that_is_claimed_meanwhile_ends(
         assert await database.read("select name from ck_reminder") == []
 
 
+@Promise("A durable entity's reminder takes effect once")
 @pytest.mark.long
 @pytest.mark.parametrize(
     "change",

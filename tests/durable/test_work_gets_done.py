@@ -8,6 +8,7 @@ import trio
 from clusterkit import Config, DurableEntity, Entity, call
 from clusterkit.testing import simulated
 from tests.marks import some_long
+from tests.promises import Promise
 from tests.sim.rings import form
 
 once = simulated(seeds=[0])
@@ -182,6 +183,7 @@ async def test_a_killer_slows_down_and_its_neighbours_get_through(sim, way, host
     assert await sim.nodes["a"].call(f"job/{keys[1]}", "done") == ["neighbour 20"]
 
 
+@Promise("Work that kills hosts is held")
 @pytest.mark.long_cases
 @pytest.mark.parametrize("way", ["reminder", "plain"])
 @once
@@ -197,6 +199,9 @@ async def test_the_claimer_counts_the_death_of_the_owner(sim, way):
     assert counts(sim, way) == [2]  # the second is counted before it runs
 
 
+@Promise("A post takes effect once")
+@Promise("A durable entity's reminder takes effect once")
+@Promise("a plain entity's at least once")
 @pytest.mark.long
 @pytest.mark.parametrize("way", some_long(WAYS, "reminder", "plain"))
 @once
@@ -286,6 +291,7 @@ async def test_a_shutdown_or_an_outage_is_no_try(sim, way, fault):
             sim.store(STORE).up()
 
 
+@Promise("A post takes effect once")
 @once
 async def test_a_post_that_ends_during_a_shutdown_takes_effect_once(sim):
     [a] = await start(sim, "post")
@@ -315,6 +321,7 @@ async def test_work_that_runs_during_a_deletion_revives_nothing(sim, way, has_va
     assert await a.call("job/k", "done") == ["next 0"]
 
 
+@Promise("A post takes effect once")
 @once
 async def test_a_post_outlives_the_deletion_of_its_sender(sim):
     [a] = await start(sim, "post")
