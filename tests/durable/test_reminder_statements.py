@@ -9,6 +9,7 @@ from clusterkit.entities.reminders import sql
 from clusterkit.entities.reminders.schedule import Schedule
 from clusterkit.store.schema import CRON
 from tests.durable.tables import opened
+from tests.promises import Promise
 
 
 @pytest.fixture(params=["sqlite", "postgresql"])
@@ -23,6 +24,7 @@ async def store(database, kind, key, kept):
     await database.transact(partial(sql.change_all, kind, [request]))
 
 
+@Promise("A durable entity's reminder takes effect once when due")
 async def test_one_look_finds_the_first_claim_of_each_kind(url):
     async with opened(url) as (_, database):
         await store(database, "plain", "a", Schedule(7, 0, 1, 0, 7))
@@ -47,3 +49,15 @@ async def test_the_search_after_a_jump_of_the_clock_reads_pages(url, cron):
             ids, after = await database.read_in_background(search)
             pages.append([key for key, _ in ids])
     assert pages == [["a", "c"], [], ["g"]]
+
+
+@Promise("A durable entity's reminder takes effect once when due")
+@Promise("Work that keeps failing pauses between its tries")
+@pytest.mark.parametrize("cron", ["", "UTC 0 0 * * *"])
+async def test_a_claim_takes_a_reminder_at_its_time_or_after_its_pause(store_url, cron):
+    async with opened(store_url) as (_, database):
+        await store(database, "k", "new", Schedule(7, 0, 1, 0, 7, cron))
+        await store(database, "k", "failed", Schedule(1, 0, 1, 1, 9, cron))
+        for now, keys in (6, []), (7, ["new"]), (8, []), (9, ["failed"]):
+            found = await database.transact(partial(sql.claim, "k", 9, latest=now))
+            assert [key for key, _ in found] == keys

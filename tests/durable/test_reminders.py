@@ -9,6 +9,7 @@ import trio
 from clusterkit import DurableEntity, call
 from clusterkit.errors import ConfigError, Rejected, RemoteFault
 from clusterkit.testing import simulated
+from tests.promises import Promise
 from tests.store.nodes import node_with, together
 from tests.waiting import until
 
@@ -92,6 +93,7 @@ class Script:
         return datetime.fromtimestamp(now / 1e6, UTC)
 
 
+@Promise("A durable entity's reminder takes effect once when due")
 @once
 async def test_a_reminder_is_on_time_and_never_early(sim):
     alarm = await Script().start(sim)
@@ -103,6 +105,53 @@ async def test_a_reminder_is_on_time_and_never_early(sim):
     [(reminder, _)] = alarm.runs
     assert earliest <= reminder.due
     assert (await alarm.rung(), alarm.rows()) == (["a"], [])
+
+
+@Promise("A durable entity's reminder takes effect once when due")
+@once
+async def test_a_delivery_does_nothing_just_before_the_time_or_again_after_it(sim):
+    alarm = await Script().start(sim)
+    at = alarm.now() + timedelta(seconds=3)
+    await alarm.do(("a", {"at": at}))
+    for late, rung in (-0.02, []), (0.001, ["a"]), (0.1, ["a"]):
+        await trio.sleep(max(0, (at - alarm.now()).total_seconds() + late))
+        await alarm.node.call("alarm/a", "_remind", "a")
+        assert await alarm.rung() == rung
+
+
+@Promise("A durable entity's reminder takes effect once")
+@pytest.mark.long
+@once
+async def test_a_crash_around_the_commit_neither_loses_nor_doubles_a_reminder(sim):
+    alarm = await Script().start(sim)
+    alarm.store.latency(0.1)
+    for n in range(6):
+        await alarm.do((f"a{n}", {"after": 0.5}))
+        await until(lambda n=n: alarm.runs and alarm.runs[-1][0].name == f"a{n}")
+        await trio.sleep(n * 0.05)
+        await sim.crash("h")
+        alarm.at(await sim.restart("h"))
+        await sim.skip(30)
+    assert await alarm.rung() == [f"a{n}" for n in range(6)]
+    assert 6 < len(alarm.runs) < 12  # some crashes came before the commit, some after
+
+
+@Promise(
+    "If a periodic reminder has missed several periods, it arrives once for all of them"
+)
+@pytest.mark.parametrize(("late", "missed"), [(179.5, 2), (180, 3)])
+@pytest.mark.parametrize("every", [60, "* * * * *"])
+@once
+async def test_missed_periods_arrive_as_one(sim, every, late, missed):
+    alarm = await Script().start(sim)
+    at = alarm.now().replace(second=0, microsecond=0)
+    await trio.sleep(late % 60 + 60 - (alarm.now() - at).total_seconds())
+    at -= timedelta(minutes=late // 60 - 1)
+    await alarm.do(("a", {"at": at, "every": every}))
+    await trio.sleep(3)
+    arrived = [(one.due - at, one.missed) for one, _ in alarm.runs]
+    following = [(timedelta(minutes=3), 0)] * (missed == 2)
+    assert arrived == [(timedelta(0), missed), *following]
 
 
 @pytest.mark.parametrize("end", ["reject", "crash"])
@@ -162,6 +211,7 @@ async def test_a_period_alone_does_not_restart_its_reminder(sim, times):
     assert len(alarm.rows()) == 1
 
 
+@Promise("A durable entity's reminder takes effect once when due")
 @once
 async def test_init_does_not_put_off_its_reminder(sim):
     alarm = await Script(init=[("a", {"after": 10, "every": 10})]).start(sim)
@@ -171,6 +221,7 @@ async def test_init_does_not_put_off_its_reminder(sim):
     assert await alarm.rung() == ["a", "a"]
 
 
+@Promise("A durable entity's reminder takes effect once")
 @once
 async def test_a_hook_that_fails_is_undone_and_runs_again_with_the_same_id(sim):
     hooks = [[("a", None), "reject"], [("a", {"after": 500}), "crash"], []]
@@ -182,6 +233,7 @@ async def test_a_hook_that_fails_is_undone_and_runs_again_with_the_same_id(sim):
     assert await alarm.rung() == ["a", "a"]
 
 
+@Promise("A durable entity's reminder takes effect once")
 @pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("hook", "rung", "left"),
@@ -202,6 +254,7 @@ async def test_a_hook_decides_what_follows_it(sim, hook, rung, left):
     assert (len(await alarm.rung()), len(alarm.rows())) == (rung, left)
 
 
+@Promise("A durable entity's reminder takes effect once when due")
 @pytest.mark.long
 @once
 async def test_a_cron_line_goes_on_to_its_next_time(sim):
@@ -212,6 +265,7 @@ async def test_a_cron_line_goes_on_to_its_next_time(sim):
     assert (second - first, first.second) == (timedelta(minutes=1), 0)
 
 
+@Promise("A durable entity's reminder takes effect once")
 @once
 async def test_a_second_delivery_waits_for_the_commit_of_the_first(sim):
     alarm = await Script().start(sim)
@@ -253,6 +307,7 @@ async def test_bad_arguments_are_refused_as_for_any_entity(sim):
             await alarm.at(node).do(step)
 
 
+@Promise("A durable entity's reminder takes effect once")
 @pytest.mark.long_cases
 @pytest.mark.parametrize("engine", ["sqlite", "postgres", "pgbouncer"])
 async def test_reminders_are_set_handled_and_deleted(engine, request):
@@ -268,3 +323,24 @@ async def test_reminders_are_set_handled_and_deleted(engine, request):
         await alarm.do("delete")
         left = await node.store.database().read("select count(*) from ck_reminder")
         assert (await alarm.do("list"), left) == ({}, [(2,)])
+
+
+@Promise("A durable entity's reminder takes effect once when due")
+@Promise(
+    "If a periodic reminder has missed several periods, it arrives once for all of them"
+)
+@pytest.mark.long
+async def test_each_store_delivers_what_is_due_once(store_url):
+    alarm, hour = Script(hooks=[["reject"]]), timedelta(hours=1)
+    async with node_with(store_url, entities=[alarm.Alarm]) as node:
+        at = datetime.now(UTC) - 3.5 * hour
+        await alarm.at(node).do(
+            ("hourly", {"at": at, "every": hour}), ("later", {"after": 1200})
+        )
+        await until(lambda: len(alarm.runs) == 2)
+        for name in "hourly", "later":
+            await node.call("alarm/a", "_remind", name)
+        assert [(one.due, one.missed) for one, _ in alarm.runs] == [(at, 3)] * 2
+        assert await alarm.rung() == ["hourly"]
+        left = await alarm.do("list")
+        assert (list(left), left["hourly"]) == (["later", "hourly"], at + 4 * hour)

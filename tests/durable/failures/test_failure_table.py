@@ -1,6 +1,7 @@
 """The table of `docs/reference/failures.md`: each cause of failure, for each kind of work."""
 
 import json
+from itertools import pairwise
 from random import Random
 from xml.etree import ElementTree as ET
 
@@ -25,6 +26,7 @@ from clusterkit.runtime.sure_bugs import is_sure_bug
 from tests.durable.diaries import once
 from tests.durable.failures.releases import HOUR, Release
 from tests.durable.tasks.sagas import Saga
+from tests.promises import Promise
 
 # What becomes of the work: it `WAITS` and is done after the rollback, before what follows
 # it; or it has ended after so many tries. `Held` waits, too, after so many deaths in a row.
@@ -72,6 +74,21 @@ class Cell(Release):
         self.work, self.cause = work, cause
         self.tries, self.is_trying = [], False
         self.cls, self.middleware = _job(self), _at_start(self)
+
+    async def start(self):
+        cls, middleware = self.cls, [self.middleware]
+        await self.sim.start("a", entities=[cls], store="db", middleware=middleware)
+        job = self.node.entity(cls, "k")
+        if "post" in self.work:
+            await job.post(cls.first)
+            await job.post(cls.note, "second")
+        else:
+            starts = {
+                "reminder": cls.set_reminder,
+                "saga with attempts": cls.counted,
+                "durable task": cls.plain,
+            }
+            await job.post(starts.get(self.work, cls.flow))
 
     def begin_try(self):
         if self.is_bad:
@@ -186,24 +203,32 @@ def _job(cell):
     return Job
 
 
+@Promise("Work that keeps failing pauses between its tries")
+@pytest.mark.long
+@pytest.mark.parametrize("cause", ["error", "bug", "death"])
+@pytest.mark.parametrize("work", ["post", "reminder", "step", "saga", "hook"])
+@once
+async def test_the_pauses_between_tries_grow(sim, work, cause):
+    cell = Cell(sim, work, cause)
+    await cell.start()
+    await cell.live(300, awake=3)
+    pauses = [later - earlier for earlier, later in pairwise(cell.tries)]
+    assert min(pauses) >= 0.49
+    assert max(pauses) >= 30
+
+
+@Promise(
+    "A sure bug or a dead host does not give up, reorder or compensate stored work"
+)
+@Promise("except in tasks that are no sagas, or that set attempts")
+@Promise("Work that kills hosts is held, and goes on after a timely rollback")
 @pytest.mark.long
 @pytest.mark.parametrize(("work", "cause", "expected"), CELLS, ids=str)
 @once
 async def test_the_table(sim, work, cause, expected):
     cell = Cell(sim, work, cause)
     cls = cell.cls
-    await sim.start("a", entities=[cls], store="db", middleware=[cell.middleware])
-    job = cell.node.entity(cls, "k")
-    if "post" in work:
-        await job.post(cls.first)
-        await job.post(cls.note, "second")
-    else:
-        starts = {
-            "reminder": cls.set_reminder,
-            "saga with attempts": cls.counted,
-            "durable task": cls.plain,
-        }
-        await job.post(starts.get(work, cls.flow))
+    await cell.start()
     is_interrupted = cause in ("outage", "shutdown", "lost slot")
     if not is_interrupted:
         await cell.live(2 * HOUR, awake=5)
@@ -257,6 +282,9 @@ async def test_fails_on_names_the_errors_that_use_up_tries(sim, error, fails_on,
     assert bool(failed) == ends
 
 
+@Promise(
+    "A sure bug or a dead host does not give up, reorder or compensate stored work"
+)
 @pytest.mark.long_cases
 @pytest.mark.parametrize("hops", [0, 2])
 @pytest.mark.parametrize("event", ["typo", "attribute", "formula", "data", "parser"])
@@ -334,6 +362,9 @@ def _query():
     raise UndefinedVariableError
 
 
+@Promise(
+    "A sure bug or a dead host does not give up, reorder or compensate stored work"
+)
 @pytest.mark.parametrize(
     ("function", "is_sure"),
     [

@@ -17,6 +17,7 @@ from tests.durable.failures.releases import DAY, HOUR, Release
 from tests.durable.inspection.listing import DB, shown, typed
 from tests.entities.reminders.alarms import logged
 from tests.operation.metrics.samples import total
+from tests.promises import Promise
 
 once = simulated(seeds=[0])
 
@@ -101,6 +102,10 @@ class Shop(Release):
         return post
 
 
+@Promise(
+    "A sure bug or a dead host does not give up, reorder or compensate stored work"
+)
+@Promise("A post takes effect once, or is set aside for an operator")
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("fate", "keywords", "state", "items"),
@@ -122,6 +127,9 @@ async def test_what_keeps_the_line(sim, fate, keywords, state, items):
     assert await shop.items() == items
 
 
+@Promise(
+    "A sure bug or a dead host does not give up, reorder or compensate stored work"
+)
 @pytest.mark.long
 @once
 async def test_a_bug_in_middleware_keeps_the_line(sim):
@@ -141,6 +149,7 @@ def test_set_aside_takes_a_bool_and_adds_no_name():
         Shop(None, set_aside="no")
 
 
+@Promise("Work that kills hosts is held")
 @pytest.mark.long
 @once
 async def test_a_post_that_kills_is_held_loudly_until_a_command(sim, caplog):
@@ -164,6 +173,7 @@ async def test_a_post_that_kills_is_held_loudly_until_a_command(sim, caplog):
     assert total(shop.metrics, "posts_held") == 0
 
 
+@Promise("Work that kills hosts is held")
 @pytest.mark.long
 @once
 async def test_single_tries_grow_rare_and_end_with_an_operator(sim):
@@ -181,6 +191,7 @@ async def test_single_tries_grow_rare_and_end_with_an_operator(sim):
     assert (await shop.items(), shop.count()) == (["first", "last"], 0)
 
 
+@Promise("Work that kills hosts is held, and goes on after a timely rollback")
 @pytest.mark.long
 @once
 async def test_a_held_post_waits_for_a_suspect_and_then_outlasts_a_rollback(
@@ -230,6 +241,9 @@ async def test_who_waits_for_the_task_of_a_dropped_post_gets_an_error(sim):
         await shop.box().result(shop.cls.work)
 
 
+@Promise(
+    "A sure bug or a dead host does not give up, reorder or compensate stored work"
+)
 @pytest.mark.parametrize("seed", range(20))
 def test_only_errors_and_refusals_end_a_post(seed):
     rng, tries = Random(seed), 0
@@ -251,6 +265,9 @@ def test_only_errors_and_refusals_end_a_post(seed):
         assert tries != failures.DROPPED
 
 
+@Promise(
+    "A sure bug or a dead host does not give up, reorder or compensate stored work"
+)
 @pytest.mark.long
 @once
 async def test_deaths_use_up_none_of_the_errors_of_a_post(sim):

@@ -25,6 +25,7 @@ from tests.durable.failures.releases import DAY, HOUR, Release
 from tests.durable.inspection.listing import DB, shown, typed
 from tests.entities.reminders.alarms import logged
 from tests.operation.metrics.samples import total
+from tests.promises import Promise
 
 once = simulated(seeds=[0])
 DEATHS = failures.LAST_REMINDER_TRY + 1
@@ -78,6 +79,7 @@ class Clocks(Release):
         return total(self.metrics[name], "reminders_held", kind="clock")
 
 
+@Promise("Work that kills hosts is held")
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("base", "timing"), [(DurableEntity[int], {}), (Entity, {"every": "@yearly"})]
@@ -104,6 +106,7 @@ async def test_it_is_held_loudly_until_a_command(sim, caplog, base, timing):
     assert (clocks.rung, clocks.gauge()) == (1, 0)
 
 
+@Promise("Work that kills hosts is held")
 @pytest.mark.long
 @once
 async def test_single_tries_grow_rare_and_end_with_an_operator(sim):
@@ -117,6 +120,7 @@ async def test_single_tries_grow_rare_and_end_with_an_operator(sim):
     ]
 
 
+@Promise("Work that kills hosts is held")
 @pytest.mark.long
 @once
 async def test_a_host_that_only_calls_the_owner_counts_its_death(sim, monkeypatch):

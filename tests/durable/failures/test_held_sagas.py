@@ -11,6 +11,7 @@ from clusterkit.testing import simulated
 from tests.durable.diaries import once
 from tests.durable.failures.releases import DAY, HOUR, Release
 from tests.durable.tasks.sagas import events
+from tests.promises import Promise
 
 
 class Jobs(Release):
@@ -63,6 +64,7 @@ class Jobs(Release):
         return self.node._optional.entities.durables.room
 
 
+@Promise("Work that kills hosts is held")
 @pytest.mark.long
 @once
 async def test_it_shows_its_cause_and_at_last_waits_for_a_retry(sim, caplog):
@@ -101,6 +103,7 @@ async def test_the_logged_command_ends_the_pause_of_a_suspect(sim, caplog):
     assert jobs.ends == {"o'neil 1": "done"}
 
 
+@Promise("Work that kills hosts is held")
 @pytest.mark.long
 @once
 async def test_no_restart_tries_it_and_a_cancel_ends_it(sim):
@@ -115,6 +118,7 @@ async def test_no_restart_tries_it_and_a_cancel_ends_it(sim):
     assert (jobs.kills, jobs.ends) == (5, {"k": "cancelled"})
 
 
+@Promise("Work that kills hosts is held, and goes on after a timely rollback")
 @pytest.mark.long
 @once
 async def test_the_hook_of_a_cancelled_saga_is_held(sim):

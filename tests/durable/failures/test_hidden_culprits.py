@@ -10,6 +10,7 @@ from clusterkit.entities.failures import LONGEST_PAUSE, MAX_TRIES
 from tests.durable.diaries import once
 from tests.durable.failures.releases import DAY, HOUR, Release
 from tests.durable.tasks.sagas import events
+from tests.promises import Promise
 
 pytestmark = pytest.mark.long
 
@@ -87,6 +88,7 @@ async def report(job, run, percent):
         job.state = percent
 
 
+@Promise("Work that kills hosts is held")
 @once
 async def test_a_step_that_reports_its_progress_is_held(sim):
     async def render(job, run) -> None:
@@ -114,6 +116,10 @@ async def test_a_plain_task_that_stores_its_position_outlasts_its_attempts(sim):
     assert (mill.kills, mill.seen) == (7, ["done"])
 
 
+@Promise(
+    "A sure bug or a dead host does not give up, reorder or compensate stored work"
+)
+@Promise("Work that kills hosts is held")
 @once
 async def test_an_undo_that_kills_is_held_and_never_given_up(sim):
     mill = await Mill(sim).start("undone")
@@ -148,6 +154,7 @@ async def poisoned_init(sim, cause):
     return mill
 
 
+@Promise("Work that kills hosts is held, and goes on after a timely rollback")
 @pytest.mark.full_cases
 @pytest.mark.parametrize("cause", ["post", "task", "alarm", "reminder"])
 @once
@@ -165,6 +172,7 @@ async def test_an_init_that_kills_is_held_until_a_rollback(sim, cause):
     assert not sim.store("db").execute("select 1 from ck_answer where id like 's%'")
 
 
+@Promise("Work that keeps failing pauses between its tries")
 @once
 async def test_a_held_init_is_logged_and_a_call_ends_its_pause(sim, caplog):
     mill = await poisoned_init(sim, "post")

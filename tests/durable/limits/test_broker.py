@@ -14,9 +14,12 @@ from tests.durable.limits.jobs import ENTITIES, two_hosts
 from tests.durable.limits.tries import ONE, ask, broker_of, reach, until, use
 from tests.durable.tasks.sagas import STORE, Saga, events, once
 from tests.marks import few_seeds
+from tests.promises import Promise
 from tests.store.nodes import node_with, together
 
 
+@Promise("A Limit caps tries and undos across all hosts of a store")
+@Promise("unless a process freezes or a try outlasts its lease")
 @pytest.mark.long
 @once
 async def test_a_slot_is_renewed_and_is_lost_before_another_host_gets_it(sim):
@@ -31,6 +34,7 @@ async def test_a_slot_is_renewed_and_is_lost_before_another_host_gets_it(sim):
     await until(lambda: second.is_valid, 20)
 
 
+@Promise("A Limit caps tries and undos across all hosts of a store")
 @pytest.mark.long
 @once
 async def test_a_slot_whose_row_is_gone_is_lost(sim):
@@ -54,6 +58,7 @@ async def test_only_another_host_grants_a_slot(sim):
         assert slot.state == state
 
 
+@Promise("A Limit caps tries and undos across all hosts of a store")
 @pytest.mark.long
 @once
 async def test_a_grant_that_comes_after_its_lease_starts_nothing(sim):
@@ -80,6 +85,7 @@ async def test_lost_answers_leave_no_slot_idle(sim):
     assert len(set(times)) == 40
 
 
+@Promise("A Limit caps tries and undos across all hosts of a store")
 @pytest.mark.long
 @pytest.mark.parametrize("jump", [0, 3600, -3600])
 @once
@@ -269,6 +275,7 @@ async def test_an_offer_is_repeated_until_its_entity_starts(sim, caplog):
     assert events(caplog, "limits_wait")[0].fields["entity"] == "order/k"
 
 
+@Promise("A Limit caps tries and undos across all hosts of a store")
 @once
 async def test_a_renewal_that_is_answered_too_late_revives_no_slot(sim):
     a, store = await sim.start("a", entities=ENTITIES, store=STORE), sim.store(STORE)
@@ -352,6 +359,7 @@ async def test_a_host_shows_no_old_figures_in_an_outage_and_polls_on(sim):
     await until(lambda: broker_of(a).busiest, 8)
 
 
+@Promise("A Limit caps tries and undos across all hosts of a store")
 @pytest.mark.parametrize(
     ("options", "state"), [({}, "waiting"), ({"is_used": False}, "held")]
 )

@@ -13,6 +13,7 @@ from clusterkit.store.limits.transaction import due_within, serve
 from tests.durable.limits.jobs import ENTITIES, two_hosts
 from tests.durable.limits.tries import ONE, ask, broker_of, reach, until, use
 from tests.durable.tasks.sagas import STORE, events, once
+from tests.promises import Promise
 
 
 class Batch(NamedTuple):
@@ -62,6 +63,8 @@ async def test_a_slot_is_renewed_at_the_first_tick_after_four_seconds(sim, monke
     assert repr(broker_of(a)) == "<Broker slots=0 held=0>"
 
 
+@Promise("A Limit caps tries and undos across all hosts of a store")
+@Promise("unless a process freezes or a try outlasts its lease")
 @once
 async def test_a_slot_is_lost_one_and_a_half_seconds_before_its_lease_ends(
     sim, monkeypatch
@@ -77,6 +80,7 @@ async def test_a_slot_is_lost_one_and_a_half_seconds_before_its_lease_ends(
     assert repr(slot) == "<Slot of 'api' lost>"
 
 
+@Promise("A Limit caps tries and undos across all hosts of a store")
 @pytest.mark.parametrize(("left", "state"), [(6.2, "waiting"), (6.3, "held")])
 @once
 async def test_a_grant_counts_only_with_time_to_renew_it(sim, left, state):
@@ -310,6 +314,7 @@ async def test_an_open_offer_is_repeated_each_second_of_its_lease(sim, monkeypat
     assert pauses(times) == [1, 1]  # only those of the next offer
 
 
+@Promise("A Limit caps tries and undos across all hosts of a store")
 @pytest.mark.long
 @once
 async def test_a_grant_whose_transaction_has_failed_starts_nothing(sim, monkeypatch):

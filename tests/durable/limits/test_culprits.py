@@ -10,6 +10,7 @@ from clusterkit.actors.tasks.methods import ATTEMPTS
 from tests.durable.limits.jobs import Jobs
 from tests.durable.limits.tries import until
 from tests.durable.tasks.sagas import once
+from tests.promises import Promise
 
 
 @pytest.mark.long
@@ -38,6 +39,7 @@ async def test_a_wait_for_a_slot_forgives_only_those_who_have_not_run(
     assert [run.outcome for run in jobs.ends].count("done") == 2 * ATTEMPTS
 
 
+@Promise("Work that keeps failing pauses between its tries")
 @pytest.mark.long
 @once
 async def test_a_lost_slot_uses_no_try_and_its_pauses_grow(sim):

@@ -17,10 +17,13 @@ from clusterkit.sagas.waits import parking
 from tests.durable.limits.jobs import ONE, Jobs
 from tests.durable.limits.tries import until
 from tests.durable.tasks.sagas import IDLE, STORE, Saga, events, on_both_loops, once
+from tests.promises import Promise
 
 parked_or_not = pytest.mark.parametrize("parked", [False, True])
 
 
+@Promise("A Limit caps tries and undos across all hosts of a store")
+@Promise("the steps of one key are served first in, first out")
 @pytest.mark.long
 @on_both_loops
 @parked_or_not
@@ -79,6 +82,7 @@ async def test_a_running_try_does_not_seem_to_wait(sim):
     assert "waits_for" not in jobs.steps()["s"].notes
 
 
+@Promise("A Limit caps tries and undos across all hosts of a store")
 @pytest.mark.long
 @once
 async def test_a_pause_holds_no_slot_and_a_retry_counts_against_the_rate(sim):
@@ -126,6 +130,7 @@ async def test_an_ended_task_leaves_its_line_and_its_slot(sim, event, parked):
     assert (jobs.calls, jobs.line(), jobs.most) == (["k", "b"], [], 1)
 
 
+@Promise("A Limit caps tries and undos across all hosts of a store")
 @once
 async def test_a_cancelled_step_keeps_its_slot_while_it_cleans_up(sim):
     async def act(key: str) -> None:
@@ -210,6 +215,8 @@ async def test_a_deploy_changes_the_numbers_while_all_steps_are_parked(sim):
     assert await jobs.drain(60) == "kabc"
 
 
+@Promise("A Limit caps tries and undos across all hosts of a store")
+@Promise("unless a process freezes or a try outlasts its lease")
 @pytest.mark.long_cases
 @pytest.mark.parametrize("form", ["trio", "asyncio", "detached"])
 @once
@@ -231,6 +238,7 @@ async def test_a_try_ends_before_its_lease(sim, caplog, form):
     assert [run.outcome for run in jobs.ends] == ["done"]
 
 
+@Promise("the steps of one key are served first in, first out")
 @pytest.mark.long
 @pytest.mark.parametrize(("grace", "tries"), [(0, "kkcab"), (5, "kcab")])
 @once
@@ -261,6 +269,7 @@ async def test_two_sets_of_numbers_are_logged_and_the_latest_counts(sim, caplog)
     assert jobs.calls == [*"kab"]
 
 
+@Promise("A Limit caps tries and undos across all hosts of a store")
 @once
 async def test_steps_without_a_key_share_one(sim):
     jobs = Jobs()
@@ -435,6 +444,7 @@ async def test_slow_handlers_hold_up_no_line_and_use_up_no_rate(sim):
         assert await jobs.drain(300) == "kba"
 
 
+@Promise("A Limit caps tries and undos across all hosts of a store")
 @pytest.mark.parametrize(
     ("caps", "row"),
     [
@@ -502,6 +512,7 @@ async def leave_thread(sim):
     return jobs, work
 
 
+@Promise("A Limit caps tries and undos across all hosts of a store")
 @once
 async def test_a_slot_comes_free_soon_after_the_thread_of_its_try(sim, caplog):
     jobs, work = await leave_thread(sim)

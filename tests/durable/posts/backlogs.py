@@ -15,3 +15,10 @@ def insert(execute, key, n=1, *, due="0", sender="s", item=0):
     """Store late posts without a wake-up; `key` and `due` are SQL."""
     data = msgpack.packb(["add", "member", "a", {}, [item], {}])
     execute(INSERT.format(key, due), n=n, sender=sender, data=data)
+
+
+def insert_tried(execute, key, item, *, errors=0, deaths=0):
+    """Store a post whose next try is due. The last digits of `due` count its errors."""
+    insert(execute, key, due=str(1000 + errors), item=item)
+    last = "id = (select max(id) from ck_post)"
+    execute(f"update ck_post set tries = :tries where {last}", tries=errors + deaths)

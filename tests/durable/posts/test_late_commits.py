@@ -21,6 +21,7 @@ from tests.durable.posts.logs import (
     start,
     tries_of,
 )
+from tests.promises import Promise
 from tests.store.open_transactions import store  # noqa: F401
 from tests.waiting import until
 
@@ -38,6 +39,7 @@ def deliver_page(transaction, ahead):
     return ids, page.is_full
 
 
+@Promise("Posts from one sender to one receiver keep their order")
 @pytest.mark.long_cases
 @pytest.mark.parametrize("seed", range(4))
 def test_the_posts_of_a_late_commit_keep_their_order(store, seed):
@@ -69,6 +71,7 @@ def test_a_backlog_is_passed_a_few_times_beside_an_open_transaction(store):
     assert 6000 < counts[0] < 6 * 6000
 
 
+@Promise("Posts from one sender to one receiver keep their order")
 @pytest.mark.long
 @once
 async def test_a_post_that_fails_deep_in_a_backlog_holds_back_its_sender(sim):

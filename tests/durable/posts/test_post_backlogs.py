@@ -26,6 +26,7 @@ from tests.durable.posts.logs import (
     tries_of,
 )
 from tests.durable.tables import opened
+from tests.promises import Promise
 
 
 @pytest.mark.long
@@ -41,6 +42,7 @@ async def test_late_posts_share_their_commits(sim, monkeypatch):
     assert await items(a) == [0] * 200
 
 
+@Promise("Work that kills hosts is held")
 @once
 async def test_a_killer_among_late_posts_is_counted_by_the_next_host(sim):
     await start(sim)

@@ -8,6 +8,7 @@ import trio
 from clusterkit.durable.answers import idempotency_keys
 from tests.durable.desks import Seen, desk_with, once
 from tests.durable.tills import STORE
+from tests.promises import Promise
 
 
 @pytest.mark.long
@@ -33,6 +34,7 @@ async def test_the_look_ups_of_keyed_posts_do_not_starve_a_call(sim, monkeypatch
     assert await desk.call(cls.notes) == ["first", *map(str, range(200))]
 
 
+@Promise("Posts from one sender to one receiver keep their order")
 @once
 async def test_posts_keep_their_order_behind_the_look_up_of_a_call(sim, monkeypatch):
     monkeypatch.setattr(idempotency_keys, "MAX_KNOWN", 1)

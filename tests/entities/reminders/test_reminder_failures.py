@@ -53,6 +53,7 @@ def sets(**times):
 cancels = sets()
 
 
+@Promise("a plain entity's at least once")
 @pytest.mark.parametrize(
     "failure", some_long([raises, rejects, cannot_save, hangs], rejects, hangs)
 )
@@ -98,6 +99,7 @@ async def test_a_hook_lists_what_it_has_set(sim):
     assert seen == [[None], [MONTH], []]
 
 
+@Promise("a plain entity's at least once")
 @pytest.mark.parametrize(
     ("failure", "runs"), [(raises, 1), (rejects, 1), (cannot_save, 2)]
 )
@@ -203,6 +205,7 @@ def shipped(monkeypatch):
     return Order.shipped
 
 
+@Promise("a plain entity's at least once")
 @pytest.mark.parametrize(
     "times", [{"after": 1}, {"every": 1}, {"after": 1, "pause": 3}], ids=str
 )
@@ -223,6 +226,7 @@ async def test_the_other_side_of_a_partition_does_not_eat_a_reminder(
     await until(lambda: shipped, 5)
 
 
+@Promise("a plain entity's at least once")
 @pytest.mark.trio_only("the hook uses the node of trio")
 @pytest.mark.long_cases
 @pytest.mark.parametrize("has_work", [False, True])

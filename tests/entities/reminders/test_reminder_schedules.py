@@ -15,6 +15,7 @@ from clusterkit.entities.reminders.schedule import Schedule
 from clusterkit.errors import ConfigError, Rejected
 from tests.entities.reminders.alarms import LONG_AGO, World, logged, once
 from tests.marks import some_long
+from tests.promises import Promise
 from tests.store.nodes import node_with
 from tests.waiting import until
 
@@ -26,6 +27,9 @@ def set_store_time(world, moment):
     world.store.set_clock(moment.timestamp() - world.sim.wall())
 
 
+@Promise(
+    "If a periodic reminder has missed several periods, it arrives once for all of them"
+)
 @pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("every", "zone", "cron"),
@@ -59,6 +63,7 @@ async def test_a_cron_reminder_follows_its_zone_and_counts_what_it_missed(
     ]
 
 
+@Promise("a plain entity's at least once")
 @pytest.mark.long
 async def test_cron_reminders_on_a_real_store(store_url):
     async def hook(alarm):
@@ -238,6 +243,7 @@ async def test_a_hook_that_began_while_the_clock_was_ahead_leaves_no_silence(
     await until(lambda: len(world.rung) == 2, 25)
 
 
+@Promise("when due; a plain entity's at least once")
 @once
 async def test_a_clock_that_is_behind_for_a_while_makes_no_reminder_early(sim):
     world = await World().start(sim)

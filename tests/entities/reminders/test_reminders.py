@@ -27,6 +27,7 @@ def statements(store):
     return seen
 
 
+@Promise("when due; a plain entity's at least once")
 @once
 async def test_the_clock_of_the_store_starts_an_idle_entity_and_changes_are_saved(sim):
     sim.set_clock("a", 7200)
@@ -42,6 +43,9 @@ async def test_the_clock_of_the_store_starts_an_idle_entity_and_changes_are_save
     assert (await sim.nodes["a"].store.load("alarm", "k"))[1] == 1
 
 
+@Promise(
+    "If a periodic reminder has missed several periods, it arrives once for all of them"
+)
 @once
 async def test_times_that_pass_while_all_nodes_are_down_are_told(sim):
     world = await World().start(sim)
@@ -51,13 +55,23 @@ async def test_times_that_pass_while_all_nodes_are_down_are_told(sim):
     await sim.restart("a")
     await trio.sleep(6)
     first, second = (rung.reminder for rung in world.rung)
-    with Promise(
-        "If a periodic reminder has missed several periods, it arrives once for all of them"
-    ):
-        assert (first.missed, second.missed) == (4, 0)
+    assert (first.missed, second.missed) == (4, 0)
     assert second.due - first.due == 5 * first.every
 
 
+@Promise("when due; a plain entity's at least once")
+@once
+async def test_a_delivery_does_nothing_just_before_the_time(sim):
+    world = await World().start(sim)
+    at = sim.wall() + 3
+    await world.call("set", at=datetime.fromtimestamp(at, UTC))
+    for late, times in (-0.02, 0), (0.001, 1):
+        await trio.sleep(max(0, at + late - sim.wall()))
+        await world.call("_remind", "r")
+        assert len(world.rung) == times
+
+
+@Promise("a plain entity's at least once")
 @pytest.mark.parametrize("end", ["crash", "silent", "stop"])
 def test_the_next_owner_repeats_a_hook_that_has_not_returned(sim_seed, end):
     async def main(sim):
@@ -77,6 +91,7 @@ def test_the_next_owner_repeats_a_hook_that_has_not_returned(sim_seed, end):
     simulate(main, seed=sim_seed)
 
 
+@Promise("a plain entity's at least once")
 @once
 async def test_a_host_that_never_had_an_entity_gets_the_reminders_of_a_dead_one(sim):
     world = await World().start(sim)
@@ -116,6 +131,7 @@ def test_each_time_is_delivered_or_told_through_faults_of_the_store(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("a plain entity's at least once")
 @once
 async def test_an_outage_after_the_hook_repeats_it(sim):
     async def hook(alarm):
@@ -131,6 +147,8 @@ async def test_an_outage_after_the_hook_repeats_it(sim):
     assert sim.nodes["a"].statistics().entities[0].crashed == 0
 
 
+@Promise("a plain entity's at least once")
+@Promise("Work that keeps failing pauses between its tries")
 @once
 async def test_a_failing_hook_is_repeated_with_growing_pauses(sim, caplog):
     async def hook(_):
@@ -190,6 +208,7 @@ async def test_a_reminder_in_the_mailbox_can_be_cancelled_or_moved(sim, times):
     assert len(world.rung) == len(times)
 
 
+@Promise("when due; a plain entity's at least once")
 @pytest.mark.parametrize(
     "times",
     [
@@ -302,6 +321,10 @@ def test_pauses_and_the_count_of_failures_are_bounded():
     assert 150 <= pause <= 300
 
 
+@Promise("a plain entity's at least once")
+@Promise(
+    "If a periodic reminder has missed several periods, it arrives once for all of them"
+)
 @pytest.mark.long_cases
 @also_pooled
 async def test_reminders_outlive_their_node_on_a_real_store(store_url):

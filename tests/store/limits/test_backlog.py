@@ -5,6 +5,7 @@ from contextlib import closing
 import pytest
 
 from clusterkit.store.limits.rows import Numbers
+from tests.promises import Promise
 from tests.store.limits.queues import Queue, done, in_memory, request, transaction_of
 from tests.store.nodes import node_with
 
@@ -35,6 +36,7 @@ def work(queue, held):
     queue.send(queue.new("new"), node="b")
 
 
+@Promise("The keys of a limit take turns")
 def test_a_new_key_waits_for_two_slots_at_most():
     with closing(in_memory()) as connection:
         queue = Queue(transaction_of(connection), Numbers(2))

@@ -14,6 +14,7 @@ from clusterkit.locks.schedule import (
     encode_calendar,
     parse_schedule,
 )
+from tests.promises import Promise
 
 BERLIN = "Europe/Berlin"
 HOUR = 3600 * 10**6
@@ -98,6 +99,7 @@ def test_a_refusal_names_the_cause(text, cause):
         parse_schedule(text, None)
 
 
+@Promise("missed counts the due times that were skipped")
 @pytest.mark.parametrize(
     ("zone", "jump"),
     [

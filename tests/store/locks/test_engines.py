@@ -10,13 +10,18 @@ import pytest
 import trio
 
 from clusterkit.errors import LockLost, LockTimeout, SizeDiffers
+from clusterkit.store.sweep import sweep
 from tests.docs.checkouts import ROOT, run_python
 from tests.marks import also_pooled
+from tests.promises import Promise
 from tests.store.locks.holder_process import FENCED, write
 from tests.store.locks.holders import holding, is_free, take, waiting
 from tests.store.nodes import ROUNDS, node_with, together
+from tests.waiting import until
 
 
+@Promise("A writer's lease overlaps no other")
+@Promise("Nodes that wait for a lock are served in order")
 @also_pooled
 async def test_readers_share_and_do_not_pass_a_waiting_writer(store_url):
     async with node_with(store_url) as a, node_with(store_url, "b") as b:
@@ -41,6 +46,7 @@ async def test_readers_share_and_do_not_pass_a_waiting_writer(store_url):
         assert readers[1].grant.token < writer.grant.token < late.grant.token
 
 
+@Promise("a semaphore keeps its size")
 async def test_a_semaphore_has_one_size_while_it_is_in_use(store_url):
     async with node_with(store_url) as node:
         gpu = node.semaphore("x", size=2, timeout=0)
@@ -59,6 +65,8 @@ async def test_a_semaphore_has_one_size_while_it_is_in_use(store_url):
         await take(node.semaphore("x", size=3, timeout=0))
 
 
+@Promise("A writer's lease overlaps no other")
+@Promise("Each writer's token exceeds all earlier ones")
 @pytest.mark.long
 @also_pooled
 async def test_contending_writers_never_overlap(store_url):
@@ -73,6 +81,64 @@ async def test_contending_writers_never_overlap(store_url):
 
     async with node_with(store_url) as a, node_with(store_url, "b") as b:
         assert await together(*map(work, (a, a, b, b))) == [None] * 4
+    assert tokens == sorted(set(tokens))
+
+
+async def sql(node, statement):
+    return await node.store.database().transact(lambda t: t.execute(statement))
+
+
+@Promise("A writer's lease overlaps no other, and a semaphore keeps its size")
+@pytest.mark.long
+@pytest.mark.parametrize("size", [None, 2], ids=["lock", "semaphore"])
+async def test_a_place_is_taken_until_its_lease_ends_by_the_store(store_url, size):
+    async with node_with(store_url) as node:
+        lock = node.semaphore("x", size=size) if size else node.lock("x")
+        [(asked,)] = await sql(node, "select {now}")
+        for _ in range(size or 1):
+            await holding(node, lock)
+        for expires, now in await sql(node, "select expires, {now} from ck_claim"):
+            assert asked <= expires - 30_000_000 <= now
+        # The first holder has died, and its lease is nearly over.
+        [(expires,)] = await sql(
+            node,
+            """update ck_claim set owner = 'f b', expires = {now} + 150000
+            where ticket = (select min(ticket) from ck_claim) returning expires""",
+        )
+        await holding(node, lock)
+        await sweep(node.store.database())
+        [(now,)] = await sql(node, "select {now}")
+        assert now >= expires
+        assert len((await lock.status()).holders) == (size or 1)
+        assert (await waiting(node, lock)).grant is None
+
+
+@Promise("Nodes that wait for a lock are served in order")
+@pytest.mark.long
+async def test_nodes_enter_in_their_order(store_url):
+    async with (
+        node_with(store_url) as a,
+        node_with(store_url, "b") as b,
+        node_with(store_url, "c") as c,
+    ):
+        line = [await holding(b, b.lock("x"))]
+        line += [await waiting(node, node.lock("x")) for node in (c, a, b)]
+        while line:
+            await until(lambda: any(one.grant for one in line))
+            assert [one for one in line if one.grant] == line[:1]
+            await line.pop(0).leave()
+
+
+@Promise("Each writer's token exceeds all earlier ones")
+async def test_tokens_grow_without_the_row_and_after_a_clock_that_was_ahead(store_url):
+    async with node_with(store_url) as node:
+        tokens = [await take(node.lock("x")) for _ in range(2)]
+        await sql(node, "delete from ck_lock")  # as the sweep does
+        tokens.append(await take(node.lock("x")))
+        ahead = "update ck_lock set last = last + 3600000000 returning last"
+        tokens += (await sql(node, ahead))[0]
+        await sweep(node.store.database())
+        tokens += [await take(node.lock("x")) for _ in range(2)]
     assert tokens == sorted(set(tokens))
 
 
@@ -127,6 +193,7 @@ def test_the_fence_is_that_of_the_docs():
     assert FENCED.replace("ck_", "") in page
 
 
+@Promise("A writer's lease overlaps no other")
 @pytest.mark.long
 async def test_a_frozen_server_cancels_the_block(postgres, postgres_url):
     async with node_with(postgres_url) as node:

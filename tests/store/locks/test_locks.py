@@ -17,6 +17,7 @@ from clusterkit.errors import (
 )
 from clusterkit.node.lock_and_job_methods import locks_of
 from clusterkit.testing import simulated
+from tests.promises import Promise
 from tests.store.locks.holders import DB, Holder, holding, is_free, start, take, waiting
 from tests.store.nodes import together
 from tests.waiting import until
@@ -49,6 +50,7 @@ async def test_bad_input_is_refused_at_once(sim):
                     node.lock(**{"name": "x", option: value})
 
 
+@Promise("A writer's lease overlaps no other")
 @scenario
 async def test_a_wait_ends_while_the_holder_renews(sim):
     a, b = await start(sim)
@@ -68,6 +70,7 @@ async def test_a_wait_ends_while_the_holder_renews(sim):
     assert not locks_of(b)._claims
 
 
+@Promise("A writer's lease overlaps no other")
 @scenario
 async def test_a_second_entry_leaves_the_first_alone(sim):
     a, b = await start(sim)
@@ -99,6 +102,7 @@ async def test_an_error_of_the_block_comes_out_as_it_is(sim):
     assert await is_free(b)
 
 
+@Promise("A writer's lease overlaps no other")
 @pytest.mark.parametrize("silent", [False, True])
 @scenario
 async def test_the_block_is_cancelled_before_the_next_holder_enters(sim, silent):
@@ -120,6 +124,7 @@ async def test_the_block_is_cancelled_before_the_next_holder_enters(sim, silent)
         await take(a.lock("y", timeout=inf))
 
 
+@Promise("A writer's lease overlaps no other")
 @scenario
 async def test_a_block_that_cannot_be_cancelled_is_told_at_its_end(sim):
     a, b = await start(sim)
@@ -137,6 +142,7 @@ async def test_a_block_that_cannot_be_cancelled_is_told_at_its_end(sim):
         await work()
 
 
+@Promise("Each writer's token exceeds all earlier ones")
 @scenario
 async def test_a_holder_whose_rows_are_gone_is_told(sim):
     [a] = await start(sim, "a")
@@ -176,6 +182,9 @@ KINDS = {
 }
 
 
+@Promise("A writer's lease overlaps no other")
+@Promise("a semaphore keeps its size")
+@Promise("Each writer's token exceeds all earlier ones")
 @pytest.mark.parametrize("kind", KINDS)
 @scenario
 async def test_a_claim_outlives_all_nodes_until_its_ttl(sim, kind):
@@ -190,6 +199,8 @@ async def test_a_claim_outlives_all_nodes_until_its_ttl(sim, kind):
     assert 5 < sim.now - began < 5.05
 
 
+@Promise("A writer's lease overlaps no other")
+@Promise("a semaphore keeps its size")
 @pytest.mark.parametrize("kind", ["writer", "slot"])
 @scenario
 async def test_the_ring_and_other_nodes_do_not_matter(sim, kind):
@@ -207,6 +218,7 @@ async def test_the_ring_and_other_nodes_do_not_matter(sim, kind):
     await waiter.leave()
 
 
+@Promise("Nodes that wait for a lock are served in order")
 @pytest.mark.parametrize("kind", ["writer", "slot"])
 @scenario
 async def test_a_busy_node_does_not_starve_another(sim, kind):
@@ -223,6 +235,7 @@ async def test_a_busy_node_does_not_starve_another(sim, kind):
             await holder.leave()
 
 
+@Promise("A writer's lease overlaps no other")
 @pytest.mark.parametrize("cleanup", [1, 8])
 @scenario
 async def test_a_node_that_ends_releases_only_after_the_block(sim, cleanup):
@@ -266,6 +279,7 @@ async def test_locks_work_during_a_shutdown(sim):
     assert tokens
 
 
+@Promise("A writer's lease overlaps no other")
 @scenario
 async def test_a_lease_ends_before_its_row_even_if_answers_are_slow(sim):
     [a] = await start(sim, "a")
@@ -277,3 +291,38 @@ async def test_a_lease_ends_before_its_row_even_if_answers_are_slow(sim):
             )
             assert 0 < grant.remaining <= left / 1e6 - 0.3
             await trio.sleep(0.1)
+
+
+@Promise("A writer's lease overlaps no other, and a semaphore keeps its size")
+@pytest.mark.parametrize("size", [None, 2], ids=["lock", "semaphore"])
+@scenario
+async def test_a_dead_holder_keeps_its_place_for_30_seconds(sim, size):
+    def lock(node):
+        return node.semaphore("x", size=size) if size else node.lock("x")
+
+    a, b = await start(sim)
+    for _ in range((size or 1) - 1):
+        await holding(b, lock(b))
+    began = sim.now
+    await holding(a, lock(a))
+    await sim.crash("a")
+    first, second = await waiting(b, lock(b)), Holder(b, lock(b))
+    await trio.sleep(began + 29.99 - sim.now)
+    assert first.grant is None
+    await trio.sleep(0.5)
+    assert (bool(first.grant), second.grant) == (True, None)
+
+
+@Promise("Nodes that wait for a lock are served in order")
+@pytest.mark.long
+@scenario
+async def test_nodes_enter_in_the_order_in_which_they_have_asked(sim):
+    first, *others = await start(sim, "agcfbed")
+    line = [await holding(first, first.lock("x"))]
+    line += [await waiting(node, node.lock("x")) for node in others]
+    await trio.sleep(11)  # longer than the lease of a waiter
+    line.append(await waiting(first, first.lock("x")))
+    while line:
+        await until(lambda: any(one.grant for one in line))
+        assert [one for one in line if one.grant] == line[:1]
+        await line.pop(0).leave()

@@ -8,6 +8,7 @@ import trio
 from clusterkit.errors import ConfigError, LockTimeout, SizeDiffers
 from clusterkit.testing import simulated
 from tests.marks import some_long
+from tests.promises import Promise
 from tests.store.locks.holders import DB, holding, start, take, waiting
 from tests.store.nodes import node_with
 
@@ -42,6 +43,8 @@ async def test_a_dead_waiter_costs_seconds_and_is_never_the_holder(sim, kind, fa
         sim.resume("b")
 
 
+@Promise("Nodes that wait for a lock are served in order")
+@Promise("A writer's lease overlaps no other")
 @scenario
 async def test_a_waiter_keeps_its_place_and_then_gets_its_whole_ttl(sim):
     a, b = await start(sim)
@@ -56,6 +59,7 @@ async def test_a_waiter_keeps_its_place_and_then_gets_its_whole_ttl(sim):
     assert held.remaining > 599 > waiter.grant.remaining > 539
 
 
+@Promise("a semaphore keeps its size")
 @pytest.mark.parametrize(
     ("before", "after"), [(2, 3), pytest.param(3, 2, marks=pytest.mark.long)]
 )

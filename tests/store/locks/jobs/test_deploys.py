@@ -11,6 +11,7 @@ from clusterkit.locks.jobs.progress import JobProgress
 from clusterkit.locks.schedule import describe, parse_schedule
 from clusterkit.testing import simulated
 from tests.marks import some_long
+from tests.promises import Promise
 from tests.store.locks.jobs.runs import DB, Work
 from tests.waiting import until
 
@@ -32,6 +33,7 @@ async def ran_once(sim, every="22:14"):
     return work
 
 
+@Promise("missed counts the due times that were skipped")
 @pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("options", "first"),
@@ -119,6 +121,8 @@ def test_a_zone_without_a_name_is_described_by_its_offsets():
     assert describe(parse_schedule("02:00", Zone())) == "+0100/+0200 02:00:00"
 
 
+@Promise("up to attempts times")
+@Promise("A run that a shutdown cuts uses up no attempt")
 @pytest.mark.parametrize(
     "end", some_long(["stop", "cancel", "raise", "ignore"], "cancel", "ignore")
 )
@@ -151,6 +155,21 @@ async def test_only_failures_use_up_attempts(sim, end):
     assert sim.now - began < 15  # the pauses, too, count only failures
 
 
+@Promise("up to attempts times. A run that a shutdown cuts uses up no attempt")
+@pytest.mark.long
+@scenario
+async def test_a_shutdown_adds_no_attempt_to_the_next_due_time(sim):
+    await (cut := Work(seconds=20)).on(sim, "a", every=HOUR, attempts=2)
+    await sim.skip(2790)
+    await until(lambda: cut.runs)
+    await sim.stop("a")
+    await sim.skip(HOUR)
+    await (work := Work(failures=9)).on(sim, "b", every=HOUR, attempts=2)
+    await sim.skip(600)
+    assert work.runs == [("15 00:00", 1, 1), ("15 00:00", 2, 1)]
+
+
+@Promise("missed counts the due times that were skipped")
 @scenario
 async def test_an_interrupted_run_is_missed_if_the_next_is_due(sim):
     work = Work(seconds=20)
@@ -223,6 +242,7 @@ async def test_a_retry_from_a_clock_that_was_ahead_is_not_awaited(sim):
         await node.once("job", print).wait()
 
 
+@Promise("One node runs a due job")
 @pytest.mark.parametrize("back", [3 * HOUR, 400 * DAY])
 @scenario
 async def test_a_clock_that_is_behind_for_a_while_repeats_no_run(sim, back):

@@ -1,14 +1,18 @@
 """Jobs in virtual time. The store's clock starts on 2023-11-14 at 22:13:20 UTC."""
 
 from datetime import UTC, datetime, time, timedelta
+from inspect import signature
 from math import inf, nan
 
 import pytest
 import trio
 
+from clusterkit import aio, blocking
 from clusterkit.errors import ConfigError, JobFailed, NodeDown
+from clusterkit.locks.jobs.progress import JobProgress
 from clusterkit.locks.schedule import as_datetime, parse_schedule
 from clusterkit.testing import simulated
+from tests.promises import Promise
 from tests.store.locks.jobs.runs import DB, Work
 from tests.store.nodes import together
 from tests.waiting import until
@@ -16,6 +20,7 @@ from tests.waiting import until
 scenario = simulated(seeds=[0])
 
 
+@Promise("One node runs a due job")
 @pytest.mark.long
 @scenario
 async def test_one_node_runs_it_by_the_clock_of_the_store(sim):
@@ -33,6 +38,7 @@ async def test_one_node_runs_it_by_the_clock_of_the_store(sim):
     assert work.runs[1:] == [("15 23:14", 1, 0)]
 
 
+@Promise("missed counts the due times that were skipped")
 @pytest.mark.long_cases
 @pytest.mark.parametrize("every", ["00:00", time(0), 86_400, timedelta(days=1)])
 @scenario
@@ -59,6 +65,7 @@ async def test_a_run_that_others_did_before_the_first_answer_counts(sim):
         await jobs[1].wait()
 
 
+@Promise("One node runs a due job")
 @scenario
 async def test_a_migration_runs_one_time_ever(sim):
     work = Work(seconds=5)
@@ -73,6 +80,8 @@ async def test_a_migration_runs_one_time_ever(sim):
     assert " ".join(stored) == "due is_open attempt token retry missed ended error"
 
 
+@Promise("up to attempts times")
+@Promise("A run that a shutdown cuts uses up no attempt, unless attempts=1")
 @pytest.mark.long_cases
 @pytest.mark.parametrize("attempts", [1, 2])
 @pytest.mark.parametrize("end", ["crash", "stop", "cancel"])
@@ -93,6 +102,8 @@ async def test_an_interrupted_run_begins_again_if_it_may(sim, end, attempts):
     assert outcome is None if attempts == 2 else "interrupted" in str(outcome)
 
 
+@Promise("up to attempts times")
+@Promise("missed counts the due times that were skipped")
 @pytest.mark.long
 @scenario
 async def test_a_task_that_raises_is_retried_and_given_up(sim, caplog):
@@ -106,6 +117,43 @@ async def test_a_task_that_raises_is_retried_and_given_up(sim, caplog):
     assert sum(bool(record.exc_info) for record in caplog.records) == 3
 
 
+@Promise("One node runs a due job, up to attempts times")
+@pytest.mark.long
+@scenario
+async def test_three_crashes_use_up_the_attempts(sim):
+    work = Work(seconds=100)
+    for number, host in enumerate("abc", 1):
+        await work.on(sim, host, every="22:14")
+        await until(lambda number=number: len(work.runs) == number)
+        await sim.crash(host)
+    with pytest.raises(JobFailed, match="attempt 3 was interrupted"):
+        await (await work.on(sim, "d", every="22:14")).wait()
+    assert work.runs == [("14 22:14", n, 0) for n in (1, 2, 3)]
+
+
+@Promise("up to attempts times")
+@pytest.mark.parametrize("node", [aio.AioNode, blocking.BlockingNode])
+def test_each_front_has_three_attempts(node):
+    assert signature(node.once).parameters["attempts"].default == 3
+
+
+@Promise("missed counts the due times that were skipped")
+@pytest.mark.parametrize("every", [86_400, "00:00", "0 0 * * *"])
+def test_a_due_time_is_missed_from_the_moment_of_the_next(every):
+    day, schedule = 86_400 * 10**6, parse_schedule(every, None)
+    done = JobProgress(20_000 * day, attempt=1)
+    for late, days in (4 * day - 1, 3), (4 * day, 4):
+        run = done.begun(schedule, 0, now := done.due + late, 1)
+        assert (run.due, run.missed) == (done.due + days * day, days - 1)
+        assert run.begun(schedule, 0, now, 2).missed == days - 1
+        for ended, missed in (
+            (run, days),
+            (run.given_up("no"), days),
+            (run.succeeded(), 0),
+        ):
+            assert ended.begun(schedule, 0, now + day, 2).missed == missed
+
+
 @scenario
 async def test_a_migration_that_was_given_up_starts_anew(sim):
     work = Work(failures=1)
@@ -115,6 +163,7 @@ async def test_a_migration_that_was_given_up_starts_anew(sim):
     assert work.done == 1
 
 
+@Promise("One node runs a due job")
 @scenario
 async def test_work_that_ends_in_an_outage_is_not_repeated(sim):
     work = Work(seconds=1)
@@ -197,6 +246,7 @@ async def test_bad_input_is_refused_at_once(sim):
             node.once(**{"name": "x", "task": print, "every": "02:00", **case})
 
 
+@Promise("missed counts the due times that were skipped")
 @pytest.mark.parametrize(
     ("zone", "start", "expected"),
     [

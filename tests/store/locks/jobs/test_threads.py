@@ -15,6 +15,7 @@ from clusterkit.locks.terms import job_lock_options
 from clusterkit.node.lock_and_job_methods import locks_of
 from clusterkit.testing import simulated
 from tests.fronts.aio.running import HERE, Gate, on_asyncio, until
+from tests.promises import Promise
 
 TTL = 3
 
@@ -27,6 +28,7 @@ async def is_free(node):
     return False
 
 
+@Promise("One node runs a due job")
 @pytest.mark.long_cases
 @pytest.mark.parametrize("end", ["stop", "cancel", "time_limit"])
 @simulated(seeds=[0])
