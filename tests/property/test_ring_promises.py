@@ -1,7 +1,4 @@
-"""The ring keeps its promises in all short histories, and in random ones.
-
-The seeds are fixed. `promise_world.py` says how to play more of them.
-"""
+"""The ring keeps its promises in all short histories, and in random ones."""
 
 from __future__ import annotations
 
@@ -11,7 +8,9 @@ from clusterkit.core.ring import protocol
 from clusterkit.core.ring.join import on_join
 from clusterkit.core.ring.local_state import LocalState
 from clusterkit.core.ring.state import Kind
+from tests.marks import schedule_seeds
 
+from .promise_histories import FAMILIES, History, Meetings, Split, Storm
 from .promise_judge import (
     AGREEMENT,
     NOBODY_LOST,
@@ -21,15 +20,11 @@ from .promise_judge import (
     Command,
     PromiseJudge,
 )
-from .promise_world import History, all_histories
+from .promise_rules import RULES
+from .promise_world import all_histories, assert_faultless
 
-HISTORIES = 1_000
-PARTS = 2
-
-
-def assert_faultless(world):
-    if world.faults:
-        pytest.fail(world.report(), pytrace=False)
+HISTORIES = {History: 1_000, Meetings: 100, Storm: 400, Split: 400}
+"""How many of each family one `sim_seed` has."""
 
 
 @pytest.mark.full
@@ -48,17 +43,27 @@ def test_three_nodes_keep_the_promises_for_any_two_commands_and_one_step():
 
 @pytest.mark.full
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("part", range(PARTS))
-def test_random_histories_keep_the_promises(part):
-    size = HISTORIES // PARTS
-    for seed in range(part * size, (part + 1) * size):
-        assert_faultless(History(seed).play())
+@pytest.mark.parametrize("family", FAMILIES)
+def test_random_histories_keep_the_promises(family, sim_seed):
+    for seed in schedule_seeds(sim_seed, HISTORIES[family]):
+        assert_faultless(family(seed).play())
 
 
-def test_a_history_can_be_repeated():
-    once, again = (History(2).play() for _ in range(2))
+@pytest.mark.long
+@pytest.mark.parametrize("family", FAMILIES)
+def test_a_history_can_be_repeated(family):
+    once, again = (family(2).play() for _ in range(2))
     assert_faultless(once)
     assert once.story == again.story
+
+
+@pytest.mark.parametrize("name", RULES)
+def test_a_history_fails_without_the_rule(name, monkeypatch):
+    rule = RULES[name]
+    rule.check()
+    rule.switch_off(monkeypatch)
+    with pytest.raises(AssertionError):
+        rule.check()
 
 
 @pytest.mark.full
@@ -68,7 +73,7 @@ def test_the_histories_reveal_an_error(error, monkeypatch):
         monkeypatch.setattr(LocalState, "record_departure", lambda *_: None)
     else:
         monkeypatch.setitem(protocol.RULES, Kind.JOIN, on_join)
-    assert any(History(seed).play().faults for seed in range(2 * HISTORIES))
+    assert any(History(seed).play().faults for seed in range(2_000))
 
 
 @pytest.mark.parametrize(

@@ -1,9 +1,8 @@
 """Random schedules of operators' commands and faults for real nodes in rings.
 
-The judges of the membership model (`tests/property`) check the nodes here too. They look
-at every node after every step of its state machine, and at the disks of nodes that are
-down. This world must cause only faults that a network, a machine or an operator can
-cause, and must report every command that succeeded to the judge.
+The judges in `ring_judges.py` look at every node after every step of its state machine, and
+at the disks of nodes that are down. This world must cause only faults that a network, a
+machine or an operator can cause, and must report every command that succeeded to the judge.
 """
 
 from __future__ import annotations
@@ -19,9 +18,10 @@ from clusterkit.core.ring.membership import Membership
 from clusterkit.core.ring.step import Step
 from clusterkit.errors import ClusterError
 from clusterkit.testing.sim import PORT
-from tests.property.membership_judge import Op
 from tests.property.promise_judge import AGREEMENT
 from tests.sim.rings import at
+
+from .ring_judges import Op
 
 OPERATIONS = (
     "insert", "insert", "remove", "leave", "meet", "meet", "update", "update",
@@ -131,7 +131,7 @@ class World:
                 nursery.start_soon(self._run_operators)
                 nursery.start_soon(self._run_faults)
             await self._recover()
-        self.judge.judge(fair=False, only_met=False)
+        self.judge.judge()
         assert not self.judge.faults, "\n".join(map(str, self.judge.faults[:9]))
 
     @contextmanager
@@ -239,7 +239,6 @@ class World:
         return {
             "ids": here.ids,
             "meetings": by in self.unsure,
-            "others_meet": True,
             "member_since": tuple(here.registers()[by][0]),
             "listed_at": max(map(tuple, listed)),
             "elsewhere": any(not node.ids & here.ids for node in listing),

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from clusterkit.testing.sim import simulate
-from tests.property.membership_judge import AgreementJudge, Judge
 
+from .ring_judges import AgreementJudge, WriteJudge
 from .ring_world import World
 
 
@@ -23,7 +23,7 @@ def test_the_nodes_agree_after_random_commands_and_faults(sim_seed):
 @pytest.mark.parametrize("number", range(3))
 def test_random_commands_and_faults_lose_no_write_and_no_link(number):
     async def main(sim):
-        world = World(sim, Judge)
+        world = World(sim, WriteJudge)
         await world.run()
         assert not world.missing_links()
 

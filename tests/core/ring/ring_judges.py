@@ -1,19 +1,15 @@
-"""Checks the ring's protocol at the end of a random schedule.
+"""The judges of `ring_world.py`.
 
-`Judge` records every operation and inspects every node after every step. It uses only
-`ids`, `registers()`, `lists()`, `left` and `owes()` of a node, so it works for the
-model and for the real `Membership`.
-
-It reads stamps, so it notices a lost handover. But it asks for more than the ring
-promises, so it runs only on fixed seeds. Give it no further excuse: if a seed fails under
-a documented limit, drop the seed. `AgreementJudge` checks only promises, on any seed.
+`AgreementJudge` checks only a promise, on any seed. `WriteJudge` also follows each write by
+its stamp, so it notices a lost handover. That is more than the ring promises, so it runs only
+on fixed seeds. Give it no further excuse: if a seed fails under a documented limit, drop it.
 """
 
 from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from .promise_judge import AGREEMENT, NOBODY_LOST, OVERLAP
+from tests.property.promise_judge import AGREEMENT
 
 
 @dataclass
@@ -28,8 +24,6 @@ class Op:
     ids: frozenset
     meetings: bool
     """Whether its node took part in a pending request to unite rings."""
-    others_meet: bool
-    """Whether another node had sent a request to unite rings that was still pending."""
     listed_at: tuple
     """The latest stamp at which any node listed the operation's node."""
     member_since: tuple
@@ -41,13 +35,11 @@ class Op:
     alone: set = field(default_factory=set)
     """The nodes that had it while alone in their ring, and then left that ring."""
     former_holders: set = field(default_factory=set)
-    has_answered: bool = False
-    """Whether the named node's answer to a meeting was under way, and awaited."""
     exempt: bool = False
 
 
-class Judge:
-    """Collects the faults of one schedule.
+class AgreementJudge:
+    """Checks that the nodes agree at the end of a schedule.
 
     Args:
         nodes: All nodes by name; the world keeps this up to date.
@@ -64,6 +56,24 @@ class Judge:
 
     def up(self):
         return [node for name, node in self.nodes.items() if name not in self.down]
+
+    def account(self, *, wiped=False):
+        """Follow no write."""
+
+    def judge(self):
+        """Two nodes list each other or neither does; if so, their states are equal."""
+        for one in self.up():
+            for other in self.up():
+                if other.name not in one.lists():
+                    continue
+                if one.name not in other.lists():
+                    self.faults.append(f"{AGREEMENT}: {other.name} lacks {one.name}")
+                elif (one.ids, one.registers()) != (other.ids, other.registers()):
+                    self.faults.append(f"{AGREEMENT}: {one.name}, {other.name} differ")
+
+
+class WriteJudge(AgreementJudge):
+    """Also checks that no write is lost, and that nobody returns without a cause."""
 
     # After every step: which nodes have what was written.
 
@@ -124,36 +134,15 @@ class Judge:
 
     # At the end.
 
-    def judge(self, *, fair, only_met):
-        """Find the guarantees that do not hold.
-
-        Args:
-            fair: Whether nothing went wrong, apart from differences in speed.
-            only_met: Whether `meet` was the only operation.
-        """
-        self.judge_pairs()
+    def judge(self):
+        super().judge()
         live = {node.name for node in self.up()}
         for op in self.ops:
             if op.kind in {"remove", "leave"} and op.holders & live and not op.exempt:
                 self.judge_absence(op, live)
-            if op.kind == "leave" and fair:
-                self.judge_leave(op)
-        if fair and only_met:
-            self.judge_meetings()
         for node in self.up():
             for ids, registers in node.owes():
                 self.judge_handover(node, ids, registers)
-
-    def judge_pairs(self):
-        """Two nodes list each other or neither does; if so, their states are equal."""
-        for one in self.up():
-            for other in self.up():
-                if other.name not in one.lists():
-                    continue
-                if one.name not in other.lists():
-                    self.faults.append(f"{AGREEMENT}: {other.name} lacks {one.name}")
-                elif (one.ids, one.registers()) != (other.ids, other.registers()):
-                    self.faults.append(f"{AGREEMENT}: {one.name}, {other.name} differ")
 
     def judge_handover(self, node, ids, registers):
         for name in listed(registers) - self.down:
@@ -177,14 +166,8 @@ class Judge:
 
     def cause(self, gone):
         """Return whether something made a node a member again after `gone`."""
-        # A meeting admits its peer above any removal, and so above a leave that one hides.
-        is_hidden = any(
-            (op.kind, op.name) == ("remove", gone.name) and op.stamp[0] >= gone.stamp[0]
-            for op in self.ops
-        )
         return (
             gone.meetings
-            or (gone.kind == "leave" and gone.has_answered and is_hidden)
             or self.wiped[gone.name] >= gone.step
             or any(at > gone.step and gone.name in pair for at, *pair in self.meets)
             or any(
@@ -198,38 +181,6 @@ class Judge:
                 for op in self.ops
             )
         )
-
-    def judge_leave(self, leave):
-        """A node that left is alone, unless there was a meeting or an insert since."""
-        if leave.others_meet or self.nodes[leave.name].lists() == {leave.name}:
-            return
-        met = any(step > leave.step for step, *_ in self.meets)
-        if not met and not any(
-            op.kind == "insert" and (op.name == leave.name or op.step > leave.step)
-            for op in self.ops
-        ):
-            self.faults.append(f"{leave.name} is in a ring without a cause: {leave}")
-
-    def judge_meetings(self):
-        """All nodes that met are in one ring, and none of them has left a ring."""
-        for step, one, other in self.meets:
-            if other not in self.nodes[one].lists():
-                self.faults.append(f"{OVERLAP}: {one} met {other} at {step}, in vain")
-        for node in self.nodes.values():
-            if node.departures:
-                self.faults.append(f"{NOBODY_LOST}: {node.name} left a ring")
-
-
-class AgreementJudge(Judge):
-    """Checks that the nodes agree, and that meetings alone end in one ring."""
-
-    def account(self, *, wiped=False):
-        """Follow no write."""
-
-    def judge(self, *, fair, only_met):
-        self.judge_pairs()
-        if fair and only_met:
-            self.judge_meetings()
 
 
 def knows(node, its_rings, op):

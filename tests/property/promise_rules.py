@@ -1,0 +1,357 @@
+"""The rules of the ring's protocol, each with a history that fails without it."""
+
+from __future__ import annotations
+import __future__
+
+import inspect
+import textwrap
+from collections.abc import Callable  # noqa: TC003 - a field
+from random import Random
+from typing import NamedTuple
+
+from clusterkit.core.ring import join, operations, protocol, split
+from clusterkit.core.ring.local_state import LocalState
+from clusterkit.core.ring.membership import Membership
+from clusterkit.core.ring.state import RingState
+
+from .promise_histories import History, Split, Storm
+from .promise_world import assert_faultless, written
+
+
+class Rule(NamedTuple):
+    """The rule is off once `new` replaces `old` in `function`. Then `check` fails."""
+
+    function: Callable
+    old: str
+    new: str
+    check: Callable
+
+    def switch_off(self, monkeypatch):
+        source, made = inspect.getsource(self.function), {}
+        if source.count(self.old) != 1:
+            raise LookupError(f"{self.function.__name__} must have {self.old!r} once")
+        source = textwrap.dedent(source.replace(self.old, self.new))
+        flags = __future__.annotations.compiler_flag
+        exec(compile(source, "<switched off>", "exec", flags), made)
+        code = made[self.function.__name__].__code__
+        monkeypatch.setattr(self.function, "__code__", code)
+
+
+def drawn(family, seed):
+    return lambda: assert_faultless(family(seed).play())
+
+
+def ends(rings, history, views):
+    """Return a check that a written history leads from `rings` to `views`."""
+    return lambda: assert_faultless(written(rings, f"{history} settle()"), views)
+
+
+def only_digests(seed):
+    world = Storm(seed).play()
+    world.greet_all()
+    clocks = [node.membership.clock for node in world.nodes.values()]
+    assert world.greet_all() <= {"digest"}, world.report()
+    assert [node.membership.clock for node in world.nodes.values()] == clocks, (
+        "it ticks"
+    )
+
+
+def no_conflicts(seed):
+    world, rng = written("abc", ""), Random(seed)
+    for _ in range(20):
+        world.play(f"{rng.choice('abc')}.update({rng.choice('abc')}) settle()")
+    assert_faultless(world)
+    assert not any(node.conflicts for node in world.nodes.values()), world.report()
+
+
+def two_rings(exits, *, had_joined=True):
+    """Return the steps after which ab lists e, and e has been in cd and is out again."""
+    steps = [
+        "a.insert(e) drain()" if had_joined else "cut(ab) a.insert(e) drain() lose()",
+        "cut(ab) c.insert(e) drain() lose()",
+        "e.leave()" if "leave" in exits else "",
+        *["c.update(e)" if "update" in exits else "c.update(d)"] * 8,
+        "c.remove(e) e.gossip()" if "remove" in exits else "",
+        "drain() lose()",
+    ]
+    return " ".join(steps)
+
+
+def unite_unheard(pair):
+    return f"cut(e) {pair[0]}.meet({pair[1]}) drain() lose()"
+
+
+CANCELLED = ends("a b", "a.meet(b) a>b a.leave()", "a b")
+BUSY = "a.update(a) " * 4
+"""Raises the Lamport time of a above that of the others."""
+
+RULES = {
+    # Leaving.
+    "a node remembers the rings that it has left": Rule(
+        LocalState.record_departure,
+        "in ring_ids:",
+        "in ():",
+        ends("ab", "a.leave() lose() b.gossip() drain()", "a b"),
+    ),
+    "a node that leaves hands over its state": Rule(
+        LocalState.depart,
+        "if owe else",
+        "if False else",
+        ends("abc", "a.remove(c) lose() a.leave()", "a b c"),
+    ),
+    "so does a node that is removed": Rule(
+        protocol._on_removal,
+        "has_members and has_more",
+        "False",
+        ends("abc", "b.insert(d) lose() a.remove(b) a>b lose()", "acd b"),
+    ),
+    "a node that returns merges what it had to hand over": Rule(
+        LocalState.set_state,
+        "self._absorb(state)",
+        "state",
+        ends(
+            "abc",
+            "a.remove(c) lose() a.leave() lose() a.meet(b) a>b b>a:answer b.leave()",
+            "a b c",
+        ),
+    ),
+    "a farewell is confirmed": Rule(
+        protocol._on_same_ring,
+        "_acknowledge(step, sender, message)",
+        "pass",
+        ends("ab", "a.leave()", "a b"),
+    ),
+    "a farewell is confirmed only when it is saved": Rule(
+        protocol._on_other_ring,
+        'changes.\n        step.drop(sender, "foreign")',
+        "changes.\n        _acknowledge(step, sender, message)",
+        ends(
+            "a b c",
+            "c.insert(abd) c>a lose() a.leave() a.gossip() c.remove(ad) c.leave() "
+            "c>b:farewell b>c a>b:farewell lose()",
+            "a b c",
+        ),
+    ),
+    "a node tells a ring that still lists it that it has left": Rule(
+        protocol._on_other_ring,
+        "report_departure(step, sender, theirs, departure)",
+        "pass",
+        drawn(History, 16),
+    ),
+    "a node that learns of its removal leaves": Rule(
+        protocol._on_same_ring,
+        "not merged.entries.is_member(local.name)",
+        "False",
+        ends("ab", "a.remove(b)", "a b"),
+    ),
+    # Inserts.
+    "an insert wins over an earlier departure": Rule(
+        protocol._on_other_ring,
+        " and departure > stamp",
+        "",
+        ends("ab", "b.leave() settle() a.insert(b)", "ab"),
+    ),
+    "a node asks for the state behind the digest of another ring": Rule(
+        protocol._on_digest_of_other_ring,
+        "step.send_digest(sender, Kind.ASK)",
+        "pass",
+        ends("a b", "a.insert(b) lose()", "ab"),
+    ),
+    "a member of another ring gets the state that it asks for": Rule(
+        protocol._on_digest_of_other_ring,
+        "step.local.state.entries.is_member(sender)",
+        "False",
+        ends("a b", "a.insert(b) lose()", "ab"),
+    ),
+    # Meetings.
+    "the answer to a cancelled request is ignored": Rule(
+        protocol._on_answer,
+        "(incarnation, generation % IF_WANTED) != (local.incarnation, local.generation)",
+        "False",
+        CANCELLED,
+    ),
+    "its sender learns of that": Rule(
+        join.decline,
+        "_is_listed_by_another_ring(step.local, theirs)",
+        "False",
+        CANCELLED,
+    ),
+    "the leave of a lone node cancels its requests": Rule(
+        operations.leave, "local.cancel_meetings()", "pass", CANCELLED
+    ),
+    "so does the leave of a member": Rule(
+        LocalState.depart,
+        "then is None or not self.alone",
+        "False",
+        ends("ab c", "a.meet(c) a.leave() a>c:join c>a:answer", "a bc"),
+    ),
+    "a lone node keeps its requests when it joins a ring": Rule(
+        LocalState.depart,
+        "then is None or not self.alone",
+        "True",
+        ends("a b c", "a.meet(b) a.meet(c) a.give_up()", "abc"),
+    ),
+    "a state from a node that was asked counts as its answer": Rule(
+        protocol._on_other_ring,
+        "stamp.name in local.meeting and not local.alone",
+        "False",
+        ends(
+            "a b c",
+            "a.meet(b) a.meet(c) a>b a>c b>a lose() c.gossip() c>a a>c c>a",
+            "abc",
+        ),
+    ),
+    "a node is admitted with the time of its request": Rule(
+        LocalState.admit,
+        "member=then",
+        "member=fresh.member",
+        ends(
+            "ab c",
+            f"c.meet(a) c.meet(b) c>b b>c c.leave() c.gossip() c.stop() {BUSY}",
+            "ab",
+        ),
+    ),
+    "an answer is accepted once": Rule(
+        protocol._on_answer,
+        "sender in local.meeting and ",
+        "",
+        ends(
+            "a b c",
+            "a.meet(b) a>b b>>a b.leave() b>a:farewell b.stop() c.insert(a) c>a",
+            "ac",
+        ),
+    ),
+    "an answer from the own ring undoes no removal": Rule(
+        protocol._on_answer,
+        " and not local.state.is_same_ring(message.state)",
+        "",
+        ends(
+            "ab c",
+            "a.meet(c) a.give_up() a>c cut(a) c.gossip() drain() cut(c) b.gossip() "
+            "drain() a.remove(c) c>a:answer",
+            "ab c",
+        ),
+    ),
+    "a request is ignored if its sender has left since": Rule(
+        join._has_left_since,
+        "entry is None or",
+        "True or",
+        ends("a b", "b.meet(a) b>>a a>b:answer b.leave() b>a:farewell b.stop()", "a"),
+    ),
+    "a meeting keeps the members that the peer has removed": Rule(
+        join.unite, "sorted(kept - {local.name})", "()", drawn(Split, 0)
+    ),
+    "it also keeps those of the peer": Rule(
+        join.unite,
+        "kept |= kept_in_meeting(theirs, mine, local.name)",
+        "pass",
+        drawn(Split, 0),
+    ),
+    "it does so in unrelated rings, too": Rule(
+        split.kept_in_meeting,
+        "_lost(own, other)",
+        "frozenset()",
+        ends(
+            "ab cd e",
+            f"{two_rings('leave', had_joined=False)} {unite_unheard('ac')}",
+            "abcde",
+        ),
+    ),
+    "a node that has left both united rings stays out": Rule(
+        protocol._on_other_ring,
+        "local.is_kept_by_mistake(theirs)",
+        "False",
+        ends(
+            "ab c",
+            "a.meet(c) a.give_up() lose() b.insert(c) b>c b>a c.leave() lose() "
+            "c.insert(ad) lose() c.leave() lose() c.gossip() c/a c>a:farewell",
+            "abd c",
+        ),
+    ),
+    "a node that has left a split ring stays out": Rule(
+        LocalState.is_kept_by_mistake,
+        " or has_left_all",
+        "",
+        ends(
+            "abcd",
+            "b.update(b) a.leave() b.remove(acd) c.remove(b) lose() c.meet(b) c>b",
+            "a bcd",
+        ),
+    ),
+    # Split rings.
+    "the removals by a removed side are void": Rule(
+        protocol._on_same_ring,
+        "theirs.entries.without(void)",
+        "theirs.entries",
+        drawn(Split, 0),
+    ),
+    "a removed node does not hand over its removals": Rule(
+        protocol._on_removal,
+        "split.retract(merged, message.state.entries, step.local.name)",
+        "merged",
+        ends(
+            "abcd", "b.remove(c) lose() a.remove(b) a>b lose() b.gossip() b>d", "acd b"
+        ),
+    ),
+    "a node that is inserted again takes that state": Rule(
+        protocol._on_same_ring,
+        "split.is_inserted_again(local.name, theirs.entries, mine.entries)",
+        "False",
+        drawn(Split, 4),
+    ),
+    "it drops the removals by its side": Rule(
+        protocol._on_same_ring,
+        "split.retract(mine, theirs.entries, local.name)",
+        "mine",
+        drawn(Split, 4),
+    ),
+    "an unknown sender is on the side that has admitted it": Rule(
+        split.void_removals,
+        "sender not in mine and sender in theirs",
+        "False",
+        ends(
+            "a b c d e",
+            "e.meet(c) e>c c>e c.insert(d) c>d a.meet(e) d.remove(c) a>e c>e:delta "
+            "e>a:answer a.remove(e) e>a:delta a.leave() e.stop()",
+            "a b c d",
+        ),
+    ),
+    # The state file.
+    "new entries are saved": Rule(
+        LocalState.set_state, "not same or ", "", ends("ab", "a.update(a)", "ab")
+    ),
+    "a finished handover is saved": Rule(
+        LocalState.drop_owed,
+        "self.unsaved |= owed",
+        "pass",
+        ends("ab", "a.leave()", "a b"),
+    ),
+    "a departure is saved": Rule(
+        LocalState.record_departure, "self.unsaved = True", "pass", CANCELLED
+    ),
+    "a new process goes on with handovers": Rule(
+        Membership.start,
+        "in self.owed",
+        "in ()",
+        ends("ab", "b.remove(a) a.leave() lose() a.restart()", "a b"),
+    ),
+    # Waste.
+    "a farewell gets no farewell in return": Rule(
+        protocol._on_other_ring,
+        "message.kind is not Kind.FAREWELL",
+        "True",
+        ends("ab", "a.leave() b.leave()", "a b"),
+    ),
+    "an equal digest ends the exchange": Rule(
+        protocol._on_digest,
+        "message.marks == (mine.entries.digest,)",
+        "False",
+        lambda: only_digests(0),
+    ),
+    "changes in sequence are no conflict": Rule(
+        RingState.conflicts,
+        " and not _has(theirs.clock, a) and not _has(self.clock, b)",
+        "",
+        lambda: no_conflicts(0),
+    ),
+}
