@@ -220,6 +220,23 @@ async def test_init_sees_a_task_that_goes_on(sim):
     assert [running for running, _ in world.seen] == [False, True]
 
 
+@Promise("and again after a crash or a move, with a higher attempt")
+@Promise("Only crashes and lost hosts use up attempts")
+@pytest.mark.long
+@once
+async def test_a_move_to_a_new_host_raises_the_attempt_and_uses_up_none(sim):
+    world, keys = await World(sim, attempts=1).start(), "uvwxyz"
+    for key in keys:
+        await world.do(("start as", key, 20), key=key)
+    await world.start("b")
+    await sim.converged()
+    await world.settled()
+    moved = [key for key in keys if world.node.owner(key, kind="job").id == "b"]
+    assert moved
+    assert sorted(world.begun) == [(1, key) for key in keys] + [(2, k) for k in moved]
+    assert world.outcomes() == ["done"] * len(keys)
+
+
 @Promise("it gives up after the last")
 @pytest.mark.parametrize(
     ("steps", "gives_up"),
