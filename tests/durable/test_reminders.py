@@ -221,6 +221,7 @@ async def test_init_does_not_put_off_its_reminder(sim):
     assert await alarm.rung() == ["a", "a"]
 
 
+@Promise("message_id is the same in each run of one message")
 @Promise("A durable entity's reminder takes effect once")
 @once
 async def test_a_hook_that_fails_is_undone_and_runs_again_with_the_same_id(sim):
