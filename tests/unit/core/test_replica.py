@@ -99,6 +99,7 @@ def test_reader_with_an_earlier_incarnation_gets_everything():
     assert (sent.since, len(sent.changes)) == (0, 2)
 
 
+@Promise("who is alive, published keys")
 def test_reader_below_the_floor_gets_everything():
     replica = owner("x=1", "y=2", "-x", "z=3")
     replica.raise_floor(3)
@@ -129,6 +130,7 @@ def test_one_change_is_sent_however_large():
 # Applying parts.
 
 
+@Promise("who is alive, published keys")
 def test_copy_equals_its_owner():
     replica = owner("x=1", "y=2", "-x")
     copy = copy_of(replica)
@@ -155,6 +157,7 @@ def test_part_after_a_gap_is_ignored():
     assert copy.version == 1
 
 
+@Promise("who is alive, published keys")
 def test_new_incarnation_replaces_the_old_one():
     copy = copy_of(owner("x=1", "y=2", "z=3"))
     changes = copy.take(part(owner("x=1", "w=4", "u=5", incarnation=2)))
@@ -181,6 +184,7 @@ def test_new_incarnation_must_start_with_its_first_part():
     assert copy.summary.extent == (1, 1, 0)
 
 
+@Promise("who is alive, published keys")
 def test_copy_below_the_floor_drops_keys_deleted_meanwhile():
     replica = owner("x=1", "y=2")
     copy = copy_of(replica)
@@ -191,6 +195,7 @@ def test_copy_below_the_floor_drops_keys_deleted_meanwhile():
     assert keys(copy) == {"y": b"2"}
 
 
+@Promise("who is alive, published keys")
 def test_copy_that_receives_everything_again_ignores_senders_below_the_floor():
     replica = owner("x=1", "y=2", "z=3")
     stale = copy_of(replica)

@@ -21,6 +21,7 @@ def entry(member=None, record=None, weight=3, removed_at=0.0):
     return Entry(member or stamp(), Record(written, "host", 7022, weight), removed_at)
 
 
+@Promise("come to agree on the ring")
 def test_later_lamport_time_wins_over_presence():
     assert stamp(2, present=False) > stamp(1, present=True)
 
@@ -29,11 +30,13 @@ def test_presence_wins_at_equal_lamport_times():
     assert stamp(1, present=True, name="a") > stamp(1, present=False, name="z")
 
 
+@Promise("come to agree on the ring")
 def test_writer_and_incarnation_decide_otherwise():
     assert stamp(name="b") > stamp(name="a", incarnation=9)
     assert stamp(incarnation=2) > stamp(incarnation=1)
 
 
+@Promise("come to agree on the ring")
 def test_registers_of_an_entry_are_merged_separately():
     removed = entry(member=stamp(5, present=False), record=stamp(1), weight=3)
     heavier = entry(member=stamp(1), record=stamp(6), weight=9)
