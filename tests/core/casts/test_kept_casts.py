@@ -210,6 +210,7 @@ async def test_other_casts_of_an_actor_are_no_loop_of_its_own(sim):
 
     a = await sim.start("a", actors={"worker": Busy, "starter": Busy})
     await trio.sleep(1)
+    await put_all(a, ["bad"])  # so the next cast is the first after an `init`
     await a.cast("worker", "pass_on")
     await trio.sleep(1)
     assert done == ["of another's init", "of its own handler"]
