@@ -81,9 +81,33 @@ def unite_unheard(pair):
     return f"cut(e) {pair[0]}.meet({pair[1]}) drain() lose()"
 
 
+def meets_union(messages):
+    world = written("ab cd e", f"{two_rings('leave remove')} {unite_unheard('ac')}")
+    world.play("cut() a.gossip()")
+    for pair in ["ae", "ea", "ae", "ea"][:messages]:
+        world.deliver(tuple(pair))
+    before = world.nodes["e"].departures
+    assert_faultless(world.play("e.meet(a) e.give_up() settle()"), "abcde")
+    assert world.nodes["e"].departures == before, world.report()
+
+
 CANCELLED = ends("a b", "a.meet(b) a>b a.leave()", "a b")
+UNHEARD_INSERT = ends(
+    "ab cd e",
+    f"{two_rings('leave', had_joined=False)} {unite_unheard('ac')}",
+    "abcde",
+)
+NEW_REMOVER = ends(
+    "a b c d e",
+    "e.meet(c) e>c c>e c.insert(d) c>d a.meet(e) d.remove(c) a>e c>e:delta "
+    "e>a:answer a.remove(e) e>a:delta a.leave() e.stop()",
+    "a b c d",
+)
 BUSY = "a.update(a) " * 4
 """Raises the Lamport time of a above that of the others."""
+NEW_IDS = ends(
+    "ab cd", f"{BUSY} a.insert(cd) cut(cd) drain() lose() c.meet(a) c>a", "abcd"
+)
 
 RULES = {
     # Leaving.
@@ -99,7 +123,7 @@ RULES = {
         "if False else",
         ends("abc", "a.remove(c) lose() a.leave()", "a b c"),
     ),
-    "so does a node that is removed": Rule(
+    "a removed node hands over its state": Rule(
         protocol._on_removal,
         "has_members and has_more",
         "False",
@@ -131,6 +155,12 @@ RULES = {
             "c>b:farewell b>c a>b:farewell lose()",
             "a b c",
         ),
+    ),
+    "a farewell moves nobody into an empty ring": Rule(
+        protocol._on_other_ring,
+        "theirs.entries.present == (local.name,)",
+        "False",
+        ends("ab c", "c.insert(b) lose() c.leave()", "ab c"),
     ),
     "a node tells a ring that still lists it that it has left": Rule(
         protocol._on_other_ring,
@@ -170,7 +200,7 @@ RULES = {
         "False",
         CANCELLED,
     ),
-    "its sender learns of that": Rule(
+    "a cancelled request is declined": Rule(
         join.decline,
         "_is_listed_by_another_ring(step.local, theirs)",
         "False",
@@ -179,7 +209,7 @@ RULES = {
     "the leave of a lone node cancels its requests": Rule(
         operations.leave, "local.cancel_meetings()", "pass", CANCELLED
     ),
-    "so does the leave of a member": Rule(
+    "the leave of a member cancels its requests": Rule(
         LocalState.depart,
         "then is None or not self.alone",
         "False",
@@ -209,6 +239,28 @@ RULES = {
             "ab c",
             f"c.meet(a) c.meet(b) c>b b>c c.leave() c.gossip() c.stop() {BUSY}",
             "ab",
+        ),
+    ),
+    "a late request does not weaken an insert": Rule(
+        LocalState.admit,
+        "max(then, known.member)",
+        "then",
+        ends(
+            "a b",
+            f"b.meet(a) b>>a a>b:answer b.leave() {BUSY} a.remove(b) a.insert(b) "
+            "b>a:join b>a:farewell lose()",
+            "ab",
+        ),
+    ),
+    "a request ends when its peer is a member": Rule(
+        protocol.receive,
+        "local.meeting.discard(sender)",
+        "pass",
+        ends(
+            "a b c",
+            "a.meet(b) a>b lose() a.give_up() settle() b.leave() settle() "
+            "a.insert(c) settle() b.insert(a)",
+            "ab c",
         ),
     ),
     "an answer is accepted once": Rule(
@@ -241,21 +293,17 @@ RULES = {
     "a meeting keeps the members that the peer has removed": Rule(
         join.unite, "sorted(kept - {local.name})", "()", drawn(Split, 0)
     ),
-    "it also keeps those of the peer": Rule(
+    "a meeting keeps the peer's members": Rule(
         join.unite,
         "kept |= kept_in_meeting(theirs, mine, local.name)",
         "pass",
         drawn(Split, 0),
     ),
-    "it does so in unrelated rings, too": Rule(
+    "a meeting of unrelated rings keeps their members": Rule(
         split.kept_in_meeting,
         "_lost(own, other)",
         "frozenset()",
-        ends(
-            "ab cd e",
-            f"{two_rings('leave', had_joined=False)} {unite_unheard('ac')}",
-            "abcde",
-        ),
+        UNHEARD_INSERT,
     ),
     "a node that has left both united rings stays out": Rule(
         protocol._on_other_ring,
@@ -278,7 +326,44 @@ RULES = {
             "a bcd",
         ),
     ),
+    "a node that both united rings have removed stays out": Rule(
+        LocalState.is_kept_by_mistake,
+        "len(stamps) > 1 or ",
+        "",
+        ends("ab cd e", f"{two_rings('remove')} {unite_unheard('ac')}", "abcd e"),
+    ),
+    "a node that has left only one united ring joins": Rule(
+        LocalState.is_kept_by_mistake,
+        "(len(stamps) > 1 or has_left_all)",
+        "True",
+        UNHEARD_INSERT,
+    ),
+    "a node joins united rings by a later insert": Rule(
+        LocalState.is_kept_by_mistake,
+        "return is_undone and",
+        "return",
+        ends(
+            "ab cd e",
+            f"{two_rings('leave')} {unite_unheard('ac')} settle() b.insert(e)",
+            "abcde",
+        ),
+    ),
+    "a node joins united rings by its own meeting": Rule(
+        LocalState.is_kept_by_mistake,
+        "any(map(theirs.entries.is_member, self.meeting))",
+        "False",
+        lambda: meets_union(1),
+    ),
+    "an equal digest spreads the ids of a united ring": Rule(
+        protocol._on_digest,
+        "step.local.set_state(merged)",
+        "pass",
+        NEW_IDS,
+    ),
     # Split rings.
+    "a member's removals count": Rule(
+        split.void_removals, "mine.is_member(sender) or ", "", NEW_REMOVER
+    ),
     "the removals by a removed side are void": Rule(
         protocol._on_same_ring,
         "theirs.entries.without(void)",
@@ -299,7 +384,7 @@ RULES = {
         "False",
         drawn(Split, 4),
     ),
-    "it drops the removals by its side": Rule(
+    "a node that is inserted again drops its side's removals": Rule(
         protocol._on_same_ring,
         "split.retract(mine, theirs.entries, local.name)",
         "mine",
@@ -309,14 +394,29 @@ RULES = {
         split.void_removals,
         "sender not in mine and sender in theirs",
         "False",
+        NEW_REMOVER,
+    ),
+    # Lamport time.
+    "a message advances the time": Rule(
+        protocol.receive,
+        "local.advance_time(message.state.lamport)",
+        "pass",
+        ends("a b", f"{BUSY} a.insert(b) a>b b.leave()", "a b"),
+    ),
+    "a node keeps its time in a new ring": Rule(
+        LocalState._carry_over,
+        ", lamport=mine.lamport",
+        "",
         ends(
-            "a b c d e",
-            "e.meet(c) e>c c>e c.insert(d) c>d a.meet(e) d.remove(c) a>e c>e:delta "
-            "e>a:answer a.remove(e) e>a:delta a.leave() e.stop()",
-            "a b c d",
+            "ab c",
+            f"{BUSY} a.leave() drain() c.insert(a) c>a a.meet(b) a.give_up()",
+            "abc",
         ),
     ),
     # The state file.
+    "new ring ids are saved": Rule(
+        LocalState.set_state, " or state.ring_ids != self.state.ring_ids", "", NEW_IDS
+    ),
     "new entries are saved": Rule(
         LocalState.set_state, "not same or ", "", ends("ab", "a.update(a)", "ab")
     ),

@@ -7,7 +7,14 @@ from __future__ import annotations
 
 import pytest
 
-from .promise_rules import RULES, no_conflicts, only_digests, two_rings, unite_unheard
+from .promise_rules import (
+    RULES,
+    meets_union,
+    no_conflicts,
+    only_digests,
+    two_rings,
+    unite_unheard,
+)
 from .promise_world import assert_faultless, written
 
 
@@ -66,11 +73,7 @@ def test_a_meeting_keeps_an_insert_that_its_node_has_not_heard_of(pair, when):
 @pytest.mark.long_cases
 @pytest.mark.parametrize("messages", range(5))
 def test_a_node_that_left_both_rings_can_meet_their_union_at_any_moment(messages):
-    world = written("ab cd e", f"{two_rings('leave remove')} {unite_unheard('ac')}")
-    world.play("cut() a.gossip()")
-    for pair in ["ae", "ea", "ae", "ea"][:messages]:
-        world.deliver(tuple(pair))
-    assert_faultless(world.play("e.meet(a) e.give_up() settle()"), "abcde")
+    meets_union(messages)
 
 
 def test_a_farewell_is_confirmed_only_when_it_is_saved():
