@@ -169,13 +169,17 @@ async def test_each_deletion_removes_the_entries_also_after_a_crash(
 @pytest.mark.long
 @pytest.mark.parametrize("step", [3, "delete"], ids=["trim", "delete"])
 @once
-async def test_the_next_host_removes_hidden_entries_within_five_minutes(sim, step):
-    _, ref = await started(sim)
+async def test_another_host_removes_hidden_entries_within_five_minutes(sim, step):
+    await started(sim)
+    await started(sim, name="b")
+    await sim.converged()
+    await trio.sleep(5)  # each host has looked for such entries at its start
+    owner = await sim.nodes["a"].call("diary/k", "_locate")
+    ref = sim.nodes[owner].entity(Journal, "k")
     await ref.call(Journal.add, *"abc")
     await ref.call(Journal.do, step)
-    await sim.crash("a")
+    await sim.crash(owner)
     assert values(sim) == "abc"
-    await started(sim)
     await trio.sleep(300)
     assert values(sim) == ("c" if step == 3 else "")
 

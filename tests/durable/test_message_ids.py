@@ -11,8 +11,9 @@ import trio
 from clusterkit import DurableEntity, call, task
 from clusterkit.durable.tables import Tables
 from clusterkit.errors import ClusterError
+from tests.durable.diaries import STORE, once
 from tests.promises import Promise
-from tests.store.nodes import node_with
+from tests.store.nodes import node_with, together
 from tests.waiting import until
 
 WAYS = "call", "post", "reminder", "step", "update", "hook"
@@ -100,3 +101,14 @@ async def test_work_that_another_host_repeats_keeps_an_id_of_its_own(
     distinct = [{one for _, one in runs} for runs in ids.values()]
     assert [len(of_piece) for of_piece in distinct] == [1] * 30
     assert len(set.union(*distinct)) == 30
+
+
+@Promise("and differs between them")
+@once
+async def test_work_that_begins_at_the_same_moment_has_different_ids(sim):
+    """Unlike a real store's clock, the simulator's stands still during a commit."""
+    desk = desk_with(ids := defaultdict(list))
+    node = await sim.start("a", entities=[desk], store=STORE)
+    await together(*(node.entity(desk, key).call(desk.begin) for key in KEYS[2:]))
+    await until(lambda: len(ids) == 28)
+    assert len({one for runs in ids.values() for _, one in runs}) == 28
