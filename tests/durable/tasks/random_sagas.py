@@ -183,8 +183,15 @@ class OnTrio:
     wait_for = timeout
 
     async def expiry(self, part, *branches):
-        """A timeout around a wait that nothing else ends."""
+        """A timeout around a wait that nothing else ends.
+
+        In real time, the steps come before it, as for `limit`. A timer of the loop is not
+        stored, so the manual allows a replay to go beyond the place where it has expired.
+        """
         never = partial(self.run.until, f"{part.name}?", lambda: False)
+        if self.tick != SIMULATED_TICK:
+            await self.sequence(part, *branches)
+            branches = ()
         return await self.wait_for(part, *branches, never)
 
     async def refuse(self, part):
