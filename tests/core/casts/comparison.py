@@ -12,10 +12,9 @@ import argparse
 import os
 import sys
 from collections import Counter, defaultdict
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack
 from math import hypot
 from pathlib import Path
-from tempfile import TemporaryDirectory
 
 from tests.core.casts.draw import draw
 from tests.core.casts.endings import draw_ending
@@ -24,7 +23,7 @@ from tests.core.casts.shrink import shrink
 from tests.core.casts.versions import TOP, version
 from tests.core.casts.workload import fits
 from tests.core.casts.world import say
-from tests.store.fixtures import unpack
+from tests.store.fixtures import unpacked
 
 RELEASES = {"0.5.0": "3beb70b4", "0.4.0": "de6b297f"}
 
@@ -45,12 +44,8 @@ def can_run(release, program):
     return release != "0.4.0" or not any(spec.keep for spec in program.actors)
 
 
-@contextmanager
 def released(name, cache=None):
-    with TemporaryDirectory() as folder:
-        unpack(RELEASES[name], folder)
-        with version(name, folder, cache) as release:
-            yield release
+    return version(name, unpacked(RELEASES[name]), cache)
 
 
 class Comparison:

@@ -113,13 +113,10 @@ def from_threads(address):
 
 
 @pytest.fixture(scope="module")
-def releases(tmp_path_factory):
-    from tests.store.fixtures import _unpack
+def releases():
+    from tests.store.fixtures import release_or_skip
 
-    return {
-        "new": ROOT,
-        "old": _unpack(WITHOUT_REFUSALS, tmp_path_factory.mktemp("old")),
-    }
+    return {"new": ROOT, "old": release_or_skip(WITHOUT_REFUSALS)}
 
 
 @contextmanager
