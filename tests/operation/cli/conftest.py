@@ -69,6 +69,12 @@ def home(tmp_path, monkeypatch):
     return _at_home(monkeypatch, tmp_path)
 
 
+@pytest.fixture(autouse=True)
+def _keep_frozen(monkeypatch):
+    """`run` in this process would look for garbage among all tests, for a second each time."""
+    monkeypatch.setattr("gc.unfreeze", lambda: None)
+
+
 def _at_home(monkeypatch, folder):
     monkeypatch.setenv("HOME", str(folder))
     monkeypatch.setenv("XDG_STATE_HOME", str(folder / "state"))
