@@ -11,7 +11,7 @@ from clusterkit.errors import ConfigError, Rejected, RemoteFault
 from clusterkit.testing import simulated
 from tests.promises import Promise
 from tests.store.nodes import node_with, together
-from tests.waiting import until
+from tests.waiting import TIMEOUT, until
 
 once = simulated(seeds=[0])
 STORE = "app.db"
@@ -338,7 +338,7 @@ async def test_each_store_delivers_what_is_due_once(store_url):
         await alarm.at(node).do(
             ("hourly", {"at": at, "every": hour}), ("later", {"after": 1200})
         )
-        await until(lambda: len(alarm.runs) == 2)
+        await until(lambda: len(alarm.runs) >= 2, TIMEOUT)
         for name in "hourly", "later":
             await node.call("alarm/a", "_remind", name)
         assert [(one.due, one.missed) for one, _ in alarm.runs] == [(at, 3)] * 2

@@ -4,12 +4,12 @@ import pytest
 
 from clusterkit import DurableEntity, Undo, call, saga
 from clusterkit.store.tasks.step_rows import NEVER, OPEN, Step, parse_step, step_id
-from tests.durable.kept_stores import execute, killed_after, until_rows
-from tests.durable.posts.backlogs import insert, insert_tried
+from tests.durable.kept_stores import execute, killed_after
+from tests.durable.posts.backlogs import insert, insert_tried, until_gone
 from tests.durable.tables import opened
 from tests.promises import Promise
 from tests.store.nodes import node_with
-from tests.waiting import until
+from tests.waiting import TIMEOUT, until
 
 pytestmark = pytest.mark.long
 
@@ -61,12 +61,14 @@ async def test_a_bug_does_not_use_the_last_try_of_a_post(store_url):
     await store_posts(store_url, k={"errors": 11})
     seen = []
     async with node_with(store_url, entities=[log_of(seen, has_bug=True)]) as node:
-        await until_rows(node, 1, "select 1 from ck_post where error like 'NameError%'")
+        await until_gone(
+            node, "ck_post where id = 1 and coalesce(error, '') not like 'Name%'"
+        )
         query = "select tries from ck_post order by id"
         assert await node.store.database().read(query) == [(11,), (0,)]
         await execute(node, "update ck_post set due = 1 where due > 0")
     async with node_with(store_url, entities=[log_of(seen)]) as node:
-        await until_rows(node, 0, "select 1 from ck_post")
+        await until_gone(node, "ck_post")
     assert seen == ["bug", "k bad", "k behind"]
 
 
@@ -77,9 +79,9 @@ async def test_neither_a_bug_nor_a_death_undoes_a_saga(store_url):
     seen = []
     async with killed_after(store_url, cls := log_of(seen, has_bug=True)) as node:
         await node.entity(cls, "k").post(cls.flow)
-        await until(lambda: seen.count("bug") > 1 or "refund" in seen)
+        await until(lambda: seen.count("bug") > 1 or "refund" in seen, TIMEOUT)
     async with node_with(store_url, entities=[log_of(seen)]) as node:
-        await until_rows(node, 0, "select 1 from ck_task")
+        await until_gone(node, "ck_task")
     assert [line for line in seen if line != "bug"] == ["k first", "k bad"]
 
 
@@ -89,13 +91,13 @@ async def test_the_last_death_holds_a_post_in_its_place(store_url):
     await store_posts(store_url, before={"deaths": 11}, at={"deaths": 12})
     seen = []
     async with node_with(store_url, entities=[log_of(seen)]) as node:
-        await until_rows(node, 1, f"select 1 from ck_post where due {HELD_FOR}")
-        await until_rows(node, 0, "select 1 from ck_post where key = 'before'")
+        await until_gone(node, f"ck_post where due > 0 and due not {HELD_FOR}")
+        await until_gone(node, "ck_post where key = 'before'")
     assert seen == ["before bad", "before behind"]
     async with node_with(store_url) as node:
         await execute(node, "update ck_post set due = due - 2400001000 where due > 0")
     async with node_with(store_url, entities=[log_of(seen)]) as node:
-        await until_rows(node, 0, "select 1 from ck_post")
+        await until_gone(node, "ck_post")
     assert seen[2:] == ["at bad", "at behind"]
 
 
@@ -106,13 +108,12 @@ async def test_the_last_death_holds_a_reminder(store_url):
         await execute(node, f"insert into ck_reminder values {rows}")
     seen = []
     async with node_with(store_url, entities=[log_of(seen)]) as node:
-        await until_rows(node, 1, f"select 1 from ck_reminder where retry {HELD_FOR}")
-        await until_rows(node, 1, "select 1 from ck_reminder")
+        await until_gone(node, f"ck_reminder where retry not {HELD_FOR}")
     assert seen == ["before r"]
     async with node_with(store_url) as node:
         await execute(node, "update ck_reminder set retry = retry - 2400001000")
     async with node_with(store_url, entities=[log_of(seen)]) as node:
-        await until_rows(node, 0, "select 1 from ck_reminder")
+        await until_gone(node, "ck_reminder")
     assert seen == ["before r", "at r"]
 
 
@@ -146,5 +147,5 @@ async def test_a_death_in_init_is_counted_until_init_returns(store_url, deaths):
     async with opened(store_url) as (_, database):
         await database.transact(fill)
     async with node_with(store_url, entities=[Log]) as node:
-        await until_rows(node, 0, "select 1 from ck_post")
+        await until_gone(node, "ck_post")
         assert (seen, await counts(node)) == ([[deaths + 1], "k post"], [])

@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import msgpack
+import trio
+
+from tests.waiting import TIMEOUT
 
 INSERT = """
 with recursive numbers (n) as (select 1 union all select n + 1 from numbers where n < :n)
@@ -22,3 +25,10 @@ def insert_tried(execute, key, item, *, errors=0, deaths=0):
     insert(execute, key, due=str(1000 + errors), item=item)
     last = "id = (select max(id) from ck_post)"
     execute(f"update ck_post set tries = :tries where {last}", tries=errors + deaths)
+
+
+async def until_gone(node, rows):
+    """Wait until a real store has none of these rows, given as SQL after `from`."""
+    with trio.fail_after(TIMEOUT):
+        while await node.store.database().read(f"select 1 from {rows}"):
+            await trio.sleep(0.02)

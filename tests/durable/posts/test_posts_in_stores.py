@@ -7,8 +7,7 @@ import pytest
 from clusterkit.durable.posts import reads
 from clusterkit.durable.posts.post import SET_ASIDE
 from clusterkit.errors import Rejected
-from tests.durable.kept_stores import until_rows
-from tests.durable.posts.backlogs import LATER, insert, insert_tried
+from tests.durable.posts.backlogs import LATER, insert, insert_tried, until_gone
 from tests.durable.posts.logs import (
     Log,
     World,
@@ -19,7 +18,10 @@ from tests.durable.tables import opened
 from tests.promises import Promise
 from tests.store.nodes import node_with
 
-WAITING = f"select 1 from ck_post where due < {SET_ASIDE}"
+WAITING = f"ck_post post where due < {SET_ASIDE}"
+RUNNABLE = f"""{WAITING} and not exists (
+  select 1 from ck_post where key = post.key and sender = post.sender and id <= post.id
+  and due < {SET_ASIDE} and error like 'KeyError%')"""
 
 
 @Promise("A post takes effect once, or is set aside for an operator")
@@ -34,14 +36,14 @@ async def test_posts_wait_only_behind_a_failing_one_of_their_sender(store_url):
     World.errors |= {"bad": KeyError(), "refused": Rejected()}
     async with node_with(store_url, entities=[Log]) as node:
         await send("one", 3, "refused", 1, 2, "bad", 6, 4)
-        await until_rows(node, 1, f"{WAITING} and error like 'KeyError%'")
+        await until_gone(node, RUNNABLE)
         await send("one", 5)
         await send("two", "other")
         await send("one", "elsewhere", to="next")
-        await until_rows(node, 4, WAITING)
+        await until_gone(node, RUNNABLE)
         assert await items(node) == [3, 1, 2, "other"]
         del World.errors["bad"]
-        await until_rows(node, 0, WAITING)
+        await until_gone(node, WAITING)
         assert await items(node) == [3, 1, 2, "other", "bad", 6, 4, 5]
         assert await items(node, "next") == ["elsewhere"]
         left = await node.store.database().read("select due, tries from ck_post")
@@ -61,10 +63,9 @@ async def test_the_twelfth_error_sets_a_post_aside(store_url):
     async with opened(store_url) as (_, database):
         await database.transact(fill)
     async with node_with(store_url, entities=[Log]) as node:
-        await until_rows(node, 2, "select 1 from ck_post where error like 'KeyError%'")
+        await until_gone(node, RUNNABLE)
         query = f"select key, tries from ck_post where due = {SET_ASIDE}"
         assert await node.store.database().read(query) == [("at", 12)]
-        await until_rows(node, 2, WAITING)
         assert (await items(node, "before"), await items(node, "at")) == (
             [],
             ["behind"],

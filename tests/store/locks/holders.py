@@ -37,6 +37,7 @@ async def holding(node, lock):
 async def waiting(node, lock):
     holder = Holder(node, lock)
     while node.name not in [w.node for w in (await lock.status()).waiters]:
+        assert holder.grant is None
         await trio.sleep(0.005)
     return holder
 

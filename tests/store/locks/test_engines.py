@@ -10,6 +10,8 @@ import pytest
 import trio
 
 from clusterkit.errors import LockLost, LockTimeout, SizeDiffers
+from clusterkit.locks import queue_sql
+from clusterkit.locks.terms import lock_options
 from clusterkit.store.sweep import sweep
 from tests.docs.checkouts import ROOT, run_python
 from tests.marks import also_pooled
@@ -88,6 +90,23 @@ async def sql(node, statement):
     return await node.store.database().transact(lambda t: t.execute(statement))
 
 
+@Promise("A writer's lease overlaps no other")
+@pytest.mark.parametrize("left", [900_000, 20_000, 0])
+async def test_a_claim_counts_until_its_last_moment(store_url, left):
+    def take_over(transaction):
+        queue_sql.join(options, queue_sql.Owner("1", "a"), (), transaction)
+        ends = "update ck_claim set expires = {now} + :left returning expires"
+        [(expires,)] = transaction.execute(ends, left=left)
+        place = queue_sql.join(options, queue_sql.Owner("2", "b"), (), transaction)
+        [(now,)] = transaction.execute("select {now}")
+        return place.is_granted, now >= expires
+
+    options = lock_options("x", 30, 0, shared=False, reentrant=False)
+    async with node_with(store_url) as node:
+        is_granted, is_over = await node.store.database().transact(take_over)
+    assert is_over if is_granted else left
+
+
 @Promise("A writer's lease overlaps no other, and a semaphore keeps its size")
 @pytest.mark.long
 @pytest.mark.parametrize("size", [None, 2], ids=["lock", "semaphore"])
@@ -106,9 +125,9 @@ async def test_a_place_is_taken_until_its_lease_ends_by_the_store(store_url, siz
             where ticket = (select min(ticket) from ck_claim) returning expires""",
         )
         await holding(node, lock)
-        await sweep(node.store.database())
         [(now,)] = await sql(node, "select {now}")
         assert now >= expires
+        await sweep(node.store.database())
         assert len((await lock.status()).holders) == (size or 1)
         assert (await waiting(node, lock)).grant is None
 

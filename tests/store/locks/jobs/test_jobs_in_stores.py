@@ -10,8 +10,9 @@ from clusterkit.errors import JobFailed
 from clusterkit.locks.jobs.progress import JobProgress
 from tests.promises import Promise
 from tests.store.nodes import node_with, together
-from tests.waiting import until
+from tests.waiting import TIMEOUT, until
 
+CLAIMS = "select 1 from ck_claim"
 PERIOD = timedelta(days=3000)
 FIRST = datetime.fromtimestamp(0, UTC) + PERIOD
 
@@ -27,8 +28,8 @@ async def leave(node, kind, progress):
 async def test_one_node_makes_up_for_all_missed_times(store_url):
     async def task(run):
         runs.append((run.due, run.attempt, run.missed))
-        with trio.fail_after(60):  # until the other node, too, has found it due
-            while len(await a.store.database().read("select 1 from ck_claim")) < 2:
+        with trio.fail_after(TIMEOUT):  # until the other node, too, has found it due
+            while len(runs) < 2 and len(await a.store.database().read(CLAIMS)) < 2:
                 await trio.sleep(0.005)
 
     runs, periods = [], (datetime.now(UTC) - FIRST) // PERIOD
@@ -68,7 +69,7 @@ async def test_two_shutdowns_use_up_neither_of_two_attempts(store_url):
         async with node_with(store_url) as node:
             await until(lambda: node.is_ready)
             node.once("job", cut, attempts=2)
-            await until(lambda number=number: len(attempts) == number)
+            await until(lambda number=number: len(attempts) == number, TIMEOUT)
     async with node_with(store_url) as node:
         await node.once("job", lambda r: attempts.append(r.attempt), attempts=2).wait()
     assert attempts == [1, 2, 3]
