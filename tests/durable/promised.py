@@ -116,32 +116,6 @@ WORKSHOPS = (
     }
 )
 
-SAGAS = (
-    SPIKES
-    | TRIALS
-    | {
-        "repeat": [STEP],
-        "results": [STEP],
-        "once": [HOOK, POST, LOG, KEY],
-        "ids": [MESSAGE_ID],
-        "resumes": [
-            STEP,
-            STOPS,
-        ],
-        "outcome": [STEP, STUCK, ATTEMPTS, PARKING],
-        "verdict": [RACE, PARKING],
-        "listed": [STUCK],
-        "early": [
-            Promise("Deadlines are stored, and never pass early by the store's clock"),
-            FACT,
-        ],
-        "progress": [STARTS_AGAIN],
-        "late": STRICTER,
-        "waste": STRICTER,
-        "rows": STRICTER,
-    }
-)
-
 WAITS = Promise(
     "A sure bug or a dead host does not give up, reorder or compensate stored work, except in tasks that are no sagas, or that set attempts"
 )

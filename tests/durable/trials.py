@@ -21,8 +21,10 @@ from clusterkit import DurableEntity, aio, call, task
 from tests.promises import Stricter
 
 from .audit import Violation
-from .saga_audit import IN_FLIGHT
 from .world import CLIENTS, STORE, insist
+
+IN_FLIGHT = 1.0
+"""Seconds for which a host trusts the store's answer that its entity is not stale."""
 
 _TASKS = "select id, task_key from ck_task where kind = 'trial' and key = :key"
 _ROWS = f"""{_TASKS} union all select cast(substr(id, 2) as integer), id from ck_answer

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from itertools import product
 from typing import NamedTuple
 
 from .laws import LAWS, health, progress
+from .storm_laws import ORDER_LAWS, STORM_LAWS, waived
 from .undo_laws import UNDO_LAWS, Undoing
 
 
@@ -18,15 +20,24 @@ class Violation(NamedTuple):
 
 def violations(journal):
     """Return the first violation of each law."""
-    if journal.leftovers:
-        checks = [(progress, journal), (health, journal)]
-    else:
-        runs = (r for r in journal.runs() if journal.program.node(r).kind == "undo")
-        sagas = [Undoing(journal, run) for run in runs]
-        checks = [(law, journal) for law in LAWS]
-        checks += [(law, saga) for law in UNDO_LAWS for saga in sagas]
-    found = {}
-    for law, subject in checks:
-        if text := next(law(subject), None):
+    found = {kind: Violation(kind, text) for kind, text in journal.beside[::-1]}
+    excused = {*waived(journal)}
+    for law, subject in _checks(journal):
+        if law not in excused and (text := next(law(subject), None)):
             found.setdefault(law, Violation(law.__name__, text))
     return [*found.values()]
+
+
+def _checks(journal):
+    """Yield each law with what it judges."""
+    if journal.leftovers:
+        yield from ((progress, journal), (health, journal))
+    else:
+        current = journal.without_stale() if journal.stale else journal
+        runs = [r for r in journal.runs() if journal.program.node(r).kind == "undo"]
+        for law in LAWS:
+            yield law, current if law in ORDER_LAWS else journal
+        for law, run in product(UNDO_LAWS, runs):
+            yield law, Undoing(current if law in ORDER_LAWS else journal, run)
+    if journal.program.storm:
+        yield from ((law, journal) for law in STORM_LAWS)

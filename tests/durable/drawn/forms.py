@@ -50,7 +50,7 @@ class Forms:
         return value
 
     def branches(self, name, parts):
-        return [partial(self.play, f"{name}.{part.id}") for part in parts]
+        return [partial(self.play, f"{name}.{part.id or 'added'}") for part in parts]
 
     # Verbs. Only those of a saga with `undo=True` get options that 0.5.0 lacks.
 
@@ -72,7 +72,9 @@ class Forms:
 
     async def until(self, name, node, _):
         def take() -> str:
-            return self.entity.state.facts[f"{self.name}/{node.id}"].pop(0)
+            fact = self.entity.state.facts[f"{self.name}/{node.id}"].pop(0)
+            self.entity.reach("condition", name)
+            return fact
 
         return await self.run.until(name, take, timeout=node.timeout)
 
@@ -87,8 +89,7 @@ class Forms:
     async def sequence(self, name, _, parts):
         for branch in self.branches(name, parts):
             await branch()
-            if self.world.bugs and self.kind != "task":
-                raise NameError("a bad release")
+            self.entity.reach("between", name)
 
     async def loop(self, name, _, parts):
         for number in range(2):
@@ -152,7 +153,7 @@ class OnTrio(Forms):
 
     async def pool(self, name, node, parts):
         """Branches pass a semaphore in any order, unless their parent takes it for them."""
-        if STRICT:
+        if STRICT and not self.program.storm:
             await super().pool(name, node, parts)
             return
 

@@ -1,14 +1,22 @@
 """For each law of the drawn programs, the promises of the manual that it guards."""
 
 from tests.durable.promised import (
+    FACT,
     HOOK,
     KEEPS_WORKING,
+    KEY,
     LIMIT,
+    LOG,
     MESSAGE_ID,
+    PARKING,
+    POST,
     RACE,
+    SPIKES,
     STARTS_AGAIN,
     STEP,
     STOPS,
+    STUCK,
+    TRIALS,
 )
 from tests.promises import STRICTER, Promise
 
@@ -32,12 +40,12 @@ PROMISES = dict.fromkeys(MARGINS, STRICTER) | {
     "error": [STEP],
     "progress": [STARTS_AGAIN, RETRIED],
     "health": [STEP, RACE],
-    "same_outcome": [STEP, RACE],
+    "same_outcome": [STEP, RACE, PARKING],
     "no_repeat": [STEP],
     "message_ids": [MESSAGE_ID],
     "results": [STEP],
     "once": [HOOK],
-    "outcomes": [UNDONE, STOPS],
+    "outcomes": [UNDONE, STOPS, STUCK],
     "closed_blocks": [RACE, AWAITED],
     "hook_is_last": [AWAITED, UNDONE],
     "compensations": [KEEPS_WORKING],
@@ -77,4 +85,18 @@ PROMISES = dict.fromkeys(MARGINS, STRICTER) | {
     ],
     "finals_end": [FINAL],
     "finals_return": [FINAL],
+    "stored_steps": [STEP, STOPS],
+    "stale_hosts": STRICTER,
+    "stored_results": [STEP],
+    "books": [HOOK, POST, LOG, KEY],
+    "listed": [STUCK],
+    "not_early": [
+        Promise("Deadlines are stored, and never pass early by the store's clock")
+    ],
+    "steady_time": STRICTER,
+    "facts_win": [FACT],
+    "prompt": STRICTER,
+    "waste": STRICTER,
+    "rows": STRICTER,
 }
+PROMISES |= SPIKES | TRIALS

@@ -42,7 +42,7 @@ from tests.durable.rules import around, replaces, returns, returns_later
 from .audit import violations
 from .draw import draw, with_faults
 from .programs import Fault, Node, Program
-from .world import play
+from .storm_world import play
 
 SEEDS = range(1000)
 """Those in which a new seed is searched."""

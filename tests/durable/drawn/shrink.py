@@ -12,9 +12,9 @@ def variants(program):
     for roots in _smaller_parts(program.roots):
         if roots and all(root.form == "child" for root in roots):
             yield replace(program, roots=roots)
-    yield from _without_an_option(program, "roots", "faults")
+    yield from _without_an_option(program, "roots", "faults", "storm")
     for n, fault in enumerate(program.faults):
-        for simpler in _without_an_option(fault, "label"):
+        for simpler in _without_an_option(fault, "label", "places"):
             yield replace(program, faults=_with(program.faults, n, simpler))
     for roots in _simpler_parts(program.roots):
         yield replace(program, roots=roots)

@@ -5,26 +5,30 @@ from dataclasses import replace
 import pytest
 
 from tests.core.casts.comparison import released
-from tests.marks import schedule_seeds
+from tests.marks import schedule_seeds, some_long
 from tests.promises import STRICT, judge
 
+from . import rules, step_rules
 from .audit import violations
 from .comparison import RELEASE, Comparison
 from .laws import LAWS
 from .programs import Fault, Node, Program
 from .promised import PROMISES
-from .rules import RULES
+from .storm_laws import STORM_LAWS
+from .storms import Storms
 from .undo_laws import UNDO_LAWS
 from .world import play
 
 SEEDS = 2 if STRICT else 12
 """How many programs a seed of the test stands for. `.ci/test-worlds` plays more."""
 
+RULES = rules.RULES | step_rules.RULES
 
-def check(comparison, seed):
+
+def check(comparison, seed, module="comparison"):
     program, failures = comparison.check(seed)
     mode = "" if STRICT else "CLUSTERKIT_TEST_ONLY_PROMISES=1 "
-    command = f"{mode}python -m tests.durable.drawn.comparison {seed} 1 --shrink"
+    command = f"{mode}python -m tests.durable.drawn.{module} {seed} 1 --shrink"
     judge(failures, PROMISES, f"{program.text()}\n\nto see its journal: {command}")
 
 
@@ -52,6 +56,12 @@ def test_drawn_programs_keep_the_laws(sim_seed, half):
         check(Comparison(play), seed)
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("number", some_long([2, 3], 3))
+def test_drawn_programs_keep_the_laws_in_storms(sim_seed, number):
+    check(Storms(), 2 * sim_seed + number, "storms")
+
+
 @pytest.mark.full
 def test_programs_without_undos_do_no_worse_than_on_the_release():
     with released(RELEASE) as release:
@@ -73,7 +83,7 @@ def test_the_comparison_notices_a_further_commit():
 
 
 def test_each_law_has_its_promises():
-    assert {law.__name__ for law in LAWS + UNDO_LAWS} <= PROMISES.keys()
+    assert {law.__name__ for law in LAWS + UNDO_LAWS + STORM_LAWS} <= PROMISES.keys()
 
 
 def test_each_rule_can_be_switched_off():
@@ -86,4 +96,4 @@ def test_each_rule_can_be_switched_off():
 @pytest.mark.parametrize("name", RULES)
 def test_a_law_breaks_without_the_rule(name):
     rule = RULES[name]
-    assert rule.is_missed(rule.seed), "see `rules.py` for how to find a new seed"
+    assert rule.is_missed(rule.seed), "its module tells how to find a new seed"

@@ -10,10 +10,15 @@ import trio
 import uvloop
 
 from clusterkit import aio
+from clusterkit.sagas.concurrency.cancelled_steps import CancelledSteps
 from clusterkit.sagas.concurrency.running_tries import RunningTries
+from clusterkit.sagas.concurrency.step_order import StepOrder
+from clusterkit.sagas.durable_tasks import DurableTasks
 from clusterkit.sagas.steps import simulated_restarts
+from clusterkit.sagas.waits.volatile_state import VolatileState
 from clusterkit.testing import simulate
-from tests.durable.promised import HOOK, MESSAGE_ID, RACE, STEP, STUCK
+from tests.durable.promised import HOOK, MESSAGE_ID, PARKING, RACE, STEP, STUCK
+from tests.durable.rules import around, returns, returns_later
 from tests.fronts.aio.running import HERE, until
 from tests.marks import schedule_seeds, some_long
 from tests.promises import OVERTIME, STRICT
@@ -61,19 +66,24 @@ def play(keys, loop, fault, seed):
     return results
 
 
+def judge(results, caplog):
+    for result in results:
+        with STEP, HOOK, RACE, PARKING, MESSAGE_ID:
+            check(*result)
+    for record in events(caplog, "task_stuck", "task_diverged"):
+        with STEP, STUCK:
+            assert "NameError" in record.getMessage()
+
+
 @pytest.mark.parametrize("fault", some_long(FAULTS, "none", "parking", "stop", "bug"))
 @pytest.mark.parametrize("loop", ["trio", "asyncio"])
 def test_a_saga_has_the_effects_of_one_run(sim_seed, loop, fault, caplog):
     keys = [f"{fault} {number}" for number in schedule_seeds(sim_seed, 6)]
-    for key, lines, updates in play(keys, loop, fault, sim_seed):
-        with STEP, HOOK, RACE, MESSAGE_ID:
-            check(key, lines, updates)
-        if STRICT:
+    judge(results := play(keys, loop, fault, sim_seed), caplog)
+    if STRICT:
+        for _, lines, _ in results:
             starts = sum(line.event == "start" for line in lines)
             assert (starts == 1) == (fault == "none")
-    for record in events(caplog, "task_stuck", "task_diverged"):
-        with STEP, STUCK:
-            assert "NameError" in record.getMessage()
 
 
 @pytest.mark.full
@@ -82,6 +92,53 @@ def test_the_model_notices_a_compensation_that_overtakes_a_try(monkeypatch):
     keys = [key for key in map(str, range(40)) if "left behind" in str(draw(key))]
     results = play(keys, "asyncio", "none", 0)
     assert any(any(Model(*seen).problems(draw(key))) for key, *seen in results)
+
+
+@around(DurableTasks, "close")
+def park_at_each_stop(tasks, close, reason):
+    with pytest.MonkeyPatch.context() as patch:  # a gap stands for work without a timer
+        returns(VolatileState, "has_timer", False)(patch)
+        tasks.parking.select()
+    return close(tasks, reason)
+
+
+def steps(name, ticks):
+    return Part("step", f"{name}a", ticks), Part("step", f"{name}b", ticks)
+
+
+EXPIRY = Part("expiry", "sa", 6, steps("sa", 0))
+TIMEOUT = Part("timeout", "sa", 6, steps("sa", 9))
+RANKING = Part(
+    "ranking",
+    "sa",
+    0,
+    (Part("sequence", "saa", 0, steps("saa", 0)), Part("step", "sab", 2)),
+)
+
+RULES = {
+    "a move parks no task": (park_at_each_stop, EXPIRY, "stop", 2),
+    "a task with a timer is not parked": (
+        returns(VolatileState, "has_timer", False), EXPIRY, "parking", 0,
+    ),
+    "a cancelled step stays cancelled": (returns(CancelledSteps, "add"), TIMEOUT, "parking", 0),
+    "outcomes return in their stored order": (
+        returns_later(StepOrder, "wait"), RANKING, "parking", 1,
+    ),
+}  # fmt: skip
+"""For each rule, the patch that switches it off, and a part, a fault and a seed that show that."""
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("name", RULES)
+def test_the_model_notices_a_missing_rule(name, monkeypatch, caplog):
+    switch_off, part, fault, seed = RULES[name]
+    saga = Part("sequence", "s", 0, (part, Part("sleep", "sb", 10)))
+    monkeypatch.setattr(random_sagas, "draw", lambda _: saga)
+    judge(play("a", "trio", fault, seed), caplog)
+    switch_off(monkeypatch)
+    results = play("a", "trio", fault, seed)
+    with pytest.raises(AssertionError):
+        judge(results, caplog)
 
 
 @pytest.mark.long

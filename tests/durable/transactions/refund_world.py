@@ -22,8 +22,7 @@ from clusterkit.errors import ConfigError
 from clusterkit.sagas import repairs
 from clusterkit.store.tasks.step_rows import parse_step
 from clusterkit.testing import simulate
-from tests.durable.saga_world import insist
-from tests.durable.world import CLIENTS, FAULTS, World, play_seeds
+from tests.durable.world import CLIENTS, FAULTS, World, insist, play_seeds
 
 WAYS = ("reminder", "post", "post-race", "step", "hook")
 ORDERS = 16
