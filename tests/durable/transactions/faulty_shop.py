@@ -65,7 +65,7 @@ class Till(aio.DurableEntity[list[tuple[int, str, bool]]], kind="till"):
 def write(url, writer):
     import psycopg
 
-    parent, rng = os.getppid(), random.Random()
+    parent, rng = os.getppid(), random.Random(writer)
     while os.getppid() == parent:
         with (
             suppress(psycopg.OperationalError),

@@ -185,4 +185,5 @@ async def main():
 
 
 logging.basicConfig(level=logging.INFO, format="%(asctime)s %(message)s")
+random.seed(f"{NAME} {CODE}")
 asyncio.run(main())
