@@ -32,6 +32,7 @@ from clusterkit.testing.sim import simulate
 from tests.core.clients.counters import Counter, client_of
 from tests.promises import Promise
 from tests.sim.rings import form, listening, quiet, until
+from tests.waiting import eventually
 
 KEYS = [f"user:{n}" for n in range(50)]
 
@@ -465,6 +466,21 @@ def test_a_client_may_start_before_the_nodes(sim_seed):
             await until(lambda: client.connected_to == "b")
             assert await client.call("counter", "add", 1) == 1
             assert client.owner("user:1").id == "b"
+
+    simulate(main, seed=sim_seed)
+
+
+@Promise("A client reconnects by itself, to its nodes")
+@pytest.mark.long
+def test_an_idle_client_still_dials_after_ten_minutes_without_any_node(sim_seed):
+    async def main(sim):
+        await sim.start("a")
+        async with client_of(sim, "a") as client:
+            await sim.crash("a")
+            await trio.sleep(600)
+            assert client.connected_to is None
+            await sim.restart("a")
+            await eventually(lambda: client.connected_to == "a", 120)
 
     simulate(main, seed=sim_seed)
 

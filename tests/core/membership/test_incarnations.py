@@ -83,8 +83,9 @@ def test_an_old_process_that_wakes_up_ends(restarted, sim_seed):
                 sim.network.heal()
                 for name in restarted:
                     await sim.restart(name)
-                while nursery.child_tasks:
-                    await trio.sleep(1)
+                with trio.fail_after(120):
+                    while nursery.child_tasks:
+                        await trio.sleep(1)
                 await trio.sleep(10)
                 for node in sim.nodes.values():
                     assert members(node) == "abc"

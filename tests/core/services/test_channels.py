@@ -490,7 +490,7 @@ def test_a_partition_does_not_repeat_kept_messages(sim_seed):
 
 @Promise("A member that returns gets the messages that their senders have kept")
 @pytest.mark.long
-@pytest.mark.parametrize("outage", ["partition", "crash"])
+@pytest.mark.parametrize("outage", ["partition", "half healed", "crash"])
 def test_a_member_that_returns_gets_the_last_kept_message_of_each(sim_seed, outage):
     async def main(sim):
         nodes = a, b, c = await form(sim, "abc", disk=True)
@@ -510,6 +510,8 @@ def test_a_member_that_returns_gets_the_last_kept_message_of_each(sim_seed, outa
         if outage == "crash":
             (await sim.restart("c")).channels.join("*", log, kept=True)
         sim.heal()
+        if outage == "half healed":  # it hears of a only through b
+            sim.partition({"a", "b"}, {"b", "c"})
         await until(lambda: len(log) >= 4, 30)
         await trio.sleep(10)
         assert sorted(values(log)) == ["ax", "ay", "bx", "seen"]
