@@ -112,7 +112,7 @@ class Replacing(Cart):
         await self.save()
 
 
-@Promise("If the stored value has changed since the entity last read or wrote it")
+@Promise("If the store no longer has the value that the entity last read or wrote")
 @Promise("What save has committed is never lost")
 @pytest.mark.long_cases
 @pytest.mark.parametrize("last", ["read", "wrote"])
