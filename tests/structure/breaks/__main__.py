@@ -12,7 +12,8 @@ from tests.structure.breaks.table import FILES, breaks_in
 from tests.structure.mutation.trials import planted, run
 from tests.structure.quotations import TOP, sentences_with, written_tests
 
-CPU_SECONDS = 120
+SECONDS = 120
+"""For one test, as in other runs, and of CPU time for one break."""
 
 
 def main():
@@ -30,7 +31,8 @@ def main():
         catchers = [catcher_of(one) for one in chosen]
         caught = [test for test in catchers if test]
         # A test that fails anyway has caught nothing.
-        if caught and (failure := run(sorted(set(caught)), CPU_SECONDS * len(caught))):
+        budget = SECONDS * len(caught)
+        if caught and (failure := run(sorted(set(caught)), budget, SECONDS)):
             sys.exit(f"a test fails without a break: {failure[1]}")
     print(f"{len(caught)} of {len(chosen)} breaks were caught")  # noqa: T201
     sys.exit(len(caught) < len(chosen))
@@ -66,7 +68,7 @@ def catcher_of(one):
     failure = None
     if tests:
         with planted(Path("clusterkit", one.file), one.source(Path.cwd())):
-            failure = run(list(dict.fromkeys(tests)), CPU_SECONDS)
+            failure = run(list(dict.fromkeys(tests)), SECONDS, SECONDS)
     _, reason = failure or (None, f"the {len(set(tests))} tests of its sentence pass")
     failed = re.match(r"FAILED (\S+?::\w+)", reason)
     print(f"{'caught' if failed else 'MISSED'}: {one.name}\n    {reason}", flush=True)  # noqa: T201

@@ -28,15 +28,15 @@ def planted(path, changed):
         write(original)
 
 
-def run(tests, cpu_seconds):
+def run(tests, cpu_seconds, timeout=40):
     """Return the verdict and its reason, or None if the tests pass."""
     log = Path("mutant.log")
-    command = [*PYTEST, "-x", "--tb=line", "--timeout=40", *tests]
+    command = [*PYTEST, "-x", "--tb=line", f"--timeout={timeout}", *tests]
     with log.open("w") as file:
         process = subprocess.Popen(command, stdout=file, stderr=file, process_group=0)
     try:
         resource.prlimit(process.pid, resource.RLIMIT_CPU, (cpu_seconds, cpu_seconds))
-        status = process.wait(40 + 2 * cpu_seconds)
+        status = process.wait(timeout + 2 * cpu_seconds)
     except subprocess.TimeoutExpired:
         status = None
     finally:
