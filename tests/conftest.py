@@ -18,6 +18,7 @@ from pathlib import Path
 
 import pytest
 from hypothesis import settings
+from hypothesis.internal.conjecture import providers
 
 from clusterkit import shortcuts
 from tests import builds
@@ -27,6 +28,7 @@ pytest_plugins = [
     "tests.fronts.kinds.plugin",
     "tests.registrations",
     "tests.remainder",
+    "tests.seeds",
     "tests.store.fixtures",
 ]
 
@@ -44,6 +46,10 @@ settings.register_profile(
 )
 PROFILE = os.environ.get("HYPOTHESIS_PROFILE", "house")
 settings.load_profile(PROFILE)
+if PROFILE == "house":
+    # Hypothesis would also draw the constants of each module that has been imported. Then
+    # the examples would depend on which tests the same worker has run before.
+    providers.is_local_module_file = lambda _path: False
 
 UNIT = Path(__file__).parent / "unit"
 FIRST_CASES = pytest.StashKey()
@@ -62,13 +68,11 @@ LONGEST = [
 
 def pytest_addoption(parser):
     group = parser.getgroup("clusterkit")
-    seeds = int(os.environ.get("CLUSTERKIT_TEST_SEEDS", "1"))
-    group.addoption("--seeds", type=int, default=seeds, help="per simulation test")
-    group.addoption("--first-seed", type=int, default=0, help="the first of them")
     group.addoption("--compiled", action="store_true", help="expect the compiled wheel")
 
 
 def pytest_configure(config):
+    config.addinivalue_line("markers", "seeded: takes `sim_seed`; see tests/seeds.py")
     # pytest-xdist would begin with the files that have most tests, and end with the slow ones.
     config.option.loadscopereorder = False
     if config.getoption("compiled") and builds.compiled() != builds.compilable():
@@ -184,15 +188,11 @@ def pytest_runtest_makereport(item):
 
 
 def pytest_generate_tests(metafunc):
-    """Run a test once for each `sim_seed`, and in the full run the actors' both ways."""
+    """In the full run, run the tests of actors both ways."""
     if FULL and _runs_both_ways(metafunc.definition):
         general = pytest.param("general", marks=pytest.mark.long)  # so it has no twin
         usual = pytest.param("shortcuts", id=pytest.HIDDEN_PARAM)  # as in the quick run
         metafunc.parametrize("_way", [usual, general], indirect=True)
-    if "sim_seed" in metafunc.fixturenames:
-        first = metafunc.config.getoption("first_seed")
-        seeds = range(first, first + metafunc.config.getoption("seeds"))
-        metafunc.parametrize("sim_seed", seeds, ids=lambda seed: f"seed={seed}")
 
 
 def _runs_both_ways(test):

@@ -42,7 +42,7 @@ class Passed:
 
 def pytest_addoption(parser):
     parser.getgroup("clusterkit").addoption(
-        "--except-passed", type=Path, help="a list from .ci/test-readme"
+        "--except-passed", type=Path, help="a list from pytest's cache"
     )
 
 

@@ -1,6 +1,7 @@
 """The pins follow pyproject.toml, CI follows the README, and the hooks follow bin/test."""
 
 import re
+import subprocess
 import tomllib
 from itertools import chain
 from pathlib import Path
@@ -57,8 +58,24 @@ def test_a_pin_is_a_name_and_a_version_without_an_address():
 def test_ci_runs_the_first_commands_of_the_readme():
     commands = (TOP / "README.md").read_text().split("```sh\n")[1].split("```")[0]
     script = (TOP / ".ci/test-readme").read_text()
-    assert re.findall(r"(?m)^in_a_copy \w+ (.*)", script) == commands.splitlines()
-    assert "\nbash .ci/test-readme " in (TOP / ".ci/run").read_text()
+    run = re.findall(r"\bin_a_copy \w+ (bin/.*?)(?: --randomly-seed=0| &)\n", script)
+    assert sorted(run) == sorted(commands.splitlines())
+    assert " bash .ci/test-readme " in (TOP / ".ci/run").read_text()
+
+
+@pytest.mark.parametrize("start", ["part", "beside"])
+def test_a_part_that_fails_ends_ci_after_those_beside_it(start, tmp_path):
+    script = f"""
+        set -euo pipefail; work=$1; . .ci/_parts
+        part first true; finish
+        {start} "a bad one" bash -c 'exit 3'; beside good echo "it has run"; part last true
+        finish; echo "too far"
+    """
+    command = ["bash", "-c", script, "ci", tmp_path]
+    run = subprocess.run(command, cwd=TOP, capture_output=True, text=True, check=False)
+    assert run.returncode == 3
+    assert run.stdout.startswith("FAILED: a bad one\nit has run\n")
+    assert "too far" not in run.stdout
 
 
 def test_a_commit_and_a_test_run_have_every_check():
