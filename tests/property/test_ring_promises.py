@@ -55,6 +55,12 @@ def test_random_histories_keep_the_promises(part):
             assert_faultless(History(seed).play())
 
 
+@pytest.mark.xfail(raises=AssertionError, reason="an open fault; see `OPEN`")
+@pytest.mark.parametrize("seed", sorted(OPEN))
+def test_the_last_member_of_a_ring_stays_out_after_its_leave(seed):
+    assert_faultless(History(seed).play())
+
+
 @pytest.mark.full
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("family", HISTORIES)
