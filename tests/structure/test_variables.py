@@ -29,7 +29,7 @@ def test_only_the_marks_let_a_test_wait_for_a_variable():
     ]
     assert files == [TOP / "tests/conftest.py"]
     assert (
-        "part full env CLUSTERKIT_TEST_FULL=1 pytest" in (TOP / ".ci/run").read_text()
+        "full() { CLUSTERKIT_TEST_FULL=1 pytest" in (TOP / ".ci/run").read_text()
     )
 
 
