@@ -99,10 +99,7 @@ def _expiries(journal):
     """Yield each wait that has run out: its first entry, its last one, and its seconds."""
     for entry in journal.all("stored"):
         node = journal.program.node(entry.name)
-        if node.form == "sleep" or (node.form, entry.value[0]) == (
-            "until",
-            "timed out",
-        ):
+        if (node.form, entry.value[0]) in (("sleep", "done"), ("until", "timed out")):
             seconds = node.seconds if node.form == "sleep" else node.timeout
             yield journal.first("reached", entry.name), entry, seconds
     for name in journal.names("timeout"):
