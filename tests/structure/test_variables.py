@@ -28,9 +28,7 @@ def test_only_the_marks_let_a_test_wait_for_a_variable():
         path for path in TOP.glob("tests/**/*.py") if skip.search(path.read_text())
     ]
     assert files == [TOP / "tests/conftest.py"]
-    assert (
-        "full() { CLUSTERKIT_TEST_FULL=1 pytest" in (TOP / ".ci/run").read_text()
-    )
+    assert "full() { CLUSTERKIT_TEST_FULL=1 pytest" in (TOP / ".ci/run").read_text()
 
 
 def test_the_full_run_knows_each_way_in_which_a_test_grows():
