@@ -6,6 +6,7 @@ from collections import Counter
 from math import inf
 
 from tests.durable.trials import IN_FLIGHT
+from tests.durable.workshop_audit import ORDERLY
 
 from . import laws, undo_laws
 from .laws import MOMENT
@@ -52,6 +53,9 @@ def stored_steps(journal):
     for began, commit in _tries_after_commits(journal):
         if began.host == commit.host and began.time > commit.time + MOMENT:
             yield f"{began.name} began after {commit.name} was {commit.event}"
+    kinds = {entry.value.partition(" of ")[0] for entry in journal.all("fault")}
+    if kinds <= {*ORDERLY, "bad release", "spike"}:  # then no host can be stale
+        yield from stale_hosts(journal)
 
 
 def stale_hosts(journal):
