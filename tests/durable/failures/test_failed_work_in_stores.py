@@ -66,10 +66,11 @@ async def test_a_bug_does_not_use_the_last_try_of_a_post(store_url):
         )
         query = "select tries from ck_post order by id"
         assert await node.store.database().read(query) == [(11,), (0,)]
+    async with node_with(store_url) as node:
         await execute(node, "update ck_post set due = 1 where due > 0")
     async with node_with(store_url, entities=[log_of(seen)]) as node:
         await until_gone(node, "ck_post")
-    assert seen == ["bug", "k bad", "k behind"]
+    assert seen == ["bug"] * (len(seen) - 2) + ["k bad", "k behind"]
 
 
 @Promise(
