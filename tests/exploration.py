@@ -24,8 +24,8 @@ WORLDS = [
 ]
 """In these files, each test that takes `sim_seed` holds on any seed, unless a promise breaks."""
 
-NO_VERDICT = {2, 3, 4, 5}
-"""The statuses with which pytest ends if it could not run the tests."""
+VERDICTS = {0, 1}
+"""The statuses with which pytest ends if it has run the tests."""
 
 
 def main():
@@ -34,14 +34,15 @@ def main():
     worlds = [
         str(p.relative_to(TOP)) for name in WORLDS for p in sorted(TOP.glob(name))
     ]
-    seed, passed, failed, status = options.first_seed, 0, [], 0
-    while time.time() < end and status not in NO_VERDICT:
+    seed, passed, failed, status, worst = options.first_seed, 0, [], 0, 0
+    while time.time() < end and status in VERDICTS:
         print(f"seed {seed}", flush=True)  # noqa: T201
         arguments = [f"--first-seed={seed}", f"--stop-at={end}", *for_pytest, *worlds]
         status, passes, failures = play(arguments)
         seed, passed, failed = seed + 1, passed + len(passes), [*failed, *failures]
+        worst = status or worst
     print(report(passed, failed))  # noqa: T201
-    sys.exit(status or bool(failed))
+    sys.exit(worst)
 
 
 def parse_arguments():

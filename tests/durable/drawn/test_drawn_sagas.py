@@ -20,7 +20,7 @@ from .undo_laws import UNDO_LAWS
 from .world import play
 
 SEEDS = 2 if STRICT else 12
-"""How many programs a seed of the test stands for. `.ci/test-worlds` plays more."""
+"""How many programs a seed of the test stands for. `bin/explore` plays more."""
 
 RULES = rules.RULES | step_rules.RULES
 
