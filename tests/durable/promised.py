@@ -15,7 +15,7 @@ LOG = Promise("A log has each committed append once, in order")
 READ = Promise("A read sees every turn answered before it began")
 COMMITTED = Promise("An answer means the turn is committed")
 MESSAGE_ID = Promise(
-    "message_id is the same in each run of one message, step, update or hook, and differs between them"
+    "message_id is the same in each run of one message, step, update or hook, and no other message, step, update or hook has that id"
 )
 STARTS_AGAIN = Promise(
     "A durable task starts after the commit, and again after a crash or a move"
@@ -42,7 +42,9 @@ CONFIRMED = Promise("committed() waits until the store confirms the earlier turn
 IN_ORDER = Promise(
     "Posts from one sender to one receiver keep their order, except those set aside"
 )
-PARKING = Promise("Parking changes no outcome")
+PARKING = Promise(
+    "Parking, which takes a waiting saga out of memory, changes no outcome"
+)
 FACT = Promise("a post that was sent before the deadline wins")
 PARENT = Promise("A parent's end cancels its open children")
 RESULT = Promise(
@@ -117,7 +119,7 @@ WORKSHOPS = (
 )
 
 WAITS = Promise(
-    "A sure bug or a dead host does not give up, reorder or compensate stored work, except in tasks that are no sagas, or that set attempts"
+    "A sure bug or a dead host does not give up, reorder or compensate stored work, except in tasks without @saga, and in sagas that set attempts"
 )
 HELD = Promise("Work that kills hosts is held, and goes on after a timely rollback")
 FAILS_ON = Promise(

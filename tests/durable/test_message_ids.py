@@ -61,7 +61,7 @@ def desk_with(ids):
 
 
 @Promise(
-    "message_id is the same in each run of one message, step, update or hook, and differs between them"
+    "message_id is the same in each run of one message, step, update or hook, and no other message, step, update or hook has that id"
 )
 @pytest.mark.long
 async def test_work_that_another_host_repeats_keeps_an_id_of_its_own(
@@ -103,7 +103,7 @@ async def test_work_that_another_host_repeats_keeps_an_id_of_its_own(
     assert len(set.union(*distinct)) == 30
 
 
-@Promise("and differs between them")
+@Promise("and no other message, step, update or hook has that id")
 @once
 async def test_work_that_begins_at_the_same_moment_has_different_ids(sim):
     """Unlike a real store's clock, the simulator's stands still during a commit."""

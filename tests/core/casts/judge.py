@@ -219,7 +219,7 @@ CHECKS = {
     begun_in_order: LAW,
     no_deadlock: LAW,
     nobody_given_up: Promise(
-        "Such an actor is not given up if a few of the waiting casts crash it again, or if it crashes because another actor is down for a short time"
+        "Such an entity or actor is not given up if a few of the waiting casts crash it again, or if it crashes because another actor is down for a short time"
     ),
     no_refusal: Promise(
         "a slow actor slows its senders, and refuses no cast while it makes progress"

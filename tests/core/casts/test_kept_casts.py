@@ -71,7 +71,9 @@ async def test_the_keyword_decides_whether_queued_casts_survive(sim, end, keeps)
     assert a.statistics().dropped == ({} if keeps else {"actor_ended": 2})
 
 
-@Promise("Such an actor is not given up if a few of the waiting casts crash it again")
+@Promise(
+    "Such an entity or actor is not given up if a few of the waiting casts crash it again"
+)
 @Promise("Entities and actors with keep_casts=True keep waiting casts through a crash")
 @pytest.mark.long_cases
 @pytest.mark.parametrize("base", [GenServer, Entity, DurableEntity[int]])
@@ -132,7 +134,9 @@ async def test_they_survive_a_sibling_and_a_failed_init(sim):
     assert (done, len(inits)) == (list(range(10)), 3)
 
 
-@Promise("Such an actor is not given up if a few of the waiting casts crash it again")
+@Promise(
+    "Such an entity or actor is not given up if a few of the waiting casts crash it again"
+)
 @once
 async def test_crashes_by_kept_casts_end_no_actor_and_fail_no_call(sim):
     a = await sim.start("a", actors={"worker": worker(done := [], keep_casts=True)})
@@ -145,7 +149,9 @@ async def test_crashes_by_kept_casts_end_no_actor_and_fail_no_call(sim):
 
 @Promise("Only a killed process loses casts without a trace")
 @Promise("Entities and actors with keep_casts=True keep waiting casts through a crash")
-@Promise("Such an actor is not given up if a few of the waiting casts crash it again")
+@Promise(
+    "Such an entity or actor is not given up if a few of the waiting casts crash it again"
+)
 @once
 async def test_after_20_crashes_in_a_row_the_other_kept_casts_are_dropped(sim):
     a = await sim.start("a", actors={"worker": worker(done := [], keep_casts=True)})
@@ -194,7 +200,7 @@ async def test_a_loop_of_casts_to_itself_ends_with_its_instance(
     assert set(strays) == {False}
 
 
-@Promise("those that it sends to itself, beginning in init or a timer")
+@Promise("a chain of casts to itself that init or a timer has begun")
 @once
 async def test_other_casts_of_an_actor_are_no_loop_of_its_own(sim):
     done = []

@@ -192,7 +192,7 @@ def test_a_kept_message_precedes_later_ones(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("A member that returns gets the messages that their senders have kept")
+@Promise("A member that returns gets each sender's last message with keep=True")
 @pytest.mark.long
 def test_late_handlers_get_the_kept_messages_of_all_senders_oldest_first(sim_seed):
     async def main(sim):

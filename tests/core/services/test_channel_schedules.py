@@ -15,7 +15,7 @@ PATTERNS = (*CHANNELS, "k.*", "*")
 STEPS = 50
 
 ONCE_IN_ORDER = Promise("Channels deliver at most once, in each sender's order")
-KEPT = Promise("A member that returns gets the messages that their senders have kept")
+KEPT = Promise("A member that returns gets each sender's last message with keep=True")
 
 
 class World:

@@ -199,7 +199,7 @@ def test_a_slow_handler_loses_the_newest_messages_and_delays_no_other(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("A member that returns gets the messages that their senders have kept")
+@Promise("A member that returns gets each sender's last message with keep=True")
 @Promise("Channels deliver at most once, in each sender's order")
 @pytest.mark.long
 def test_kept_messages_are_delivered_to_handlers_that_join_later(sim_seed):
@@ -463,7 +463,7 @@ def test_each_handler_gets_its_own_copy_of_a_kept_message(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("A member that returns gets the messages that their senders have kept")
+@Promise("A member that returns gets each sender's last message with keep=True")
 @Promise("Channels deliver at most once, in each sender's order")
 @pytest.mark.long
 def test_a_partition_does_not_repeat_kept_messages(sim_seed):
@@ -488,7 +488,7 @@ def test_a_partition_does_not_repeat_kept_messages(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("A member that returns gets the messages that their senders have kept")
+@Promise("A member that returns gets each sender's last message with keep=True")
 @pytest.mark.long
 @pytest.mark.parametrize("outage", ["partition", "half healed", "crash"])
 def test_a_member_that_returns_gets_the_last_kept_message_of_each(sim_seed, outage):

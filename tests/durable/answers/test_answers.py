@@ -495,7 +495,7 @@ async def test_a_post_from_outside_is_stored_once(sim):
 
 
 @Promise(
-    "message_id is the same in each run of one message, step, update or hook, and differs between them"
+    "message_id is the same in each run of one message, step, update or hook, and no other message, step, update or hook has that id"
 )
 @once
 async def test_each_run_of_a_message_has_the_same_id(sim):

@@ -62,7 +62,7 @@ PROMISES = dict.fromkeys(MARGINS, STRICTER) | {
     ],
     "deadlines": [
         Promise(
-            "After run.timeout expires, no unshielded try or child begins in its block"
+            "After run.timeout expires, no try or child begins in its block, unless you shield it from cancellation"
         )
     ],
     "all_undone": [UNDONE, DROPPED, RETRIED],

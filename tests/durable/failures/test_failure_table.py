@@ -220,7 +220,7 @@ async def test_the_pauses_between_tries_grow(sim, work, cause):
 @Promise(
     "A sure bug or a dead host does not give up, reorder or compensate stored work"
 )
-@Promise("except in tasks that are no sagas, or that set attempts")
+@Promise("except in tasks without @saga, and in sagas that set attempts")
 @Promise("Work that kills hosts is held, and goes on after a timely rollback")
 @pytest.mark.long
 @pytest.mark.parametrize(("work", "cause", "expected"), CELLS, ids=str)

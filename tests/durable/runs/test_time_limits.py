@@ -34,7 +34,7 @@ async def finished(sim, script, loop, **options):
 
 
 @Promise("races and run.timeout take the same path as before")
-@Promise("Parking changes no outcome")
+@Promise("Parking, which takes a waiting saga out of memory, changes no outcome")
 @Promise("Deadlines are stored, and never pass early by the store's clock")
 @pytest.mark.long
 @both

@@ -74,7 +74,9 @@ async def test_a_deadline_passes_at_its_time(sim, wait, where, is_dated):
 
 
 @Promise("Deadlines are stored, and never pass early")
-@Promise("After run.timeout expires, no unshielded try or child begins in its block")
+@Promise(
+    "After run.timeout expires, no try or child begins in its block, unless you shield it from cancellation"
+)
 @pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("verb", "undo"), [("step", False), ("update", False), ("step", True)]

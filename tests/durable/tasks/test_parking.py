@@ -30,7 +30,7 @@ def nap(order, run):
     return run.sleep("nap", 3600)
 
 
-@Promise("Parking changes no outcome")
+@Promise("Parking, which takes a waiting saga out of memory, changes no outcome")
 @pytest.mark.long
 @on_both_loops
 @once
@@ -57,7 +57,7 @@ async def test_a_change_wakes_a_parked_task_and_a_read_does_not(sim, loop, caplo
     assert not events(caplog, "task_restarted")
 
 
-@Promise("Parking changes no outcome")
+@Promise("Parking, which takes a waiting saga out of memory, changes no outcome")
 @pytest.mark.long
 @once
 async def test_the_commit_of_a_change_unparks_the_task(sim):
@@ -74,7 +74,7 @@ async def test_the_commit_of_a_change_unparks_the_task(sim):
     assert (await saga.end()).result == [1]
 
 
-@Promise("Parking changes no outcome")
+@Promise("Parking, which takes a waiting saga out of memory, changes no outcome")
 @pytest.mark.long_cases
 @on_both_loops
 @pytest.mark.parametrize("parks", [False, True])
@@ -91,7 +91,7 @@ async def test_an_append_wakes_a_condition(sim, loop, parks):
     assert (await saga.end(within=1)).result is True
 
 
-@Promise("Parking changes no outcome")
+@Promise("Parking, which takes a waiting saga out of memory, changes no outcome")
 @Promise("Deadlines are stored, and never pass early by the store's clock")
 @pytest.mark.long
 @on_both_loops
@@ -370,7 +370,7 @@ async def test_the_first_step_of_another_task_wakes_no_condition(sim):
     assert [state for _, state in saga.records()] == ["parked", "running"]
 
 
-@Promise("Parking changes no outcome")
+@Promise("Parking, which takes a waiting saga out of memory, changes no outcome")
 @pytest.mark.long
 @once
 async def test_the_alarm_is_that_of_the_first_deadline_or_retry(sim):

@@ -169,7 +169,7 @@ async def test_a_step_that_is_cancelled_during_its_commit_stays_cancelled(sim):
     assert seen == [None, None]
 
 
-@Promise("Parking changes no outcome")
+@Promise("Parking, which takes a waiting saga out of memory, changes no outcome")
 @once
 async def test_a_cancellation_with_no_step_after_it_outlasts_parking(sim):
     async def script(order, run):

@@ -93,7 +93,7 @@ async def test_a_task_skips_its_finished_steps_after_a_kill(sim, loop):
 
 
 @Promise(
-    "message_id is the same in each run of one message, step, update or hook, and differs between them"
+    "message_id is the same in each run of one message, step, update or hook, and no other message, step, update or hook has that id"
 )
 @on_both_loops
 @once

@@ -58,7 +58,7 @@ async def expect(node, counts):
             await trio.sleep(0.02)
 
 
-@Promise("Parking changes no outcome")
+@Promise("Parking, which takes a waiting saga out of memory, changes no outcome")
 @Promise("A stored step never runs again under its name")
 @pytest.mark.long
 async def test_parked_tasks_outlast_a_host_and_leave_no_rows(store_url, monkeypatch):

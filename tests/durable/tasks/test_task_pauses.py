@@ -247,7 +247,7 @@ async def test_a_task_that_waits_for_an_earlier_hook_loses_no_attempt(sim):
 
 
 @Promise(
-    "message_id is the same in each run of one message, step, update or hook, and differs between them"
+    "message_id is the same in each run of one message, step, update or hook, and no other message, step, update or hook has that id"
 )
 @once
 async def test_a_hook_has_one_message_id_for_each_start(sim, caplog):

@@ -47,7 +47,7 @@ async def deadline_set_later(order, run):
         group.cancel_scope.deadline = anyio.current_time() + LONG
 
 
-@Promise("Parking changes no outcome")
+@Promise("Parking, which takes a waiting saga out of memory, changes no outcome")
 @pytest.mark.long_cases
 @pytest.mark.parametrize("script", [timeout, sleeping_branch, deadline_set_later])
 @on_both_loops
@@ -107,7 +107,7 @@ async def test_a_task_is_parked_after_its_timer(sim, loop):
     await saga.parked()
 
 
-@Promise("Parking changes no outcome")
+@Promise("Parking, which takes a waiting saga out of memory, changes no outcome")
 @pytest.mark.parametrize("kind", ["lock", "semaphore"])
 @on_both_loops
 @once
@@ -150,7 +150,7 @@ async def test_a_branch_keeps_its_place_in_the_queue_of_a_lock(sim, loop):
     assert (await saga.end()).outcome == "done"
 
 
-@Promise("Parking changes no outcome")
+@Promise("Parking, which takes a waiting saga out of memory, changes no outcome")
 @on_both_loops
 @once
 async def test_no_wait_repeats_a_bare_turn(sim, loop, caplog):

@@ -81,7 +81,9 @@ async def test_a_migration_runs_one_time_ever(sim):
 
 
 @Promise("up to attempts times")
-@Promise("A run that a shutdown cuts uses up no attempt, unless attempts=1")
+@Promise(
+    "A run that a shutdown cuts uses up no attempt, unless attempts=1: then it is not repeated"
+)
 @pytest.mark.long_cases
 @pytest.mark.parametrize("attempts", [1, 2])
 @pytest.mark.parametrize("end", ["crash", "stop", "cancel"])
