@@ -210,6 +210,7 @@ def with_other_addresses(main, seed):
     return simulate(main, seed=seed)
 
 
+@Promise("The simulator repeats the run of a seed")
 @pytest.mark.skipif(not STRICT, reason="the manual excludes the order of sets")
 def test_addresses_do_not_change_a_run(sim_seed):
     first, second = (with_other_addresses(crowd, sim_seed) for _ in range(2))

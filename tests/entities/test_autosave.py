@@ -117,6 +117,7 @@ FAULTS = {
 }
 
 
+@Promise("If the store no longer has the value that the entity last read or wrote")
 @pytest.mark.parametrize("then", ["waits", "saves", "stops"])
 @pytest.mark.parametrize("fault", FAULTS)
 @once
@@ -167,6 +168,7 @@ async def test_a_background_save_never_replaces_that_of_another_writer(sim):
     assert await cart(a).call(Cart.get) == ["other"]
 
 
+@Promise("What save has committed is never lost")
 @simulated(seeds=range(3))
 async def test_no_background_save_undoes_or_disturbs_a_save(sim):
     a = await host(sim)
@@ -235,6 +237,7 @@ async def test_a_subclass_of_a_container_is_saved_as_the_plain_value(sim, cls, c
     assert not errors(caplog)
 
 
+@Promise("A move that ends in time loses no value or cast")
 @once
 async def test_a_counter_moves_with_its_key_without_a_store(sim):
     cls = tally(Counter, Counter)
@@ -247,6 +250,7 @@ async def test_a_counter_moves_with_its_key_without_a_store(sim):
     assert await cart(b).call(cls.add, "x") == 2
 
 
+@Promise("What save has committed is never lost")
 @once
 async def test_a_load_that_keeps_the_plain_value_is_an_error_and_loses_nothing(
     sim, caplog

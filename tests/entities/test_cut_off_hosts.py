@@ -14,6 +14,7 @@ from clusterkit.metrics import Metrics
 from clusterkit.testing import simulated
 from clusterkit.web.health import why_not_ready
 from tests.marks import few_seeds
+from tests.promises import Promise
 from tests.sim.rings import form, listening, until
 
 from .carts import Cart, cart, counts, hosts, key_at
@@ -31,6 +32,7 @@ def events(caplog):
     return [r.event for r in caplog.records if r.event.startswith("keys_")]
 
 
+@Promise("A move that ends in time loses no value or cast")
 @pytest.mark.long
 @pytest.mark.parametrize("silent", SILENT)
 @once
@@ -165,6 +167,7 @@ async def test_the_last_host_takes_its_keys_back_without_the_store(sim):
     assert await cart(web).call(Cart.get) == [1]
 
 
+@Promise("A move that ends in time loses no value or cast")
 @pytest.mark.long
 @pytest.mark.parametrize("other", ["earlier release", "another store", "no store"])
 @once

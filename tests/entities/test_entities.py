@@ -180,6 +180,7 @@ def failing(times, own_casts=0):
     return Failing, starts
 
 
+@Promise("keep waiting casts through a crash")
 @pytest.mark.parametrize("times", [1, 12])
 @once
 async def test_a_failed_start_costs_one_cast(sim, times):
@@ -263,6 +264,9 @@ async def test_a_full_host_refuses_new_keys_rather_than_lose_values(sim):
     assert (counts(a).active, counts(a).mailbox) == (1, 1)
 
 
+@Promise(
+    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
+)
 @once
 async def test_casts_to_a_long_key_keep_their_order_under_backpressure(sim):
     web, _ = await hosts(sim, "a", type("Small", (Cart,), {"mailbox": 20}))

@@ -7,7 +7,7 @@ from functools import partial
 import pytest
 import trio
 
-from clusterkit import Config, GenServer, call
+from clusterkit import Config, GenServer, call, cast
 from clusterkit.entities.handover.actor import HandoverActor
 from clusterkit.errors import ActorDown, RemoteFault
 from clusterkit.events import EntityLost
@@ -62,6 +62,7 @@ async def test_a_new_host_that_calls_at_once_gets_the_values(sim, seeds):
     assert 0 < counts(b).active < len(KEYS)
 
 
+@Promise("A move that ends in time loses no value or cast")
 @pytest.mark.long
 @once
 async def test_a_dead_seed_or_a_silent_member_fails_no_call(sim):
@@ -104,6 +105,28 @@ async def test_a_move_waits_for_the_handler_and_takes_the_mailbox_along(sim):
     assert (counts(a).active, counts(a).moved) == (0, 1)
 
 
+@Promise("A move that ends in time loses no value or cast")
+@pytest.mark.long
+@once
+async def test_a_move_takes_along_more_casts_than_fit_into_one_message(sim):
+    class Heavy(Cart):
+        @cast
+        async def carry(self, item, load):
+            self.items.append(item)
+
+    web, a, b = await hosts(sim, "ab", Heavy, config=Config(max_message=65_536))
+    ref = cart(web, key_at(web, "a"))
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(ref.call, Cart.add, -1, 2)
+        await trio.sleep(0.1)
+        for n in range(12):
+            await ref.cast(Heavy.carry, n, bytes(20_000))
+        a.set_online(False)
+    await until(lambda: counts(a).active == 0)
+    assert await ref.call(Cart.get) == list(range(-1, 12))
+    assert counts(b).handled > 12
+
+
 @Promise("A key has one running entity while all hosts reach each other")
 @Promise("A move that ends in time loses no value or cast")
 @pytest.mark.long
@@ -136,6 +159,7 @@ async def test_the_next_host_starts_an_entity_only_after_its_end(sim, store):
     assert story == ["a starts", "a ends", "b starts"]
 
 
+@Promise("A move that ends in time loses no value or cast")
 @once
 async def test_open_streams_and_promises_do_not_keep_a_value_from_moving(sim):
     web, *_ = await hosts(sim, "ab", Streaming)
@@ -201,6 +225,7 @@ async def test_a_value_outlives_a_failed_start_at_its_new_host(sim):
     assert await ref.call(Cart.get) == [1]
 
 
+@Promise("A move that ends in time loses no value or cast")
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("value", "reason"),
@@ -285,6 +310,7 @@ async def test_messages_after_a_crash_wait_for_the_next_owner(sim):
     assert await ref.call(Cart.get) == [1]
 
 
+@Promise("A move that ends in time loses no value or cast")
 @pytest.mark.long
 @once
 async def test_hosts_without_standing_links_lose_nothing(sim):
@@ -299,6 +325,7 @@ async def test_hosts_without_standing_links_lose_nothing(sim):
     await assert_kept(web)
 
 
+@Promise("Work that fits into a shutdown's time is not lost")
 @once
 async def test_actors_of_the_last_host_use_its_entities_until_they_end(sim, caplog):
     seen, ends = [], []

@@ -18,6 +18,7 @@ from clusterkit.inspection.sender import ask
 from clusterkit.runtime.process.loop import BETWEEN
 from clusterkit.testing import simulated
 from clusterkit.trio_internals import FAILED
+from tests.promises import Promise
 
 from .carts import Cart, Streaming, cart, counts, each, hosts
 
@@ -95,6 +96,9 @@ async def test_a_concurrent_handler_keeps_the_task(sim):
     assert await cart(node, "k").call(Busy.slowly, 1) == []
 
 
+@Promise(
+    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
+)
 @pytest.mark.parametrize("cls", [Cart, Busy])
 @once
 async def test_no_message_is_lost_while_the_task_ends(sim, cls):
@@ -262,6 +266,7 @@ async def test_it_ends_when_it_is_idle_for_long(sim):
     assert ends == [("k", "idle")]
 
 
+@Promise("A move that ends in time loses no value or cast")
 @once
 async def test_it_moves_and_is_saved_at_a_shutdown(sim):
     web, *_ = await hosts(sim, "ab", store="app.db")

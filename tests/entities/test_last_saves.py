@@ -157,6 +157,7 @@ async def test_entities_that_cannot_save_do_not_fill_the_memory(sim):
     assert await cart(a, "g").call(Cart.add, 1) == [1]
 
 
+@Promise("A move that ends in time loses no value or cast")
 @once
 async def test_it_stays_if_the_next_host_is_of_an_earlier_release(sim):
     web, a, b = await hosts(sim, "ab", store=STORE)

@@ -153,6 +153,7 @@ async def test_entities_outlast_a_store_that_is_away_for_a_minute(sim):
     assert await cart(a).call(Cart.buy, 3) == [1, 3]
 
 
+@Promise("A move that ends in time loses no value or cast")
 @once
 async def test_a_host_with_a_store_takes_over_from_one_without(sim):
     web, a = await hosts(sim, "a")
@@ -202,6 +203,7 @@ async def test_an_idle_entity_keeps_its_changes_until_the_store_is_back(sim, fau
     assert await cart(a).call(Cart.get) == [1]
 
 
+@Promise("A move that ends in time loses no value or cast")
 @once
 async def test_an_idle_entity_that_cannot_save_lets_its_key_move(sim):
     web, a, b = await hosts(sim, "ab", Brief, store=STORE)

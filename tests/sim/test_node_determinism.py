@@ -90,6 +90,7 @@ async def disturb(sim):
     await sim.nodes["anna"].gossip.remove("dora")
 
 
+@Promise("The simulator repeats the run of a seed")
 def test_a_run_of_trio_in_another_thread_does_not_change_the_trace():
     async def race(note):
         async def one(i):
@@ -153,6 +154,7 @@ async def same_names(sim):
             sim.trace(f"{type(error).__name__} {error}")
 
 
+@Promise("The simulator repeats the run of a seed")
 def test_meeting_a_node_of_the_same_name_depends_on_the_seed_only():
     traces = [simulate(same_names, seed=1).lines for _ in range(3)]
     assert any("NameTaken" in line for line in traces[0])

@@ -93,6 +93,7 @@ async def test_an_entity_loses_its_reminders_and_cannot_save_the_past(store_url)
         assert await node.call("account/a", "add") == 1
 
 
+@Promise("What save has committed is never lost")
 @few_seeds
 async def test_a_repeated_delete_spares_a_later_value(sim):
     a, b = [(await sim.start(name, store="app.db")).store for name in "ab"]

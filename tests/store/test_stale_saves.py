@@ -152,3 +152,15 @@ async def test_a_save_in_doubt_excuses_only_its_own_change_of_the_row(store_url)
             _, stored = await store.load("k", found)
             expected = (Stale, found) if found == "theirs" else (type(None), "mine")
             assert (type(error), stored) == expected
+
+
+@Promise("its save is stale: it is refused, and stores nothing")
+async def test_a_save_in_doubt_does_not_excuse_the_deletion_by_another(store_url):
+    async with node_with(store_url) as node:
+        store = node.store
+        unsure = tuple(StoredValue(0).unconfirmed_with(store.encode("in doubt")))
+        seen = await store.save("k", "a", 0, "first")
+        deleted = await store.save("k", "a", seen, None)
+        with pytest.raises(Stale):
+            await StoredValue(seen, unsure).write(store, "k/a", store.encode("mine"))
+        assert await store.load("k", "a") == (deleted, None)

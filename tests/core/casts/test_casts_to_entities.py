@@ -83,6 +83,9 @@ async def remind(entity):
     await entity.remind("later", after=3600)
 
 
+@Promise(
+    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
+)
 @pytest.mark.long_cases
 @pytest.mark.parametrize("in_init", [save, remind])
 def test_casts_wait_while_init_cannot_write(in_init, sim_seed):
@@ -242,6 +245,9 @@ def test_a_host_that_shuts_down_passes_on_held_casts(max_entities, sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise(
+    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
+)
 @pytest.mark.long
 @pytest.mark.parametrize("sender", ["node", "client"])
 def test_casts_that_wait_for_room_find_the_next_host(sender, sim_seed):

@@ -64,6 +64,7 @@ async def test_a_pipeline_finishes_in_any_order_of_its_starts(sim):
     assert done == list(range(200))
 
 
+@Promise("Work that fits into a shutdown's time is not lost")
 @pytest.mark.parametrize(("count", "fits"), [(60, True), (100, False)])
 @once
 async def test_only_a_backlog_that_is_too_long_goes_back(sim, count, fits):
@@ -78,6 +79,7 @@ async def test_only_a_backlog_that_is_too_long_goes_back(sim, count, fits):
     assert done == list(range(count))
 
 
+@Promise("Work that fits into a shutdown's time is not lost")
 @pytest.mark.parametrize("source", ["loop", "timer", "task"])
 @once
 async def test_endless_sources_wait_while_their_receiver_finishes(sim, source):
@@ -118,6 +120,7 @@ async def test_endless_sources_wait_while_their_receiver_finishes(sim, source):
     assert done == sent
 
 
+@Promise("Work that fits into a shutdown's time is not lost")
 @pytest.mark.trio_only("its worker is a task in a nursery")
 @pytest.mark.parametrize("owner", ["init", "program"])
 @once
@@ -155,6 +158,7 @@ async def test_a_handler_may_wait_for_a_task_that_casts(sim, owner):
     assert sim.now < (0.5 if owner == "init" else 5)
 
 
+@Promise("Work that fits into a shutdown's time is not lost")
 @once
 async def test_a_handler_on_asyncio_may_wait_for_a_task_that_casts(sim):
     class Stage(aio.GenServer):
@@ -183,6 +187,7 @@ async def test_a_handler_on_asyncio_may_wait_for_a_task_that_casts(sim):
     assert sim.now < 0.5
 
 
+@Promise("Work that fits into a shutdown's time is not lost")
 @once
 async def test_an_actor_that_a_handler_polls_gets_its_timers(sim):
     done = []
@@ -215,6 +220,7 @@ async def test_an_actor_that_a_handler_polls_gets_its_timers(sim):
     assert sim.now < 2.5
 
 
+@Promise("Work that fits into a shutdown's time is not lost")
 @once
 async def test_a_callee_may_need_a_cast_to_another_actor_for_its_answer(sim):
     done = []
@@ -244,6 +250,9 @@ async def test_a_callee_may_need_a_cast_to_another_actor_for_its_answer(sim):
     assert done == list(range(10))
 
 
+@Promise(
+    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
+)
 @pytest.mark.parametrize("size", [0, 70_000])
 @once
 async def test_a_node_that_leaves_first_delivers_its_held_casts(sim, size):
@@ -271,6 +280,9 @@ async def test_a_node_that_leaves_first_delivers_its_held_casts(sim, size):
     assert done == list(range(60))
 
 
+@Promise(
+    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
+)
 @once
 async def test_no_cast_is_accepted_after_the_link_has_drained(sim):
     _, b = await two_nodes(sim, {"sink": sink([])}, disk=True)
@@ -279,6 +291,7 @@ async def test_no_cast_is_accepted_after_the_link_has_drained(sim):
         await b.cast("sink@a", "put", 0)
 
 
+@Promise("Work that fits into a shutdown's time is not lost")
 @once
 async def test_a_callee_may_cast_and_call_back(sim):
     done = []
@@ -318,6 +331,7 @@ async def test_held_casts_do_not_choke_their_sender(sim, disk):
     assert done == list(range(40))
 
 
+@Promise("Work that fits into a shutdown's time is not lost")
 @once
 async def test_casts_that_have_waited_for_a_slow_actor_enter_before_the_stop(sim):
     actors = {"sink": sink(done := []), "slow": sink([], 0.1)}
@@ -383,6 +397,7 @@ async def shut_down_soon(node):
     await node.shutdown()
 
 
+@Promise("Work that fits into a shutdown's time is not lost")
 @once
 async def test_a_sender_with_a_long_promise_does_not_outlast_its_receiver(sim):
     class Orders(relay("sink")):
@@ -403,6 +418,7 @@ async def test_a_sender_with_a_long_promise_does_not_outlast_its_receiver(sim):
     assert done == list(range(200))
 
 
+@Promise("a terminate that needs little time runs within drain_timeout")
 @pytest.mark.parametrize("has_begun", [False, True])
 @once
 async def test_terminate_gets_an_answer_by_cast(sim, has_begun):
@@ -428,6 +444,7 @@ async def test_terminate_gets_an_answer_by_cast(sim, has_begun):
     assert heard == ["bye", "done"]
 
 
+@Promise("a terminate that needs little time runs within drain_timeout")
 @once
 async def test_a_stream_does_not_keep_terminate_from_earlier_actors(sim):
     class Feed(GenServer):
@@ -482,6 +499,9 @@ async def test_a_call_behind_a_held_cast_or_to_a_stopped_actor_gets_node_down(si
             await trio.sleep(0.1)
 
 
+@Promise(
+    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
+)
 @once
 async def test_held_casts_go_back_from_an_actor_that_pauses(sim):
     done = []
@@ -517,6 +537,9 @@ async def test_a_cut_handler_is_counted_while_the_node_has_listeners(sim, concur
     assert a.statistics().dropped == {"actor_ended": 1}
 
 
+@Promise(
+    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
+)
 @once
 async def test_a_moving_entity_begins_no_concurrent_cast(sim):
     done = []

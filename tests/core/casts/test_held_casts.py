@@ -93,6 +93,9 @@ async def test_a_backlog_waits_in_the_outbox_and_others_pass_it(sim, size):
     await until(lambda: a.kernel.links()[0].outbox_bytes == 0)
 
 
+@Promise(
+    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
+)
 @pytest.mark.long
 @once
 async def test_a_mailbox_that_is_full_by_bytes_holds_casts_too(sim):
@@ -127,6 +130,7 @@ async def test_a_call_does_not_overtake_held_casts(sim):
     assert b.statistics().busy == {}
 
 
+@Promise("A monitor fires once")
 @pytest.mark.long_cases
 @pytest.mark.parametrize("is_held", [False, True])
 @once
@@ -157,6 +161,31 @@ async def test_a_surplus_fails_no_cast_while_the_actor_makes_progress(sim):
     for number in range(500, 600):
         await a.cast("tiny@b", "put", number)
     await until(lambda: got(b) == [*range(600)])
+
+
+@Promise("refuses no cast while it makes progress")
+@pytest.mark.parametrize(
+    "small",
+    [
+        {"outbox_messages": 4, "window_records": 4},
+        {
+            "outbox_bytes": 65_536,
+            "window_bytes": 4096,
+            "ack_bytes": 512,
+            "max_message": 65_536,
+        },
+    ],
+    ids=["casts", "bytes"],
+)
+@once
+async def test_a_node_with_small_limits_refuses_no_peer_with_the_defaults(sim, small):
+    b = await sim.start("b", config=Config(**small), actors={"tiny": Tiny})
+    a = await sim.start("a")
+    await a.meet(b.address)
+    for number in range(50):
+        a.cast_nowait("tiny@b", "put", number, bytes(8000))
+    await trio.sleep(1)
+    assert got(b) == [*range(50)]
 
 
 @Promise(

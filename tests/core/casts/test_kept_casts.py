@@ -283,6 +283,16 @@ async def test_an_outage_pauses_the_actor_and_ends_it_after_30_s(sim):
     assert 20 < sim.now - began < 70
 
 
+@Promise("or if it crashes because another actor is down for a short time")
+@once
+async def test_each_outage_has_its_own_30_s(sim):
+    a = await sim.start("a", actors={"worker": worker(done := [], keep_casts=True)})
+    for n in range(3):
+        await put_all(a, ["away"] * 6 + [n])
+        await trio.sleep(31)
+    assert done == [0, 1, 2]
+
+
 @Promise("Entities and actors with keep_casts=True keep waiting casts through a crash")
 @once
 async def test_a_restarting_actor_begins_no_concurrent_cast(sim):
@@ -303,6 +313,7 @@ async def test_a_restarting_actor_begins_no_concurrent_cast(sim):
     assert restarts(a) == 1
 
 
+@Promise("keep waiting casts through a crash")
 @pytest.mark.long
 def test_they_survive_an_exit_beside_a_loop_of_casts_while_the_node_leaves():
     worker = Actor("w0", "c", calls="desk@a", loop="init", keep=True, exits=(2,))

@@ -88,6 +88,7 @@ async def test_hosts_that_end_together_lose_no_cast_and_no_change(sim, gap):
     assert sorted(await readings_of(web, range(12))) == list(range(240))
 
 
+@Promise("Work that fits into a shutdown's time is not lost")
 @pytest.mark.long
 @once
 async def test_hosts_that_end_together_under_a_client_keep_each_answer(sim, caplog):
@@ -169,6 +170,7 @@ async def test_entities_finish_before_the_actors_that_they_cast_to(sim):
     assert done == list(range(30))
 
 
+@Promise("Work that fits into a shutdown's time is not lost")
 @pytest.mark.long
 @once
 async def test_a_terminate_may_cast_to_an_entity_of_the_only_host(sim):
@@ -181,6 +183,7 @@ async def test_a_terminate_may_cast_to_an_entity_of_the_only_host(sim):
     assert await readings_of(web, "k") == [1]
 
 
+@Promise("Work that fits into a shutdown's time is not lost")
 @once
 async def test_an_entity_gets_the_timer_for_an_answer_that_it_has_promised(sim):
     class Slow(meter()):
@@ -237,6 +240,9 @@ async def test_an_entity_that_hangs_delays_no_terminate_and_no_save(
     assert await readings_of(web, [hanging, other]) == [0, 1]
 
 
+@Promise(
+    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
+)
 @pytest.mark.long
 @once
 async def test_an_entity_that_crashes_in_a_shutdown_returns_its_casts(sim):
@@ -256,6 +262,7 @@ async def test_an_entity_that_crashes_in_a_shutdown_returns_its_casts(sim):
     assert len(await readings_of(web, "k")) >= 29
 
 
+@Promise("a terminate that needs little time runs within drain_timeout")
 @pytest.mark.long
 @once
 async def test_a_given_timeout_leaves_a_move_time_for_terminate(sim):
@@ -272,6 +279,7 @@ async def test_a_given_timeout_leaves_a_move_time_for_terminate(sim):
     assert await readings_of(web, [key]) == [1]
 
 
+@Promise("Work that fits into a shutdown's time is not lost")
 @pytest.mark.long
 @once
 async def test_a_concurrent_cast_finishes_if_the_next_host_ends_too(sim):

@@ -293,6 +293,7 @@ async def test_a_moving_entity_of_an_ending_host_waits_for_no_restart(sim):
     assert done == [0]
 
 
+@Promise("Work that fits into a shutdown's time is not lost")
 @pytest.mark.parametrize("sender", ["a", "c"])
 @once
 async def test_a_call_to_a_node_that_is_away_costs_a_shutdown_no_backlog(sim, sender):
@@ -307,6 +308,9 @@ async def test_a_call_to_a_node_that_is_away_costs_a_shutdown_no_backlog(sim, se
     assert done == list(range(40))
 
 
+@Promise(
+    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
+)
 @pytest.mark.parametrize("disk", [True, False])
 @once
 async def test_a_handlers_cast_waits_for_the_restart_of_the_only_host(sim, disk):

@@ -364,6 +364,7 @@ async def test_two_actors_that_fill_each_other_go_on(sim, place):
     assert restarts(a) + restarts(b) == 0
 
 
+@Promise("refuses no cast while it makes progress")
 @PLACES
 @once
 async def test_an_actor_may_exceed_the_mailbox_of_one_that_calls_it(sim, place):
@@ -421,6 +422,9 @@ async def test_a_long_ring_of_full_actors_goes_on(sim):
     assert restarts(a) == 0
 
 
+@Promise(
+    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
+)
 @pytest.mark.parametrize("disk", [True, False])
 @once
 async def test_a_cast_handler_waits_out_a_restart_with_a_full_outbox(sim, disk):
@@ -436,6 +440,9 @@ async def test_a_cast_handler_waits_out_a_restart_with_a_full_outbox(sim, disk):
     assert (done, restarts(a)) == (list(range(20)), 0)
 
 
+@Promise(
+    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
+)
 @once
 async def test_a_handler_waits_for_an_actor_that_starts_late(sim):
     done, config = [], Config(window_records=4)

@@ -82,6 +82,7 @@ async def test_the_last_cast_of_a_long_backlog_reaches_the_next_stage(
     assert done == list(range(count))
 
 
+@Promise("Work that fits into a shutdown's time is not lost")
 @pytest.mark.long
 @pytest.mark.parametrize("disk", [True, False])
 @once
@@ -156,6 +157,7 @@ async def test_the_casts_of_answered_calls_are_handled(sim, order):
     assert sorted(done) == list(range(70))
 
 
+@Promise("Work that fits into a shutdown's time is not lost")
 @pytest.mark.parametrize("seed", range(8))
 def test_a_cast_that_has_waited_for_room_reaches_the_next_stage(seed):
     first = Actor("first", "a", mailbox=1, seconds=2.0, to=("second",))

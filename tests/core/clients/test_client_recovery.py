@@ -39,6 +39,7 @@ async def end(sim, name, how):
         await sim.crash(name, silent=how == "power")
 
 
+@Promise("A client reconnects by itself")
 @pytest.mark.parametrize("address", [None, "elsewhere"])
 @pytest.mark.parametrize("how", some_long(["stop", "kill", "power"], "stop", "kill"))
 def test_an_idle_client_reaches_a_host_that_was_away(sim_seed, how, address):
@@ -124,6 +125,7 @@ def test_the_first_call_after_a_long_outage_of_all_hosts_dials(sim_seed, back, t
     simulate(main, seed=sim_seed)
 
 
+@Promise("A client reconnects by itself")
 @pytest.mark.long
 def test_a_given_node_is_dialled_where_it_has_moved_last(sim_seed):
     async def main(sim):

@@ -76,6 +76,9 @@ def test_messages_during_restarts_are_delivered_or_reported(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise(
+    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
+)
 def test_casts_to_a_crashed_peer_reach_its_next_incarnation(sim_seed):
     async def main(sim):
         a, _ = await form(sim, "ab", actors={"list": Collector}, disk=True)
@@ -135,6 +138,9 @@ def test_a_peer_is_down_after_two_seconds_without_a_session(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise(
+    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
+)
 def test_casts_to_a_peer_that_is_down_arrive_when_it_is_back(sim_seed):
     async def main(sim):
         a, _ = await form(sim, "ab", actors={"list": Collector})
@@ -187,6 +193,7 @@ def test_an_idle_link_stays_up(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("Work that fits into a shutdown's time is not lost")
 def test_a_shutdown_sends_queued_messages(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab", actors={"list": Collector})
@@ -199,6 +206,7 @@ def test_a_shutdown_sends_queued_messages(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("Work that fits into a shutdown's time is not lost")
 def test_a_shutdown_lets_actors_finish_their_calls(sim_seed):
     async def main(sim):
         a, _ = await form(sim, "ab", actors={"slow": Slow})
@@ -231,6 +239,7 @@ def test_a_shutdown_has_a_deadline(sim_seed, timeout):
     simulate(main, seed=sim_seed)
 
 
+@Promise("Work that fits into a shutdown's time is not lost")
 def test_a_cancelled_block_also_sends_queued_messages(sim_seed):
     async def main(sim):
         b = await sim.start("b", actors={"list": Collector})
@@ -301,6 +310,7 @@ def test_calls_on_a_node_that_has_shut_down_raise_node_down(on_exit):
     simulate(main)
 
 
+@Promise("refuses no cast while it makes progress")
 @pytest.mark.long
 def test_a_slow_actor_gets_all_awaited_casts(sim_seed):
     async def main(sim):
@@ -367,6 +377,7 @@ def test_a_sender_that_cannot_wait_gets_mailbox_full_at_once(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("refuses no cast while it makes progress")
 def test_a_burst_at_a_full_mailbox_arrives_whole(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab", actors={"slow": Slow})
@@ -380,6 +391,7 @@ def test_a_burst_at_a_full_mailbox_arrives_whole(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("refuses no cast while it makes progress")
 def test_backpressure_ends_though_the_link_breaks(sim_seed):
     async def main(sim):
         config = Config(busy_wait=60.0)
@@ -400,6 +412,7 @@ def test_backpressure_ends_though_the_link_breaks(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("Within its timeout it returns the handler's value")
 def test_a_late_answer_does_not_affect_later_calls(sim_seed):
     async def main(sim):
         a, _ = await form(sim, "ab", actors={"slow": Slow})

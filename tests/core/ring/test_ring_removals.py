@@ -6,6 +6,7 @@ import pytest
 import trio
 
 from clusterkit.testing import simulate
+from tests.promises import Promise
 from tests.sim.rings import form, members, until
 
 
@@ -16,6 +17,7 @@ async def remove_as_dead(sim, name):
     await sim.nodes["a"].gossip.remove_dead(name)
 
 
+@Promise("old data brings nobody back")
 @pytest.mark.long
 def test_a_newcomer_whose_seed_was_removed_does_not_bring_it_back():
     async def main(sim):

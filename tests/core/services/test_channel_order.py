@@ -211,6 +211,7 @@ def test_late_handlers_get_the_kept_messages_of_all_senders_oldest_first(sim_see
     simulate(main, seed=sim_seed)
 
 
+@Promise("Work that fits into a shutdown's time is not lost")
 @pytest.mark.long_cases
 @pytest.mark.parametrize("is_client", [False, True])
 @pytest.mark.parametrize(("seconds", "handled"), [(0.1, 5), (1000, 0)])

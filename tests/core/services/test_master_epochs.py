@@ -6,6 +6,7 @@ import pytest
 import trio
 
 from clusterkit.testing.sim import simulate
+from tests.promises import Promise
 from tests.sim.rings import form, until
 
 LATEST = 2**63 - 1
@@ -80,6 +81,7 @@ def test_a_node_rejects_epochs_in_its_own_name(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("epochs grow if clocks are right")
 @pytest.mark.long
 def test_announcements_of_a_dead_node_promote_no_master(sim_seed):
     async def main(sim):

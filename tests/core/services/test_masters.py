@@ -36,6 +36,7 @@ async def form_candidates(sim, letters, weights=(), **options):
     return nodes
 
 
+@Promise("published keys, services and masters")
 @pytest.mark.long
 @pytest.mark.parametrize("required", [1, 2, 3])
 def test_the_candidates_with_the_greatest_weights_are_chosen(sim_seed, required):
@@ -152,6 +153,7 @@ def test_a_promoted_node_replaces_the_earliest_master(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("published keys, services and masters")
 @pytest.mark.long
 def test_a_demoted_master_is_replaced_and_can_return(sim_seed):
     async def main(sim):
@@ -215,6 +217,7 @@ def test_after_a_partition_the_extra_master_is_demoted(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("published keys, services and masters")
 def test_an_epoch_known_from_a_message_only_is_overruled_for_all(sim_seed):
     async def main(sim):
         nodes = a, b, c = await form_candidates(sim, "abc")
@@ -231,6 +234,7 @@ def test_an_epoch_known_from_a_message_only_is_overruled_for_all(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("published keys, services and masters")
 @pytest.mark.long
 def test_a_master_that_crashes_at_once_does_not_block_the_next(sim_seed):
     async def main(sim):
@@ -294,6 +298,22 @@ def test_an_epoch_grows_across_a_restart_within_milliseconds(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("epochs grow if clocks are right")
+def test_an_epoch_exceeds_the_earlier_ones_beyond_a_partition(sim_seed):
+    async def main(sim):
+        a, b = await form_candidates(sim, "ab", required=0)
+        epochs = [a.masters.promote()]
+        await until(lambda: agree([a, b], 1))
+        sim.partition({"a"}, {"b"})
+        for node in (a, a, b, a):
+            node.masters.demote()
+            await trio.sleep(0.002)
+            epochs.append(node.masters.promote())
+        assert epochs == sorted(set(epochs))
+
+    simulate(main, seed=sim_seed)
+
+
 @Promise("published keys, services and masters")
 @pytest.mark.long
 def test_a_node_that_is_not_a_candidate_sees_the_masters(sim_seed):
@@ -345,6 +365,7 @@ def test_invalid_settings_of_a_candidate_are_rejected(wrong):
     simulate(main)
 
 
+@Promise("published keys, services and masters")
 def test_a_node_whose_keys_are_full_can_become_master():
     async def main(sim):
         a = await sim.start("a")

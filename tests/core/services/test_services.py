@@ -64,6 +64,7 @@ def test_a_node_is_ready_when_a_member_offers_the_needed_service(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("published keys, services and masters")
 def test_a_need_is_satisfied_by_an_existing_provider(sim_seed):
     async def main(sim):
         a, b, _ = await form(sim, "abc")
@@ -347,6 +348,7 @@ def test_the_old_info_is_used_until_the_new_one_is_set_up(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("The hooks of services.setup run in order for each provider")
 def test_a_restarted_provider_is_set_up_again(sim_seed):
     async def main(sim):
         a, _ = await form(sim, "ab", disk=True)
@@ -374,6 +376,7 @@ async def raise_incarnation(node, by):
     await by.call(f"{MEMBERS}@{node.name}", "tell", {node.name: claim})
 
 
+@Promise("published keys, services and masters")
 @pytest.mark.long
 def test_a_node_whose_incarnation_rises_stays_provider_and_master(sim_seed):
     async def main(sim):
@@ -393,6 +396,7 @@ def test_a_node_whose_incarnation_rises_stays_provider_and_master(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("published keys, services and masters")
 @pytest.mark.long
 def test_a_live_provider_that_does_not_confirm_its_keys_comes_back(
     sim_seed, monkeypatch
@@ -573,6 +577,7 @@ def test_ready_returns_only_services_with_a_provider():
     simulate(main)
 
 
+@Promise("The hooks of services.setup run in order for each provider")
 def test_a_provider_that_restarts_with_the_same_info_is_set_up_again(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab", disk=True)

@@ -59,6 +59,7 @@ async def pair(sim, actors, **options):
     return a, b
 
 
+@Promise("Work that fits into a shutdown's time is not lost")
 @pytest.mark.long
 @each_exit
 @once
@@ -90,6 +91,7 @@ async def test_a_long_mailbox_reaches_members_without_an_open_link(sim, on_exit)
     )
 
 
+@Promise("A monitor fires once")
 @each_exit
 @once
 async def test_terminate_gets_an_answer_by_cast_and_monitors_get_the_reason(
@@ -277,6 +279,9 @@ async def test_returned_casts_keep_their_order_across_a_broken_connection(sim):
     assert seen == [1, 2, 3]
 
 
+@Promise(
+    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
+)
 @once
 async def test_a_returned_cast_keeps_its_values_and_metadata(sim):
     seen, tenants, value = [], [], {"price": Decimal("1.10"), "at": (1, {2})}
@@ -453,6 +458,9 @@ async def test_kept_casts_survive_a_failed_init(sim, remedy):
     await eventually(lambda: seen == [1, 2, 3])
 
 
+@Promise(
+    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
+)
 @pytest.mark.long
 @pytest.mark.parametrize("starts", [True, False])
 @once
@@ -476,6 +484,9 @@ async def test_a_sender_waits_while_many_of_its_casts_are_kept(sim, starts):
         await eventually(lambda: b.statistics().dropped == {"no_actor": 48})
 
 
+@Promise(
+    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
+)
 @once
 async def test_a_node_that_left_keeps_held_casts_for_an_actor_that_starts_late(sim):
     seen = []

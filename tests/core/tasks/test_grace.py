@@ -62,6 +62,7 @@ async def test_a_shutdown_waits_for_a_task_and_answers_meanwhile(sim, cls, caplo
     assert "waiting_for_tasks n=1 seconds=6" in caplog.text
 
 
+@Promise("A running task gets its grace")
 @pytest.mark.long
 @both
 @once
@@ -255,6 +256,7 @@ async def test_a_kill_during_the_grace_uses_up_no_attempt(sim):
     assert sim.store("app.db").execute("select unfinished from ck_task") == [(0,)]
 
 
+@Promise("A running task gets its grace")
 @pytest.mark.long
 @once
 async def test_leave_waits_for_a_task(sim):

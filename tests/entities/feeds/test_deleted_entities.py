@@ -9,6 +9,7 @@ from tests.core.clients.counters import client_of
 from tests.durable.diaries import host, once
 from tests.fronts.aio.asgi import serving
 from tests.fronts.aio.running import HERE, on_asyncio
+from tests.promises import Promise
 
 
 class Slate(DurableEntity[str], kind="slate"):
@@ -31,6 +32,7 @@ class Memo(Slate, kind="memo", must_exist=True):
     pass
 
 
+@Promise("A watcher gets a snapshot, then each event once and in order")
 @pytest.mark.long_cases
 @pytest.mark.parametrize("how", ["erase", "delete"])
 @once

@@ -153,6 +153,26 @@ async def test_events_and_snapshots_wait_for_the_commit(sim):
 
 
 @Promise("snapshots, and the events of its turns, show only what is committed")
+@pytest.mark.parametrize("then", [None, "reject"])
+@once
+async def test_the_events_of_a_turn_do_not_leave_with_an_earlier_commit(sim, then):
+    _, ref = await board(sim, Durable)
+
+    async def pay():
+        with suppress(Rejected):
+            await ref.call(Durable.pay, "two", 0, then)
+
+    async with ref.subscribe(Durable.lines) as updates, trio.open_nursery() as nursery:
+        assert await seen(updates) == [[]]
+        sim.store(STORE).latency(0.5)
+        nursery.start_soon(ref.call, Durable.say, "one")
+        await trio.sleep(0.1)
+        nursery.start_soon(pay)
+        assert await seen(updates, 0.65) == ["one"]
+        assert await seen(updates, 2) == ([] if then else ["two"])
+
+
+@Promise("snapshots, and the events of its turns, show only what is committed")
 @pytest.mark.long_cases
 async def test_a_turn_that_a_real_store_refuses_is_not_shown(store_url):
     async with (

@@ -160,6 +160,7 @@ async def test_a_change_by_another_node_reaches_the_watchers(sim, cls, is_idle):
             assert await seen(updates, 30) == [[]]
 
 
+@Promise("After a move, crash or other gap, it gets a new snapshot")
 @once
 async def test_watches_of_running_and_idle_keys_are_sent_to_the_next_owner(sim):
     web, a, _ = await hosts(sim, "ab", Plain, store=STORE)
@@ -184,6 +185,7 @@ async def test_watches_of_running_and_idle_keys_are_sent_to_the_next_owner(sim):
         assert counts(a).active == 0
 
 
+@Promise("After a move, crash or other gap, it gets a new snapshot")
 @pytest.mark.long
 @once
 async def test_a_key_that_gets_another_owner_as_it_goes_idle_sends_its_watch_on(sim):
@@ -291,6 +293,7 @@ async def test_names_come_and_go_and_wake_the_entity(sim, cls):
         assert await seen(present, 10) == [["ann"], [[], ["bob"]]]
 
 
+@Promise("watchers lists current watchers")
 @pytest.mark.parametrize("cause", ["store", "room"])
 @once
 async def test_a_name_that_comes_while_the_entity_cannot_start_is_told_later(

@@ -192,6 +192,7 @@ async def test_clients_and_members_follow_an_entity_to_its_next_host(sim, end):
             assert await read(member) == await read(outside) == [kept + 1]
 
 
+@Promise("After a move, crash or other gap, it gets a new snapshot")
 @pytest.mark.long
 @once
 async def test_a_client_leaves_a_host_that_its_cluster_has_lost(sim):

@@ -17,6 +17,7 @@ from clusterkit.errors import (
     NoSuchHandler,
     RemoteFault,
 )
+from tests.promises import Promise
 
 from .running import (
     COOKIE,
@@ -113,6 +114,7 @@ async def test_a_cancelled_call_raises_at_once_and_is_withdrawn():
             assert await node.call("store", "read") == {}
 
 
+@Promise("Within its timeout it returns the handler's value")
 @in_thread
 @on_asyncio
 async def test_a_call_times_out_while_a_handler_holds_the_nodes_thread(monkeypatch):
@@ -300,6 +302,7 @@ async def test_a_property_returns_a_copy_of_what_the_node_changes():
         assert "mine" not in node.gossip.ignored
 
 
+@Promise("Within its timeout it returns the handler's value")
 @in_thread
 @on_asyncio
 async def test_each_call_keeps_its_timeout_while_the_nodes_thread_is_held(monkeypatch):

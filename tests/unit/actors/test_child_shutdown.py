@@ -110,6 +110,7 @@ async def test_a_restart_ends_them_likewise_and_begins_them_in_order(cls, second
         assert log[3:] == ["-c1", "+c0", "+c1", "+c2"]
 
 
+@Promise("Work that fits into a shutdown's time is not lost")
 @virtual
 async def test_children_that_stop_together_all_finish_at_a_shutdown():
     log = []

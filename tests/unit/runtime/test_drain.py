@@ -87,6 +87,7 @@ async def outcome(ref, handler, *args, into):
         into.append(type(error))
 
 
+@Promise("Work that fits into a shutdown's time is not lost")
 @virtual
 async def test_a_stop_waits_for_concurrent_handlers_before_terminate():
     async with alone() as node, trio.open_nursery() as nursery:
@@ -101,6 +102,7 @@ async def test_a_stop_waits_for_concurrent_handlers_before_terminate():
         assert log == ["worked", "worked", "terminate shutdown"]
 
 
+@Promise("Work that fits into a shutdown's time is not lost")
 @virtual
 async def test_a_stop_waits_for_promised_answers():
     async with pair(actors={"x": Busy}) as (a, b), trio.open_nursery() as nursery:
@@ -117,6 +119,7 @@ async def test_a_stop_waits_for_promised_answers():
         assert statistics_of(b, "x") is None
 
 
+@Promise("Work that fits into a shutdown's time is not lost")
 @pytest.mark.parametrize("how", ["cast", "timer"])
 @virtual
 async def test_casts_and_timers_are_handled_while_the_actor_stops(how):
@@ -291,6 +294,7 @@ async def test_leaving_the_block_lets_concurrent_handlers_finish():
         assert answers == ["done"]
 
 
+@Promise("A handler that was already hanging")
 @virtual
 async def test_an_actor_that_hangs_does_not_prevent_others_from_stopping():
     logs = {name: [] for name in ("one", "stuck", "two", "hung", "three")}
@@ -312,6 +316,7 @@ async def test_an_actor_that_hangs_does_not_prevent_others_from_stopping():
     }
 
 
+@Promise("Work that fits into a shutdown's time is not lost")
 @virtual
 async def test_an_actor_can_call_those_started_before_it_until_it_stops():
     class Front(Busy):

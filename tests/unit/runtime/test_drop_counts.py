@@ -8,6 +8,7 @@ import trio
 
 from clusterkit.events import Busy, Dropped
 from clusterkit.runtime.drop_counts import MAX_KINDS, MAX_TEXT, DropCounts
+from tests.promises import Promise
 from tests.unit.nodes import virtual
 
 
@@ -29,6 +30,7 @@ def lines(caplog):
     return [r.getMessage() for r in caplog.records if r.name == "clusterkit.actors"]
 
 
+@Promise("Only a killed process loses casts without a trace")
 @virtual
 async def test_many_messages_of_a_kind_make_one_event_with_their_number():
     async with trio.open_nursery() as nursery:
@@ -48,6 +50,7 @@ async def test_many_messages_of_a_kind_make_one_event_with_their_number():
     assert bench.started == 1
 
 
+@Promise("Only a killed process loses casts without a trace")
 @virtual
 async def test_each_message_is_published_once():
     async with trio.open_nursery() as nursery:

@@ -7,6 +7,7 @@ import trio
 
 from clusterkit import GenServer, call
 from clusterkit.errors import NodeDown
+from tests.promises import Promise
 from tests.unit.nodes import alone, virtual
 
 
@@ -85,6 +86,7 @@ async def test_others_cannot_start_actors_while_the_node_ends():
         assert raised.value.outcome == "not sent"
 
 
+@Promise("Work that fits into a shutdown's time is not lost")
 @virtual
 async def test_a_handler_can_finish_with_a_new_actor_while_the_node_ends():
     class Works(Child):

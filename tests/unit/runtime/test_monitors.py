@@ -87,6 +87,7 @@ async def test_a_down_has_the_reason_why_the_actor_stopped(remote, end, reason):
         assert await downs(watcher) == [("x@b", reason)]
 
 
+@Promise("A monitor fires once")
 @virtual
 async def test_a_down_has_the_number_that_monitor_returned():
     async with alone() as node:
@@ -99,6 +100,7 @@ async def test_a_down_has_the_number_that_monitor_returned():
         assert sorted(await watcher.call(Watcher.numbers)) == sorted(numbers)
 
 
+@Promise("A monitor fires once")
 @virtual
 async def test_a_reference_can_be_monitored():
     async with alone() as node:
@@ -149,6 +151,7 @@ async def test_a_monitor_of_an_unknown_actor_fires_at_once(target):
         assert await downs(watcher) == [(target, "noproc")]
 
 
+@Promise("A monitor fires once")
 @virtual
 async def test_a_monitor_of_an_actor_on_an_unknown_node_fires_at_once():
     async with alone() as node:
@@ -212,6 +215,7 @@ async def test_a_down_from_another_node_is_ignored():
         assert await downs(watcher) == [("x@b", "shutdown")]
 
 
+@Promise("A monitor fires once")
 @virtual
 async def test_a_short_loss_of_connection_fires_no_monitor():
     async with pair(actors={"x": Target}) as (a, b):
@@ -263,6 +267,7 @@ async def test_a_monitor_of_a_node_that_is_down_fires_at_once():
         a.network.heal()
 
 
+@Promise("A monitor fires once")
 @virtual
 async def test_a_monitor_of_a_node_that_was_given_up_fires_at_once():
     async with pair(actors={"x": Target}) as (a, _):
@@ -272,6 +277,7 @@ async def test_a_monitor_of_a_node_that_was_given_up_fires_at_once():
         assert await downs(watcher) == [("x@b", "noconnection")]
 
 
+@Promise("A monitor fires once")
 @virtual
 async def test_a_monitor_dials_a_node_that_was_down_when_last_tried():
     async with pair(actors={"x": Target}, connected=False) as (a, b):
@@ -287,6 +293,7 @@ async def test_a_monitor_dials_a_node_that_was_down_when_last_tried():
         assert await downs(watcher) == [("x@b", "shutdown")]
 
 
+@Promise("A monitor fires once")
 @virtual
 async def test_the_monitors_of_a_dropped_peer_are_removed():
     async with pair(actors={"x": Target}) as (a, b):
@@ -358,6 +365,7 @@ async def test_monitors_are_removed_when_their_actor_stops():
         ]
 
 
+@Promise("A monitor fires once")
 @virtual
 async def test_a_restarted_actor_only_gets_downs_of_its_new_monitors():
     async with pair(actors={"x": Target}) as (a, b):
@@ -373,6 +381,7 @@ async def test_a_restarted_actor_only_gets_downs_of_its_new_monitors():
         assert [known for _, known in downs] == [True]
 
 
+@Promise("A monitor fires once")
 @virtual
 async def test_an_actor_cannot_remove_the_monitor_of_another():
     async with alone() as node:
@@ -385,6 +394,7 @@ async def test_an_actor_cannot_remove_the_monitor_of_another():
         assert await downs(one) == [("x", "shutdown")]
 
 
+@Promise("A monitor fires once")
 @virtual
 async def test_a_target_may_have_an_address():
     async with pair(actors={"x": Target}, connected=False) as (a, b):
@@ -444,13 +454,18 @@ async def test_a_short_loss_of_connection_fires_no_monitor_of_a_node():
 
 
 @Promise("A monitor fires once")
+@pytest.mark.parametrize("is_connected", [True, False])
 @virtual
-async def test_a_node_that_returns_as_a_new_process_was_restarted():
+async def test_a_node_that_returns_as_a_new_process_was_restarted(is_connected):
     network = MemoryNetwork(Random(0))
     async with on_network(network, "a") as a:
         async with on_network(network, "b") as b:
-            await a.kernel.connect(b.address)
+            if is_connected:
+                await a.kernel.connect(b.address)
+            else:
+                a.kernel.set_address(b.info)
             heard, number = await watching_node(a, "b")
+            await until(lambda: a.kernel.is_connected("b"))
             network.crash("b")
             abandon(b)
         await trio.sleep(0.01)  # a process needs some time to start
@@ -459,6 +474,7 @@ async def test_a_node_that_returns_as_a_new_process_was_restarted():
             assert heard[0][0] == Down(number, "@b", "restarted")
 
 
+@Promise("A monitor fires once")
 @virtual
 async def test_a_monitor_connects_to_its_node():
     async with pair(connected=False) as (a, _b):
@@ -471,6 +487,7 @@ async def test_a_monitor_connects_to_its_node():
         a.network.heal()
 
 
+@Promise("A monitor fires once")
 @pytest.mark.parametrize("name", ["nowhere", "b"])
 @virtual
 async def test_a_monitor_of_an_unreachable_node_fires_at_once(name):
@@ -521,6 +538,7 @@ async def test_a_monitor_of_a_node_can_be_removed():
         assert await downs(watcher) == []
 
 
+@Promise("A monitor fires once")
 @virtual
 async def test_the_down_of_a_restarted_node_comes_between_old_and_new_messages():
     class Hearing(Shared):

@@ -123,6 +123,9 @@ def test_all_casts_of_several_frames_are_handled_at_once(compared):
     assert compared([casts(*range(100)), binary]).direct == 110
 
 
+@Promise(
+    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
+)
 @pytest.mark.long_cases
 @pytest.mark.parametrize("deed", DEEDS)
 @pytest.mark.parametrize("before", [0, 4, 20])
@@ -148,6 +151,9 @@ def test_a_draining_actor_uses_its_mailbox(compared):
     assert compared([[beside, *casts("exit")]], [casts(*range(10))]).direct == 0
 
 
+@Promise(
+    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
+)
 @pytest.mark.parametrize("deed", ["crash", "exit"])
 @virtual
 async def test_what_is_sent_after_the_read_is_for_the_next_run(deed):
@@ -161,6 +167,9 @@ async def test_what_is_sent_after_the_read_is_for_the_next_run(deed):
         assert [line[0] for line in outcome.log[::2]] == [deed, "next"]
 
 
+@Promise(
+    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
+)
 @virtual
 async def test_what_is_sent_after_a_concurrent_crash_is_for_the_next_run():
     outcome = SimpleNamespace(log=[], direct=0)

@@ -77,6 +77,7 @@ async def test_running_handlers_choke_remote_senders():
         assert "x" not in a.kernel.peers["b"].choked
 
 
+@Promise("refuses no cast while it makes progress")
 @virtual
 async def test_casts_beyond_twice_the_mark_wait_for_running_handlers():
     async with pair(actors={"x": Slow}) as (a, b):

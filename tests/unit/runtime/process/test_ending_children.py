@@ -116,6 +116,7 @@ async def test_a_child_that_hangs_from_its_first_message_is_cut():
             assert await until(lambda: log == ["-top", "+top"])
 
 
+@Promise("ends them before itself")
 @virtual
 async def test_a_handler_that_crashes_when_it_is_cut_leaves_no_children_behind():
     class Mid(Nested):

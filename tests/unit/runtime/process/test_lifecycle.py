@@ -108,6 +108,9 @@ async def test_an_actor_whose_start_was_cancelled_is_not_restarted():
     assert log == ["__init__", "terminate shutdown"]
 
 
+@Promise(
+    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
+)
 @virtual
 async def test_messages_that_arrive_during_init_are_handled_after_it():
     class Slow(GenServer):
@@ -292,6 +295,9 @@ async def test_a_paused_actor_handles_its_messages_after_resume():
         assert sorted(answers) == [1, 2, 3]
 
 
+@Promise(
+    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
+)
 @virtual
 async def test_resume_twice_handles_each_message_once():
     async with alone() as node:

@@ -105,6 +105,9 @@ async def test_queued_calls_whose_callers_gave_up_make_room():
         assert await ref.call(SmallSink.read) == []
 
 
+@Promise(
+    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
+)
 @pytest.mark.parametrize("policy", ["wait", "raise"])
 @pytest.mark.parametrize("event", ["serial", "plain", "beside"])
 @virtual

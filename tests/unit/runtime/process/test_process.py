@@ -403,6 +403,9 @@ async def test_what_is_sent_after_the_end_of_a_run_is_for_the_next(event):
         assert statistics_of(b, "x").dropped == 0
 
 
+@Promise(
+    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
+)
 @virtual
 async def test_what_is_sent_after_a_crash_survives_a_failed_init():
     class Stumbling(Archive):

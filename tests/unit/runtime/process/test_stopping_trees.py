@@ -83,6 +83,7 @@ async def test_all_of_many_children_finish_at_a_shutdown(layout):
     assert ended[-1] == "top"
 
 
+@Promise("ends them before itself")
 @virtual
 async def test_children_that_have_the_time_end_one_after_the_other():
     ended, layout = [], {"db": 0.01, "mid": writers(10, seconds=0.5)}
@@ -91,6 +92,7 @@ async def test_children_that_have_the_time_end_one_after_the_other():
     assert ended == in_order({"top": layout})
 
 
+@Promise("Work that fits into a shutdown's time is not lost")
 @pytest.mark.parametrize("busy", [["web"], ["web", "api", "last"], ["mid"], ["top"]])
 @pytest.mark.parametrize("is_stopping", [False, True])
 @virtual
@@ -107,6 +109,7 @@ async def test_a_busy_actor_leaves_time_for_the_others(busy, is_stopping):
     assert ended.index("writer") < ended.index("db")
 
 
+@Promise("Work that fits into a shutdown's time is not lost")
 @virtual
 async def test_a_child_is_not_cancelled_early_if_no_terminate_waits_for_it():
     class Plain(Supervisor):

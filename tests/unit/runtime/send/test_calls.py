@@ -62,6 +62,7 @@ async def test_a_call_times_out_after_five_seconds(target):
         assert caught.value.call_id > 0
 
 
+@Promise("Within its timeout it returns the handler's value")
 @virtual
 async def test_the_default_timeout_is_configured():
     async with alone(config={"call_timeout": 0.5}) as node:
@@ -107,6 +108,7 @@ async def test_a_timeout_too_large_for_the_wire_can_be_used():
         assert await slow.call(Slow.sleep, 1, "done") == "done"
 
 
+@Promise("Within its timeout it returns the handler's value")
 @virtual
 async def test_a_timeout_of_zero_ends_the_call_at_once_and_leaves_nothing():
     async with pair(actors={"slow": Slow}) as (a, b):
@@ -140,6 +142,7 @@ async def test_a_surrounding_scope_that_is_shorter_raises_its_own_cancellation()
         assert node.statistics().pending_calls == 0
 
 
+@Promise("Within its timeout it returns the handler's value")
 @virtual
 async def test_a_longer_scope_does_not_swallow_the_call_timeout():
     async with alone() as node:

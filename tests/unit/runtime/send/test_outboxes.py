@@ -18,6 +18,9 @@ from tests.unit.servers import Sink, SmallSink
 from tests.waiting import until
 
 
+@Promise(
+    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
+)
 @virtual
 async def test_casts_to_an_unreachable_node_are_queued():
     async with pair(actors={"sink": Sink}) as (a, b):
@@ -63,6 +66,9 @@ async def test_a_cast_to_a_full_outbox_waits_and_then_raises():
         a.network.heal()
 
 
+@Promise(
+    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
+)
 @virtual
 async def test_a_waiting_cast_continues_when_the_outbox_has_room():
     async with pair(actors={"sink": Sink}, config=FEW) as (a, b):
@@ -233,6 +239,9 @@ async def test_a_sender_that_waits_for_a_busy_link_continues_when_it_breaks():
         await until(lambda: statistics_of(b, "sink").handled == 300)
 
 
+@Promise(
+    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
+)
 @virtual
 async def test_a_waiting_cast_uses_the_next_link_when_its_own_is_dropped():
     async with pair(actors={"sink": Sink}, config=FEW) as (a, b):
