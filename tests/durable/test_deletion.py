@@ -10,6 +10,7 @@ import trio
 
 from clusterkit import DurableEntity, Rejected, call, create_cluster, feed, task
 from clusterkit.testing import simulated
+from tests.promises import Promise
 from tests.waiting import eventually, until
 
 once = simulated(seeds=[0])
@@ -196,6 +197,7 @@ async def test_watchers_get_a_snapshot_of_the_deleted_state(sim):
             assert (await anext(found)).value == []
 
 
+@Promise("A post takes effect once")
 @pytest.mark.long
 @pytest.mark.parametrize("latency", [0, 0.05])
 @simulated(seeds=range(3))
@@ -220,6 +222,7 @@ def store(request, tmp_path):
     return request.getfixturevalue("postgres_url")
 
 
+@Promise("A post takes effect once")
 @pytest.mark.long
 async def test_a_deletion_removes_own_and_set_aside_posts_and_no_others(store, caplog):
     cls = member_with(seen=(seen := []))
@@ -252,6 +255,7 @@ async def test_a_deletion_removes_own_and_set_aside_posts_and_no_others(store, c
     assert not seen
 
 
+@Promise("A post takes effect once")
 @once
 async def test_posts_that_wait_for_another_try_end_only_if_they_are_its_own(sim):
     cls = member_with(seen=(seen := []))
@@ -279,6 +283,7 @@ async def test_a_second_deletion_leaves_nothing_of_init(sim):
         assert rows(sim) == [0, 0, 0, 0]
 
 
+@Promise("A post takes effect once")
 @once
 async def test_a_post_arrives_although_init_deletes_the_new_key(sim):
     class Tidy(member_with(), kind="member"):

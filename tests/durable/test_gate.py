@@ -199,6 +199,7 @@ async def test_the_turns_before_a_crash_commit_and_those_after_it_see_them(sim):
     assert isinstance(fault, RemoteFault)
 
 
+@Promise("An answer means the turn is committed")
 @pytest.mark.parametrize("reason", ["shutdown", "moved", "idle", "normal"])
 @once
 async def test_a_run_ends_after_its_commits(sim, reason):
@@ -279,6 +280,7 @@ async def test_a_turn_that_changes_nothing_is_checked(sim, event, commits):
     assert len(commits) == 1
 
 
+@Promise("A read sees every turn answered before it began")
 @once
 async def test_a_cast_that_changes_nothing_ends_a_stale_entity(sim):
     node = await slow_host(sim)

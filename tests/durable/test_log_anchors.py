@@ -57,6 +57,7 @@ async def test_a_deletion_that_has_left_the_head_holds(store_url, deletion, new)
         assert await stored_entries(node) == len(new)
 
 
+@Promise("A log has each committed append once, in order")
 @pytest.mark.long_cases
 async def test_a_log_that_was_begun_anew_keeps_the_rows_of_both_heads(store_url):
     second = "insert into ck_log values ('shop', 'k', 'notes', 7, 1, 0, 'notes')"

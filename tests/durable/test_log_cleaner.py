@@ -85,6 +85,7 @@ async def test_a_long_range_takes_turns_with_later_ones(store_url, long_id):
         assert await database.read(left) == []
 
 
+@Promise("What trim or delete removes leaves the store within minutes")
 async def test_a_long_range_without_entries_is_removed(store_url):
     """An import that was given up leaves such a range."""
     async with node_with(store_url) as node:

@@ -129,6 +129,7 @@ async def test_a_read_skips_what_an_unconfirmed_turn_has_trimmed(sim):
     assert await in_order(*calls) == [None, None]
 
 
+@Promise("A log has each committed append once, in order")
 @pytest.mark.long_cases
 @pytest.mark.parametrize(
     "rows", ["true", "kind like 'diary%'", "kind = 'diary/next'", "key like 'k%'"]

@@ -184,6 +184,7 @@ async def test_another_host_removes_hidden_entries_within_five_minutes(sim, step
     assert values(sim) == ("c" if step == 3 else "")
 
 
+@Promise("A log has each committed append once, in order")
 @once
 async def test_what_init_appends_to_a_deleted_key_counts_only_with_a_change(sim):
     class Greeter(Journal, kind="diary"):
@@ -200,6 +201,7 @@ async def test_what_init_appends_to_a_deleted_key_counts_only_with_a_change(sim)
     assert (stored(sim), visible(sim)) == ([], "ha")
 
 
+@Promise("A log has each committed append once, in order")
 @once
 async def test_init_moves_a_list_into_the_log_and_a_task_appends(sim):
     class Mover(Journal, kind="diary"):
@@ -228,6 +230,7 @@ async def test_init_moves_a_list_into_the_log_and_a_task_appends(sim):
     assert (stored(sim), visible(sim)) == ([], "abct")
 
 
+@Promise("A log has each committed append once, in order")
 @pytest.mark.parametrize(
     ("handler", "arguments", "text"),
     [

@@ -80,6 +80,25 @@ async def test_turns_that_share_a_commit_append_once_and_in_order(store_url):
         assert sorted(left) == [("l", 6), ("l", 7)]
 
 
+@Promise("A log has each committed append once, in order")
+async def test_a_page_has_no_entry_of_another_generation(store_url):
+    # Generations are random, so a deleted log may have a lower or a higher one.
+    leftover = """insert into ck_log_entry (kind, key, name, generation, number, at, data)
+    select kind, key, name, generation + :step, number, at, data from ck_log_entry
+    where generation = (select generation from ck_log)"""
+    async with node_with(store_url, entities=[Journal]) as node:
+        await node.entity(Journal, "k").call(Journal.add, "a", "b")
+
+        def read_beside_leftovers(transaction):
+            for step in -1, 1:
+                transaction.execute(leftover, step=step)
+            request = PageRequest("diary", "k", "history", None, None, 9)
+            return read_pages([request], transaction)
+
+        [page] = await node.store.database().transact(read_beside_leftovers)
+        assert [row[0] for row in page] == [1, 2]
+
+
 @pytest.mark.long
 async def test_a_page_is_bounded_in_bytes(store_url):
     async with node_with(store_url, entities=[Journal]) as node:

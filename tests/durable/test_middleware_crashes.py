@@ -32,6 +32,7 @@ class Flaky(Middleware):
             raise type("DecodeError", (Exception,), {})("bad token")
 
 
+@Promise("A call changes nothing if it raises Rejected")
 @once
 async def test_the_caller_gets_a_fault_and_the_key_stays_free(sim):
     a = await sim.start(
@@ -49,6 +50,7 @@ async def test_the_caller_gets_a_fault_and_the_key_stays_free(sim):
     assert await keyed.call(Till.ask, "ann") == 5
 
 
+@Promise("Neighbouring releases work together")
 @pytest.mark.long
 @once
 async def test_the_rejection_of_an_earlier_host_is_a_fault(sim):

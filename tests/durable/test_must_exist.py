@@ -22,6 +22,7 @@ from clusterkit import (
 )
 from clusterkit.errors import ConfigError, RemoteFault
 from clusterkit.runtime.faults import fault_forms
+from tests.promises import Promise
 
 from .diaries import STORE, Diary, host, once
 
@@ -132,6 +133,7 @@ async def test_a_post_and_an_idempotency_key_may_overtake_the_creation(sim):
         assert await order.idempotent("hook").call(Order.pay, 10) == 11
 
 
+@Promise("A failing step is retried")
 @pytest.mark.long
 @once
 async def test_a_step_and_an_update_are_tried_until_the_entity_exists(sim, caplog):

@@ -12,6 +12,7 @@ from tests.durable.newer_rows import Refusals
 from tests.durable.posts.logs import client_of
 from tests.durable.two_versions import SAID, New, Old
 from tests.operation.metrics.samples import total
+from tests.promises import Promise
 
 
 async def start(sim, name, cls, *seeds):
@@ -155,6 +156,7 @@ async def test_old_hosts_raise_the_alert_without_a_call(sim):
     assert alert() == 1
 
 
+@Promise("A call changes nothing if it raises Rejected")
 @pytest.mark.long
 @once
 async def test_a_call_in_doubt_does_not_claim_to_have_changed_nothing(sim):

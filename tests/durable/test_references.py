@@ -144,6 +144,7 @@ async def test_a_post_in_a_turn_is_checked_and_seen_by_middleware(sim):
     assert await bob.call(Till.add, 0) == 5
 
 
+@Promise("An answer means the turn is committed")
 @once
 async def test_a_turn_that_does_not_await_its_post_commits_with_it(sim):
     class Hasty(Till):

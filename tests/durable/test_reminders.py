@@ -154,6 +154,7 @@ async def test_missed_periods_arrive_as_one(sim, every, late, missed):
     assert arrived == [(timedelta(0), missed), *following]
 
 
+@Promise("A call changes nothing if it raises Rejected")
 @pytest.mark.parametrize("end", ["reject", "crash"])
 @once
 async def test_an_undone_turn_leaves_the_reminders_alone(sim, end):
@@ -181,6 +182,7 @@ async def test_a_turn_lists_its_own_changes_and_those_of_turns_at_the_gate(sim):
     assert list(await alarm.do("list")) == ["e"]
 
 
+@Promise("An answer means the turn is committed")
 @once
 async def test_the_last_turn_of_a_shared_commit_decides(sim):
     alarm = await Script().start(sim)
@@ -198,6 +200,7 @@ async def test_the_last_turn_of_a_shared_commit_decides(sim):
     assert [row[2] for row in alarm.rows()] == ["b", "d"]
 
 
+@Promise("A durable entity's reminder takes effect once when due")
 @pytest.mark.parametrize("times", [{"every": 60}, DAILY])
 @once
 async def test_a_period_alone_does_not_restart_its_reminder(sim, times):
@@ -277,6 +280,7 @@ async def test_a_second_delivery_waits_for_the_commit_of_the_first(sim):
     assert await alarm.rung() == [f"a{n}" for n in range(6)]
 
 
+@Promise("A durable entity's reminder takes effect once when due")
 @once
 async def test_an_outage_during_a_read_of_reminders_is_a_pause(sim):
     alarm = await Script().start(sim)

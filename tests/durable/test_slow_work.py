@@ -40,6 +40,7 @@ OUTCOMES = {
 }
 
 
+@Promise("A durable call takes effect once")
 @pytest.mark.long_cases
 @pytest.mark.parametrize("how", OUTCOMES)
 @once
@@ -79,6 +80,7 @@ async def test_a_repeat_joins_the_try_that_is_running(sim, how, caller):
 # Posts from outside
 
 
+@Promise("A post takes effect once")
 @pytest.mark.long_cases
 @pytest.mark.parametrize("how", OUTCOMES)
 @once
@@ -109,6 +111,7 @@ async def test_a_post_passes_a_call_that_arrived_with_it(sim):
         await desk.within(1).post(cls.note, "a")
 
 
+@Promise("A post takes effect once")
 @once
 async def test_posts_beside_a_turn_keep_their_keys_and_their_bound(sim, monkeypatch):
     monkeypatch.setattr(post_poller, "MAX_BACKLOG", 2)

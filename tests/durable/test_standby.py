@@ -57,6 +57,7 @@ def servers(pair):
     return pair
 
 
+@Promise("An answer means the turn is committed")
 @pytest.mark.parametrize("end", ["restart", "terminate", "unnoticed"])
 async def test_a_commit_that_only_the_primary_has_is_not_shown(
     servers, end, monkeypatch

@@ -156,6 +156,7 @@ async def test_a_swept_tombstone_does_not_pass_for_a_key_that_nobody_wrote(store
         assert await commit(tables, "a") > tombstone
 
 
+@Promise("An answer means the turn is committed")
 async def test_a_commit_replaces_all_rows_of_a_reminder(store_url):
     def rows(key, name, due, cron=None):
         main = Row("k", key, name, due, 0, 0, due)

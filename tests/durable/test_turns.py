@@ -205,6 +205,7 @@ class Open(Diary):
             raise ValueError(message)
 
 
+@Promise("An answer means the turn is committed")
 @once
 async def test_init_and_the_methods_for_other_messages_are_turns(sim):
     node = await host(sim, Open)
@@ -219,6 +220,7 @@ async def test_init_and_the_methods_for_other_messages_are_turns(sim):
     assert stored(sim) == ["init", "call", "info", "cast", "call"]
 
 
+@Promise("A call changes nothing if it raises Rejected")
 @once
 async def test_an_init_that_raises_changes_nothing(sim):
     class Broken(Diary):
@@ -299,6 +301,7 @@ class Erasing(Diary):
         return self.state.notes
 
 
+@Promise("An answer means the turn is committed")
 @once
 async def test_delete_joins_the_commit(sim):
     ref = await diary(sim, Erasing)
@@ -311,6 +314,7 @@ async def test_delete_joins_the_commit(sim):
     assert await ref.call(Diary.note, "1") == stored(sim) == ["1"]
 
 
+@Promise("An answer means the turn is committed")
 @pytest.mark.parametrize("erases_last", [True, False])
 @once
 async def test_the_last_turn_of_a_commit_decides_on_the_value(sim, erases_last):
@@ -328,6 +332,7 @@ async def test_the_last_turn_of_a_commit_decides_on_the_value(sim, erases_last):
 # Who has the state
 
 
+@Promise("An answer means the turn is committed")
 @once
 async def test_the_tasks_of_a_handler_share_its_turn(sim):
     class Busy(Diary):

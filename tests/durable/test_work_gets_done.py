@@ -152,6 +152,8 @@ async def split(sim):
     await trio.sleep(10)
 
 
+@Promise("A post takes effect once")
+@Promise("A durable entity's reminder takes effect once when due")
 @pytest.mark.long_cases
 @pytest.mark.full_cases
 @pytest.mark.parametrize("seconds", some_long([25, 600], 600))
@@ -166,6 +168,7 @@ async def test_slow_work_runs_once(sim, way, seconds):
     assert (len(World.begun), await a.call("job/k", "done")) == (1, [name])
 
 
+@Promise("Work that keeps failing pauses between its tries")
 @pytest.mark.full_cases
 @pytest.mark.long
 @pytest.mark.parametrize("hosts", ["a", "abc"])
@@ -217,6 +220,7 @@ async def test_one_side_of_a_partition_finishes_slow_work(sim, way):
     assert len(World.begun) <= (7 if way == "post" else 10)
 
 
+@Promise("A post takes effect once")
 @pytest.mark.long
 @once
 async def test_a_slow_post_gets_through_on_the_only_side_that_writes(sim):
@@ -270,6 +274,7 @@ async def test_lost_races_slow_down_and_do_not_count(sim, way):
     assert await b.call("job/k", "done") == ["slow 3"]
 
 
+@Promise("does not give up, reorder or compensate stored work")
 @pytest.mark.long
 @pytest.mark.parametrize("fault", ["shutdown", "outage"])
 @pytest.mark.parametrize("way", WAYS)
@@ -303,6 +308,7 @@ async def test_a_post_that_ends_during_a_shutdown_takes_effect_once(sim):
     assert await (await sim.restart("a")).call("job/k", "done") == ["slow 1"]
 
 
+@Promise("A durable entity's reminder takes effect once when due")
 @pytest.mark.long_cases
 @pytest.mark.parametrize("has_value", [False, True])
 @pytest.mark.parametrize("way", ["post", "reminder"])

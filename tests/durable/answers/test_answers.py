@@ -425,6 +425,19 @@ async def test_few_keys_need_no_read_and_many_share_one(sim, reads, monkeypatch)
     assert len(shop.runs) == KNOWN_KEYS + 101
 
 
+@Promise("An idempotency key takes effect once")
+@Promise("Repeats get the first answer")
+@pytest.mark.long
+@once
+async def test_a_key_counts_although_the_load_has_no_room_for_it(sim):
+    shop = await Shop.open(sim)
+    refs = [shop.ref.idempotent(f"k{n}") for n in range(KNOWN_KEYS + 1)]
+    first = await together(*(ref.call(shop.Till.add) for ref in refs))
+    await shop.reload()
+    assert await together(*(ref.call(shop.Till.add) for ref in refs)) == first
+    assert len(shop.runs) == len(refs)
+
+
 @pytest.mark.long
 @once
 async def test_random_keys_need_no_read(sim, reads):

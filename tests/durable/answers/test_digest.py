@@ -58,6 +58,7 @@ values = st.recursive(
 )
 
 
+@Promise("An idempotency key takes effect once")
 @pytest.mark.long
 @given(values, values, st.integers())
 def test_digests_are_equal_as_their_arguments_are(one, other, seed):

@@ -167,6 +167,7 @@ async def test_an_erasure_at_a_wrong_time_lets_no_call_run_twice(sim, key):
     assert len(shop.runs) == 1
 
 
+@Promise("An idempotency key takes effect once")
 @simulated(seeds=[0])
 async def test_a_clock_that_keeps_its_new_time_counts_after_a_day(sim):
     def lag():

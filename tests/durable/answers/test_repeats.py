@@ -175,6 +175,7 @@ async def test_no_call_is_repeated_for_more_than_an_hour(sim):
     assert heads[0].end / 1000 == pytest.approx(end, abs=1)
 
 
+@Promise("A durable call takes effect once")
 @pytest.mark.long
 @once
 async def test_calls_that_outlast_a_try_succeed_once(sim):
@@ -223,6 +224,7 @@ async def test_only_a_turn_settles_a_call_in_doubt(sim, error):
         await till.within(3).call(Till.add, 1)
 
 
+@Promise("A durable call takes effect once")
 @pytest.mark.long
 @once
 async def test_the_errors_of_a_turn_settle_a_call_in_doubt(sim):
@@ -343,6 +345,7 @@ async def test_a_call_outlasts_an_outage_that_ends_within_30_seconds(sim, second
         assert await till.call(Till.add, 0) in {1, 2}
 
 
+@Promise("clusterkit repeats it until its deadline")
 @pytest.mark.long
 @once
 async def test_a_host_that_restarts_counts_each_time(sim):
@@ -375,6 +378,7 @@ async def test_a_link_that_breaks_again_and_again_is_no_host_that_dies(sim):
         assert await till.call(Till.add_slowly, 20) == 1
 
 
+@Promise("A durable call takes effect once")
 @pytest.mark.parametrize("ahead", [DAY, -DAY, -1e10, 1e10])
 @pytest.mark.long_cases
 @once

@@ -255,6 +255,7 @@ async def test_the_table(sim, work, cause, expected):
         assert (notes, len(cell.tries)) == (["second"], expected)
 
 
+@Promise("A failing step is retried")
 @pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("error", "fails_on", "ends"),
@@ -332,6 +333,7 @@ async def test_fails_on_must_name_errors(sim, wrong):
     assert refused
 
 
+@Promise("A failing step is retried")
 @pytest.mark.parametrize("seed", range(20))
 def test_only_errors_end_a_step_and_no_pause_exceeds_an_hour(seed):
     rng, tally, counted = Random(seed), Tally(), 0

@@ -223,6 +223,7 @@ async def test_a_failing_post_is_dropped_by_its_id_after_15_minutes(sim):
     assert (await shop.items(), shop.count()) == (["first", "last"], 0)
 
 
+@Promise("each waiting caller gets its result")
 @pytest.mark.long
 @once
 async def test_who_waits_for_the_task_of_a_dropped_post_gets_an_error(sim):

@@ -206,6 +206,7 @@ async def test_suspects_are_queued_and_other_tasks_pass_them(sim, caplog):
     assert len(jobs.running - {"new"}) == 5
 
 
+@Promise("Only crashes and lost hosts use up attempts")
 @pytest.mark.long
 @once
 async def test_suspects_move_with_their_keys_and_lose_no_attempt(sim):
@@ -241,6 +242,7 @@ async def beside_a_suspect(sim):
     return jobs
 
 
+@Promise("does not give up, reorder or compensate stored work")
 @pytest.mark.long
 @pytest.mark.full_cases
 @pytest.mark.parametrize("end", ["trial", "progress", "retry"])

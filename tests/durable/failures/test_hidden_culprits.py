@@ -102,6 +102,7 @@ async def test_a_step_that_reports_its_progress_is_held(sim):
     assert (mill.kills, await mill.state()) == (5, "stuck")
 
 
+@Promise("Only crashes and lost hosts use up attempts")
 @once
 async def test_a_plain_task_that_stores_its_position_outlasts_its_attempts(sim):
     async def copy(job, run):

@@ -104,6 +104,7 @@ async def test_a_rate_is_used_and_kept_while_the_clock_jumps(sim, jump):
     assert times[-1] - times[0] < (10 if jump else 5.2)
 
 
+@Promise("A Limit caps tries and undos across all hosts of a store")
 @pytest.mark.long
 @once
 async def test_a_rate_follows_a_skip(sim):
@@ -326,6 +327,7 @@ async def test_a_slot_that_loses_its_lease_and_its_row_is_lost_once(sim):
     assert (slot.state, store.execute("select 1 from ck_wait")) == ("lost", [])
 
 
+@Promise("A Limit caps tries and undos across all hosts of a store")
 @pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("jump", "ahead"), [(0, 0), (60, 0), (-60, pytest.approx(60, abs=0.1))]

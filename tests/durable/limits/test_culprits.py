@@ -13,6 +13,7 @@ from tests.durable.tasks.sagas import once
 from tests.promises import Promise
 
 
+@Promise("Work that keeps failing pauses between its tries")
 @pytest.mark.long
 @pytest.mark.parametrize(("is_saga", "span"), [(True, 3), (True, 40), (False, 40)])
 @once

@@ -11,6 +11,7 @@ from clusterkit.sagas.limits import poller
 from tests.durable.limits.jobs import ONE, Jobs
 from tests.durable.limits.tries import until
 from tests.durable.tasks.sagas import DAY, IDLE, STORE, once
+from tests.promises import Promise
 
 DAILY = Limit("slow", rate=(1, DAY))
 
@@ -121,6 +122,7 @@ class Tenant(Jobs):
         return self.store.execute("select rate from ck_limit")[0][0]
 
 
+@Promise("A Limit caps tries and undos across all hosts of a store")
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
 @once
@@ -143,6 +145,7 @@ async def test_no_older_step_brings_its_numbers_back(sim, seed):
     )
 
 
+@Promise("A Limit caps tries and undos across all hosts of a store")
 @pytest.mark.long
 @pytest.mark.parametrize("restarts", [False, True])
 @once
@@ -158,6 +161,7 @@ async def test_a_change_and_its_rollback_take_effect_without_a_new_step(sim, res
         await trio.sleep(4)
 
 
+@Promise("A Limit caps tries and undos across all hosts of a store")
 @pytest.mark.long
 @once
 async def test_the_last_step_of_a_former_release_does_not_keep_its_numbers(sim):
@@ -172,6 +176,7 @@ async def test_the_last_step_of_a_former_release_does_not_keep_its_numbers(sim):
     await until(lambda: jobs.stored_rate() == 1, 2 * poller.POLL + 2)
 
 
+@Promise("Stored data of every release opens")
 @once
 async def test_any_step_replaces_the_numbers_that_release_0_4_0_has_stored(sim):
     jobs = Tenant()

@@ -204,6 +204,7 @@ async def test_a_line_moves_on_after_a_deploy_has_dropped_its_limit(sim, limit):
     assert sorted(await jobs.drain()) == [*"abck"]
 
 
+@Promise("A Limit caps tries and undos across all hosts of a store")
 @pytest.mark.long
 @once
 async def test_a_deploy_changes_the_numbers_while_all_steps_are_parked(sim):
@@ -254,6 +255,7 @@ async def test_a_shutdown_keeps_the_order_and_frees_the_slot(sim, grace, tries):
     assert jobs.most == 1
 
 
+@Promise("A Limit caps tries and undos across all hosts of a store")
 @once
 async def test_two_sets_of_numbers_are_logged_and_the_latest_counts(sim, caplog):
     jobs = Jobs()
@@ -278,6 +280,7 @@ async def test_steps_without_a_key_share_one(sim):
     assert await jobs.drain() == "ka"
 
 
+@Promise("does not give up, reorder or compensate stored work")
 @once
 async def test_a_saga_with_a_wrong_limit_waits_for_the_correction(sim, caplog):
     jobs = Jobs()
@@ -639,6 +642,7 @@ async def test_a_retry_waits_a_minute_for_a_thread(sim, caplog, limit, lasts, re
     assert bool(events(caplog, "step_left_running")) == (lasts > retry)
 
 
+@Promise("new steps wait until it has ended")
 @pytest.mark.long
 @pytest.mark.parametrize("limit", [None, Limit("two", concurrency=2)])
 @pytest.mark.parametrize("cause", ["cancel", "tries", "deploy"])

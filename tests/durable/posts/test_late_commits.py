@@ -97,6 +97,7 @@ def read_new(transaction, cursor):
     return names, cursor
 
 
+@Promise("A post takes effect once")
 def test_the_cursor_returns_for_a_late_post_among_blocked_ones(store):
     host, late = store.session(), store.begin()
     post = partial(insert, host.execute, "'k' || n", 2100, sender="sql")
@@ -116,6 +117,7 @@ def test_the_cursor_returns_for_a_late_post_among_blocked_ones(store):
     assert read_new(host, cursor)[0] == ["log/late"]
 
 
+@Promise("A post takes effect once")
 def test_the_cursor_returns_for_a_transaction_that_no_snapshot_lists(store):
     host, older, newer = store.session(), store.begin(), store.begin()
     insert(newer.execute, "'late'", sender="sql")

@@ -83,6 +83,7 @@ async def test_more_receivers_than_a_look_finds_do_not_wait_for_the_next(sim):
     await soon(lambda: len(World.runs) == receivers, 1.5)
 
 
+@Promise("A post takes effect once")
 @once
 async def test_a_read_that_has_failed_comes_again_smaller(sim, monkeypatch):
     pages = reads.pages

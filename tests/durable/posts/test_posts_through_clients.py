@@ -17,6 +17,7 @@ from clusterkit import (
 from clusterkit.testing import simulated
 from tests.durable.posts.logs import client_of
 from tests.durable.tills import STORE, Till
+from tests.promises import Promise
 from tests.waiting import eventually
 
 once = simulated(seeds=[0])
@@ -59,6 +60,7 @@ async def paid(node, deed, receiver=None):
     return cents
 
 
+@Promise("An answer means the turn is committed")
 @pytest.mark.long
 @pytest.mark.parametrize("maker", ["client", "member", "host", "travelled"])
 @once
@@ -75,6 +77,7 @@ async def test_a_post_joins_the_turn_whoever_has_made_the_reference(sim, maker):
         assert await paid(a, lambda: bob.post(Till.add, 5)) == [0, 5]
 
 
+@Promise("An answer means the turn is committed")
 @once
 async def test_a_client_without_a_view_finds_its_cluster_first(sim):
     a = await host(sim)
@@ -111,6 +114,7 @@ async def test_a_post_to_a_kind_with_another_store_is_a_call(sim):
         assert await paid(a, lambda: bob.post(Till.add, 5)) == [5, 10]
 
 
+@Promise("A post takes effect once")
 @once
 async def test_a_post_with_a_key_takes_effect_once_and_warns(sim, caplog):
     a = await host(sim)
@@ -160,6 +164,7 @@ async def test_a_post_has_the_metadata_and_the_references_of_its_client(sim):
     assert seen == [("north", "a")]
 
 
+@Promise("An answer means the turn is committed")
 @pytest.mark.long
 @once
 async def test_a_post_joins_the_turn_while_the_client_sees_only_other_hosts(sim):

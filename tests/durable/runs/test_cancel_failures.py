@@ -11,6 +11,7 @@ from clusterkit.store.tasks.step_rows import parse_step
 from tests.durable.failures.releases import HOUR
 from tests.durable.runs.scenes import Scene
 from tests.durable.tasks.sagas import once
+from tests.promises import Promise
 
 pytestmark = pytest.mark.long
 
@@ -22,6 +23,7 @@ async def roll_back(scene):
     await scene.live(2 * HOUR, awake=10, skip=HOUR / 2)
 
 
+@Promise("does not give up, reorder or compensate stored work")
 @pytest.mark.parametrize(
     ("fault", "options"),
     [("typo", {}), ("poison", {}), ("garbled", {"fails_on": OSError})],
@@ -69,6 +71,7 @@ async def test_a_step_that_succeeds_drops_the_note_of_its_bug(sim):
     assert "no_try" not in notes()
 
 
+@Promise("does not give up, reorder or compensate stored work")
 @once
 async def test_a_death_after_an_error_is_not_taken_for_that_error(sim):
     async def fault():
@@ -203,6 +206,7 @@ async def test_a_cancel_waits_behind_a_post_and_so_does_the_parent(sim, fault):
     assert scene.ends == {"c": "cancelled", "p": "done"}
 
 
+@Promise("a post that was sent before the deadline wins")
 @pytest.mark.parametrize("fact", ["post", "outcome"])
 @once
 async def test_a_time_limit_waits_for_an_earlier_post(sim, fact):

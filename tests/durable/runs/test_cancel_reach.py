@@ -44,6 +44,7 @@ async def test_a_cancel_stops_no_refund_that_the_saga_has_decided(
     assert saga.calls == ["debit", "refund"]
 
 
+@Promise("keep their meaning, even deprecated ones")
 @pytest.mark.long_cases
 @on_both_loops
 @pytest.mark.parametrize("when", ["deploy", "crash", "crash in the try"])
@@ -80,6 +81,7 @@ async def test_a_cancel_after_a_restart_stops_only_a_step_that_has_not_begun(
     assert saga.calls == ["reserve", *(["pay", "pay"] if has_begun else ["release"])]
 
 
+@Promise("keep their meaning, even deprecated ones")
 @on_both_loops
 @pytest.mark.parametrize("zero", [0, 0.0])
 @once

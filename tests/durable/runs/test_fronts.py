@@ -19,6 +19,7 @@ from clusterkit import (
 from clusterkit.errors import ConfigError, KeyReused
 from tests.durable.tasks.sagas import STORE, once
 from tests.durable.transactions.applications import LIBRARIES
+from tests.promises import Promise
 from tests.store.nodes import node_with
 
 
@@ -69,6 +70,7 @@ async def results(till, keys):
     return [await till.within(120).result(Till.pay, key=key) for key in keys]
 
 
+@Promise("A child or posted task starts once")
 @pytest.mark.long
 @once
 async def test_a_client_gets_the_same_key_for_a_repeated_post(sim):

@@ -10,6 +10,7 @@ from tests.durable.diaries import once
 from tests.durable.failures.releases import HOUR
 from tests.durable.inspection.repairs import posts
 from tests.durable.runs.tills import Tills, first_waits, slow
+from tests.promises import Promise
 
 
 def typo_in(tills):
@@ -20,6 +21,7 @@ def typo_in(tills):
     return typo
 
 
+@Promise("a further run waits for the earlier ones, and they start in order")
 @pytest.mark.long
 @pytest.mark.parametrize("how", ["cancel", "rollback", "operator"])
 @pytest.mark.parametrize("fault", ["stuck", "held"])
@@ -46,6 +48,7 @@ async def test_a_line_waits_behind_its_head(sim, fault, how):
     assert await tills.result(keys[2]) == 2
 
 
+@Promise("a further run waits for the earlier ones, and they start in order")
 @once
 async def test_a_line_waits_behind_a_failing_hook(sim):
     tills = await Tills(sim, slow).deploy()
@@ -58,6 +61,7 @@ async def test_a_line_waits_behind_a_failing_hook(sim):
     assert tills.hooks == [("done", n) for n in (1, 2, 3)]
 
 
+@Promise("a further run waits for the earlier ones, and they start in order")
 @pytest.mark.long
 @once
 async def test_a_line_goes_on_after_a_run_that_is_dropped_without_its_hook(sim):
@@ -72,6 +76,7 @@ async def test_a_line_goes_on_after_a_run_that_is_dropped_without_its_hook(sim):
     assert [await tills.result(key) for key in keys] == ["TaskGaveUp", 2]
 
 
+@Promise("a further run waits for the earlier ones, and they start in order")
 @pytest.mark.long
 @once
 async def test_a_hook_runs_again_if_the_store_fails_to_give_the_next_run(sim):
@@ -88,6 +93,7 @@ async def test_a_hook_runs_again_if_the_store_fails_to_give_the_next_run(sim):
     assert await tills.do() == [1, 2, 3]
 
 
+@Promise("a further run waits for the earlier ones, and they start in order")
 @pytest.mark.long
 @once
 async def test_a_line_rests_in_the_store_while_its_head_is_parked(sim):
@@ -151,6 +157,7 @@ async def test_a_host_without_the_task_cancels_runs_and_keeps_the_rest(sim, has_
     assert not tills.count()
 
 
+@Promise("a further run waits for the earlier ones, and they start in order")
 @once
 async def test_runs_that_have_lost_their_head_follow_the_next_one(sim):
     tills = await Tills(sim, first_waits).deploy()

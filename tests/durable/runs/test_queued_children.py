@@ -94,6 +94,7 @@ async def test_they_wait_in_the_store_and_outlast_their_host(sim, end, caplog):
     assert not events(caplog, "line_waits")
 
 
+@Promise("A parent's end cancels its open children")
 @pytest.mark.long
 @pytest.mark.parametrize("undo", [False, True])
 @pytest.mark.parametrize("how", ["parent", "erasure", "operator"])
@@ -116,6 +117,7 @@ async def test_one_that_is_cancelled_there_ends_at_once_and_has_no_hook(sim, how
     assert await tills.release() == [3, 4]
 
 
+@Promise("a further run waits for the earlier ones, and they start in order")
 @pytest.mark.long
 @once
 async def test_a_posted_run_that_is_cancelled_behind_a_child_leaves_its_line(sim):
@@ -127,6 +129,7 @@ async def test_a_posted_run_that_is_cancelled_behind_a_child_leaves_its_line(sim
     assert tills.hooks == [("done", 1), ("done", 4)]
 
 
+@Promise("each waiting caller gets its result")
 @pytest.mark.long
 @pytest.mark.parametrize("how", ["delete", "erase"])
 @once
@@ -139,6 +142,7 @@ async def test_the_end_of_their_entity_fails_their_parents(sim, how):
     assert (tills.count(), tills.count("reminder")) == (0, 0)
 
 
+@Promise("a further run waits for the earlier ones, and they start in order")
 @pytest.mark.long
 @pytest.mark.parametrize("release", ["without the option", "earlier"])
 @once
@@ -153,6 +157,7 @@ async def test_another_release_begins_them(sim, release, monkeypatch):
     assert tills.ends == {1: 1}
 
 
+@Promise("a further run waits for the earlier ones, and they start in order")
 @pytest.mark.long
 @once
 async def test_the_children_of_a_run_of_the_line_have_a_line_of_their_own(sim):

@@ -106,6 +106,7 @@ async def sweep(sim, loop, compete, caplog):
     assert {len(starts[0]) for starts in taken.values()} == {0, 1}
 
 
+@Promise("that change also takes effect once")
 @pytest.mark.long
 @on_both_loops
 @pytest.mark.parametrize("rival", ["sleep", "timeout", "step", "failure"])
@@ -146,6 +147,7 @@ async def test_no_fact_is_lost_to_a_timer_of_the_loop(sim, form, caplog):
     await sweep(sim, loop, lambda saga, run, taking: form(taking, 2), caplog)
 
 
+@Promise("A durable task's hook and each run.update take effect once")
 @pytest.mark.parametrize("form", [by_timeout, by_scope])
 @once
 async def test_a_timer_of_the_loop_ends_a_loop_of_updates_between_two(sim, form):
@@ -170,6 +172,7 @@ async def test_a_timer_of_the_loop_ends_a_loop_of_updates_between_two(sim, form)
     assert (await saga.call("show"))[2] == counts[-1]
 
 
+@Promise("that change also takes effect once")
 @pytest.mark.long
 @on_both_loops
 @pytest.mark.parametrize("latency", [0.001, 1.5])

@@ -68,6 +68,7 @@ async def test_a_block_parks_and_keeps_its_deadline(
     assert not events(caplog, "timer_not_stored", "task_not_parked", "task_diverged")
 
 
+@Promise("races and run.timeout take the same path as before")
 @both
 @pytest.mark.full
 @simulated(seeds=range(2))
@@ -117,6 +118,7 @@ async def test_each_start_takes_the_same_path_near_the_deadlines(sim, loop, capl
     assert not events(caplog, "task_stuck", "timer_not_stored")
 
 
+@Promise("no try or child begins in its block")
 @pytest.mark.long_cases
 @both
 @pytest.mark.parametrize(("outer", "inner"), [(1, 2), (2, 1), (0, 5), (5, -1)])
@@ -151,6 +153,7 @@ async def test_an_error_leaves_a_block_as_it_is(sim, loop, error):
     assert (await finished(sim, script, loop)).outcome == "done"
 
 
+@Promise("races and run.timeout take the same path as before")
 @both
 @once
 async def test_a_block_that_misses_its_cancellation_is_late(sim, loop):
@@ -171,6 +174,7 @@ async def survive_a_group():
             group.create_task(refuse())
 
 
+@Promise("no try or child begins in its block")
 @pytest.mark.long_cases
 @pytest.mark.parametrize("way", ["alone", "group", "gather"])
 @once
@@ -186,6 +190,7 @@ async def test_a_block_expires_after_a_task_group_has_failed_in_it(sim, way):
     assert (await finished(sim, script, "asyncio")).outcome == "done"
 
 
+@Promise("no try or child begins in its block")
 @once
 async def test_two_blocks_expire_after_a_task_group_has_failed_in_them(sim):
     async def script(saga, order, run):
@@ -235,6 +240,7 @@ async def test_the_timeout_of_a_try_hides_no_cancel(sim, cancel_at):
     assert (await finished(sim, script, "asyncio")).result is True
 
 
+@Promise("the task's turns and steps stop")
 @pytest.mark.long_cases
 @both
 @pytest.mark.parametrize("by", ["cancel", "remove", "group"])
@@ -265,6 +271,7 @@ async def test_a_cancel_from_outside_is_no_timeout(sim, loop, by, caplog):
     assert not [r for r in caplog.records if r.name == "asyncio"]
 
 
+@Promise("keep their meaning, even deprecated ones")
 @pytest.mark.long_cases
 @both
 @pytest.mark.parametrize("is_killed", [False, True])
@@ -320,6 +327,7 @@ async def test_a_mistake_raises_before_the_block_runs(sim, loop, mistake, text):
     assert (await finished(sim, script, loop)).outcome == "done"
 
 
+@Promise("races and run.timeout take the same path as before")
 @pytest.mark.long_cases
 @both
 @once

@@ -7,8 +7,10 @@ import trio
 
 from clusterkit import call
 from tests.durable.tasks.sagas import Saga, on_both_loops, once
+from tests.promises import Promise
 
 
+@Promise("a post that was sent before the deadline wins")
 @pytest.mark.long_cases
 @on_both_loops
 @pytest.mark.parametrize("rival", ["deadline", "message"])

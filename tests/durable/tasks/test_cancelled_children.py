@@ -51,6 +51,7 @@ async def test_a_failed_child_ends_the_siblings_that_gather_leaves(sim):
     assert family.job_ends == [("1", "failed"), (str(DAY), "cancelled")]
 
 
+@Promise("A parent's end cancels its open children")
 @pytest.mark.long
 @pytest.mark.parametrize("seconds", [0, 1e-6, 0.002, 1])
 @once
@@ -69,6 +70,7 @@ async def test_a_timeout_cancels_the_child_even_during_its_start(sim, seconds):
     assert len(family.job_ends) == 1
 
 
+@Promise("races and run.timeout take the same path as before")
 @pytest.mark.long
 @once
 async def test_a_race_with_a_sleep_parks_and_keeps_its_winner(sim):
@@ -104,6 +106,7 @@ async def test_a_second_run_gets_no_outcome_of_the_first(sim):
     assert family.job_ends == [("10", "cancelled"), ("10", "done")]
 
 
+@Promise("each waiting caller gets its result")
 @pytest.mark.long_cases
 @pytest.mark.parametrize("how", ["cancel", "remove"])
 @once
@@ -115,6 +118,7 @@ async def test_a_cancelled_or_deleted_child_fails_its_step(sim, how):
     assert (await family.end()).error.type == "Cancelled"
 
 
+@Promise("each waiting caller gets its result")
 @pytest.mark.long
 @once
 async def test_a_child_that_is_dropped_fails_its_step(sim):
@@ -164,6 +168,7 @@ async def test_a_held_loop_does_not_make_a_cancelled_child_overdue(sim, caplog):
     assert not events(caplog, "actor_crashed")
 
 
+@Promise("A parent's end cancels its open children")
 @pytest.mark.long_cases
 @pytest.mark.parametrize("erased", ["order", "job"])
 @pytest.mark.parametrize("when", ["posted", "running", "parked"])
@@ -227,6 +232,7 @@ async def test_an_erasure_reads_a_longer_post_and_skips_a_damaged_one(sim):
     assert (error.step, error.type) == ("c2", "Cancelled")
 
 
+@Promise("A parent's end cancels its open children")
 @pytest.mark.long
 @once
 async def test_an_erasure_cancels_only_open_children_whatever_their_keys(sim):

@@ -240,6 +240,7 @@ async def test_a_diverged_saga_is_stuck_until_mended(sim, loop, case, mend, capl
     await saga.end()
 
 
+@Promise("goes on after a fix that replays them")
 @pytest.mark.long
 @once
 async def test_a_deploy_may_change_a_saga_that_is_back_on_its_path(sim, caplog):
@@ -349,6 +350,7 @@ async def test_a_step_that_a_timer_has_cancelled_is_no_divergence(sim, loop, cap
     assert (saga.attempts, saga.calls) == ([1, 1], ["undo"])
 
 
+@Promise("so does a replay that diverges from the stored steps")
 @on_both_loops
 @once
 async def test_a_simulation_finds_a_random_name_in_a_branch(sim, loop, caplog):
@@ -584,6 +586,7 @@ async def test_all_skipped_steps_are_marked_and_the_first_is_named(sim, caplog):
     assert marks == [None, True, True]
 
 
+@Promise("A bug between steps makes a saga stuck")
 @once
 async def test_a_bug_before_a_stored_step_is_no_divergence(sim, caplog):
     async def script(_, run):

@@ -147,6 +147,7 @@ class Shop:
         return self.ends
 
 
+@Promise("a post that was sent before the deadline wins")
 @pytest.mark.long
 @pytest.mark.full_cases
 @on_both_loops
@@ -196,6 +197,24 @@ async def test_a_failing_post_holds_it_until_the_rollback(sim, caplog, form, idl
     assert "`posts --of order/k`" in events(caplog, "deadline_waits")[0].getMessage()
     shop.error = None
     assert await shop.ended(within=400) == {"k": "confirmed"}
+
+
+@Promise("a post that was sent before the deadline wins")
+@pytest.mark.long
+@once
+async def test_a_later_post_that_fails_too_does_not_hide_it(sim):
+    shop = Shop("timeout", "trio", deadline=3)
+    await shop.open(sim)
+    await eventually(lambda: shop.starts)
+    shop.error = OSError()
+    await shop.send()
+    await trio.sleep(4)
+    await shop.web.entity(shop.order, "k").post(shop.order.visit)
+    await trio.sleep(5)
+    failed = sim.store(STORE).execute("select count(*) from ck_post where due > 0")
+    assert (failed, shop.ends) == ([(2,)], {})
+    shop.error = None
+    assert await shop.ended() == {"k": "confirmed"}
 
 
 @Promise("a post that was sent before the deadline wins")
@@ -280,6 +299,7 @@ async def test_other_posts_and_other_waits_hold_nothing(sim, case):
     assert sim.store(STORE).execute("select count(*) from ck_post") == [(1,)]
 
 
+@Promise("races and run.timeout take the same path as before")
 @pytest.mark.long
 @once
 async def test_postponed_deadlines_keep_their_order(sim):
@@ -294,6 +314,7 @@ async def test_postponed_deadlines_keep_their_order(sim):
     assert await shop.ended(6) == dict.fromkeys(keys, "late")
 
 
+@Promise("a post that was sent before the deadline wins")
 @pytest.mark.long
 @once
 async def test_it_is_parked_behind_a_held_post_until_that_is_dropped(sim):
@@ -316,6 +337,7 @@ async def test_it_is_parked_behind_a_held_post_until_that_is_dropped(sim):
     assert await shop.ended() == {"k": "late"}
 
 
+@Promise("a post that was sent before the deadline wins")
 @pytest.mark.long
 @once
 async def test_a_read_that_fails_is_logged_and_repeated(sim, caplog):
@@ -368,6 +390,7 @@ async def test_a_failing_post_holds_it_in_each_store(store_url):
         assert await shop.ended() == {"k": "confirmed"}
 
 
+@Promise("a post that was sent before the deadline wins")
 @pytest.mark.long
 @once
 async def test_a_stored_condition_that_begins_slowly_looks_first(sim, monkeypatch):

@@ -14,6 +14,7 @@ from clusterkit.sagas.lifecycle import (
     started,
     transition,
 )
+from tests.promises import Promise
 
 EDGES = {
     State.READY: {State.RUNNING, State.PARKED, State.STUCK, State.ENDING, State.ENDED},
@@ -118,6 +119,7 @@ def status_after(story, attempts=ATTEMPTS):
     return status
 
 
+@Promise("Only crashes and lost hosts use up attempts")
 @pytest.mark.parametrize(
     ("story", "stored"),
     [

@@ -6,6 +6,7 @@ import pytest
 import trio
 
 from clusterkit.sagas.concurrency import step_order
+from tests.promises import Promise
 
 from .sagas import Saga, on_both_loops, once
 
@@ -44,6 +45,7 @@ async def test_other_tasks_run_while_it_skips(sim, monkeypatch, loop, verb):
     assert seen <= {0, 3, 7, 11}
 
 
+@Promise("races and run.timeout take the same path as before")
 @pytest.mark.long
 @once
 async def test_a_loser_does_not_run_while_the_winner_skips(sim, monkeypatch):

@@ -15,6 +15,7 @@ from clusterkit.sagas.waits import conditions
 from clusterkit.testing import simulate
 from clusterkit.wire.state.row import State
 from tests.durable.tasks.sagas import Saga, on_both_loops, once
+from tests.promises import Promise
 
 WAITS = 30
 number = ContextVar("number")
@@ -101,6 +102,7 @@ async def test_waits_that_end_one_by_one_take_few_turns(sim, condition, monkeypa
     assert len(turns) <= 5 * WAITS
 
 
+@Promise("that change also takes effect once")
 @pytest.mark.long_cases
 @pytest.mark.parametrize("writers", [{0}, {3, 4, 17}, set(range(0, WAITS, 2))])
 @pytest.mark.parametrize("change", ["hides", "feigns", "logs"])

@@ -71,6 +71,7 @@ class Payroll(Family):
         await trio.sleep(10)
 
 
+@Promise("so does a replay that diverges from the stored steps")
 @pytest.mark.long
 @on_both_loops
 @pytest.mark.parametrize("form", FORMS)
@@ -88,6 +89,7 @@ async def test_no_order_pays_twice_or_ends_with_a_payee_left(sim, form, loop):
     assert bool(payroll.ends) == (first[:limit] == second[:limit])
 
 
+@Promise("so does a replay that diverges from the stored steps")
 @pytest.mark.long
 @pytest.mark.parametrize("form", NUMBERED)
 @simulated(seeds=range(3))

@@ -7,11 +7,13 @@ import pytest
 import trio
 
 from clusterkit.sagas.concurrency import delayed_steps
+from tests.promises import Promise
 
 from .saga_parts import by_scope, by_shield, by_timeout, by_wait_for, loop_of, take
 from .sagas import Saga, events, once
 
 
+@Promise("races and run.timeout take the same path as before")
 @pytest.mark.long
 @pytest.mark.parametrize("killed_at", [6, 9], ids=["in the refund", "after it"])
 @pytest.mark.parametrize("limit", [by_timeout, by_wait_for, by_scope])
@@ -58,6 +60,7 @@ async def test_a_deploy_may_add_a_step_after_a_timeout(sim, limit, outer):
     assert saga.calls == ["added"]
 
 
+@Promise("races and run.timeout take the same path as before")
 @pytest.mark.long
 @pytest.mark.parametrize("limit", [by_wait_for, by_timeout, by_scope])
 @once
@@ -84,6 +87,7 @@ async def test_no_fallback_of_nested_timeouts_overtakes_the_outermost(sim, limit
     assert saga.calls == ["pack", "refund"]
 
 
+@Promise("races and run.timeout take the same path as before")
 @pytest.mark.long
 @once
 async def test_a_timer_that_cancels_nothing_wins_against_several_steps(sim):
@@ -143,6 +147,7 @@ async def test_a_wait_for_a_step_that_a_deploy_has_removed_trips_no_timeout(sim)
     assert (await saga.end()).result == ["a", "b", "c"]
 
 
+@Promise("races and run.timeout take the same path as before")
 @pytest.mark.long
 @pytest.mark.parametrize("limit", [by_timeout, by_scope])
 @once
@@ -260,6 +265,7 @@ async def test_each_outcome_waits_only_for_the_timers_before_it(sim):
     assert [*ends.values()] == pytest.approx([0, 1, 1, 2, 2], abs=0.1)
 
 
+@Promise("races and run.timeout take the same path as before")
 @pytest.mark.parametrize("has_sibling", [False, True])
 @pytest.mark.parametrize("outer", [100, pytest.param(None, marks=pytest.mark.long)])
 @once

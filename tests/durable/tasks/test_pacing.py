@@ -13,6 +13,7 @@ from clusterkit.sagas import durable_tasks
 from clusterkit.sagas.children import child_step
 from tests.durable.tasks.families import Family
 from tests.durable.tasks.sagas import Saga, on_both_loops, once
+from tests.promises import Promise
 
 BATCH = 2
 MANY = 12
@@ -105,6 +106,7 @@ async def test_the_starts_after_a_deploy_are_paced(sim, is_stuck, is_one_entity)
     assert_paced(times)
 
 
+@Promise("races and run.timeout take the same path as before")
 @pytest.mark.long
 @on_both_loops
 @pytest.mark.parametrize("rival", ["sleep", "step", "update", "until"])

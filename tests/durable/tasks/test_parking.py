@@ -127,6 +127,7 @@ async def test_daily_checks_are_spread_and_notice_a_change_in_the_store(sim):
     assert [run.result for run in saga.ends] == [[1]] * 20
 
 
+@Promise("Parking, which takes a waiting saga out of memory, changes no outcome")
 @on_both_loops
 @once
 async def test_a_step_in_another_branch_keeps_the_task_in_memory(sim, loop):
@@ -200,6 +201,7 @@ async def test_a_crash_of_a_handler_waits_for_a_step_and_not_for_a_wait(sim):
     assert (saga.calls, saga.attempts) == (["slow"], [1, 2])
 
 
+@Promise("Only crashes and lost hosts use up attempts")
 @pytest.mark.long
 @on_both_loops
 @once

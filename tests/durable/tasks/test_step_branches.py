@@ -11,6 +11,7 @@ from clusterkit.inspection import ending
 from clusterkit.runtime.process.tasks.run import NoTurn
 from clusterkit.sagas.steps import quota as step_quota
 from tests.fronts.aio.running import HERE, on_asyncio, until
+from tests.promises import Promise
 
 from .sagas import Saga, events, on_both_loops, once
 
@@ -19,6 +20,7 @@ class Panic(BaseException):
     """What a Rust extension raises."""
 
 
+@Promise("races and run.timeout take the same path as before")
 @pytest.mark.long
 @once
 async def test_a_sleep_that_has_lost_a_race_does_not_win_it_at_a_later_start(sim):
@@ -44,6 +46,7 @@ async def test_a_sleep_that_has_lost_a_race_does_not_win_it_at_a_later_start(sim
     assert saga.calls == ["approved"] * 3
 
 
+@Promise("races and run.timeout take the same path as before")
 @pytest.mark.long
 @pytest.mark.parametrize("verb", ["step", "update"])
 @once
@@ -92,6 +95,7 @@ async def test_an_error_in_a_branch_that_parking_ends_is_reported(sim):
     assert [type(context["exception"]) for context in saga.calls] == [ValueError]
 
 
+@Promise("A failing step is retried")
 @pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("loop", "verb", "error"),
@@ -118,6 +122,7 @@ async def test_an_error_that_is_no_exception_is_a_failed_try(
     assert error.__name__ in line.getMessage()
 
 
+@Promise("A failing step is retried")
 @once
 async def test_a_timeout_around_a_step_is_no_failed_try(sim):
     async def slow() -> None:

@@ -42,6 +42,7 @@ async def test_an_old_commit_stands_for_no_check(sim, monkeypatch, late_answer, 
     assert saga.calls == ["a"]
 
 
+@Promise("the task's turns and steps stop")
 @once
 async def test_no_step_begins_in_a_cancelled_scope(sim):
     async def script(order, run):

@@ -54,6 +54,7 @@ async def test_a_finished_step_whose_row_is_damaged_does_not_run_again(sim, capl
     assert "a step that is damaged" in caplog.text
 
 
+@Promise("A failing step is retried")
 @once
 async def test_a_step_that_is_left_in_its_pause_goes_on_after_a_restart(sim):
     async def pay() -> str:

@@ -10,6 +10,7 @@ import trio
 
 from clusterkit import RetryAfter
 from tests.durable.hosts import Hosts, until_hosted_by
+from tests.promises import Promise
 from tests.waiting import eventually, until
 
 from .sagas import STORE, Saga, events, on_both_loops, once
@@ -57,6 +58,7 @@ def key_of(node, host):
     return next(key for key in keys if node.owner(key, kind="order").id == host)
 
 
+@Promise("A stored step never runs again under its name")
 @pytest.mark.long
 @pytest.mark.parametrize("way", ["shutdown", "move", "leave"])
 @on_both_loops
@@ -76,6 +78,7 @@ async def test_the_next_host_goes_on_when_the_tries_are_stored(sim, loop, way):
     assert await batch.hosts() == ["abb", "abb"]
 
 
+@Promise("A durable task starts after the commit, and again after a crash or a move")
 @pytest.mark.long
 @on_both_loops
 @once
@@ -86,6 +89,7 @@ async def test_a_try_that_outlasts_the_grace_is_repeated(sim, loop):
     assert await batch.hosts() == ["abb", "abbb"]
 
 
+@Promise("A durable task starts after the commit, and again after a crash or a move")
 @pytest.mark.long
 @on_both_loops
 @once
@@ -98,6 +102,7 @@ async def test_a_host_may_die_while_a_try_is_deferred(sim, loop):
     assert await batch.hosts() == ["abb", "abbb"]
 
 
+@Promise("A durable task starts after the commit, and again after a crash or a move")
 @pytest.mark.long
 @on_both_loops
 @once
@@ -140,6 +145,7 @@ async def test_a_lone_host_stores_a_failed_try_and_begins_no_other(sim, loop):
     assert (saga.steps()["fail"].tries, saga.steps()["slow"].status) == (1, "done")
 
 
+@Promise("races and run.timeout take the same path as before")
 @pytest.mark.long
 @pytest.mark.parametrize("rival", ["timer", "sleep", "until"])
 @pytest.mark.parametrize("has_fallback", [False, True])
@@ -236,6 +242,7 @@ async def test_a_shutdown_goes_on_if_the_store_refuses_to_release_attempts(sim, 
     assert (await saga.end()).outcome == "done"
 
 
+@Promise("A failing step is retried")
 @once
 async def test_a_retry_that_is_due_in_a_shutdown_is_left_to_the_next_host(sim):
     async def script(_, run):
@@ -259,6 +266,7 @@ async def test_a_retry_that_is_due_in_a_shutdown_is_left_to_the_next_host(sim):
     assert saga.calls[2:] == [("", 2)]
 
 
+@Promise("races and run.timeout take the same path as before")
 @pytest.mark.long_cases
 @pytest.mark.parametrize("rival", ["timer", "sleep"])
 @once

@@ -118,6 +118,7 @@ async def test_a_timeout_comes_at_each_start(sim, limit, verb):
     assert saga.calls == ["fallback"] or limit is by_shield
 
 
+@Promise("races and run.timeout take the same path as before")
 @pytest.mark.long_cases
 @pytest.mark.parametrize("limit", [by_timeout, by_wait_for])
 @pytest.mark.parametrize("inner", ["sleep", "timeout"])
@@ -183,6 +184,7 @@ async def test_a_cancellation_with_no_step_after_it_outlasts_parking(sim):
     assert (await saga.end()).result == [None, None]
 
 
+@Promise("does not give up, reorder or compensate stored work")
 @on_both_loops
 @once
 async def test_a_step_that_a_bug_has_cancelled_runs_after_the_rollback(sim, loop):
@@ -292,6 +294,7 @@ async def test_a_compensation_does_not_wait_for_a_step_that_pauses(sim):
     assert (await saga.end()).result == "undo"
 
 
+@Promise("new steps wait until it has ended")
 @pytest.mark.long_cases
 @pytest.mark.parametrize("outcome", ["done", "failed", "cancelled"])
 @once
@@ -364,6 +367,7 @@ async def test_a_plain_task_outlasts_a_try_that_never_ends(sim, compensates):
     assert (await saga.end(within=1)).outcome == "done"
 
 
+@Promise("races and run.timeout take the same path as before")
 @long
 @pytest.mark.parametrize("run_in", ["loop", "thread"])
 @pytest.mark.parametrize("library", ["asyncio", "uvloop"])
@@ -483,6 +487,7 @@ async def test_a_step_that_is_stored_without_its_order_returns(sim, order):
     assert saga.calls == ["pay", "ship"]
 
 
+@Promise("new steps wait until it has ended")
 @once
 async def test_a_saga_outwaits_the_limit_of_a_plain_task(sim, monkeypatch):
     monkeypatch.setattr(running_tries, "WARN_AFTER", 1)

@@ -11,11 +11,13 @@ from trio.testing import wait_all_tasks_blocked
 from clusterkit import Limit, Rejected
 from clusterkit.sagas.concurrency.deadline_order import DeadlineOrder
 from clusterkit.sagas.concurrency.running_tries import RunningTries
+from tests.promises import Promise
 
 from .saga_parts import act, refuse
 from .sagas import Saga, once
 
 
+@Promise("new steps wait until it has ended")
 def test_a_barrier_opens_when_all_tries_before_it_have_ended():
     for ends in permutations("abcde"):
         tries, barriers = RunningTries(None, None), {}
@@ -34,6 +36,7 @@ def test_a_barrier_opens_when_all_tries_before_it_have_ended():
         assert tries.barrier is None
 
 
+@Promise("races and run.timeout take the same path as before")
 @pytest.mark.parametrize("is_cancelled", [False, True])
 async def test_passed_deadlines_go_first_and_in_their_order(is_cancelled):
     async def go_on(name):

@@ -19,6 +19,7 @@ from clusterkit.wire.state.result import result_codec
 from clusterkit.wire.state.row import StateCodec
 from tests.durable.tasks.families import Family
 from tests.durable.tasks.sagas import DAY, Saga, events, on_both_loops, once
+from tests.promises import Promise
 
 AT = datetime(2030, 1, 1, tzinfo=UTC)
 Verdict = StrEnum("Verdict", "YES")
@@ -49,6 +50,7 @@ VALUES = [
 ]
 
 
+@Promise("it gets the step's stored result or failure")
 @pytest.mark.long
 @once
 async def test_a_condition_returns_each_type_of_the_state_at_each_start(sim):

@@ -370,6 +370,7 @@ async def test_the_end_of_a_run_ends_the_waits_that_gather_has_left(sim):
     assert [one.done() for one in left] == [True, True]
 
 
+@Promise("the task's turns and steps stop")
 @on_both_loops
 @once
 async def test_an_update_may_delete_its_entity(sim, loop):
@@ -521,6 +522,7 @@ async def test_a_task_has_a_limit_of_steps_and_of_bytes(sim, monkeypatch, size, 
     assert len(saga.calls) == 1 + n
 
 
+@Promise("A stored step never runs again under its name")
 @pytest.mark.long
 @on_both_loops
 @once

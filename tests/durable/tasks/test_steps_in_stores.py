@@ -129,6 +129,7 @@ class OtherKind(Parcel, kind="letter"):
     pass
 
 
+@Promise("the task's turns and steps stop")
 @pytest.mark.long
 @pytest.mark.parametrize(
     "classes", [[Bare], [Volatile], [OtherTask], [Bare, OtherKind]]

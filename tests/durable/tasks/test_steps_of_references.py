@@ -3,6 +3,7 @@
 from dataclasses import dataclass
 
 from clusterkit import DurableEntity, call
+from tests.promises import Promise
 
 from .sagas import IDLE, STORE, Saga, on_both_loops, once
 
@@ -19,6 +20,8 @@ class Purse(DurableEntity[Balance], kind="purse"):
         return self.state
 
 
+@Promise("A durable call takes effect once")
+@Promise("A post takes effect once")
 @on_both_loops
 @once
 async def test_a_post_and_a_call_take_effect_once_and_keep_their_types(sim, loop):

@@ -92,6 +92,7 @@ async def test_an_operator_finds_it_and_retries(sim, caplog, where, secret):
     assert total(metrics, "tasks_stuck", kind="order") == 0
 
 
+@Promise("its hook learns how it has ended")
 @pytest.mark.long_cases
 @pytest.mark.parametrize("where", ["task", "hook"])
 @once
@@ -262,6 +263,7 @@ async def test_after_a_deploy_of_a_plain_task_the_error_reaches_the_hook(sim):
     assert saga.calls == ["charge"]
 
 
+@Promise("does not give up, reorder or compensate stored work")
 @pytest.mark.long
 @pytest.mark.parametrize("mark", [clusterkit.saga, clusterkit.task(durable=True)])
 @once

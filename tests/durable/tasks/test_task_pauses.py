@@ -65,6 +65,7 @@ class Webhooks:
         return ref
 
 
+@Promise("Work that keeps failing pauses between its tries")
 @pytest.mark.long
 @once
 async def test_a_task_that_its_hook_starts_again_slows_down(sim):
@@ -86,6 +87,7 @@ async def test_a_task_that_its_hook_starts_again_slows_down(sim):
     await until(lambda: len(world.requests) == 2, 0.2)
 
 
+@Promise("Work that keeps failing pauses between its tries")
 @pytest.mark.long
 @once
 async def test_a_pause_holds_up_no_shutdown_and_goes_on_at_the_next_host(sim):
@@ -103,6 +105,7 @@ async def test_a_pause_holds_up_no_shutdown_and_goes_on_at_the_next_host(sim):
     assert await node.entity(world.cls, "k").call(world.cls.show) == (False, "done")
 
 
+@Promise("Work that keeps failing pauses between its tries")
 @pytest.mark.long
 @once
 async def test_pauses_grow_for_a_task_that_writes_before_each_death(sim, caplog):
@@ -147,6 +150,7 @@ async def test_a_long_run_that_commits_ends_the_row_of_failures(sim):
     assert pause < 0.2
 
 
+@Promise("Only crashes and lost hosts use up attempts")
 @pytest.mark.long
 @once
 async def test_deaths_during_a_pause_cost_no_attempt(sim):
@@ -189,6 +193,7 @@ async def test_a_task_that_crashes_does_not_wait_for_the_others(sim, culprit):
     assert await world.do() == ["other"]
 
 
+@Promise("Only crashes and lost hosts use up attempts")
 @pytest.mark.long
 @pytest.mark.parametrize("has_begun", [False, True])
 @once
@@ -207,6 +212,7 @@ async def test_a_single_attempt_is_used_up_only_if_it_has_begun(sim, has_begun):
     assert isinstance(world.hooks[0].error, TaskGaveUp) == has_begun
 
 
+@Promise("Only crashes and lost hosts use up attempts")
 @once
 async def test_a_slow_handler_gives_a_single_attempt_no_second(sim):
     world = await World(sim, attempts=1).start()
@@ -223,6 +229,7 @@ async def test_a_slow_handler_gives_a_single_attempt_no_second(sim):
     assert isinstance(world.hooks[0].error, TaskGaveUp)
 
 
+@Promise("A durable task starts after the commit, and again after a crash or a move")
 @once
 async def test_a_crash_loses_no_task_that_waits_for_its_commit(sim):
     world = await World(sim).start()
@@ -236,6 +243,7 @@ async def test_a_crash_loses_no_task_that_waits_for_its_commit(sim):
     await until(lambda: world.outcomes() == ["done"], 5)
 
 
+@Promise("Only crashes and lost hosts use up attempts")
 @once
 async def test_a_task_that_waits_for_an_earlier_hook_loses_no_attempt(sim):
     world = await World(sim, hook=[1], attempts=1).start()

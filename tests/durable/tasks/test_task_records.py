@@ -52,6 +52,7 @@ async def test_an_undone_turn_starts_nothing(sim, end):
     assert (world.begun, world.records(), world.seen) == ([], [], [(True, [])])
 
 
+@Promise("A call changes nothing if it raises Rejected")
 @once
 async def test_an_undone_turn_cancels_and_deletes_nothing(sim):
     world = await World(sim).start()
@@ -65,6 +66,7 @@ async def test_an_undone_turn_cancels_and_deletes_nothing(sim):
     assert (world.cut, world.lines()) == ([], ["done n"])
 
 
+@Promise("its hook learns how it has ended")
 @once
 async def test_a_new_start_follows_the_hook_of_the_cancelled_one(sim):
     world = await World(sim).start()
@@ -87,6 +89,7 @@ async def test_starts_cannot_outrun_the_hooks_without_bound(sim):
     assert world.lines() == ["cancelled None", "cancelled None", "done last"]
 
 
+@Promise("its hook learns how it has ended")
 @once
 async def test_a_task_that_its_own_turn_cancels_has_only_its_hook(sim):
     world = await World(sim).start()
@@ -176,6 +179,7 @@ async def test_what_cannot_be_stored_is_refused_at_the_start(sim):
     assert [type(error) for error in world.seen] == [EncodeError, ConfigError]
 
 
+@Promise("An answer means the turn is committed")
 @once
 async def test_turns_that_share_a_commit_leave_the_last_word(sim):
     world = await World(sim).start()
@@ -333,6 +337,7 @@ async def test_a_hook_that_never_outlives_its_host_loses_the_task(sim, caplog):
     assert world.outcomes() == ["done"] + ["failed"] * 5
 
 
+@Promise("A durable task starts after the commit, and again after a crash or a move")
 @once
 async def test_an_entity_that_cannot_start_keeps_its_task(sim, caplog):
     world = await World(sim, attempts=2).start()
@@ -365,6 +370,7 @@ async def test_a_deletion_ends_tasks_without_their_hooks(sim, by):
     assert (world.records(), world.lines(), world.hooks) == ([], None, [])
 
 
+@Promise("A durable task starts after the commit, and again after a crash or a move")
 @once
 async def test_a_start_after_a_deletion_counts(sim):
     world = await World(sim).start()
@@ -374,6 +380,7 @@ async def test_a_start_after_a_deletion_counts(sim):
     assert (world.cut, world.lines()) == (["old"], ["done new"])
 
 
+@Promise("A durable task starts after the commit, and again after a crash or a move")
 @once
 async def test_a_running_entity_finds_the_record_of_another_writer(sim):
     world = await World(sim).start()
@@ -388,6 +395,7 @@ async def test_a_running_entity_finds_the_record_of_another_writer(sim):
     assert (run.key, type(run.error)) == ("b", DecodeError)
 
 
+@Promise("A durable task starts after the commit, and again after a crash or a move")
 @once
 async def test_a_record_waits_for_a_class_that_has_its_task(sim, caplog):
     world = await World(sim).start()

@@ -110,6 +110,7 @@ async def test_a_release_counts_once_and_spares_the_attempts_of_other_hosts(stor
         assert found == [(KEY, KEY, "running", 0), (KEY, "taken", "running", 1)]
 
 
+@Promise("A durable task's hook and each run.update take effect once")
 @pytest.mark.long
 async def test_a_commit_finds_the_records_that_a_release_changes_meanwhile(postgres):
     url = f"{postgres.url()}&schema=released"
@@ -185,6 +186,7 @@ def restored(request, folder, schema):
     return f"{postgres.url()}&schema={schema}"
 
 
+@Promise("Stored data of every release opens")
 @pytest.mark.parametrize("engine", ["sqlite", "postgres"])
 async def test_kept_tasks_go_on(request, engine):
     assert await finished(restored(request, KEPT, "kept_tasks")) == [
@@ -194,6 +196,7 @@ async def test_kept_tasks_go_on(request, engine):
     ]
 
 
+@Promise("Stored data of every release opens")
 @pytest.mark.long_cases
 @pytest.mark.parametrize("engine", ["sqlite", "postgres"])
 async def test_a_store_from_before_tasks_gets_their_table(request, engine):

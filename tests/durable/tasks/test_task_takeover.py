@@ -15,6 +15,7 @@ from clusterkit.sagas.recovery import takeover
 from clusterkit.sagas.recovery.takeover import Takeover
 from clusterkit.testing import simulated
 from tests.durable.tasks.scripted_hosts import STORE
+from tests.promises import Promise
 from tests.waiting import eventually
 
 once = simulated(seeds=[0])
@@ -139,6 +140,7 @@ async def test_the_task_follows_the_side_that_writes(sim):
     assert len(world.done) >= done + 5
 
 
+@Promise("A durable task starts after the commit, and again after a crash or a move")
 @pytest.mark.long
 @pytest.mark.parametrize("has_calls", [False, True])
 @once
@@ -152,6 +154,7 @@ async def test_the_loser_takes_over_from_a_winner_that_dies(sim, has_calls):
     await eventually(lambda: world.running == [loser], 23)
 
 
+@Promise("A durable task starts after the commit, and again after a crash or a move")
 @pytest.mark.long
 @once
 async def test_the_loser_survives_a_deploy_on_the_other_side(sim, caplog):
@@ -171,6 +174,7 @@ async def test_the_loser_survives_a_deploy_on_the_other_side(sim, caplog):
     await eventually(lambda: world.running == ["new"], 60)
 
 
+@Promise("A durable task starts after the commit, and again after a crash or a move")
 @pytest.mark.long
 @pytest.mark.parametrize("gap", [2, 0])
 @once
@@ -222,6 +226,7 @@ async def test_writes_on_both_sides_slow_a_task_down_unless_it_progresses(
     await eventually(lambda: len(world.done) > done + 1, 20)
 
 
+@Promise("A durable task's hook and each run.update take effect once")
 @pytest.mark.long
 @pytest.mark.parametrize("writer", ["a", "b", None])
 @pytest.mark.parametrize("outcome", ["cancelled", "failed"])

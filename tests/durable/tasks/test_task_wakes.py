@@ -10,6 +10,7 @@ from clusterkit.errors import NotSaved
 from clusterkit.names import OWNER
 from clusterkit.sagas import repairs
 from tests.durable.tasks.sagas import DAY, STORE, Facts, Saga, once
+from tests.promises import Promise
 
 
 class Bare(DurableEntity[Facts], kind="order"):
@@ -92,6 +93,7 @@ async def test_a_retry_ends_a_pause_whose_timer_then_starts_nothing(sim, monkeyp
     assert ((await saga.end()).outcome, saga.attempts) == ("done", [1, 2, 3])
 
 
+@Promise("the task's turns and steps stop")
 @once
 async def test_a_retry_does_not_revive_a_cancelled_task(sim):
     def fail() -> None:

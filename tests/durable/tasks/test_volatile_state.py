@@ -131,6 +131,7 @@ async def test_a_lock_is_kept_through_a_skip(sim, loop, kind, caplog):
     assert f"{kind} 'one'" in warning
 
 
+@Promise("Parking, which takes a waiting saga out of memory, changes no outcome")
 @pytest.mark.long
 @on_both_loops
 @once
@@ -225,6 +226,7 @@ async def test_a_run_warns_once_however_long_it_stays(sim, caplog):
     assert len(warnings(caplog)) == 1
 
 
+@Promise("Parking, which takes a waiting saga out of memory, changes no outcome")
 @once
 async def test_the_code_behind_a_timer_gets_a_second_before_parking(sim):
     async def script(order, run):

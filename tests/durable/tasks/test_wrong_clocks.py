@@ -53,6 +53,7 @@ async def test_a_wait_keeps_its_length(sim, wait, ahead, when):
     await ends_in_time(saga, began, late=5)
 
 
+@Promise("Deadlines are stored, and never pass early")
 @pytest.mark.long
 @pytest.mark.parametrize("wait", some_long([sleep, timeout], timeout))
 @once
@@ -67,6 +68,7 @@ async def test_a_wait_counts_again_after_a_clock_that_was_ahead_for_long(sim, wa
     await ends_in_time(saga, sim.now, late=WAIT + 40)
 
 
+@Promise("Deadlines are stored, and never pass early")
 @pytest.mark.parametrize(("ahead", "seconds"), [(DAY, 10), (120, PROBATION + 5)])
 @pytest.mark.long
 @once
@@ -106,6 +108,7 @@ async def test_a_condition_ends_its_wait_while_the_clock_is_wrong(sim):
     assert (await saga.end(within=1)).result == [1]
 
 
+@Promise("A failing step is retried")
 @pytest.mark.parametrize("ahead", [30 * DAY, 900, -900])
 @pytest.mark.parametrize("seconds", some_long([10, 60], 60))
 @once
@@ -126,6 +129,7 @@ async def test_a_step_that_failed_at_a_wrong_time_is_tried_again(sim, ahead, sec
     assert len(saga.calls) < 10
 
 
+@Promise("A durable entity's reminder takes effect once when due")
 @pytest.mark.long
 @pytest.mark.parametrize("ahead", [30 * DAY, -30 * DAY])
 @once
@@ -169,6 +173,7 @@ async def test_a_sleep_of_no_time_and_a_rejection_need_no_right_clock(sim):
     assert type((await saga.end(within=1)).error) is Rejected
 
 
+@Promise("Deadlines are stored, and never pass early")
 @once
 async def test_a_wrong_clock_stores_no_deadline_and_parks_no_task(sim):
     async def script(order, run):
@@ -211,6 +216,7 @@ async def test_a_clock_that_goes_far_back_ends_a_pause_but_no_hold(
     assert len(saga.calls) == tries
 
 
+@Promise("Deadlines are stored, and never pass early")
 @pytest.mark.long
 @once
 async def test_a_wait_in_memory_follows_a_new_time_within_a_minute(sim):
@@ -225,6 +231,7 @@ async def test_a_wait_in_memory_follows_a_new_time_within_a_minute(sim):
     await saga.end(within=began + 60.5 - sim.now)
 
 
+@Promise("Deadlines are stored, and never pass early")
 @once
 async def test_a_wait_that_begins_at_a_wrong_time_is_stored_from_its_beginning(sim):
     saga = Saga(sleep)

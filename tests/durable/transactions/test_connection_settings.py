@@ -67,6 +67,7 @@ async def test_a_function_cannot_commit_on_the_raw_connection(shop):
     assert shop.stock == 10
 
 
+@Promise("Your SQL commits once under ExactlyOnce")
 @with_each(POSTGRES)
 async def test_a_setting_holds_until_the_commit_but_not_for_the_id(shop):
     user = shop.user
@@ -89,6 +90,7 @@ async def test_a_setting_holds_until_the_commit_but_not_for_the_id(shop):
     assert {("acme",), (f"{user}_tenant",)} < {*shop.sql("select setting from seen")}
 
 
+@Promise("Your SQL commits once under ExactlyOnce")
 @with_each(["engine-psycopg", "async-maker-asyncpg"])
 async def test_a_setting_that_outlives_its_function_makes_no_second_table(shop):
     shop.sql(f"create schema {shop.user}_acme authorization {shop.user}")
@@ -183,6 +185,7 @@ def test_a_post_in_a_pipeline_needs_a_transaction(cls, request):
     assert database.items() == [1]
 
 
+@Promise("a post with using commits with your transaction")
 @pytest.mark.long
 def test_a_post_works_under_each_setting_or_names_the_remedy(request):
     database = Database("postgresql", request)
@@ -213,6 +216,7 @@ def early_commits(caplog):
     ]
 
 
+@Promise("Your SQL commits once under ExactlyOnce")
 @pytest.mark.parametrize("shop", ["engine-pysqlite"], indirect=True)
 def test_a_commit_on_the_driver_of_sqlite_is_logged_and_not_repeated(shop, caplog):
     ends = {
@@ -236,6 +240,7 @@ def test_a_commit_on_the_driver_of_sqlite_is_logged_and_not_repeated(shop, caplo
     assert early_commits(caplog) == ["commit", "script", "more"]
 
 
+@Promise("Your SQL commits once under ExactlyOnce")
 @with_each(["async-maker-aiosqlite"])
 async def test_a_function_may_leave_a_savepoint_open(shop):
     async with shop.open() as once:

@@ -178,6 +178,7 @@ def test_a_router_may_send_only_reads_to_another_alias(make_site):
     assert site.sold == 1
 
 
+@Promise("Your SQL commits once under ExactlyOnce")
 def test_a_raw_write_to_another_alias_is_refused(make_site):
     site = make_site()
     hidden = (
@@ -191,6 +192,7 @@ def test_a_raw_write_to_another_alias_is_refused(make_site):
     assert site.sold == 0
 
 
+@Promise("Your SQL commits once under ExactlyOnce")
 @pytest.mark.parametrize("setup", ["defaults", "pool", "binding"])
 def test_copies_and_stored_functions_only_read_on_another_alias(make_site, setup):
     site = make_site(**SETUPS[setup])
@@ -238,6 +240,7 @@ ENDS = {
 }
 
 
+@Promise("Your SQL commits once under ExactlyOnce")
 @pytest.mark.parametrize("end", ENDS)
 def test_a_function_cannot_end_its_transaction(make_site, end):
     site = make_site()
@@ -249,6 +252,7 @@ def test_a_function_cannot_end_its_transaction(make_site, end):
     assert site.sold == 0
 
 
+@Promise("Your SQL commits once under ExactlyOnce")
 def test_a_commit_as_text_is_refused_on_sqlite(make_site, sqlite_url):
     site = make_site(ENGINE="django.db.backends.sqlite3", NAME=sqlite_url)
     execute("create table sale (id integer primary key)")
@@ -348,6 +352,7 @@ def test_the_threads_of_a_loop_reconnect_and_close(make_site):
         site.wait_until_closed()
 
 
+@Promise("Your SQL commits once under ExactlyOnce")
 @pytest.mark.parametrize("setup", ["defaults", "manual"])
 def test_a_transaction_does_not_go_on_in_a_new_connection(make_site, setup):
     site = make_site(**SETUPS[setup])

@@ -135,6 +135,7 @@ async def test_a_rollback_that_psycopg_swallows_is_an_error(shop):
     assert shop.stock == 10
 
 
+@Promise("Your SQL commits once under ExactlyOnce")
 @with_each(["django"])
 async def test_it_commits_although_django_has_autocommit_off(shop):
     from django.db import connections
@@ -209,6 +210,7 @@ async def test_a_missing_right_prints_the_sql_that_mends_it(shop):
     assert (shop.stock, shop.runs) == (9, 1)
 
 
+@Promise("Your SQL commits once under ExactlyOnce")
 @with_each(SHORT)
 async def test_connections_that_share_no_table_are_refused(shop):
     from sqlalchemy import NullPool

@@ -131,6 +131,7 @@ async def test_only_an_operator_ends_the_hold(sim, caplog, way, prefix, left, st
     )
 
 
+@Promise("Your SQL commits once under ExactlyOnce")
 @pytest.mark.long
 @pytest.mark.parametrize("way", ["step", "hook", "reminder"])
 @pytest.mark.parametrize("has_run", [False, True])
@@ -183,6 +184,7 @@ async def subscribe(sim, key):
     await until(lambda: World.seen)
 
 
+@Promise("Your SQL commits once under ExactlyOnce")
 @pytest.mark.long
 @pytest.mark.parametrize(("key", "left"), [("cancel", 0), ("replace", 1)])
 @one_seed
@@ -194,6 +196,7 @@ async def test_init_changes_a_begun_reminder_only_after_its_repeat(sim, key, lef
     assert len(sim.store("db").execute("select 1 from ck_reminder")) == left
 
 
+@Promise("Your SQL commits once under ExactlyOnce")
 @pytest.mark.long
 @one_seed
 async def test_a_deletion_is_refused_until_a_begun_reminder_is_gone(sim):

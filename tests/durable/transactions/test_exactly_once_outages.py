@@ -17,6 +17,7 @@ from clusterkit import Config, DurableEntity, TaskRun, aio, call, create_cluster
 from clusterkit.errors import StepFailed
 from clusterkit.sagas.steps.step_try import current_try
 from tests.durable.transactions.shops import SHORT, Failed, Receipt, with_each
+from tests.promises import Promise
 
 OPTIONS = {"host": "127.0.0.1", "port": 0, "cookie": "x"}
 
@@ -151,6 +152,7 @@ async def test_a_step_ends_although_its_timeout_cannot_be_stored(shop):
     assert (shop.stock, shop.runs) == (9, 1)
 
 
+@Promise("Your SQL commits once under ExactlyOnce")
 @pytest.mark.long
 @with_each(["engine-pysqlite"])
 async def test_a_step_whose_timeout_is_stored_has_no_effect(shop):

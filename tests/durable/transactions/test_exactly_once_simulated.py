@@ -118,6 +118,7 @@ async def test_a_post_inside_commits_or_rolls_back_with_the_sql(sim):
     assert (await told.call(Order.notes), await sql("select n from stock")) == ([7], 9)
 
 
+@Promise("a post with using commits with your transaction")
 @one_seed
 async def test_a_hook_of_the_session_may_post_at_the_commit(sim):
     await (await open_shop(sim)).call(Order.tell_at_commit)
@@ -166,6 +167,23 @@ async def test_a_post_that_is_older_than_keep_is_refused(sim):
     await until(lambda: len(World.seen) == 2)
     assert "older than keep" in World.seen[0]
     assert World.seen[1] == Sale(9)
+
+
+@Promise("Your SQL commits once under ExactlyOnce")
+@pytest.mark.parametrize(("minutes", "stock"), [(-1, 9), (1, 10)])
+@one_seed
+async def test_a_post_is_refused_from_the_age_of_30_days(sim, minutes, stock):
+    async def post():
+        async with World.sessions.begin() as db:
+            await aio.using(db).entity(Order, "a").post(Order.try_once)
+
+    await open_shop(sim)
+    await sim.stop("host")
+    await aio.run(post)
+    await sim.skip(timedelta(days=30, minutes=minutes))
+    await sim.restart("host")
+    await until(lambda: World.seen)
+    assert await sql("select n from stock") == stock
 
 
 @one_seed

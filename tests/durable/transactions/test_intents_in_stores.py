@@ -110,6 +110,7 @@ async def use_kept(url):
         assert await node.store.database().read("select key from ck_intent") == []
 
 
+@Promise("Your SQL commits once under ExactlyOnce")
 async def test_a_call_does_not_run_a_held_reminder(sqlite_url):
     url = shutil.copy(KEPT / "store.db", sqlite_url)
     async with node_with(url) as node:
@@ -169,6 +170,7 @@ async def test_without_the_table_only_a_reminders_sql_waits(
         assert await eventually(node.entity(Refund, "ann").call, Refund.results) == [7]
 
 
+@Promise("Your SQL commits once under ExactlyOnce")
 @pytest.mark.long
 @pytest.mark.parametrize(("runs", "result"), [(0, None), (1, 7)])
 async def test_the_logged_sql_ends_a_hold(postgres, caplog, runs, result):

@@ -14,6 +14,7 @@ from clusterkit.durable.posts.post import SET_ASIDE, UNFINISHED
 from clusterkit.entities.failures import MAX_TRIES
 from clusterkit.store.dialect import Dialect
 from clusterkit.store.schema import script
+from tests.promises import Promise
 from tests.store.nodes import node_with
 from tests.waiting import until
 
@@ -36,6 +37,7 @@ class Sale(DurableEntity[list[str]], kind="sale"):
         return self.state
 
 
+@Promise("Your SQL commits once under ExactlyOnce")
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("meanwhile", "fails", "history"),
@@ -94,6 +96,7 @@ async def host(url, app_url, after_sql=lambda: None):
             yield node, app
 
 
+@Promise("Your SQL commits once under ExactlyOnce")
 @pytest.mark.long
 async def test_a_post_that_loses_its_commit_comes_first_on_postgres(postgres):
     def lose_commit():

@@ -5,9 +5,11 @@ from trio.to_thread import run_sync
 
 from tests.durable.tasks.public_jobs import Job
 from tests.durable.transactions.applications import LIBRARIES
+from tests.promises import Promise
 from tests.store.nodes import node_with
 
 
+@Promise("each waiting caller gets its result")
 @pytest.mark.long
 async def test_the_result_after_the_commit_is_that_of_its_post(store_url):
     url, _, prefix = store_url.partition("&prefix=")

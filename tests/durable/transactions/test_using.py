@@ -103,6 +103,7 @@ def test_a_session_is_flushed_before_the_insert(request):
     assert [text.split()[2] for text in statements] == ["orders", "ck_post"]
 
 
+@Promise("a post with using commits with your transaction")
 @pytest.mark.parametrize("hook", ["before_flush", "after_flush"])
 def test_a_hook_of_the_flush_may_post(hook, request):
     import sqlalchemy as sa

@@ -80,6 +80,28 @@ async def test_a_time_limit_waits_for_the_outcome(
     assert trip.ends["p"].result == (None if goes_on else "SHIP")
 
 
+@Promise("A cancel or deadline waits for a final=True step")
+@pytest.mark.long
+@on_both_loops
+@once
+async def test_two_timers_of_the_loop_wait_for_the_same_try(sim, loop):
+    async def script(job, run):
+        await job.book(run, "charge")
+        if loop == "trio":
+            with trio.fail_after(4), trio.fail_after(2):
+                await job.ship(run)
+        else:
+            async with asyncio.timeout(4), asyncio.timeout(2):
+                await job.ship(run)
+
+    trip = Trip(sim, loop)
+    trip.troubles["ship"] = [6, Rejected("a second try")]
+    await trip.begin(script)
+    _, final, seen = await ended(trip)
+    assert (final, seen) == ("done", ["charge", "ship"])
+
+
+@Promise("A cancel or deadline waits for a final=True step")
 @pytest.mark.long
 @on_both_loops
 @pytest.mark.parametrize("kind", ["final", "with undo", "plain"])
@@ -143,6 +165,33 @@ async def test_later_steps_are_undone(sim):
         "done",
         ["charge", "ship", "gift", "-gift"],
     )
+
+
+@Promise("the earlier steps of the same saga are not undone")
+@pytest.mark.long_cases
+@pytest.mark.parametrize(
+    ("troubles", "seen"),
+    [
+        pytest.param([], ["mail", "gift", "-gift"], id="done"),
+        pytest.param([OSError(), Rejected("no")], [], id="unknown"),
+        pytest.param([Rejected("no")], ["-wrap"], id="refused"),
+    ],
+)
+@once
+async def test_the_last_one_that_may_have_acted_counts(sim, troubles, seen):
+    async def script(job, run):
+        await job.book(run, "charge")
+        await job.ship(run)
+        await job.book(run, "wrap")
+        await job.ship(run, "mail")
+        await job.book(run, "gift")
+        refuse()
+
+    trip = Trip(sim)
+    trip.troubles["mail"] = [*troubles]
+    await trip.begin(script)
+    await trip.end()
+    assert trip.seen == ["charge", "ship", "wrap", *seen]
 
 
 @Promise("Once the cancel of a saga with undo=True takes effect, no step begins")
@@ -223,6 +272,7 @@ async def test_an_operator_gives_up_one_that_keeps_failing(sim, caplog):
     assert "final_step_unknown" in caplog.text
 
 
+@Promise("A cancel or deadline waits for a final=True step")
 @pytest.mark.long
 @on_both_loops
 @once
@@ -244,6 +294,8 @@ async def test_a_host_stops_while_a_group_waits_for_one(sim, loop):
     assert await ended(trip) == ("failed", "done", ["ship"])
 
 
+@Promise("so does a replay that diverges from the stored steps")
+@Promise("the earlier steps of the same saga are not undone")
 @pytest.mark.long
 @on_both_loops
 @pytest.mark.parametrize("new_name", [None, "send"])
@@ -295,6 +347,7 @@ async def test_a_deploy_may_add_a_step_before_a_begun_final_step(sim, loop):
     assert await ended(trip) == ("done", "done", ["check", "ship"])
 
 
+@Promise("the earlier steps of the same saga are not undone")
 @pytest.mark.long
 @on_both_loops
 @once

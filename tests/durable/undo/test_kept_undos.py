@@ -166,6 +166,7 @@ async def test_the_release_without_undos_leaves_them_alone(
         await use_kept(sqlite_url)
 
 
+@Promise("Neighbouring releases work together")
 @pytest.mark.full
 def test_other_sagas_make_the_same_commits_as_on_that_release(release_without_undos):
     command = [sys.executable, Path(__file__).with_name("plain_writes.py")]

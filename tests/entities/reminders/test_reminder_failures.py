@@ -128,6 +128,7 @@ async def test_a_handler_replaces_a_failed_reminder_and_what_follows_it(sim, tim
     assert len(world.store.execute("select 1 from ck_reminder")) == len(times)
 
 
+@Promise("a plain entity's at least once")
 @pytest.mark.parametrize("is_offline", [False, True])
 @simulated(seeds=range(8))
 async def test_a_host_that_ends_or_goes_offline_releases_its_claims(

@@ -186,6 +186,7 @@ async def test_a_past_moment_in_init_is_warned_of_once(sim, caplog, times, warni
     assert len(logged(caplog, "reminder_fires_at_each_start")) == warnings
 
 
+@Promise("a plain entity's at least once")
 @pytest.mark.long_cases
 @pytest.mark.parametrize("restarts", some_long([False, True], True))
 @pytest.mark.parametrize(
@@ -223,6 +224,7 @@ async def test_reminders_go_on_after_the_clock_was_ahead(
         assert world.rung[0].reminder.due.timestamp() % 10 == 0
 
 
+@Promise("a plain entity's at least once")
 @pytest.mark.parametrize("fails", [False, True])
 @once
 async def test_a_hook_that_began_while_the_clock_was_ahead_leaves_no_silence(
@@ -259,6 +261,7 @@ async def test_a_clock_that_is_behind_for_a_while_makes_no_reminder_early(sim):
     assert world.rung == []
 
 
+@Promise("a plain entity's at least once")
 @pytest.mark.long
 async def test_reminders_from_a_time_that_has_not_come_on_a_real_store(
     store_url, monkeypatch

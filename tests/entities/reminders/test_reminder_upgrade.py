@@ -12,6 +12,7 @@ import trio
 
 from clusterkit import Entity, call, create_cluster
 from clusterkit.errors import Rejected
+from tests.promises import Promise
 
 YEARLY = {"every": "@yearly", "at": datetime(2000, 1, 1, tzinfo=UTC)}
 
@@ -59,6 +60,7 @@ async def rings(node, name):
     return where
 
 
+@Promise("Neighbouring releases work together")
 @pytest.mark.long
 async def test_cron_reminders_stay_as_an_old_host_has_left_them(
     store_url, release, monkeypatch

@@ -165,6 +165,7 @@ async def test_a_failing_hook_is_repeated_with_growing_pauses(sim, caplog):
     assert "reminder_failed" in caplog.text
 
 
+@Promise("a plain entity's at least once")
 @pytest.mark.trio_only("slow, and about the host")
 @once
 async def test_hooks_that_hang_do_not_hold_up_others(sim):
@@ -184,6 +185,7 @@ async def test_a_hook_that_outlasts_lease_and_call_runs_once(sim):
     assert len(world.rung) == 1
 
 
+@Promise("a plain entity's at least once")
 @once
 async def test_a_hook_sets_its_reminder_anew_and_cancels_it(sim):
     async def hook(alarm):

@@ -7,6 +7,7 @@ import pytest
 from clusterkit.store.limits import rule
 from clusterkit.store.limits.rows import Numbers
 from clusterkit.store.limits.transaction import resumable
+from tests.promises import Promise
 from tests.store.limits.queues import done, queue_of, request, steps
 
 KINDS = ("job", "mail", "report")
@@ -17,6 +18,7 @@ def park(queue, asks):
     return queue.send(*(ask._replace(action="park") for ask in asks))
 
 
+@Promise("the steps of one key are served first in, first out")
 @pytest.mark.long_cases
 @pytest.mark.parametrize("seed", range(12))
 def test_only_hosted_kinds_get_slots_in_their_order_and_none_idles(seed, monkeypatch):

@@ -108,6 +108,7 @@ def test_starts_within_a_hundredth_of_the_span_count_from_the_last():
         assert steps(queue.send(after=INSTANT)) == [8, 9, 10]
 
 
+@Promise("A Limit caps tries and undos across all hosts of a store")
 def test_a_start_on_a_clock_that_went_back_makes_no_other_start_older():
     with queue_of(Numbers(rate=3, span=10 * SECOND)) as queue:
         queue.steady_for = 0

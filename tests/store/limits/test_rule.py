@@ -185,6 +185,7 @@ def test_a_step_that_has_moved_waits_first_in_line_for_its_old_slot(transaction)
     assert [wait.holder for wait in queue.send(after=15)] == [9]
 
 
+@Promise("A Limit caps tries and undos across all hosts of a store")
 def test_a_stale_entity_cannot_take_or_drop_the_row(transaction):
     queue = Queue(transaction, Numbers(1))
     [held] = queue.send(queue.new(), second := queue.new())
@@ -290,6 +291,7 @@ def test_a_former_try_cannot_park_the_row_of_the_latest(transaction):
     assert [wait.holder for wait in queue.send(done(held))] == [9]
 
 
+@Promise("Stored data of every release opens")
 def test_the_stored_form_of_a_queue(transaction):
     """Hosts of two releases share these rows."""
     queue = Queue(transaction, Numbers(1))
@@ -310,6 +312,7 @@ def test_the_stored_form_of_a_queue(transaction):
     ]
 
 
+@Promise("Neighbouring releases work together")
 def test_data_that_a_later_release_appends_is_ignored(transaction):
     queue = Queue(transaction, Numbers(1))
     [held] = queue.send(queue.new(), queue.new())

@@ -32,6 +32,7 @@ def shown(schedule, start, count):
     return ", ".join(texts)
 
 
+@Promise("One node runs a due job")
 @pytest.mark.parametrize(
     ("line", "start", "expected"),
     [

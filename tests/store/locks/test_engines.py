@@ -223,6 +223,7 @@ async def test_a_frozen_server_cancels_the_block(postgres, postgres_url):
         assert await take(node.lock("x")) > holder.grant.token
 
 
+@Promise("A writer's lease overlaps no other")
 @pytest.mark.long
 async def test_a_lock_outlives_a_crash_of_the_server(postgres, postgres_url):
     async with node_with(postgres_url) as node:

@@ -154,6 +154,7 @@ async def test_a_holder_whose_rows_are_gone_is_told(sim):
     assert await take(a.semaphore("x", size=3)) > holder.grant.token
 
 
+@Promise("A writer's lease overlaps no other")
 @scenario
 async def test_a_slow_or_full_store_grants_nothing(sim):
     [a] = await start(sim, "a")

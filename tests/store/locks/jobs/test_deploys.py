@@ -71,6 +71,7 @@ async def test_a_rollback_is_a_change_too(sim):
     assert work.runs == [("14 23:15", 1, 0)]
 
 
+@Promise("One node runs a due job")
 @pytest.mark.long
 @scenario
 async def test_two_schedules_side_by_side_are_both_kept(sim):
@@ -89,6 +90,7 @@ async def test_two_schedules_side_by_side_are_both_kept(sim):
     assert work.runs == [("15 02:00", 1, 0), ("15 03:00", 1, 0), ("16 03:00", 1, 0)]
 
 
+@Promise("Stored data of every release opens")
 @pytest.mark.parametrize(("every", "runs"), [("22:14", 1), ("23:00", 0)])
 @scenario
 async def test_progress_without_a_schedule_is_judged_by_its_due_time(sim, every, runs):
@@ -100,6 +102,7 @@ async def test_progress_without_a_schedule_is_judged_by_its_due_time(sim, every,
     assert len(work.runs) == runs
 
 
+@Promise("One node runs a due job")
 @scenario
 async def test_an_interrupted_run_of_the_old_schedule_is_finished(sim):
     work = Work(seconds=20)
@@ -196,6 +199,7 @@ async def test_an_offline_node_begins_runs_only_when_it_is_online(sim, every, ca
         await job.wait()
 
 
+@Promise("One node runs a due job")
 @scenario
 async def test_a_node_that_goes_offline_in_the_queue_leaves_the_run(sim):
     first, second, third = Work(seconds=20), Work(), Work()
@@ -210,6 +214,7 @@ async def test_a_node_that_goes_offline_in_the_queue_leaves_the_run(sim):
     assert (second.done, third.done) == (0, 1)
 
 
+@Promise("One node runs a due job")
 @pytest.mark.long_cases
 @pytest.mark.parametrize("every", some_long([60, "* * * * *"], "* * * * *"))
 @pytest.mark.parametrize("story", ["ran", "failed", "created", "rescheduled"])

@@ -53,6 +53,7 @@ async def test_missed_runs_are_told_but_none_before_the_first_start(sim, every):
     assert work.runs == [("17 00:00", 1, 2)]
 
 
+@Promise("One node runs a due job")
 @pytest.mark.long
 @scenario
 async def test_a_run_that_others_did_before_the_first_answer_counts(sim):

@@ -71,6 +71,7 @@ async def in_branch(work):
     await asyncio.gather(asyncio.to_thread(work))
 
 
+@Promise("One node runs a due job")
 @pytest.mark.long_cases
 @pytest.mark.parametrize("way", [to_thread, in_executor, in_branch])
 @pytest.mark.parametrize("end", ["cancel", "time_limit", "own timeout", "shutdown"])
