@@ -62,6 +62,11 @@ LONGEST = [
     "tests/durable/transactions/test_refunds.py",
     "tests/durable/batches/test_batch_schedules.py",
     "tests/store/test_query_plans.py",
+    "tests/durable/test_real_hosts.py",
+    "tests/fronts/tour/test_tour.py",
+    "tests/durable/batches/test_real_batches.py",
+    "tests/durable/test_schedules.py",
+    "tests/docs/test_examples.py",
 ]
 """Files that take minutes in the full run. Those that wait stand between those that compute."""
 
@@ -72,7 +77,6 @@ def pytest_addoption(parser):
 
 
 def pytest_configure(config):
-    config.addinivalue_line("markers", "seeded: takes `sim_seed`; see tests/seeds.py")
     # pytest-xdist would begin with the files that have most tests, and end with the slow ones.
     config.option.loadscopereorder = False
     if config.getoption("compiled") and builds.compiled() != builds.compilable():
@@ -115,8 +119,10 @@ def pytest_make_collect_report(collector):
 
 
 def pytest_itemcollected(item):
-    """Under `long_cases` and `full_cases`, move all cases but the first to the next run."""
+    """Under a mark `…_cases`, move all cases but the first to the next larger run."""
     has = item.get_closest_marker
+    if has("release_cases") and not _is_first(item, "ci"):
+        item.add_marker("release")
     if has("full"):
         item.add_marker("long")
         return
@@ -190,7 +196,8 @@ def pytest_runtest_makereport(item):
 def pytest_generate_tests(metafunc):
     """In the full run, run the tests of actors both ways."""
     if FULL and _runs_both_ways(metafunc.definition):
-        general = pytest.param("general", marks=pytest.mark.long)  # so it has no twin
+        marks = [pytest.mark.long, pytest.mark.release]  # a long test has no twin
+        general = pytest.param("general", marks=marks)
         usual = pytest.param("shortcuts", id=pytest.HIDDEN_PARAM)  # as in the quick run
         metafunc.parametrize("_way", [usual, general], indirect=True)
 

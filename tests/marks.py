@@ -4,7 +4,8 @@ The full run, which CI has, adds what repeats the long run in other ways.
 
 `@pytest.mark.long_cases` keeps the first case of a parametrized test in the default
 run, and makes the others long. `@pytest.mark.full_cases` likewise keeps the first long
-case in the long run. `SIMULATED_SEEDS=0-99` gives the tests under `few_seeds`
+case in the long run, and `@pytest.mark.release_cases` the first case in `.ci/run`.
+`SIMULATED_SEEDS=0-99` gives the tests under `few_seeds`
 more seeds.
 """
 

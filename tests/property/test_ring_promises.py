@@ -34,6 +34,7 @@ protocol prevents that, or the limits allow it."""
 
 @pytest.mark.full
 @pytest.mark.timeout(600)
+@pytest.mark.release_cases
 @pytest.mark.parametrize("rings", ["abcd", "abc d", "ab cd"])
 def test_four_nodes_keep_the_promises_for_any_two_commands_and_four_steps(rings):
     for world in all_histories(rings.split(), steps=4):

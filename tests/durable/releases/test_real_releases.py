@@ -97,6 +97,7 @@ class Deployment:
                 await trio.sleep(0.1)
 
 
+@pytest.mark.release_cases
 @pytest.mark.parametrize("beside", ["new_host", "old_host"])
 async def test_work_outlasts_a_release_that_kills_its_process(
     tmp_path, postgres, request, beside

@@ -28,6 +28,7 @@ def test_work_outlasts_a_bad_release(sim_seed, number):
 
 
 @pytest.mark.long
+@pytest.mark.release_cases
 @pytest.mark.parametrize("name", some_full(NAMES, *NAMES[1:]))
 def test_the_promises_hold_only_with_the_rule(name):
     violations, story = RULES[name].play_intact(INTACT_SEEDS.get(name, 0))

@@ -14,6 +14,7 @@ NAMES = list(RULES)
 
 
 @pytest.mark.long
+@pytest.mark.release_cases
 @pytest.mark.parametrize("name", some_full(NAMES, *NAMES[1:]))
 def test_a_promise_breaks_without_the_rule(name):
     assert any(RULES[name].is_missed(seed) for seed in range(SEEDS))
@@ -26,6 +27,7 @@ def test_each_rule_can_be_switched_off():
 
 
 @pytest.mark.full
+@pytest.mark.release_cases
 @pytest.mark.parametrize("name", RULES)
 def test_no_promise_breaks_with_the_rule(name, sim_seed):
     violations, _, story = play(RULES[name].schedule(sim_seed))

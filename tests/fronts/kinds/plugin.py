@@ -83,6 +83,7 @@ FILES = {
     for pattern in IN_EVERY_RUN + (IN_THE_LONG_RUN if LONG else [])
     for file in TESTS.glob(pattern)
 }
+ALWAYS = {TESTS / file for file in IN_EVERY_RUN}
 RUN_ONCE = {"trio_only", "shortcuts", "long", "full"}
 """The marks of tests that have no twin."""
 
@@ -115,6 +116,8 @@ class WithTwin(pytest.Module):
     def collect(self):
         nodeid = f"{self.nodeid}::{NAME}"
         twin = Twin.from_parent(self, path=self.path, name=NAME, nodeid=nodeid)
+        if self.path not in ALWAYS:
+            twin.add_marker("release")
         return [*super().collect(), twin]
 
 
