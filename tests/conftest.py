@@ -18,7 +18,6 @@ from pathlib import Path
 
 import pytest
 from hypothesis import settings
-from hypothesis.internal.conjecture import providers
 
 from clusterkit import shortcuts
 from tests import builds
@@ -49,7 +48,12 @@ settings.load_profile(PROFILE)
 if PROFILE == "house":
     # Hypothesis would also draw the constants of each module that has been imported. Then
     # the examples would depend on which tests the same worker has run before.
-    providers.is_local_module_file = lambda _path: False
+    with suppress(
+        ImportError
+    ):  # the lowest version has neither the module nor that habit
+        from hypothesis.internal.conjecture import providers
+
+        providers.is_local_module_file = lambda _path: False
 
 UNIT = Path(__file__).parent / "unit"
 FIRST_CASES = pytest.StashKey()

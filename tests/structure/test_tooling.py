@@ -8,8 +8,11 @@ from pathlib import Path
 
 import pytest
 import yaml
+from hypothesis.internal.conjecture import providers
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
+
+from tests.conftest import PROFILE
 
 TOP = Path(__file__).parents[2]
 
@@ -76,6 +79,11 @@ def test_a_part_that_fails_ends_ci_after_those_beside_it(start, tmp_path):
     assert run.returncode == 3
     assert run.stdout.startswith("FAILED: a bad one\nit has run\n")
     assert "too far" not in run.stdout
+
+
+@pytest.mark.skipif(PROFILE != "house", reason="other profiles draw new examples")
+def test_the_examples_of_hypothesis_do_not_depend_on_imported_modules():
+    assert len(providers._get_local_constants()) == 0
 
 
 def test_a_commit_and_a_test_run_have_every_check():
