@@ -25,7 +25,7 @@ from tests.core.casts.workload import fits
 from tests.core.casts.world import say
 from tests.store.fixtures import unpacked
 
-RELEASES = {"0.5.0": "3beb70b4", "0.4.0": "de6b297f"}
+RELEASES = {"0.6.0": "e83f1091", "0.5.0": "3beb70b4"}
 
 LARGE_BATCH = 200
 """From so many programs that do not fit, their sum of losses must not grow at all."""
@@ -38,10 +38,6 @@ could as well have the other sign, fewer than 1 in 400 batches exceed that."""
 def program_of(seed):
     """Return the program of the same seed in one of the three families."""
     return draw(seed, keep=seed % 4 == 3) if seed % 2 else draw_ending(seed)
-
-
-def can_run(release, program):
-    return release != "0.4.0" or not any(spec.keep for spec in program.actors)
 
 
 def released(name, cache=None):
@@ -61,8 +57,8 @@ class Comparison:
         if isinstance(ledger, str):
             return [f"the run ended with {ledger}"]
         ours, failures = losses_of(ledger), []
-        for release in self.releases:
-            if can_run(release.name, program) and (ours or not fits(program)):
+        if ours or not fits(program):
+            for release in self.releases:
                 failures += self._compare(program, ours, release)
         return failures
 

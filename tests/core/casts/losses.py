@@ -29,8 +29,8 @@ def losses_of(ledger):
 def cast_for_a_node_that_is_ending_or_away(history, cast):
     """It is accepted and kept for the next run, and lost if that or its sender is missing.
 
-    0.4.0 raised or let it in, and 0.5.0 made a handler wait. Raising crashes handlers at
-    each restart, waiting freezes them, and a node that lets work in is never done.
+    0.5.0 made a handler wait. Raising crashes handlers at each restart, waiting freezes
+    them, and a node that lets work in is never done.
     """
     made_in = cast.sender.run
     return not cast.times and any(
@@ -43,10 +43,7 @@ def cast_for_a_node_that_is_ending_or_away(history, cast):
 
 
 def cast_that_a_full_mailbox_has_kept_at_its_sender(history, cast):
-    """It arrives as new work, so a node that never returns does not handle it.
-
-    0.5.0 did the same. 0.4.0 let in what came before the actor's turn to stop.
-    """
+    """It arrives as new work, so a node that never returns does not handle it."""
     spec = history.program.actor(cast.to)
     is_choked = spec and spec.node not in ("", cast.sender.run.node) and not cast.times
     return is_choked and any(

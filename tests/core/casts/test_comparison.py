@@ -1,4 +1,4 @@
-"""The comparison finds what 0.5.0 has lost and 0.4.0 has not, and ignores chance."""
+"""The comparison finds what 0.5.0 has lost and 0.6.0 has not, and ignores chance."""
 
 from __future__ import annotations
 
@@ -22,10 +22,11 @@ from tests.core.casts.workload import fits
 def comparison():
     with ExitStack() as stack:
         try:
-            new, old = (stack.enter_context(released(r)) for r in ("0.5.0", "0.4.0"))
+            worse = stack.enter_context(released("0.5.0"))
+            better = stack.enter_context(released("0.6.0"))
         except LookupError as error:
             pytest.skip(str(error))
-        yield Comparison(new, [old])
+        yield Comparison(worse, [better])
 
 
 @pytest.mark.long
@@ -40,7 +41,7 @@ def comparison():
 def test_a_drawn_program_shows_a_regression(comparison, number, actor, failure):
     program = program_of(number)
     assert program.actor(actor), "the draw has changed; find another seed"
-    assert comparison.add(program) == [f"{failure}, and 0 on 0.4.0"]
+    assert comparison.add(program) == [f"{failure}, and 0 on 0.6.0"]
 
 
 def test_work_fits_unless_it_takes_too_long_one_piece_after_the_other():
