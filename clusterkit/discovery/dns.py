@@ -61,13 +61,14 @@ class Dns:
     async def run(self, found: Found, node: Surroundings) -> None:
         """Query DNS at intervals; see `Source.run`."""
         while True:
-            try:
-                addresses = await self._resolve()
-            except LookupFailed as error:
-                node.count("unresolved")
-                node.say("unresolved", host=self._host, error=error)
-            else:
-                await report_allowed(addresses, self._allowed, found, node)
+            with node.lookup():
+                try:
+                    addresses = await self._resolve()
+                except LookupFailed as error:
+                    node.count("unresolved")
+                    node.say("unresolved", host=self._host, error=error)
+                else:
+                    await report_allowed(addresses, self._allowed, found, node)
             await wait_for_next_read(node, self._interval)
 
     async def _resolve(self) -> list[NodeInfo | Address]:

@@ -75,18 +75,23 @@ class DnsSrv:
         import dns.exception  # noqa: PLC0415 - an extra
 
         while True:
-            try:
-                with fail_after_awake(RESOLVE_WITHIN):
-                    answer = await self._ask()
-            except (dns.exception.DNSException, OSError, trio.TooSlowError) as error:
-                node.count("unresolved")
-                node.say("unresolved", host=self._record, error=_reason(error))
-                pause = _FAILED_PAUSE
-            else:
-                await report_allowed(
-                    _addresses(answer, node), self._allowed, found, node
-                )
-                pause = min(max(float(answer.rrset.ttl), MIN_TTL), MAX_TTL)
+            with node.lookup():
+                try:
+                    with fail_after_awake(RESOLVE_WITHIN):
+                        answer = await self._ask()
+                except (
+                    dns.exception.DNSException,
+                    OSError,
+                    trio.TooSlowError,
+                ) as error:
+                    node.count("unresolved")
+                    node.say("unresolved", host=self._record, error=_reason(error))
+                    pause = _FAILED_PAUSE
+                else:
+                    await report_allowed(
+                        _addresses(answer, node), self._allowed, found, node
+                    )
+                    pause = min(max(float(answer.rrset.ttl), MIN_TTL), MAX_TTL)
             await wait_for_next_read(node, pause)
 
     async def _ask(self) -> Any:

@@ -6,6 +6,7 @@ decided in `cluster.joining.auto_join`.
 
 from __future__ import annotations
 
+from contextlib import nullcontext
 from math import inf
 from typing import TYPE_CHECKING, Any, Protocol, runtime_checkable
 
@@ -17,6 +18,7 @@ from clusterkit.names import Duration, to_seconds
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
+    from contextlib import AbstractContextManager
     from random import Random
 
     from clusterkit.names import Address, NodeInfo
@@ -75,6 +77,11 @@ class Surroundings:
 
     uptime: Callable[[], float] = lambda: inf
     """Returns the seconds since the node began to look for others."""
+
+    lookup: Callable[[], AbstractContextManager[None]] = nullcontext
+    """Put `with node.lookup():` around a query and the reports of its addresses. A node
+    that has reached no other is not ready before the first such block has ended. Without
+    one, it waits a second for the source."""
 
     async def refresh(self, seconds: Duration) -> None:
         """Wait for an interval, varied by a tenth to keep nodes out of step.
@@ -141,6 +148,10 @@ class ListedNode(Protocol):
     @property
     def uptime(self) -> Callable[[], float]:
         """Returns the seconds since the node began to look for others."""
+
+    @property
+    def lookup(self) -> Callable[[], AbstractContextManager[None]]:
+        """Returns a block for one query, and the reports of its addresses."""
 
     async def refresh(self, seconds: Duration) -> None:
         """Wait for an interval, varied by a tenth."""

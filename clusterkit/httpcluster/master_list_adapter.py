@@ -8,6 +8,7 @@ cookie.
 from __future__ import annotations
 
 import logging
+from contextlib import nullcontext
 from math import inf
 from typing import TYPE_CHECKING, Any, Final
 
@@ -47,6 +48,7 @@ class MasterListAdapter:
     """
 
     read = staticmethod(read_node)
+    lookup = nullcontext[None]  # the readiness of such a node does not depend on lists
 
     def __init__(
         self,

@@ -2,8 +2,8 @@
 
 It logs that. If it has just started, it is also not ready, so that a rollout stalls at the
 first node with a wrong cookie, an expired certificate or a blocked port. That wait ends
-for good when the node reaches another, when no process is at any of their addresses, or
-after `LONGEST_WAIT`.
+for good when the node reaches another, when its sources have answered or failed and no
+process is at any of their addresses, or after `LONGEST_WAIT`.
 
 A machine that is switched off is as silent as a blocked port. So silence makes a node wait
 only if its state file says that it had a link at the end of its last run.
@@ -22,8 +22,9 @@ from clusterkit.errors import NodeDown
 from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator
+    from collections.abc import Iterator
 
+    from clusterkit.cluster.joining.auto_join import AutoJoin
     from clusterkit.cluster.joining.candidates import Candidate
     from clusterkit.cluster.ring.effects import RingEffects
     from clusterkit.cluster.ring.gossip_ring import GossipRing
@@ -37,7 +38,8 @@ LONGEST_WAIT: Final = 120.0
 """Seconds after its start at which a node is ready, although it reaches no other."""
 
 FIRST_ADDRESSES: Final = 1.0
-"""Seconds after its start for which a node waits for what its sources find."""
+"""Seconds after its start for which a node waits for sources that have no look-up which
+could answer, such as beacons."""
 
 LOG_AFTER: Final = 10.0
 """Seconds of isolation before the first log line. Each further pause is twice as long."""
@@ -65,7 +67,7 @@ class Isolation:
         self._gossip = gossip
         self._liveness = liveness
         self._effects = effects
-        self._found: Callable[[], Iterable[Candidate]] | None = None
+        self._discovery: AutoJoin | None = None
         self._began = inf
         self._company = ""  # the node that the last check has found connected
         self.is_waiting = True
@@ -74,13 +76,9 @@ class Isolation:
     def __repr__(self) -> str:
         return f"<Isolation waiting={self.is_waiting}>"
 
-    def begin(self, found: Callable[[], Iterable[Candidate]] | None) -> None:
-        """Note that the node looks for the others from now on.
-
-        Args:
-            found: Returns the addresses that discovery tries; None without discovery.
-        """
-        self._found = found
+    def begin(self, discovery: AutoJoin | None) -> None:
+        """Note that the node looks for the others from now on; None has no sources."""
+        self._discovery = discovery
         self._began = self._quiet_since = trio.current_time()
         self.update()
 
@@ -88,7 +86,9 @@ class Isolation:
         """End the wait, if that is due."""
         age = trio.current_time() - self._began
         if self.is_waiting and age >= 0:
-            is_early = self._found is not None and age < FIRST_ADDRESSES
+            is_early = self._discovery is not None and (
+                age < FIRST_ADDRESSES or self._discovery._awaits_source()  # noqa: SLF001
+            )
             self.is_waiting = (
                 age < LONGEST_WAIT
                 and not self._connected()
@@ -125,7 +125,7 @@ class Isolation:
         return [name for name in names if name != self._kernel.me.name]
 
     def _expects_company(self) -> bool:
-        return self._gossip.seeks_company and bool(self._found or self._names())
+        return self._gossip.seeks_company and bool(self._discovery or self._names())
 
     def _connected(self) -> str:
         """Return a member or seed with which this node has a session, or ""."""
@@ -137,8 +137,9 @@ class Isolation:
             for name in self._names():
                 if self._liveness.claim(name).state != LEFT:
                     yield name, self._kernel.peers.get(name)
-            if self._found is not None:
-                yield from ((found.address, found) for found in self._found())
+            if self._discovery is not None:
+                unmet = self._discovery._unmet()  # noqa: SLF001
+                yield from ((found.address, found) for found in unmet)
 
     def _may_run(self, to: Link | Candidate | None) -> bool:
         if to is None:  # not dialled yet
