@@ -96,6 +96,10 @@ class Worker(Recorded):
         if spec.bad_init and sum(one.run is life.run for one in lives) == 2:
             life.crashed = life.began
             raise PoisonError
+        own = [one for one in lives if one.copy == life.copy]
+        if spec.opening and len(own) == 1 + spec.has_faults:
+            life.opening = spec.opening
+            await self.sleep(spec.opening)
         if spec.loop == "init" and not self.ledger.is_over:
             await self.send(self.sender("init"), spec.name, "spin")
         elif spec.loop:
@@ -147,11 +151,14 @@ class Worker(Recorded):
 
     async def order(self, number):
         this = self.ledger.calls[number]
-        this.life = self.life
-        await self.sleep(self.spec.seconds)
+        this.life, this.begun = self.life, self.ledger.now()
+        await self.sleep(this.waits or self.spec.seconds)
         for to in self.spec.to:
             await self.send(self.sender("call", this), to, "put")
         self.value += (f"order {number}",)
+
+    async def request(self, number):
+        await Worker.order(self, number)
 
     def read(self):
         return list(self.value)
@@ -224,6 +231,8 @@ def worker_class(spec, ledger):
     }
     if spec.has_value:
         body |= {"dump": Worker.read, "load": Worker.take, "show": call(show)}
+    if any(s.waits and s.to == spec.name for s in ledger.program.sources):
+        body["request"] = call(concurrent=True)(Worker.request)
     if any(s.does == "stream" and s.to == spec.name for s in ledger.program.sources):
         body["watch"] = stream(Worker.watch)
     if spec.farewell:
@@ -246,7 +255,7 @@ def options_of(node, ledger):
             body = {"ledger": ledger, "label": f"{name}@{node}"}
             actors[name] = type(name, (base,), body)
     for spec in program.actors:
-        if spec.node == node:
+        if spec.node == node and not spec.is_late:
             group = children if spec.supervised else actors
             names = (numbered(spec.name, copy) for copy in range(spec.copies))
             group |= dict.fromkeys(names, worker_class(spec, ledger))

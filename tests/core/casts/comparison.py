@@ -16,6 +16,7 @@ from contextlib import ExitStack
 from math import hypot
 from pathlib import Path
 
+from tests.core.casts.deploys import draw_deploy
 from tests.core.casts.draw import draw
 from tests.core.casts.endings import draw_ending
 from tests.core.casts.losses import losses_of
@@ -36,7 +37,9 @@ could as well have the other sign, fewer than 1 in 400 batches exceed that."""
 
 
 def program_of(seed):
-    """Return the program of the same seed in one of the three families."""
+    """Return the program of the same seed in one of the four families."""
+    if seed % 8 in (3, 4):
+        return draw_deploy(seed)
     return draw(seed, keep=seed % 4 == 3) if seed % 2 else draw_ending(seed)
 
 

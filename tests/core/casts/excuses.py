@@ -52,13 +52,17 @@ def instance_ended(history, cast):
 def nobody_was_left(history, cast):
     """3. Its receiver has ended for good, or its sender ends while the receiver is away.
 
-    The receiver has to handle what it had before its shutdown, if that fits.
+    The receiver has to handle what it had before its shutdown, and what a client has left
+    with it while it was at work, if that fits.
     """
     made_in = cast.sender.run
     return not cast.times and any(
         made_in is not run
         and (until == inf or (cast.tried < until and made_in.ended <= until))
-        and (not history.had_arrived(cast, since) or history.overran(run))
+        and (
+            not (history.had_arrived(cast, since) or history.was_left_with(cast, run))
+            or history.overran(run)
+        )
         for since, until, run in history.absences(cast.to)
     )
 
@@ -68,7 +72,6 @@ def time_ended(history, cast):
 
     Local and forwarded casts cannot.
     """
-    is_entity = not history.node_of(cast.to)
     if cast.outcome == "cut":
         if history.is_out_of_time(cast.life.run, cast.ended):
             return True
@@ -77,9 +80,8 @@ def time_ended(history, cast):
         is_long = cast.ended - cast.begun >= RETURNS_AT - UNDER_WAY
         is_moving = history.has_moved(cast.to, cast.begun, cast.ended - RETURNS_AT + 1)
         return is_long and is_moving and history.program.actor(cast.to).concurrent
-    can_be_forwarded = is_entity and len(history.program.hosts) > 1
     return not cast.times and any(
-        (cast.sender.run is run or can_be_forwarded)
+        (cast.sender.run is run or history.may_have_moved_with(cast, run))
         and cast.tried <= run.ended
         and run.ending <= history.passed(cast)
         and history.overran(run)

@@ -8,9 +8,14 @@ from typing import NamedTuple
 
 from clusterkit import Config
 from tests.core.casts.excuses import MAX_POISON, excuse_for, has_crashed
-from tests.core.casts.history import DRAIN, History
+from tests.core.casts.history import DRAIN, UNDER_WAY, History
 from tests.core.casts.programs import ECHO
-from tests.core.casts.refusals import may_be_refused, may_fail
+from tests.core.casts.refusals import (
+    has_timed_out_in_a_pause,
+    is_long_poll_in_a_move,
+    may_be_refused,
+    may_fail,
+)
 from tests.promises import STRICT, Promise
 
 QUICK = 0.5
@@ -46,6 +51,24 @@ def begun_at_most_once(ledger, _history):
 
 def begun_in_order(ledger, history):
     """Delivery: casts begin in their sender's order. Entities: while the owner stays."""
+    for first, second in _overtaken(ledger, history):
+        if not history.has_moved(first.to, first.tried, first.begun):
+            yield f"#{second.number} overtook {first}"
+
+
+def returned_casts_keep_their_order(ledger, history):
+    """Shutdown: casts that hosts return as they end together reach the next owner in order."""
+    for first, second in _overtaken(ledger, history):
+        if any(
+            second.accepted < since - UNDER_WAY and run.ended < first.begun
+            for since, _, run in history.absences(first.to)
+            if not history.may_have_moved_with(first, run)
+        ):
+            yield f"#{second.number} overtook {first}"
+
+
+def _overtaken(ledger, history):
+    """Yield each cast with a later one of its sender that began before it."""
     lines = defaultdict(list)
     for cast in ledger.casts.values():
         if cast.times:
@@ -65,8 +88,7 @@ def begun_in_order(ledger, history):
                     continue
                 if is_loose and second.begun == first.begun:
                     continue
-                if not history.has_moved(first.to, first.tried, first.begun):
-                    yield f"#{second.number} overtook {first}"
+                yield first, second
 
 
 def no_deadlock(ledger, _history):
@@ -96,8 +118,17 @@ def calls_are_answered(ledger, history):
     And a crash by a kept cast fails no queued call.
     """
     for call in ledger.calls:
-        if call.error and not may_fail(history, call):
+        if call.error and not call.waits and not may_fail(history, call):
             yield f"the call from {call.sender.name} to {call.to} got {call.error}"
+
+
+def moves_wait_for_calls(ledger, history):
+    """Shutdown: a move cuts no concurrent call whose timeout fits into its time."""
+    excuses = is_long_poll_in_a_move, has_timed_out_in_a_pause, may_fail
+    for call in ledger.calls:
+        if call.error and call.waits and not any(e(history, call) for e in excuses):
+            waited = call.ended - call.began
+            yield f"a call to {call.to} got {call.error} after {waited:.2f} of {call.timeout} s"
 
 
 def handled_to_its_end(ledger, history):
@@ -148,7 +179,7 @@ def terminate_finishes(_ledger, history):
 
 
 def quick_terminate_is_in_time(ledger, history):
-    """Shutdown: a hanging handler, or work that fits, does not delay a quick `terminate`."""
+    """Shutdown: a hanging handler or `init`, or work that fits, does not delay a quick `terminate`."""
     skipped, program = set(history.skipped_terminates()), ledger.program
     for life in ledger.lives:
         spec, run = program.actor(life.actor), life.run
@@ -217,6 +248,7 @@ FITTING_WORK = Promise("Work that fits into a shutdown's time is not lost")
 CHECKS = {
     begun_at_most_once: LAW,
     begun_in_order: LAW,
+    returned_casts_keep_their_order: None,  # the manual promises none across a move
     no_deadlock: LAW,
     nobody_given_up: Promise(
         "Such an entity or actor is not given up if a few of the waiting casts crash it again, or if it crashes because another actor is down for a short time"
@@ -226,6 +258,9 @@ CHECKS = {
     ),
     calls_are_answered: Promise(
         "a call from a cast's handler waits for a full or restarting callee, within its timeout"
+    ),
+    moves_wait_for_calls: Promise(
+        "Callers of entities notice only a pause in a rolling restart"
     ),
     handled_to_its_end: LAW,
     losses_are_counted: Promise("Only a killed process loses casts without a trace"),

@@ -23,9 +23,14 @@ class Run:
     began: float
     stays: bool = True
     known: float = inf  # when all members had learnt of it
+    offline: float = inf  # when an operator took it offline, or began to remove it
     ending: float = inf
     ended: float = inf
     counted: int = 0  # the casts that it has reported as lost
+
+    @property
+    def takes_keys_until(self):
+        return min(self.offline, self.ending)
 
     def read_counts(self, statistics):
         self.counted = sum(statistics.dropped.get(reason, 0) for reason in LOSSES)
@@ -39,6 +44,7 @@ class Life:
     actor: str
     run: Run
     began: float
+    opening: float = 0.0  # the seconds that its `init` takes
     crashed: float = inf
     exited: float = inf
     farewell: str = ""  # how far its `terminate` came: `begun` or `done`
@@ -67,6 +73,9 @@ class Call:
     turn: int = 0
     is_order: bool = False
     life: Life | None = None  # where an order began
+    begun: float = inf  # and when
+    timeout: float = inf
+    waits: float = 0.0  # the seconds of a concurrent order
     ended: float = inf
     error: str = ""  # the name of its class
     is_answered: bool = False

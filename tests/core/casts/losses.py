@@ -6,6 +6,7 @@ from collections import Counter
 from math import inf
 
 from tests.core.casts.history import UNDER_WAY, History
+from tests.core.casts.refusals import has_timed_out_in_a_pause
 
 
 def losses_of(ledger):
@@ -38,6 +39,7 @@ def cast_for_a_node_that_is_ending_or_away(history, cast):
         and since - UNDER_WAY <= cast.accepted
         and cast.tried < until
         and (until == inf or made_in.ended <= until)
+        and not history.was_left_with(cast, run)
         for since, until, run in history.absences(cast.to)
     )
 
@@ -83,6 +85,11 @@ def call_by_new_work_within_an_ending_node(history, call):
     return is_local and cause and cast_by_new_work_within_an_ending_node(history, cause)
 
 
+def call_that_times_out_in_the_pause_of_a_move(history, call):
+    """A move that waits for running calls pauses later ones for longer. 0.6.0 cut them."""
+    return has_timed_out_in_a_pause(history, call)
+
+
 MEANT_FOR_CASTS = (
     cast_that_a_full_mailbox_has_kept_at_its_sender,
     cast_for_a_node_that_is_ending_or_away,
@@ -92,4 +99,5 @@ MEANT_FOR_CALLS = (
     call_by_new_work_within_an_ending_node,
     call_to_a_node_that_is_ending_or_away,
     call_from_outside_whose_own_node_ends,
+    call_that_times_out_in_the_pause_of_a_move,
 )

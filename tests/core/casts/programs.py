@@ -64,6 +64,8 @@ class Actor(Data):
     closing: float = 0.0  # seconds that `terminate` takes before its farewell
     has_value: bool = False  # the entity remembers its casts and orders
     beats: bool = False  # the entity sets a timer in `init`
+    opening: float = 0.0  # seconds of its first `init`; with faults, of its second
+    is_late: bool = False  # a source starts it
 
     @property
     def has_faults(self):
@@ -82,24 +84,39 @@ class Source(Data):
     size: int = 0
     laps: int = 0
     # Or `call`; `order`, a call that works like a cast, and does not wait for the one
-    # before; or `stream`, which reads one until it ends.
+    # before; `stream`, which reads one until it ends; or `start`, for a late actor.
     does: str = "cast"
     timeout: float = 120.0  # by default longer than all the work in front of any call
+    waits: float = 0.0  # seconds for which a concurrent handler of the order waits
 
 
 @dataclass(frozen=True, repr=False)
 class Event(Data):
     """What happens to a node, `after` seconds after the event before it has ended."""
 
-    kind: str  # `restart`, `leave` (for good), `join` or `cut`
+    kind: str  # `restart`, `leave` (for good), `join`, `cut`, `offline` or `remove`
     node: str
     after: float = 0.0
     seconds: float = 0.0  # how long the node is away or cut off
     others: tuple[str, ...] = ()  # the nodes that end together with it
+    gone: tuple[str, ...] = ()  # those that do not come back from a restart
+    removed: str = ""  # the first node removes this one meanwhile, which then ends
+    lag: float = 0.0  # seconds until it does so
 
     @property
     def ending(self):
         return (self.node, *self.others) if self.kind in ("restart", "leave") else ()
+
+    @property
+    def returning(self):
+        """The nodes that start at its end."""
+        nodes = {"restart": self.ending, "join": (self.node,)}.get(self.kind, ())
+        return [node for node in nodes if node not in self.gone]
+
+    @property
+    def leaving(self):
+        """The nodes that end for good."""
+        return {*self.ending, self.removed} - {"", *self.returning}
 
 
 @dataclass(frozen=True, repr=False)
@@ -131,12 +148,12 @@ class Program(Data):
         """Whether each host that ends has another one that can take its keys."""
         running = set(self.first_nodes)
         for event in self.events:
-            if not running.difference(event.ending).intersection(self.hosts):
+            running -= {*event.ending, event.removed}
+            if event.kind == "offline":
+                running.discard(event.node)
+            if not running.intersection(self.hosts):
                 return False
-            if event.kind == "join":
-                running.add(event.node)
-            elif event.kind == "leave":
-                running.difference_update(event.ending)
+            running.update(event.returning)
         return True
 
     def actor(self, name):
@@ -160,9 +177,9 @@ class Program(Data):
         return f"{ECHO}@{self.nodes[node == self.nodes[0]]}"
 
     def start_order(self, node):
-        """Return the names on a node. The supervised workers start last."""
+        """Return the names on a node. The supervised workers start last, but for late ones."""
         here = [actor for actor in self.actors if actor.node == node]
-        here.sort(key=lambda actor: actor.supervised)
+        here.sort(key=lambda actor: (actor.is_late, actor.supervised))
         return [f"{ECHO}@{node}", f"{DESK}@{node}", *(actor.name for actor in here)]
 
     def text(self):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import MISSING, fields, replace
 
-KEPT = ("keep", "does", "fragile")
+KEPT = ("keep", "does", "fragile", "is_late", "waits", "timeout")
 """Fields whose default would make a program one that the rules are not enough for."""
 
 
@@ -84,6 +84,9 @@ def _uses(program, node):
     return (
         any(a.node == node or a.calls.endswith(f"@{node}") for a in program.actors)
         or any(source.via == node for source in program.sources)
-        or any(node in (event.node, *event.others) for event in program.events)
+        or any(
+            node in (event.node, event.removed, *event.others)
+            for event in program.events
+        )
         or node in program.only_hosts
     )

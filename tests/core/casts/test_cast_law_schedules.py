@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from tests.core.casts.deploys import draw_deploy
 from tests.core.casts.draw import draw, draw_for_threads
 from tests.core.casts.endings import draw_ending
 from tests.core.casts.judge import judge
@@ -26,6 +27,14 @@ def test_ordinary_programs_keep_the_law_of_casts(keep, number, sim_seed):
 @pytest.mark.parametrize("number", some_long(range(PROGRAMS), *range(1, PROGRAMS)))
 def test_work_that_is_due_at_an_end_keeps_the_law_of_casts(number, sim_seed):
     program = draw_ending(PROGRAMS * sim_seed + number)
+    assert not breaches_of(program), report(program)
+
+
+@pytest.mark.long
+@pytest.mark.release_cases
+@pytest.mark.parametrize("number", range(PROGRAMS))
+def test_deploys_keep_the_law_of_casts(number, sim_seed):
+    program = draw_deploy(PROGRAMS * sim_seed + number)
     assert not breaches_of(program), report(program)
 
 

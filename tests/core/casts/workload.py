@@ -34,7 +34,9 @@ def seconds_by_worker(program):
             each += 0.1 * program.actor(spec.calls).later
         closing = spec.closing + 2 * ECHO_TIME * (spec.farewell == ECHO)
         seconds[spec.name] = rounds(spec, messages[spec.name]) * each
-        seconds[spec.name] += spec.copies * closing
+        seconds[spec.name] += spec.copies * closing + spec.opening
+        waits = (source.waits for source in program.sources if source.to == spec.name)
+        seconds[spec.name] += max(waits, default=0.0)
     return seconds
 
 

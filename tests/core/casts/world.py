@@ -1,6 +1,6 @@
 """Checks the law of casts on random programs.
 
-    python -m tests.core.casts.world FIRST COUNT [--keep | --endings]
+    python -m tests.core.casts.world FIRST COUNT [--keep | --endings | --deploys]
 
 This prints a line for each seed that fails. With a single seed it prints the program and
 its story, after it has shrunk a program that fails.
@@ -12,6 +12,7 @@ import argparse
 import sys
 import time
 
+from tests.core.casts.deploys import draw_deploy
 from tests.core.casts.draw import draw
 from tests.core.casts.endings import draw_ending
 from tests.core.casts.judge import Breach, judge
@@ -59,9 +60,13 @@ def main():
     family.add_argument(
         "--endings", action="store_true", help="let work be due at ends"
     )
+    family.add_argument(
+        "--deploys", action="store_true", help="add clients, services and operators"
+    )
     given, failed = parser.parse_args(), 0
+    other = draw_deploy if given.deploys else draw_ending if given.endings else None
     for seed in range(given.first, given.first + given.count):
-        program = draw_ending(seed) if given.endings else draw(seed, keep=given.keep)
+        program = other(seed) if other else draw(seed, keep=given.keep)
         if breaches := breaches_of(program):
             failed += 1
             others = "".join(f" +{breach.promise}" for breach in breaches[1:])
