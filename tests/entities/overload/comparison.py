@@ -1,10 +1,11 @@
-"""Checks the laws of admission on drawn loads, also against the latest release.
+"""Checks the laws of admission on drawn loads, also against the two latest releases.
 
-    python -m tests.entities.overload.comparison FIRST COUNT [--only calm|spike] [--control]
+    python -m tests.entities.overload.comparison FIRST COUNT [--only FAMILY] [--control]
 
 This prints a line for each load that fails, and a summary. With a single seed it prints
 all figures. `--control` judges runs without admission, in another order of tasks: the calm
 loads must then hold, or their slack is too small, and the spikes must fail.
+A mix runs on the releases only if one of its figures leaves room to be markedly better.
 """
 
 from __future__ import annotations
@@ -19,14 +20,14 @@ from dataclasses import replace
 from functools import partial
 from queue import SimpleQueue
 
-from tests.core.casts.comparison import released
+from tests.core.casts.comparison import RELEASES, released
 from tests.core.casts.versions import TOP, version
 from tests.core.casts.world import say
-from tests.entities.overload import load_laws as laws
+from tests.entities.overload import load_laws as laws, mix_laws
 from tests.entities.overload.drawn_loads import draw_calm, draw_spike
+from tests.entities.overload.drawn_mixes import draw_mix
+from tests.entities.overload.mixed_services import play_mix
 from tests.entities.overload.services import play, play_without_admission
-
-RELEASE, PROCESSES = "0.5.0", 2
 
 
 class RunFailed(Exception):
@@ -39,42 +40,46 @@ def record_of(product, player, load):
     return record
 
 
-def judged_run(checkout, load, is_control):
+def judged_run(checkout, load, is_control, player=play):
     if is_control:
+        other = replace(load, seed=load.seed + 1)
         return record_of(
-            checkout, play_without_admission, replace(load, seed=load.seed + 1)
+            checkout, partial(play_without_admission, player=player), other
         )
-    return record_of(checkout, play, load)
+    return record_of(checkout, player, load)
 
 
-def check_calm(load, checkout, release, is_control):
-    """Return the breaches, a table, and whether the release breaks the laws."""
+def check_calm(load, checkout, releases, is_control):
+    """Return the breaches, a table, and the releases that break the laws."""
     ours = judged_run(checkout, load, is_control)
     free = record_of(checkout, play_without_admission, load)
-    old = record_of(release, play, load)
+    olds = {release.name: record_of(release, play, load) for release in releases}
+    records = ours, free, *olds.values()
     again = partial(record_of, checkout, play_without_admission)
     breaches = laws.breaches_of_calm(
         load, ours, lambda one: free if one is load else again(one)
     )
     breaches += [
-        f"{text}, but not on {RELEASE}"
+        f"{text}, but not on {name}"
+        for name, old in olds.items()
         for text in laws.failures_beyond(load, ours, old)
         if text not in breaches
     ]
-    titles = "checkout", "no admission", RELEASE, "bound"
+    titles = "checkout", "no admission", *olds, "bound"
     table = [
         "jobs" + "".join(f"{title:>16}" for title in titles) + "  (median, slowest)"
     ]
     for work in load.works:
-        pairs = [laws.figures_of(load, record, work) for record in (ours, free, old)]
+        pairs = [laws.figures_of(load, record, work) for record in records]
         pairs.append(laws.bounds_of(load, free, work))
         cells = "".join(f"{usual:9.3f}{most:7.3f}" for usual, most in pairs)
         table.append(f"{sum(job.work == work for job in load.jobs):4}{cells}  {work}")
-    table.append("fail" + "".join(f"{len(r.failed):16}" for r in (ours, free, old)))
-    return breaches, table, bool(laws.breaches_beside(load, old, free))
+    table.append("fail" + "".join(f"{len(r.failed):16}" for r in records))
+    broken = [n for n, old in olds.items() if laws.breaches_beside(load, old, free)]
+    return breaches, table, broken
 
 
-def check_spike(load, checkout, _release, is_control):
+def check_spike(load, checkout, _releases, is_control):
     record = judged_run(checkout, load, is_control)
     table = [
         f"{law:>16} {figure:.2f}, at least {least:.2f}"
@@ -82,36 +87,59 @@ def check_spike(load, checkout, _release, is_control):
     ]
     table.append(f"{'longest pause':>16} {record.longest_pause:.2f} s")
     table.append(f"{'failed':>16} {dict(Counter(record.failed.values()))}")
-    return laws.breaches_of_spike(load, record), table, False
+    return laws.breaches_of_spike(load, record), table, []
 
 
-FAMILIES = {"calm": (draw_calm, check_calm), "spike": (draw_spike, check_spike)}
+def check_mix(mix, checkout, releases, is_control, *, is_told=False):
+    ours = judged_run(checkout, mix, is_control, play_mix)
+    breaches, records = mix_laws.breaches_of_mix(mix, ours), {"checkout": ours}
+    if is_told or mix_laws.can_be_worse(mix, ours):
+        for release in releases:
+            old = records[release.name] = record_of(release, play_mix, mix)
+            breaches += mix_laws.regressions_of_mix(mix, ours, old, release.name)
+    columns = [mix_laws.measures_of_mix(mix, record) for record in records.values()]
+    table = [" " * 16 + "".join(f"{title:>10}" for title in (*records, "least"))]
+    for law, (_, least) in columns[0].items():
+        figures = *(column[law][0] for column in columns), least
+        table.append(f"{law:>16}" + "".join(f"{figure:10.2f}" for figure in figures))
+    outcomes = Counter(f"{made.flow} {made.outcome}" for made in ours.calls)
+    return breaches, [*table, f"{'outcomes':>16} {dict(outcomes)}"], []
+
+
+FAMILIES = {
+    "calm": (draw_calm, check_calm),
+    "spike": (draw_spike, check_spike),
+    "mix": (draw_mix, check_mix),
+}
 
 
 def compare(family, seeds, products, is_control):
     """Print the failures and their sums; return whether all holds."""
     draw, check = FAMILIES[family]
+    if family == "mix":
+        check = partial(check, is_told=len(seeds) == 1)
 
     def one(seed):
         load, pair = draw(seed), products.get()
         try:
             return load, *check(load, *pair, is_control)
         except RunFailed as error:
-            return load, [str(error)], [], False
+            return load, [str(error)], [], []
         finally:
             products.put(pair)
 
-    failed, broken, old_failures = 0, Counter(), 0
-    with ThreadPoolExecutor(PROCESSES) as threads:
+    failed, broken, old_failures = 0, Counter(), Counter()
+    with ThreadPoolExecutor(products.qsize()) as threads:
         for load, breaches, table, old_fails in threads.map(one, seeds):
-            failed, old_failures = failed + bool(breaches), old_failures + old_fails
+            failed += bool(breaches)
+            old_failures.update(old_fails)
             broken.update({text.partition(":")[0] for text in breaches})
             if len(seeds) == 1:
                 say("\n".join((f"{family} {load.seed}: {load}", *table, *breaches)))
             elif breaches:
                 more = f"; and {len(breaches) - 3} more" * (len(breaches) > 3)
                 say(f"{family} {load.seed}: {load} | {'; '.join(breaches[:3])}{more}")
-    old = f"; {RELEASE} fails in {old_failures}" * (family == "calm")
+    old = "".join(f"; {name} fails in {count}" for name, count in old_failures.items())
     say(
         f"{family}: {len(seeds) - failed} of {len(seeds)} seeds hold{old} {dict(broken)}"
     )
@@ -125,12 +153,14 @@ def main():
     parser.add_argument("--only", choices=FAMILIES, help="one family of loads")
     parser.add_argument("--control", action="store_true", help="switch admission off")
     parser.add_argument("--checkout", default=TOP, help="another one than this")
+    parser.add_argument("--jobs", type=int, default=2, help="loads that run at once")
     given, products = parser.parse_args(), SimpleQueue()
     seeds = range(given.first, given.first + given.count)
     with ExitStack() as stack:
-        for _ in range(min(PROCESSES, given.count)):
+        for _ in range(min(given.jobs, given.count)):
             checkout = stack.enter_context(version("checkout", given.checkout))
-            products.put((checkout, stack.enter_context(released(RELEASE))))
+            releases = [stack.enter_context(released(name)) for name in RELEASES]
+            products.put((checkout, releases))
         families = [given.only] if given.only else FAMILIES
         holds = [compare(family, seeds, products, given.control) for family in families]
     say(f"{sum(os.times()[:4]) / max(given.count, 1):.2f} s of CPU each")

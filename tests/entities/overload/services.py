@@ -1,4 +1,4 @@
-"""Runs a drawn load in virtual time. This module also runs on the latest release."""
+"""Runs a drawn load in virtual time. This module also runs on the latest releases."""
 
 from __future__ import annotations
 
@@ -211,19 +211,23 @@ class Service:
         await trio.sleep(5)  # work that runs again would do so now
 
 
-def play(load):
-    """Return the record of a load."""
-    service, log = Service(load), BufferingHandler(inf)
+def members_down_in(run, seed):
+    """Simulate a run; return how often a member was found to be down."""
+    log = BufferingHandler(inf)
     with ExitStack() as stack:
         logging.getLogger("clusterkit").addHandler(log)
         stack.callback(logging.getLogger("clusterkit").removeHandler, log)
-        simulate(service.run, seed=load.seed)
-    service.record.members_down = sum(
-        "member_down" in r.getMessage() for r in log.buffer
-    )
+        simulate(run, seed=seed)
+    return sum("member_down" in record.getMessage() for record in log.buffer)
+
+
+def play(load):
+    """Return the record of a load."""
+    service = Service(load)
+    service.record.members_down = members_down_in(service.run, load.seed)
     return service.record
 
 
-def play_without_admission(load):
+def play_without_admission(load, player=play):
     with patch(TAKE, lambda *_, **__: True):
-        return play(load)
+        return player(load)

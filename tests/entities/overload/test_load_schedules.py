@@ -1,16 +1,19 @@
-"""Drawn loads keep the laws of admission. `load_laws.py` has them, with their slack."""
+"""Drawn loads keep the laws of admission. `load_laws.py` and `mix_laws.py` have them."""
 
 import pytest
 
 from tests.entities.overload.drawn_loads import draw_calm, draw_spike
+from tests.entities.overload.drawn_mixes import draw_mix
 from tests.entities.overload.load_laws import breaches_of_calm, breaches_of_spike
+from tests.entities.overload.mix_laws import breaches_of_mix
+from tests.entities.overload.mixed_services import play_mix
 from tests.entities.overload.services import play, play_without_admission
 from tests.marks import FULL, schedule_seeds
 from tests.promises import STRICT, Promise
 
 COMMAND = "python -m tests.entities.overload.comparison"
 
-CALM_LOADS, SPIKES = (6, 2) if FULL else (3, 1)
+CALM_LOADS, SPIKES, MIXES = (6, 2, 2) if FULL else (3, 1, 1)
 """For each seed of the test run."""
 
 
@@ -24,6 +27,7 @@ PROMISED = (
     "ended ",
     "member_down",
     "failed",
+    "costly calls",
     "goodput",
     "recovery",
 )
@@ -49,6 +53,12 @@ def check_calm(seed):
 def check_spike(seed):
     load = draw_spike(seed)
     require(GOES_ON, breaches_of_spike(load, play(load)), seed, "spike")
+
+
+def check_mix(seed):
+    mix = draw_mix(seed)
+    promise = NO_WAIT if mix.is_calm else GOES_ON
+    require(promise, breaches_of_mix(mix, play_mix(mix)), seed, "mix")
 
 
 @Promise("A host with room begins work at once")
@@ -87,3 +97,23 @@ def test_a_host_that_has_room_makes_nothing_wait(number, sim_seed):
 @pytest.mark.parametrize("number", range(SPIKES))
 def test_a_host_answers_through_a_spike_and_recovers(number, sim_seed):
     check_spike(schedule_seeds(sim_seed, SPIKES)[number])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("number", range(MIXES))
+def test_a_host_shares_its_loop_in_a_mix(number, sim_seed):
+    check_mix(schedule_seeds(sim_seed, MIXES)[number])
+
+
+FOUND = {
+    "calls beside a fan-out": 1,
+    "a flood from a host's views": 41,
+    "timers beside open calls": 302,
+}
+
+
+@pytest.mark.long
+@pytest.mark.release_cases
+@pytest.mark.parametrize("seed", FOUND.values(), ids=list(FOUND))
+def test_mixes_that_have_found_a_fault(seed):
+    check_mix(seed)
