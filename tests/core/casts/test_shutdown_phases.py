@@ -7,7 +7,7 @@ from contextlib import suppress
 import pytest
 import trio
 
-from clusterkit import GenServer, Supervisor, call, cast
+from clusterkit import Entity, GenServer, Supervisor, call, cast
 from clusterkit.errors import ClusterError
 from clusterkit.runtime.process.loop import Loop
 from tests.promises import Promise
@@ -215,6 +215,52 @@ async def test_a_quick_terminate_runs_in_time_beside_a_handler_that_hangs(
     assert max(ended) - began < 10
     assert trio.current_time() - began <= 15
     assert a.statistics().dropped == {"actor_ended": 1}
+
+
+@Promise("Neither does an init that was already hanging")
+@pytest.mark.long_cases
+@pytest.mark.parametrize("work", [0, 7.4])
+@pytest.mark.parametrize("start", ["supervised", "restart", "first", "entity"])
+@once
+async def test_a_quick_terminate_runs_in_time_beside_an_init_that_hangs(
+    sim, start, work
+):
+    ended, inits = [], []
+
+    class Hanging(Entity if start == "entity" else GenServer):
+        async def init(self):
+            inits.append(self)
+            if start in ("first", "entity") or len(inits) > 1:
+                await trio.sleep_forever()
+
+        @cast
+        def crash(self):
+            raise OSError
+
+    async def begin():
+        with suppress(ClusterError):
+            await a.start("hanging", Hanging)
+
+    actors = {"sink": sink(done := [], work)}
+    actors |= {"first": closer(ended, 0.2), "second": closer(ended, 0.2)}
+    if start == "supervised":
+        actors["second"] = supervising({"child": actors["second"], "hanging": Hanging})
+    entities = {"hanging": Hanging} if start == "entity" else {}
+    a = await sim.start("a", actors=actors, entities=entities)
+    async with trio.open_nursery() as nursery:
+        if start in ("restart", "first"):
+            nursery.start_soon(begin)
+        await trio.sleep(0.1)
+        if start != "first":
+            await a.cast("hanging/k" if start == "entity" else "hanging", "crash")
+        await trio.sleep(1)
+        await a.cast("sink", "put", 0)
+        began = trio.current_time()
+        await sim.stop("a")
+    assert done == [0]
+    assert len(inits) == 1 + (start in ("supervised", "restart"))
+    assert len(ended) == 2
+    assert max(ended) - began < 10
 
 
 @Promise("Work that fits into a shutdown's time is not lost")
