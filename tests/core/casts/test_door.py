@@ -581,3 +581,23 @@ async def test_listeners_of_a_client_get_its_last_undelivered(sim):
             await trio.sleep(0.5)
             await sim.stop("a")
     assert heard == [20 - len(done)]
+
+
+@Promise("Work that fits into a shutdown's time is not lost")
+@pytest.mark.parametrize("has_other_sender", [False, True])
+@once
+async def test_the_held_casts_of_a_client_that_has_closed_are_handled(
+    sim, has_other_sender
+):
+    a, b = await two_nodes(sim, None, {"sink": sink(done := [], 0.1)}, disk=True)
+    options = {"cookie": "simulated", "platform": sim.platform("web")}
+    async with trio.open_nursery() as nursery:
+        async with create_client("web", nodes=[b.address], **options) as client:
+            for n in range(30):
+                if n == 20:
+                    nursery.start_soon(sim.stop, "b")
+                await trio.sleep(0.05 * (n >= 20))
+                await client.cast("sink@b", "put", n)
+                if has_other_sender:
+                    await a.cast("sink@b", "put", -1)
+    assert [n for n in done if n >= 0] == list(range(30))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
+from contextlib import AsyncExitStack, suppress
 from itertools import count
 
 import pytest
@@ -86,6 +86,61 @@ async def test_hosts_that_end_together_lose_no_cast_and_no_change(sim, gap):
     await restart_together(sim, "abc", gap)
     await trio.sleep(10)
     assert sorted(await readings_of(web, range(12))) == list(range(240))
+
+
+@Promise(
+    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
+)
+@pytest.mark.long_cases
+@pytest.mark.parametrize("next_host", ["b", "new", "sender", "client"])
+@pytest.mark.parametrize("disk", [True, False])
+@once
+async def test_returned_casts_go_to_the_next_owner_of_their_key(sim, next_host, disk):
+    kind = meter(0.5)
+    hosting = {"entities": {"meter": kind}, "store": "db", "disk": disk}
+    sender = web = await sim.start("web", **(hosting if next_host == "sender" else {}))
+    web.set_online(False)
+    for name in "ab":
+        await sim.start(name, seeds=[web.address], **hosting)
+    await trio.sleep(3)
+    async with AsyncExitStack() as stack:
+        if next_host == "client":
+            options = {"cookie": "simulated", "platform": sim.platform("client")}
+            client = create_client("client", nodes=[web.address], **options)
+            sender = await stack.enter_async_context(client)
+        for n in range(120):
+            await sender.cast(f"meter/{n % 4}", "put", n)
+        await trio.sleep(0.1)
+        async with trio.open_nursery() as nursery:
+            for name in "ab":
+                nursery.start_soon(sim.stop, name)
+        await trio.sleep(0.1)  # for their last frames
+        if next_host == "sender":
+            web.set_online(True)
+        elif next_host == "b":
+            await sim.restart("b")
+        else:
+            await sim.start("c", seeds=[web.address], **hosting)
+        for key in range(4):
+            await sender.cast(f"meter/{key}", "put", 120 + key)
+        for key in range(4):
+            assert await readings_of(sender, [key]) == list(range(key, 124, 4))
+
+
+@Promise("Work that fits into a shutdown's time is not lost")
+@pytest.mark.long
+@once
+async def test_a_host_beside_an_offline_one_finishes_its_work_itself(sim):
+    kinds = {"meter": meter(0.02, to="total/all"), "total": meter()}
+    web = await start_hosts(sim, "ab", None, entities=kinds)
+    sim.nodes["a"].set_online(False)
+    await trio.sleep(3)
+    for n in range(40):
+        await web.cast(f"meter/{n % 4}", "put", n)
+    await trio.sleep(0.05)
+    await restart_together(sim, "b")
+    assert sorted(await readings_of(web, range(4))) == list(range(40))
+    assert sorted(await web.call("total/all", "read")) == list(range(40))
 
 
 @Promise("Work that fits into a shutdown's time is not lost")

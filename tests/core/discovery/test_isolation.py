@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from math import inf
+
 import pytest
 import trio
 
@@ -152,3 +154,50 @@ async def test_a_node_that_has_company_again_waits_at_its_next_start(sim):
     b = await sim.restart("b")
     await trio.sleep(5)
     assert not b.is_ready
+
+
+class Slow:
+    """A source whose look-ups take long, and then find some addresses or fail."""
+
+    def __init__(self, seconds, *addresses, fails=False):
+        self.seconds, self.addresses, self.fails = seconds, addresses, fails
+
+    async def run(self, found, node):
+        while True:
+            with node.lookup():
+                await trio.sleep(self.seconds)
+                if self.fails:
+                    raise OSError
+                for address in self.addresses:
+                    found(address)
+
+
+@pytest.mark.long_cases
+@pytest.mark.parametrize(
+    ("sources", "seconds"),
+    [
+        ([Slow(5)], 5),
+        ([Slow(5, fails=True)], 5),
+        ([Slow(2), Slow(7)], 7),
+        ([Slow(3, "a:7022"), Slow(inf)], 3),
+        ([Slow(inf)], LONGEST_WAIT),
+    ],
+    ids=["answer", "failure", "each source", "a node is reached", "bound"],
+)
+@once
+async def test_a_node_is_ready_only_after_the_first_look_ups(sim, sources, seconds):
+    await sim.start("a")
+    b = await sim.start("b", discover=sources)
+    await trio.sleep(seconds - 0.1)
+    assert not b.is_ready
+    await until(lambda: b.is_ready, 1)
+
+
+@once
+async def test_a_source_that_marks_no_look_up_may_stay_silent(sim):
+    class Silent:
+        async def run(self, found, node):
+            await trio.sleep_forever()
+
+    b = await sim.start("b", discover=Silent())
+    await until(lambda: b.is_ready, 1.6)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from contextlib import contextmanager
 from math import inf
 from random import Random
 
@@ -25,11 +26,21 @@ class Node:
         self.members = tuple(members)
         self.ring = ring
         self.left = inf
+        self.is_looking = False
+
+    @contextmanager
+    def lookup(self):
+        self.is_looking = True
+        try:
+            yield
+        finally:
+            self.is_looking = False
 
     def count(self, reason):
         self.counted[reason] += 1
 
     def find(self, address, *, heard=False):
+        assert heard or self.is_looking  # or the node would be ready without it
         self.found[address] = heard
 
     def surroundings(self):
@@ -51,6 +62,7 @@ class Node:
             count=lambda reason: self.count(reason),
             say=lambda event, **fields: self.logged.append((event, fields)),
             left=lambda: self.left,
+            lookup=self.lookup,
         )
 
     async def run(self, source, until):

@@ -436,6 +436,11 @@ def test_records_beside_a_bye_are_delivered():
     assert play.session.peer_left
 
 
+def test_a_frame_after_a_bye_acknowledges_nothing():
+    play = up().queues(cast(1)).sends(cast(1)).receives(BYE).receives(ack=1)
+    assert play.outgoing.unacked == 1
+
+
 def test_the_peer_has_not_left_before_its_bye():
     assert not up().receives(cast(1)).session.peer_left
 
