@@ -1,7 +1,8 @@
-"""The checkout, the trip and the agent of "A saga" do what that page says."""
+"""The checkout, the trip, the parcel and the agent of "A saga" do what that page says."""
 
 from __future__ import annotations
 
+import asyncio  # noqa: TID251
 import importlib
 import logging
 import sys
@@ -33,6 +34,7 @@ def load(monkeypatch):
     for name in (
         "checkout",
         "checkout_outage",
+        "parcel",
         "trip",
         "trip_cancels",
         "adapter",
@@ -40,6 +42,10 @@ def load(monkeypatch):
         "support_crashes",
     ):
         sys.modules.pop(name, None)
+
+
+def warnings_in(caplog):
+    return {r.event for r in caplog.records if r.levelno >= logging.WARNING}
 
 
 @pytest.fixture
@@ -93,8 +99,7 @@ async def test_outage_logs_retries_and_no_crash(sim, shop, caplog):
     order = await sim.entity(partial(shop.Order, payments))
     await order.call(shop.Order.place, 500)
     await sim.skip(HOUR)
-    warnings = [r for r in caplog.records if r.levelno >= logging.WARNING]
-    assert {record.event for record in warnings} == {"step_retried"}
+    assert warnings_in(caplog) == {"step_retried"}
 
 
 WHOLE = ["car", "hotel", "seat", "ticket"]
@@ -107,7 +112,7 @@ WHOLE = ["car", "hotel", "seat", "ticket"]
 )
 @one_seed
 async def test_cancel_undoes_a_trip_until_its_ticket(
-    sim, load, seconds, status, booked
+    sim, load, seconds, status, booked, caplog
 ):
     example = load("trip_cancels")
     cls, agency = example.Trip, example.SlowAgency()
@@ -119,6 +124,7 @@ async def test_cancel_undoes_a_trip_until_its_ticket(
     await sim.skip(HOUR)
     assert await trip.call(cls.status) == status
     assert sorted(agency.booked.values()) == booked
+    assert not warnings_in(caplog)
 
 
 @pytest.mark.long_cases
@@ -145,6 +151,34 @@ async def test_a_trip_that_fails_is_undone(sim, load, failing, error):
     assert await trip.call(cls.status) == "undone"
     assert agency.booked == {}
     assert len(agency.voided) >= 2
+
+
+@pytest.mark.long_cases
+@pytest.mark.parametrize("seconds", [3, 1, 5, 60])
+@one_seed
+async def test_a_cancelled_parcel_is_paid_or_never_shipped(sim, load, seconds, caplog):
+    effects = []
+
+    def service(name):
+        async def act(*_, key=None):
+            effects.append(name)
+            await asyncio.sleep(2)
+
+        return act
+
+    services = {name: service(name) for name in ("hold", "ship", "capture", "void")}
+    cls = load("parcel").Parcel
+    parcel = await sim.entity(partial(cls, SimpleNamespace(**services)))
+    await parcel.post(cls.order, 500)
+    await trio.sleep(seconds)
+    await parcel.call(cls.cancel)
+    await sim.skip(HOUR)
+    assert (await parcel.call(cls.status), effects) == (
+        ("undone", ["hold", "void"])
+        if seconds < 2
+        else ("paid", ["hold", "ship", "capture"])
+    )
+    assert not warnings_in(caplog)
 
 
 def test_adapter_has_under_a_hundred_lines() -> None:

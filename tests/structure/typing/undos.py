@@ -75,6 +75,11 @@ class Trip(aio.DurableEntity[None], kind="trip"):
         assert_type(sale, Receipt)
         assert_type(await run.child("d", shop, Shop.order, 1, undo=refund), Receipt)
         assert_type(await run.child("c", shop, Shop.sell, cents=1), Receipt)
+        assert_type(await run.child("e", shop, Shop.sell, 1, final=True), Receipt)
+        assert_type(
+            await run.child("f", shop, Shop.sell, cents=1, final=False), Receipt
+        )
+        assert_type(run.done_steps, frozenset[str])
         return ""
 
     @book.ended
@@ -88,7 +93,8 @@ class Trip(aio.DurableEntity[None], kind="trip"):
         await run.child("b", shop, sell, 1, undo=of_text)  # type: ignore[call-arg]
         await run.child("c", shop, sell, 1, undo=by_text)  # type: ignore[call-arg]
         await run.child("d", shop, sell, 1, undo=blocking)  # type: ignore[call-arg]
-        await run.child("e", shop, sell, 1, final=True)  # type: ignore[call-arg]
+        await run.child("e", shop, sell, 1, final="yes")  # type: ignore[call-overload]
+        await run.child("g", shop, Trip.book, 1, final=True)  # type: ignore[misc]
         await run.child("f", shop, Trip.book, 1, undo=of_text)  # type: ignore[misc]
 
 
