@@ -109,6 +109,9 @@ FOUND = {
     "calls beside a fan-out": 1,
     "a flood from a host's views": 41,
     "timers beside open calls": 302,
+    "direct calls beside a fan-out of chains": 1031,
+    "a flood of concurrent chains": 110,
+    "posts beside a flood of chains": 108,
 }
 
 
