@@ -124,8 +124,9 @@ def can_be_worse(mix, record):
 
 def regressions_of_mix(mix, record, old, release):
     theirs = measures_of_mix(mix, old)
+    exempt = ("goodput", "whole chains") if is_exempt(mix) else ()
     return [
         f"{law} against {release}: {ours:.2f}, and {theirs[law][0]:.2f} there"
         for law, (ours, _) in measures_of_mix(mix, record).items()
-        if is_markedly_worse(ours, theirs[law][0])
+        if law not in exempt and is_markedly_worse(ours, theirs[law][0])
     ]

@@ -112,6 +112,7 @@ FOUND = {
     "direct calls beside a fan-out of chains": 1031,
     "a flood of concurrent chains": 110,
     "posts beside a flood of chains": 108,
+    "a flood of nested concurrent calls from another host": 920002,
 }
 
 
