@@ -34,26 +34,29 @@ INSERTED: Final = CommitStatement(
 )
 """Writes a new record."""
 
-_GIVEN_ROWS: Final = given_ctids("ck_task", "id")
+_CHANGE: Final = """set name = excluded.name, state = excluded.state,
+  attempt = excluded.attempt, unfinished = excluded.unfinished, crashes = excluded.crashes,
+  data = case when length(excluded.data) > 0 then excluded.data else kept.data end"""
+_IS_KEPT: Final = (
+    "kept.kind = excluded.kind and kept.key = excluded.key and kept.id = excluded.id"
+)
 
-_UPDATE: Final = """update ck_task as kept set name = given.name, state = given.state,
-  attempt = given.attempt, unfinished = given.unfinished, crashes = given.crashes,
-  data = case when length(given.data) > 0 then given.data else kept.data end from given"""
-
+# It inserts nothing. A conflict finds each row by the primary key, and a join may not.
 UPDATED: Final = CommitStatement(
     "updated",
     {"id": int, "name": str, **_PROGRESS, "data": bytes},
-    f"""{_UPDATE} where kept.{_GIVEN_ROWS}
-    and kept.kind || '' = given.kind and kept.key || '' = given.key and kept.id + 0 = given.id""",
-    sqlite=f"""{_UPDATE}
-    where kept.kind = given.kind and kept.key = given.key and kept.id = given.id""",
+    f"""insert into ck_task as kept (kind, key, {_NAMES})
+    select kind, key, {_NAMES} from given, lateral (select task_key from ck_task
+      where kind = given.kind and key = given.key and id = given.id for update) found
+    on conflict (kind, key, id) do update {_CHANGE}""",  # noqa: S608
+    sqlite=f"update ck_task as kept {_CHANGE} from given excluded where {_IS_KEPT}",
 )
 """Changes the name, the state and the counts of a record; and its `data`, unless that is empty."""
 
 DELETED: Final = CommitStatement(
     "unmarked",
     {"id": int},
-    f"delete from ck_task where {_GIVEN_ROWS}",  # noqa: S608
+    f"delete from ck_task where {given_ctids('ck_task', 'id')}",  # noqa: S608
     sqlite="delete from ck_task where (kind, key, id) in (select kind, key, id from given)",
 )
 """Removes a record."""
@@ -77,11 +80,11 @@ STEPS_DELETED: Final = CommitStatement(
 )
 """Removes the steps of a task. The same commit must write none of them."""
 
-# The scheduler locks alarms in this order.
+# The scheduler locks alarms in this order. `matching_ctids` says why a name is a range.
 _LOCK_ALARMS: Final = f"""
-select 1 from (select kind, key from won order by kind, key) saved, lateral (
+select 1 from (<named> order by kind, key, name) saved, lateral (
   select 1 from ck_reminder where kind = saved.kind || '{ALARMS}' and key = saved.key
-  order by name for update) kept"""  # noqa: S608
+  and name between saved.name and saved.name order by name for update) kept"""  # noqa: S608
 
 ALARM_SET: Final = CommitStatement(
     "alarm_set",
@@ -98,7 +101,7 @@ ALARM_SET: Final = CommitStatement(
 
 _IS_ALARM: Final = (
     f"found.kind = given.kind || '{ALARMS}' and found.key = given.key "
-    "and found.name = given.name"
+    "and found.name between given.name and given.name order by found.name"
 )
 
 ALARM_DELETED: Final = CommitStatement(

@@ -239,7 +239,11 @@ def _postgres_save(statements: tuple[CommitStatement, ...], *, is_alone: bool) -
     for placeholder, text in (_ALONE if is_alone else _IN_BATCH).items():
         save = save.replace(placeholder, text)
     locks = sorted({statement.lock for statement in statements if statement.lock})
-    clauses = [f"locked_{n} as materialized ({lock})" for n, lock in enumerate(locks)]
+    clauses = []
+    for n, lock in enumerate(locks):
+        given = (one.given for one in statements if one.lock == lock)
+        named = " union ".join(f"select kind, key, name from {g} given" for g in given)  # noqa: S608
+        clauses.append(f"locked_{n} as materialized ({lock.replace('<named>', named)})")
     clauses += [f"part_{one.name} as ({one.postgres})" for one in statements]
     waits = [f"(select count(*) from locked_{n}) >= 0" for n in range(len(locks))]  # noqa: S608
     where = f" where {' and '.join(waits)}" if waits else ""

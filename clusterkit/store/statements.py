@@ -36,7 +36,8 @@ class CommitStatement:
         sql: The template of the statement; see `dialect`.
         sqlite: The template for SQLite, if it is another one.
         lock: A query that locks rows on PostgreSQL before any statement runs. It may read
-            the `kind` and `key` of the saves from the table `won`.
+            the `kind` and `key` of the saves from the table `won`. `<named>` stands for the
+            `kind`, `key` and `name` in `given`, of all statements with this lock.
         unique: The number of leading columns that identify a row. Of one save's rows that
             agree in them, the last counts. 0 keeps all rows.
     """
@@ -58,12 +59,13 @@ class CommitStatement:
         self._blobs = [n for n, cls in enumerate(columns.values()) if cls is bytes]
         types = ["bigint", *(_POSTGRES_TYPES[cls] for cls in columns.values())]
         arrays = ", ".join(map(":{}::{}[]".format, self._arrays, types))
-        self.postgres = (
-            "with given as (select won.kind, won.key, won.version, part.* "  # noqa: S608
+        self.given = (
+            "(select won.kind, won.key, won.version, part.* "  # noqa: S608
             f"from unnest({arrays}) with ordinality "
             f"part (owner, {', '.join(columns)}, place) "
-            f"join won on won.stamp = part.owner) {sql}"
+            "join won on won.stamp = part.owner)"
         )
+        self.postgres = f"with given as {self.given} {sql}"
         every = {**_OWNER, **columns}
         fields = ", ".join(map(_sqlite_field, range(len(every)), every.values()))
         self._sqlite = (
@@ -164,8 +166,12 @@ def matching_ctids(table: str, condition: str) -> str:
     meanwhile, a statement finds it by its old ctid and checks its new one. Only a query that
     locks returns the new one.
 
-    If the statement also joins `given`, no index may fit that join. Beside an old snapshot
-    a table of dead rows counts as empty, and PostgreSQL would read such an index whole.
+    The statement must not also join `given`. PostgreSQL expects one row there, and would
+    fetch all found rows again for each.
+
+    Beside an old snapshot a table of dead rows counts as empty, so any index that begins
+    with `kind` seems to do. If the table has several, end the condition with an `order by`
+    that only the primary key has. It needs a range, since PostgreSQL drops it for one value.
     """
     ctid = f"select ctid from {table} found where {condition}"  # noqa: S608
     both = f"array({ctid}) || array({ctid} for update)"
