@@ -28,7 +28,7 @@ import trio
 
 from clusterkit.core.backoff import Backoff
 from clusterkit.core.latencies import Histogram
-from clusterkit.errors import StoreDown, StoreError, StoreReadOnly
+from clusterkit.errors import StoreDown, StoreError, StoreFull, StoreReadOnly
 from clusterkit.stalls import AwakeTimeout
 from clusterkit.store.clock_guard import ClockGuard
 from clusterkit.store.engine import (
@@ -60,6 +60,11 @@ BUILD_LOOK: Final = 0.25
 CLOSE_WAIT: Final = 1.0
 """Seconds that a node waits for its connections to close."""
 
+FULL_FOR: Final = 300.0
+"""Seconds for which the disk counts as full after it has refused a request. A success says
+nothing, since a full disk still takes the writes that need no new page. The alert on
+crashing entities looks back as far."""
+
 LISTEN_AGAIN: Final = 1.0
 """Seconds between two attempts to listen for notices."""
 
@@ -86,6 +91,7 @@ class Database:
         durations: How long requests took with all their attempts, by mode.
         is_down: Whether the last request that ended had found no answer in time. The
             node then probes the store until it answers.
+        full_until: Until when its disk counts as full, in trio's time. Only metrics ask.
         answered_at: When a request has last succeeded, in trio's time.
         latency: The seconds of the last batch of one request, or of a quicker batch since.
         is_closed: Whether `cut` was called.
@@ -108,6 +114,7 @@ class Database:
         self.retries = 0
         self.durations = {mode: Histogram() for mode in get_args(Mode)}
         self.is_down = False
+        self.full_until = -inf
         self.answered_at, self.latency = -inf, 0.0
         self.is_closed = False
         self.before_up: Callable[[], None] = lambda: None
@@ -227,6 +234,7 @@ class Database:
                         attempt = Attempt(follows_doubt=in_doubt)
                         await trio.sleep(backoff.next_pause(0.0, self.rng))
                 except StoreError as error:
+                    self._note_refusal(error)
                     if in_doubt or attempt.in_doubt:
                         raise StoreDown(
                             f"the write may have been done: {error}"
@@ -452,6 +460,10 @@ class Database:
         topic, _, payload = notice.partition(" ")
         for callback in self._listeners.get(topic, ()):
             callback(payload)
+
+    def _note_refusal(self, error: StoreError) -> None:
+        if isinstance(error, StoreFull):
+            self.full_until = trio.current_time() + FULL_FOR
 
     def _note_answer(self, answered: TimeLimit) -> None:
         """Log `store_up` once no request from the outage is left, since one may still fail."""

@@ -56,6 +56,7 @@ async def fill(folder):
         while not (error := await outcome(table.set(str(saved), bytes(20_000)))):
             saved += 1
         assert error is StoreFull
+        assert node.store.database().full_until > trio.current_time()
         assert await table.count() == saved > 0
         ballast.unlink()
         await table.set("more", bytes(20_000))

@@ -60,6 +60,10 @@ async def test_the_store_inherits_no_setting_that_it_depends_on(
         "lock_timeout": "1ms",
         "idle_in_transaction_session_timeout": "300ms",
     }
+    limits = "set statement_timeout = 0"
+    if postgres.execute("select from pg_settings where name = 'transaction_timeout'"):
+        settings["transaction_timeout"] = "300ms"  # from PostgreSQL 17 on
+        limits += "; set transaction_timeout = 0"
     preset(postgres, f"{owner} {name}", settings)
 
     def slow(transaction):
@@ -77,7 +81,7 @@ async def test_the_store_inherits_no_setting_that_it_depends_on(
         url, before = f"{plain}&schema=shop", inherited()
         async with node_with(url, entities=[Notes]) as node:
             await node.entity(Notes, TEXT).call(Notes.add, TEXT)
-        postgres.execute(f"set statement_timeout = 0; {GUARD}", name)
+        postgres.execute(f"{limits}; {GUARD}", name)
         async with node_with(url, entities=[Notes]) as node:
             assert await node.entity(Notes, TEXT).call(Notes.read) == [TEXT]
             table, inbox = node.store.table("t"), node.entity(Notes, "inbox")

@@ -84,8 +84,9 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The link from {{ $labels.node }} to {{ $labels.peer }} keeps breaking."
+      # A store that is down or full crashes entities, too, and has its own alert.
       - alert: ClusterkitEntityCrashing
-        expr: increase(clusterkit_entity_crashes_total[5m]) > 3
+        expr: (increase(clusterkit_entity_crashes_total[5m]) unless ignoring (kind) clusterkit_store_up == 0) > 3
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -165,7 +166,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "The store does not answer {{ $labels.node }}."
+          summary: "The store does not answer {{ $labels.node }}, or its disk is full; the log has store_down or StoreFull."
       # 30 days. If your certificates live for a shorter time, give certificate="own" a rule of its own.
       - alert: ClusterkitCertificateExpires
         expr: clusterkit_tls_expiry_timestamp_seconds - time() < 30*86400

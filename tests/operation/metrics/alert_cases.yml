@@ -115,6 +115,8 @@ tests:
     input_series:
       - series: clusterkit_entity_crashes_total{node="a", kind="cart"}
         values: 0x20 60+60x20
+      - series: clusterkit_store_up{node="a"}
+        values: 1x40
     alert_rule_test:
       - {alertname: ClusterkitEntityCrashing, eval_time: 20m}
       - alertname: ClusterkitEntityCrashing
@@ -177,13 +179,16 @@ tests:
     input_series:
       - series: clusterkit_store_up{node="a"}
         values: 1x20 0x20
+      - series: clusterkit_entity_crashes_total{node="a", kind="cart"}
+        values: 0x20 60+60x20
     alert_rule_test:
+      - {alertname: ClusterkitEntityCrashing, eval_time: 40m}
       - {alertname: ClusterkitStoreDown, eval_time: 20m}
       - alertname: ClusterkitStoreDown
         eval_time: 40m
         exp_alerts:
           - exp_labels: {severity: critical, node: a}
-            exp_annotations: {summary: "The store does not answer a."}
+            exp_annotations: {summary: "The store does not answer a, or its disk is full; the log has store_down or StoreFull."}
   - interval: 1m
     input_series:
       - series: clusterkit_handlers_stuck{node="a", class="Cart"}
