@@ -6,6 +6,7 @@ from itertools import product
 from typing import NamedTuple
 
 from .laws import LAWS, health, progress
+from .ledger import LEDGER_LAWS, arguments_stay
 from .storm_laws import ORDER_LAWS, STORM_LAWS, waived
 from .undo_laws import UNDO_LAWS, Undoing
 
@@ -31,11 +32,11 @@ def violations(journal):
 def _checks(journal):
     """Yield each law with what it judges."""
     if journal.leftovers:
-        yield from ((progress, journal), (health, journal))
+        yield from ((law, journal) for law in (progress, health, arguments_stay))
     else:
         current = journal.without_stale() if journal.stale else journal
         runs = [r for r in journal.runs() if journal.program.node(r).kind == "undo"]
-        for law in LAWS:
+        for law in LAWS + LEDGER_LAWS:
             yield law, current if law in ORDER_LAWS else journal
         for law, run in product(UNDO_LAWS, runs):
             yield law, Undoing(current if law in ORDER_LAWS else journal, run)

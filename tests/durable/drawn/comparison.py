@@ -1,9 +1,10 @@
-"""Checks drawn saga programs, and that those without `undo=True` do no worse than on 0.5.0.
+"""Checks drawn saga programs, and that those without a new option do no worse than on 0.6.0.
 
-    python -m tests.durable.drawn.comparison FIRST COUNT [--shrink] [--checkout FOLDER]
+    python -m tests.durable.drawn.comparison FIRST COUNT [--only FAMILY] [--shrink]
 
-Each seed is played calm, and then with faults. This prints a line for each seed that fails,
-and a summary. With a single seed it prints the journal and the program.
+A seed has a program of each of the `FAMILIES`, which is played calm, and then with faults.
+This prints a line for each seed that fails, and a summary. With a single seed it prints the
+journal and the program.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ import sys
 from collections import Counter
 from contextlib import ExitStack
 from dataclasses import replace
+from functools import partial
 
 from tests.core.casts.comparison import released
 from tests.core.casts.shrink import shrink
@@ -22,10 +24,14 @@ from tests.core.casts.world import say
 
 from .audit import Violation, violations
 from .draw import draw, with_faults
+from .orders import draw_orders, with_aimed_faults
 from .shrink import variants
 from .world import play
 
-RELEASE = "0.5.0"
+RELEASE = "0.6.0"
+
+FAMILIES = {"trees": (draw, with_faults), "orders": (draw_orders, with_aimed_faults)}
+"""What draws the program of a seed, and what adds its faults."""
 
 MARGINS = {"unfinished runs": 0, "tries": 0, "commits": 0, "seconds": 1.0}
 """By how much each cost of a program may grow."""
@@ -40,7 +46,7 @@ def costs(journal):
     return Counter(
         {
             "unfinished runs": len(journal.runs()) - done,
-            "tries": len(journal.all("began")),
+            "tries": len(journal.all("began") + journal.all("undo began")),
             "commits": journal.commits,
             "seconds": journal.all("hook")[-1].time,
         }
@@ -55,25 +61,26 @@ class Comparison:
         mended: How many programs break a law only on the release.
     """
 
-    def __init__(self, ours, theirs=None):
-        self.ours, self.theirs = ours, theirs
+    def __init__(self, ours, theirs=None, family="trees"):
+        self.ours, self.theirs, self.family = ours, theirs, family
         self.sums, self.mended = (Counter(), Counter()), 0
 
     def check(self, seed):
         """Return the last program of a seed that was played, and how it fails."""
-        program = draw(seed)
+        draw_program, add_faults = FAMILIES[self.family]
+        program = draw_program(seed)
         journal = self.ours(program)
         if failures := self.judge(program, journal):
             return program, failures
-        program = with_faults(program, journal)
+        program = add_faults(program, journal)
         return program, self.judge(program, self.ours(program))
 
     def judge(self, program, journal):
         failures = _failures(journal)
-        if program.has_undos or self.theirs is None:
+        if program.has_new_option or self.theirs is None:
             return failures
         before = self.theirs(program)
-        broken = {failure.law for failure in _failures(before)}
+        broken = _broken(before)
         if failures:
             return [
                 Violation(
@@ -82,7 +89,7 @@ class Comparison:
                 for law, text in failures
             ]
         self.mended += bool(broken)
-        if broken or _may_pass_a_cancel(journal):
+        if broken or _differs_by_design(journal):
             return []
         return self._compare(program, costs(journal), costs(before))
 
@@ -99,7 +106,7 @@ class Comparison:
                 return [
                     Violation(law, f"{t} (schedule +{number})") for law, t in failures
                 ]
-            if _failures(there):
+            if _broken(there) or _differs_by_design(here):
                 return []
             ours, theirs = ours & costs(here), theirs | costs(there)
         return [
@@ -129,18 +136,18 @@ class Comparison:
         return f"here and on {RELEASE}: {sums}; {self.mended} break a law only there"
 
 
-def _may_pass_a_cancel(journal):
-    """After an expired `until`, `compensates=True` takes each step for a compensation.
+def _differs_by_design(journal):
+    """Return whether a child has passed in a line, or work has waited for a removed parameter.
 
-    The release failed that step for a cancel, even if it was a refund.
+    On the release a cancel may have ended that cycle, and that work may have needed no argument.
     """
-    return any(
-        entry.value is None
-        and journal.program.node(entry.run).kind == "compensates"
-        and (journal.all("cancel", entry.run) or journal.all("cut", entry.run))
-        for name in journal.names("until")
-        for entry in journal.all("returned", name)
-    )
+    return bool(journal.all("warning", "line_passed") or journal.all("listing"))
+
+
+def _broken(journal):
+    """Return the laws that the release breaks. What it does not log changes no cost."""
+    laws = {failure.law for failure in _failures(journal)}
+    return laws - {"traps_are_logged", "doubts_are_logged"}
 
 
 def _failures(journal):
@@ -170,18 +177,18 @@ def main():
     parser = argparse.ArgumentParser(description="Check drawn saga programs.")
     parser.add_argument("first", type=int, help="the first seed")
     parser.add_argument("count", type=int, help="the number of seeds")
+    parser.add_argument("--only", choices=FAMILIES, help="one family")
     parser.add_argument("--shrink", action="store_true", help="each program that fails")
     parser.add_argument("--checkout", default=TOP, help="another one than this")
     given = parser.parse_args()
     with ExitStack() as stack:
         checkout = stack.enter_context(version("checkout", given.checkout))
         release = stack.enter_context(released(RELEASE))
-        comparison = Comparison(
-            lambda program: checkout.run(play, program),
-            lambda program: release.run(play, program),
-        )
-        seeds = range(given.first, given.first + given.count)
-        holds = compare(comparison, seeds, shrinks=given.shrink)
+        players = partial(checkout.run, play), partial(release.run, play)
+        seeds, holds = range(given.first, given.first + given.count), True
+        for family in [given.only] if given.only else FAMILIES:
+            say(f"{family}:")
+            holds &= compare(Comparison(*players, family), seeds, shrinks=given.shrink)
     say(f"{sum(os.times()[:4]) / max(given.count, 1):.2f} s of CPU each")
     return not holds
 

@@ -11,6 +11,7 @@ from clusterkit import Limit, Rejected, StepFailed
 from tests.promises import STRICT
 
 from .programs import SLOTS
+from .signatures import values
 
 FAILURES = (Rejected, StepFailed, TimeoutError)
 
@@ -23,8 +24,8 @@ def leaves(error):
 class Forms:
     """Has a method for each form. A subclass adds those that depend on the loop."""
 
-    def __init__(self, entity, run, name):
-        self.entity, self.run, self.name = entity, run, name
+    def __init__(self, entity, run, name, arguments):
+        self.entity, self.run, self.name, self.arguments = entity, run, name, arguments
         self.world, self.program = entity.world, entity.world.program
         self.kind = self.program.node(name).kind
         self.note = partial(entity.note, run=name, start=next(self.world.starts))
@@ -52,7 +53,7 @@ class Forms:
     def branches(self, name, parts):
         return [partial(self.play, f"{name}.{part.id or 'added'}") for part in parts]
 
-    # Verbs. Only those of a saga with `undo=True` get options that 0.5.0 lacks.
+    # Verbs.
 
     async def step(self, name, node, _):
         options = {"tries": node.tries, "timeout": node.timeout}
@@ -62,7 +63,8 @@ class Forms:
             options["undo"] = self.entity.undo
         if node.final:
             options["final"] = True
-        return await self.run.step(name, self.entity.act, name, **options)
+        args = values(self.entity.release.of_steps, self.arguments)
+        return await self.run.step(name, self.entity.act, name, *args, **options)
 
     async def update(self, name, *_):
         return await self.run.update(name, self.entity.add, name)
@@ -79,10 +81,13 @@ class Forms:
         return await self.run.until(name, take, timeout=node.timeout)
 
     async def child(self, name, node, _):
-        cls, key = self.world.address(name)
-        options = {"undo": self.entity.undo} if node.undo else {}
+        cls, key = self.world.address(name, self.entity.release)
+        options = {"undo": self.entity.recall} if node.undo else {}
+        if node.final is not None:
+            options["final"] = node.final
+        args = values(self.entity.release.of_sagas, self.arguments)
         ref = self.entity.node.entity(cls, key)
-        return await self.run.child(name, ref, cls.work, name, **options)
+        return await self.run.child(name, ref, cls.work, name, *args, **options)
 
     # Blocks.
 
@@ -181,6 +186,8 @@ class OnTrio(Forms):
                 nursery.start_soon(compete, index, branch)
         return ended[0]
 
+    first = race
+
 
 class OnAsyncio(Forms):
     wait, semaphore = staticmethod(asyncio.sleep), asyncio.Semaphore
@@ -200,3 +207,14 @@ class OnAsyncio(Forms):
             for task in pending:
                 task.cancel()
         return min(map(tasks.index, done))
+
+    async def first(self, name, _, parts):
+        """Race, and do not wait for the losers."""
+        tasks = [asyncio.create_task(b()) for b in self.branches(name, parts)]
+        try:
+            done, _ = await asyncio.wait(tasks, return_when="FIRST_COMPLETED")
+        finally:
+            for task in tasks:
+                task.cancel()
+        await tasks[index := min(map(tasks.index, done))]
+        return index

@@ -34,6 +34,9 @@ RETRIED = Promise(
 FINAL = Promise(
     "A cancel or deadline waits for a final=True step. Once the final step may have acted, the earlier steps of the same saga are not undone"
 )
+FINAL_CHILD = Promise(
+    "A child with final=True is one such step: no cancel or deadline of its parent reaches it"
+)
 AWAITED = Promise("new steps wait until it has ended")
 
 PROMISES = dict.fromkeys(MARGINS, STRICTER) | {
@@ -83,8 +86,14 @@ PROMISES = dict.fromkeys(MARGINS, STRICTER) | {
     "cancel_stops": [
         Promise("Once the cancel of a saga with undo=True takes effect, no step begins")
     ],
-    "finals_end": [FINAL],
-    "finals_return": [FINAL],
+    "finals_end": [FINAL, FINAL_CHILD],
+    "finals_return": [FINAL, FINAL_CHILD],
+    "done_steps": STRICTER,
+    "orders_end_whole": [UNDONE, DROPPED, FINAL, FINAL_CHILD],
+    "doubts_are_logged": STRICTER,
+    "waiting_orders_are_listed": [STUCK],
+    "arguments_stay": [RETRIED],
+    "traps_are_logged": STRICTER,
     "stored_steps": [STEP, STOPS],
     "stale_hosts": STRICTER,
     "stored_results": [STEP],

@@ -28,6 +28,7 @@ from clusterkit.sagas.steps import step_try
 from clusterkit.sagas.steps.runner import StepRunner
 from clusterkit.sagas.task_record import TaskRecord
 from clusterkit.sagas.undo import (
+    declaration,
     effects,
     forward,
     requests,
@@ -40,7 +41,7 @@ from tests.core.casts.world import say
 from tests.durable.rules import around, replaces, returns, returns_later
 
 from .audit import violations
-from .draw import draw, with_faults
+from .comparison import FAMILIES
 from .programs import Fault, Node, Program
 from .storm_world import play
 
@@ -49,8 +50,9 @@ SEEDS = range(1000)
 
 
 @cache
-def program_of(seed):
+def program_of(seed, family):
     """Return the program of a seed with its faults. Call this with all rules on."""
+    draw, with_faults = FAMILIES[family]
     return with_faults(draw(seed), play(draw(seed)))
 
 
@@ -59,10 +61,11 @@ class Rule:
     switch_off: Callable[[pytest.MonkeyPatch], object]
     breaks: str
     seed: int | Program
+    family: str = "trees"
 
     def is_missed(self, seed):
         """Return whether a seed breaks one of the laws without the rule, and none with it."""
-        program = seed if isinstance(seed, Program) else program_of(seed)
+        program = seed if isinstance(seed, Program) else program_of(seed, self.family)
         with pytest.MonkeyPatch.context() as patch:
             self.switch_off(patch)
             broken = {violation.law for violation in violations(play(program))}
@@ -119,11 +122,11 @@ def declare_with_the_outcome(patch):
     patch.setattr(StepRunner, "_store", store_and_declare)
 
 
-@wraps(unwinding, "call_of")
-def withhold_the_result(call_of, runner, row):
-    call = call_of(runner, row)
-    step, *others = call.args
-    return partial(call.func, replace(step, result=None), *others, **call.keywords)
+@wraps(declaration, "arguments_of")
+def withhold_the_result(arguments_of, *args, **options):
+    given = arguments_of(*args, **options)
+    first = next(iter(given))
+    return given | {first: replace(given[first], result=None)}
 
 
 @wraps(step_try, "step_message_id")

@@ -12,7 +12,7 @@ def variants(program):
     for roots in _smaller_parts(program.roots):
         if roots and all(root.form == "child" for root in roots):
             yield replace(program, roots=roots)
-    yield from _without_an_option(program, "roots", "faults", "storm")
+    yield from _without_an_option(program, "roots", "faults", "storm", "releases")
     for n, fault in enumerate(program.faults):
         for simpler in _without_an_option(fault, "label", "places"):
             yield replace(program, faults=_with(program.faults, n, simpler))

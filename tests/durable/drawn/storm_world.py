@@ -21,8 +21,7 @@ from tests.promises import OVERTIME
 
 from . import world
 from .commits import Commits
-from .entities import kind_of
-from .programs import IMPLIED, TROUBLES
+from .programs import IMPLIED, TROUBLES, kind_of
 
 TRIAL_SECONDS = 20.0
 
@@ -191,7 +190,7 @@ class StormWorld(world.World):
         return storm_class(super().class_of(node, is_converted=is_converted), kind)
 
     def note(self, event, run="", *args, host="", **fields):
-        writers = self.commits.writers[self._entity_of(run)] if run else ()
+        writers = self.commits.writers[self.program.entity_of(run)] if run else ()
         if host in writers and host != writers[-1]:
             self.journal.stale.add(len(self.journal.entries))
         super().note(event, run, *args, host=host, **fields)
@@ -235,12 +234,8 @@ class StormWorld(world.World):
         for box in boxes:
             self.note("put", run, box.replace("/", "."))
 
-    def _entity_of(self, run):
-        node = self.program.node(run)
-        return kind_of(node.kind, queue=node.queue), self.address(run)[1]
-
     async def _strike(self, fault, run, host):
-        self.weather.target = self._entity_of(run)
+        self.weather.target = self.program.entity_of(run)
         if fault.kind == "bad release":
             cause = partial(self._release, fault)
         elif fault.kind == "bad call":
@@ -280,7 +275,7 @@ class StormWorld(world.World):
     async def _listed(self):
         listed = set()
         for run in sorted(self._stopped()):
-            kind, key = self._entity_of(run)
+            kind, key = self.program.entity_of(run)
             which = TaskFilter(kind, key, only_failed=True)
             for host in self.weather.free[:1]:
                 read = self.sim.nodes[host].store.database().read_in_background

@@ -1,6 +1,7 @@
 """Drawn saga programs keep their laws, and the check notices each rule that is switched off."""
 
 from dataclasses import replace
+from functools import partial
 
 import pytest
 
@@ -8,10 +9,12 @@ from tests.core.casts.comparison import released
 from tests.marks import schedule_seeds, some_long
 from tests.promises import STRICT, judge
 
-from . import rules, step_rules
+from . import order_rules, rules, step_rules
 from .audit import violations
 from .comparison import RELEASE, Comparison
 from .laws import LAWS
+from .ledger import LEDGER_LAWS, is_order
+from .orders import THEMES, draw_orders, theme_of
 from .programs import Fault, Node, Program
 from .promised import PROMISES
 from .storm_laws import STORM_LAWS
@@ -28,7 +31,8 @@ RULES = rules.RULES | step_rules.RULES
 def check(comparison, seed, module="comparison"):
     program, failures = comparison.check(seed)
     mode = "" if STRICT else "CLUSTERKIT_TEST_ONLY_PROMISES=1 "
-    command = f"{mode}python -m tests.durable.drawn.{module} {seed} 1 --shrink"
+    only = f" --only {comparison.family}" if module == "comparison" else ""
+    command = f"{mode}python -m tests.durable.drawn.{module} {seed} 1{only} --shrink"
     judge(failures, PROMISES, f"{program.text()}\n\nto see its journal: {command}")
 
 
@@ -57,18 +61,29 @@ def test_drawn_programs_keep_the_laws(sim_seed, half):
 
 
 @pytest.mark.long
+def test_drawn_orders_keep_the_laws(sim_seed):
+    for seed in schedule_seeds(sim_seed, len(THEMES) * (1 if STRICT else 4)):
+        check(Comparison(play, family="orders"), seed)
+
+
+def test_the_ledger_judges_each_drawn_order():
+    for seed in range(20):
+        assert theme_of(seed) == "trees" or all(map(is_order, draw_orders(seed).roots))
+
+
+@pytest.mark.long
 @pytest.mark.parametrize("number", some_long([2, 3], 3))
 def test_drawn_programs_keep_the_laws_in_storms(sim_seed, number):
     check(Storms(), 2 * sim_seed + number, "storms")
 
 
 @pytest.mark.full
-def test_programs_without_undos_do_no_worse_than_on_the_release():
+def test_programs_without_a_new_option_do_no_worse_than_on_the_release():
     with released(RELEASE) as release:
-        comparison = Comparison(play, lambda program: release.run(play, program))
-        for seed in 0, 3:
+        for family, seed in ("trees", 3), ("orders", 20):
+            comparison = Comparison(play, partial(release.run, play), family)
             check(comparison, seed)
-    assert all(costs["tries"] for costs in comparison.sums)
+            assert all(costs["tries"] for costs in comparison.sums)
 
 
 @pytest.mark.long
@@ -83,11 +98,12 @@ def test_the_comparison_notices_a_further_commit():
 
 
 def test_each_law_has_its_promises():
-    assert {law.__name__ for law in LAWS + UNDO_LAWS + STORM_LAWS} <= PROMISES.keys()
+    laws = LAWS + UNDO_LAWS + LEDGER_LAWS + STORM_LAWS
+    assert {law.__name__ for law in laws} <= PROMISES.keys()
 
 
 def test_each_rule_can_be_switched_off():
-    for rule in RULES.values():
+    for rule in (RULES | order_rules.RULES).values():
         with pytest.MonkeyPatch.context() as patch:
             rule.switch_off(patch)
 
@@ -96,4 +112,12 @@ def test_each_rule_can_be_switched_off():
 @pytest.mark.parametrize("name", RULES)
 def test_a_law_breaks_without_the_rule(name):
     rule = RULES[name]
+    assert rule.is_missed(rule.seed), "its module tells how to find a new seed"
+
+
+@pytest.mark.full
+@pytest.mark.release_cases
+@pytest.mark.parametrize("name", order_rules.RULES)
+def test_a_law_breaks_without_the_rule_of_orders(name):
+    rule = order_rules.RULES[name]
     assert rule.is_missed(rule.seed), "its module tells how to find a new seed"

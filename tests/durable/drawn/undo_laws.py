@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from itertools import permutations
+from itertools import pairwise, permutations
 
 from .laws import DEEDS, MOMENT, request_time
 from .programs import AWAITED, is_inside
@@ -16,7 +16,7 @@ class Undoing:
 
     Attributes:
         names: The steps and children with an undo that it has reached.
-        finals: Its final steps that it has reached.
+        finals: Its final steps and children that it has reached.
         requests: How often an operator has cancelled it. Each time may skip one thing.
     """
 
@@ -58,15 +58,25 @@ class Undoing:
 
     def sure_finals(self):
         """Return the final steps that may have acted, by all that anyone can know."""
-        tries = {name: self.journal.tries(name) for name in self.finals}
-        return [n for n in tries if any(t.ended.value != "refused" for t in tries[n])]
+        return [
+            name
+            for name in self.finals
+            if self.has_acted(name)
+            or self.has_returned(name)
+            or any(each.ended.value != "refused" for each in self.journal.tries(name))
+        ]
+
+    def has_returned(self, name):
+        """Return whether a try of a step, or a child, has returned."""
+        ends = [entry.value for entry in self.journal.all("ended", name)]
+        return "returned" in ends or self.journal.outcome_of(name) == "done"
 
     def possible_finals(self):
         """Return those of which the saga may think so, since a fault has hidden a try."""
         return [
             name
             for name in self.finals
-            if self.requests or self.journal.all("began", name)
+            if self.requests or self.journal.begin_of(name)
             if not self.is_spared(name)
         ]
 
@@ -82,7 +92,7 @@ class Undoing:
         if self.outcome == "done":
             return self.has_got(name)
         got, journal = self.journal.first("returned", name), self.journal
-        begins = (journal.first("began", final) for final in self.possible_finals())
+        begins = (journal.begin_of(final) for final in self.possible_finals())
         # A step finishes a moment before the method gets its result.
         ends = [e for e in journal.all("ended", name) if e.value == "returned"]
         end = got and (ends or journal.all("hook", name) or [got])[-1]
@@ -130,9 +140,7 @@ def undo_order(saga):
             continue
         if journal.all("undo ended", first)[-1].at > began.at:
             yield f"the undo of {second} began before that of {first} had ended"
-        sign = journal.first("began", first) or journal.first(
-            "reached", f"{first}.body"
-        )
+        sign = journal.begin_of(first)
         if sign and sign.at < journal.first("reached", second).at:
             yield f"{first} is undone before the newer {second}"
 
@@ -157,8 +165,10 @@ def _awaits(saga, entry):
     if saga.run not in runs:
         return False
     between = runs[: runs.index(saga.run)]
-    kinds = [saga.node(run).kind for run in between]
-    return len(kinds) == 1 or kinds[0] in AWAITED or kinds[1] == "undo"
+    nodes = [saga.node(run) for run in between]
+    return all(
+        one.is_awaited or parent.kind == "undo" for one, parent in pairwise(nodes)
+    )
 
 
 def undo_arguments(saga):
@@ -227,9 +237,7 @@ def finals_end(saga):
         if ends and not ({"returned", "refused"} & {*ends} or is_used_up):
             yield f"the final step {name} is given up after the tries {ends}"
     sure, possible = saga.sure_finals(), saga.possible_finals()
-    returned = {
-        entry.name for entry in journal.all("ended") if entry.value == "returned"
-    }
+    returned = {*filter(saga.has_returned, saga.finals)}
     is_right = {
         None: not sure,
         "done": returned & {*possible} and returned >= {*sure},
@@ -246,12 +254,28 @@ def finals_return(saga):
     for name in saga.finals if not is_cancelled else ():
         blocks = [b for b in program.blocks_around(name) if is_inside(b, saga.run)]
         forms = {saga.node(block).form for block in blocks}
-        has_rivals = forms & {"race", "group", "gather", "pool"}
-        if journal.all("began", name) and not (journal.outcomes(name) or has_rivals):
+        has_rivals = forms & {"race", "first", "group", "gather", "pool"}
+        if journal.begin_of(name) and not (journal.outcomes(name) or has_rivals):
             yield f"the method has not got the outcome of the final step {name}"
+
+
+def done_steps(saga):
+    """The hook sees each verb that has returned and is not undone, and no other."""
+    journal = saga.journal
+    for seen in (
+        s.done_steps[saga.run] for s in journal.states if saga.run in s.done_steps
+    ):
+        for name in saga.verbs:
+            is_undone = journal.all("undo began", name)
+            is_gone = is_undone and not saga.requests  # which may have skipped the undo
+            if name in seen and (is_gone or not saga.has_returned(name)):
+                yield f"the hook of {saga.run} takes {name} for done"
+            is_done = journal.all("returned", name) and not (is_undone or saga.requests)
+            if is_done and name not in seen:
+                yield f"the hook of {saga.run} misses {name}"
 
 
 UNDO_LAWS = (
     all_undone, nothing_else_undone, spared, undo_order, undos_come_last, undo_arguments,
-    tries_finish, cancel_stops, finals_end, finals_return,
+    tries_finish, cancel_stops, finals_end, finals_return, done_steps,
 )  # fmt: skip
