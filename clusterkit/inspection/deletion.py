@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+import trio
+
 from clusterkit.actors.turn import WAKE, current_turn
-from clusterkit.errors import ConfigError
+from clusterkit.errors import ConfigError, StoreDown
 from clusterkit.inspection.ending import stop
 from clusterkit.inspection.exclusion import renew_feeds, start_blocked, wait_for_entity
 from clusterkit.inspection.known_kind import require_known_kind
@@ -13,6 +15,7 @@ from clusterkit.inspection.search import name_of
 from clusterkit.inspection.sender import ask
 from clusterkit.names import check_timeout, entity_name
 from clusterkit.sagas.children.erasure import TaskErasure
+from clusterkit.sagas.undo.leftovers import log_all
 from clusterkit.wire import messages as m
 
 if TYPE_CHECKING:
@@ -70,12 +73,15 @@ async def delete(request: InspectionRequest) -> dict[str, Any]:
             return existed or ran or any(erasure.counts.values())
 
         # Erase in any case: an interrupted delete may have left a copy in SQLite's log.
-        with request.logged("entity_deleted", only_if=found_any):
-            if store.is_configured:
-                existed |= await store.erase(erasure)
-        for task in sorted(erasure.with_undos):
-            remedy = "its steps stay; next time cancel it, and erase after its end"
-            request.log_change("undos_dropped", task=task, remedy=remedy)
+        try:
+            with request.logged("entity_deleted", only_if=found_any):
+                if store.is_configured:
+                    existed |= await store.erase(erasure)
+        except (StoreDown, trio.Cancelled) as error:
+            if getattr(error, "outcome", "unknown") == "unknown":
+                log_all(erasure.leftovers, outcome="unknown")
+            raise
+        log_all(erasure.leftovers, **request.requester.log_fields())
         _cancel_starts(request)
         renew_feeds(request)
     if request.kind is None and not found_any():

@@ -15,9 +15,7 @@ if TYPE_CHECKING:
 
 SOURCE = Path(__file__).parents[2] / "clusterkit"
 
-WRITERS = (
-    "log log_actor log_change logged report report_task run_detached say warn Edit"
-)
+WRITERS = "leftover log log_actor log_change logged report report_task run_detached say warn Edit"
 """The functions that take the name of an event. A new such helper belongs here."""
 
 WRITER = re.compile(f"_?({WRITERS.replace(' ', '|')})")
