@@ -168,7 +168,10 @@ def draw_mix(seed):
     least = 0.08 if form == "flood" or depth > 1 else 0.03
     cost = rng.uniform(least, 0.12) + 0.05 * (hosts - 1)
     timeout = rng.choice((2, 3, 5)) if depth == 1 and form == "flood" else 5
-    costly = Flow("costly", draw_hops(rng, depth, cost, is_split), timeout)
+    first, *rest = draw_hops(rng, depth, cost, is_split)
+    if is_split and first.cost:  # Not promised: "concurrent handlers that compute"
+        first = first._replace(is_concurrent=False)
+    costly = Flow("costly", (first, *rest), timeout)
     mix = Mix(seed, hosts, rng.choice(SENDERS), costly, is_split=is_split)
     if form in ("flood", "calm"):
         add_rate(rng, mix, rng.choice((2, 3, 3) if form == "flood" else (0.3, 0.5)))

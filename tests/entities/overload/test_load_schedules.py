@@ -113,6 +113,7 @@ FOUND = {
     "a flood of concurrent chains": 110,
     "posts beside a flood of chains": 108,
     "a flood of nested concurrent calls from another host": 920002,
+    "sagas beside a few open calls from the host itself": 920230,
 }
 
 
