@@ -37,11 +37,13 @@ FINAL = Promise(
 FINAL_CHILD = Promise(
     "A child with final=True is one such step: no cancel or deadline of its parent reaches it"
 )
+NAMED = Promise("The log names each step that is left to an operator")
+CYCLE = Promise("one of those children begins beside its line")
 AWAITED = Promise("new steps wait until it has ended")
 
 PROMISES = dict.fromkeys(MARGINS, STRICTER) | {
     "error": [STEP],
-    "progress": [STARTS_AGAIN, RETRIED],
+    "progress": [STARTS_AGAIN, RETRIED, CYCLE],
     "health": [STEP, RACE],
     "same_outcome": [STEP, RACE, PARKING],
     "no_repeat": [STEP],
@@ -56,7 +58,8 @@ PROMISES = dict.fromkeys(MARGINS, STRICTER) | {
     "lines": [
         Promise(
             "With queue=True, a further run waits for the earlier ones, and they start in order"
-        )
+        ),
+        CYCLE,
     ],
     "facts": [
         Promise(
@@ -89,10 +92,10 @@ PROMISES = dict.fromkeys(MARGINS, STRICTER) | {
     "finals_end": [FINAL, FINAL_CHILD],
     "finals_return": [FINAL, FINAL_CHILD],
     "done_steps": STRICTER,
-    "orders_end_whole": [UNDONE, DROPPED, FINAL, FINAL_CHILD],
-    "doubts_are_logged": STRICTER,
+    "orders_end_whole": [UNDONE, DROPPED, FINAL, FINAL_CHILD, NAMED],
+    "doubts_are_logged": [NAMED],
     "waiting_orders_are_listed": [STUCK],
-    "arguments_stay": [RETRIED],
+    "arguments_stay": [Promise("Stored arguments keep their parameters")],
     "traps_are_logged": STRICTER,
     "stored_steps": [STEP, STOPS],
     "stale_hosts": STRICTER,
