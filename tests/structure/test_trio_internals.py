@@ -32,7 +32,10 @@ CLASSES = (
 )
 PRIVATE = {name for cls in CLASSES for name in dir(cls) if re.match("_[a-z]", name)}
 INTERNAL = {"GLOBAL_RUN_CONTEXT", "effectively_cancelled", "runq", "io_manager"}
-OURS = {("blocking/process_node.py", "_runner")}  # a job's
+OURS = {
+    ("blocking/process_node.py", "_runner"),  # a job's
+    ("aio/timeout.py", "_tasks"),  # asyncio's
+}
 
 
 def private_names(text):

@@ -55,6 +55,7 @@ async def deploy(sim, release):
 
 
 @Promise("Stored arguments keep their parameters")
+@Promise("A new name in the place of a removed one counts as a rename")
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("parameters", "loop"),
@@ -78,6 +79,7 @@ async def test_each_kind_of_work_gets_its_arguments(sim, parameters, loop):
 
 
 @Promise("Stored arguments keep their parameters")
+@Promise("that no longer fits waits or fails, and the host logs that")
 @pytest.mark.long
 @on_both_loops
 @once

@@ -14,7 +14,9 @@ from clusterkit.testing import simulated
 
 WRITTEN = {
     "state": "cast(ROW.value as text)",
-    "task": "ROW.name || ' ' || ROW.state || ' ' || ROW.attempt || ' ' || length(ROW.data)",
+    # Each child has a key for its ids now, which makes its record longer.
+    "task": "ROW.name || ' ' || ROW.state || ' ' || ROW.attempt || ' ' || "
+    "iif(ROW.task_key = '', length(ROW.data), '')",
     "answer": "ROW.id || ' ' || cast(ROW.data as text)",
     "task_outcome": "ROW.outcome || ' ' || cast(ROW.steps as text)",
 }

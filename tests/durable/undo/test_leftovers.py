@@ -18,8 +18,6 @@ from tests.promises import Promise
 from tests.store.nodes import node_with
 from tests.waiting import until
 
-NAMED = Promise("The log names each step that is left to an operator")
-
 
 class Shop:
     """Orders that run `script(order, run)` in any number of sagas.
@@ -118,7 +116,7 @@ async def book_and_wait(order, run):
 BOOKED = {"(undo) flight", "(undo) hotel"}
 
 
-@NAMED
+@Promise("The log names each step that is left to an operator")
 @on_both_loops
 @once
 async def test_each_final_step_that_may_have_acted_is_named(sim, loop, caplog):
@@ -127,6 +125,7 @@ async def test_each_final_step_that_may_have_acted_is_named(sim, loop, caplog):
     assert named(caplog, "final_step_unknown") == ({"parcel", "letter"}, shop.acts)
 
 
+@Promise("No rate limit applies")
 @pytest.mark.full
 @pytest.mark.release
 @once
@@ -136,7 +135,7 @@ async def test_a_thousand_orders_at_once_are_named(sim, caplog):
     assert named(caplog, "final_step_unknown")[1] == shop.acts
 
 
-@NAMED
+@Promise("The log names each step that is left to an operator")
 @once
 async def test_a_bug_of_the_hook_hides_no_final_step(sim, caplog):
     shop = Shop(ship_twice)
@@ -147,7 +146,7 @@ async def test_a_bug_of_the_hook_hides_no_final_step(sim, caplog):
     assert {line["step"] for line in found} == {"parcel", "letter"}
 
 
-@NAMED
+@Promise("The log names each step that is left to an operator")
 @pytest.mark.long
 @on_both_loops
 @once
@@ -160,7 +159,7 @@ async def test_each_skipped_undo_is_named(sim, loop, caplog):
     assert named(caplog, "undo_skipped") == (BOOKED, shop.acts)
 
 
-@NAMED
+@Promise("The log names each step that is left to an operator")
 @pytest.mark.long_cases
 @pytest.mark.parametrize("way", ["delete", "erase", "cancel without its saga"])
 @once
@@ -182,7 +181,7 @@ async def test_each_dropped_undo_is_named(sim, way, caplog):
     assert named(caplog, "undos_dropped") == (BOOKED, shop.acts)
 
 
-@NAMED
+@Promise("The log names each step that is left to an operator")
 @pytest.mark.long
 async def test_an_erasure_names_them_on_each_engine(store_url, caplog):
     shop = Shop(book_and_wait)
@@ -193,7 +192,7 @@ async def test_an_erasure_names_them_on_each_engine(store_url, caplog):
     assert named(caplog, "undos_dropped") == (BOOKED, shop.acts)
 
 
-@NAMED
+@Promise("The log names each step that is left to an operator")
 @pytest.mark.long_cases
 @pytest.mark.parametrize("way", ["delete", "erase"])
 @once
@@ -221,7 +220,7 @@ async def test_a_deletion_that_is_not_committed_drops_nothing(sim, caplog):
     assert not lines(caplog, "undos_dropped")
 
 
-@NAMED
+@Promise("The log names each step that is left to an operator")
 @pytest.mark.long
 @pytest.mark.parametrize("way", ["delete", "erase"])
 @once

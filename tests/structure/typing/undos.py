@@ -93,7 +93,7 @@ class Trip(aio.DurableEntity[None], kind="trip"):
         await run.child("b", shop, sell, 1, undo=of_text)  # type: ignore[call-arg]
         await run.child("c", shop, sell, 1, undo=by_text)  # type: ignore[call-arg]
         await run.child("d", shop, sell, 1, undo=blocking)  # type: ignore[call-arg]
-        await run.child("e", shop, sell, 1, final="yes")  # type: ignore[call-overload]
+        await run.child("e", shop, sell, 1, final="yes")  # type: ignore[call-arg]
         await run.child("g", shop, Trip.book, 1, final=True)  # type: ignore[misc]
         await run.child("f", shop, Trip.book, 1, undo=of_text)  # type: ignore[misc]
 
