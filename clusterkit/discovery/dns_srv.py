@@ -74,16 +74,13 @@ class DnsSrv:
         """Query DNS at intervals; see `Source.run`."""
         import dns.exception  # noqa: PLC0415 - an extra
 
+        failures = dns.exception.DNSException, OSError, trio.TooSlowError
         while True:
             with node.lookup():
                 try:
                     with fail_after_awake(RESOLVE_WITHIN):
                         answer = await self._ask()
-                except (
-                    dns.exception.DNSException,
-                    OSError,
-                    trio.TooSlowError,
-                ) as error:
+                except failures as error:
                     node.count("unresolved")
                     node.say("unresolved", host=self._record, error=_reason(error))
                     pause = _FAILED_PAUSE

@@ -91,7 +91,7 @@ class Database:
         durations: How long requests took with all their attempts, by mode.
         is_down: Whether the last request that ended had found no answer in time. The
             node then probes the store until it answers.
-        full_until: Until when its disk counts as full, in trio's time. Only metrics ask.
+        full_until: Until when `store_up` reports a full disk, in trio's time.
         answered_at: When a request has last succeeded, in trio's time.
         latency: The seconds of the last batch of one request, or of a quicker batch since.
         is_closed: Whether `cut` was called.

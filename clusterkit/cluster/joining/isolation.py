@@ -38,8 +38,7 @@ LONGEST_WAIT: Final = 120.0
 """Seconds after its start at which a node is ready, although it reaches no other."""
 
 FIRST_ADDRESSES: Final = 1.0
-"""Seconds after its start for which a node waits for sources that have no look-up which
-could answer, such as beacons."""
+"""Seconds after its start for which a node waits for sources without look-ups, such as beacons."""
 
 LOG_AFTER: Final = 10.0
 """Seconds of isolation before the first log line. Each further pause is twice as long."""
@@ -77,7 +76,7 @@ class Isolation:
         return f"<Isolation waiting={self.is_waiting}>"
 
     def begin(self, discovery: AutoJoin | None) -> None:
-        """Note that the node looks for the others from now on; None has no sources."""
+        """Note that the node now looks for the others. Without sources, `discovery` is None."""
         self._discovery = discovery
         self._began = self._quiet_since = trio.current_time()
         self.update()

@@ -51,7 +51,7 @@ def unknown_finals(entity: str, record: TaskRecord) -> list[Leftover]:
 
 
 def dropped(entity: str, record: TaskRecord, advice: str) -> list[Leftover]:
-    """Return the lines about a task that is cut. Without a due undo, one names no step."""
+    """Return the lines about a saga that is cut. If no undo is due, one line has no step."""
     if not (record.undoes and record.has_steps):
         return []
     names: Sequence[str | None] = due_undos(record)
