@@ -184,10 +184,12 @@ class Source(Protocol):
     async def run(self, found: Found, node: Surroundings) -> None:
         """Report addresses until the node shuts down.
 
-        Do not raise for temporary failures: count them, log them, and try again.
+        It runs on trio, also in a node for asyncio. Put `with node.lookup():` around a
+        query, so that readiness waits for it. Do not raise for temporary failures: count
+        them, log them, and try again.
 
         Args:
-            found: Call it for each address.
+            found: Call it for each address, as in `found("name@host:port")`.
             node: The node that the source runs for.
 
         Cancellation:
