@@ -96,8 +96,11 @@ class Comparison:
     def _compare(self, program, ours, theirs):
         for total, cost in zip(self.sums, (ours, theirs), strict=True):
             total.update(cost)
+        # A step whose parameters a deploy changes stores its undo again.
+        is_changed = len({release.of_steps for release in program.releases}) > 1
+        compared = [kind for kind in MARGINS if kind != "commits" or not is_changed]
         for number in range(1, REPEATS + 2):
-            grown = [k for k in MARGINS if ours[k] > theirs[k] + MARGINS[k]]
+            grown = [k for k in compared if ours[k] > theirs[k] + MARGINS[k]]
             if not grown or number > REPEATS:
                 break
             other = replace(program, seed=program.seed + number)

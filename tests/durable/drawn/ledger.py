@@ -176,7 +176,7 @@ def arguments_stay(journal):
     for entry in journal.all("acted") + journal.all("undo acted") if lists else ():
         given = arguments_of(entry.name.partition(".")[0])
         kept = {one for one in given if all(one[0] in meanings(each) for each in lists)}
-        if not kept <= {*entry.value} <= given:
+        if not kept <= {*(entry.value or ())} <= given:
             yield f"{entry.name} {entry.event} with {entry.value}, not {sorted(given)}"
 
 

@@ -122,7 +122,7 @@ def test_a_single_event_fires_its_alert_for_ten_minutes(tmp_path):
 
 
 def test_alerts_for_lasting_trouble_fire_if_it_began_before_the_first_scrape(tmp_path):
-    rule = r"alert: (\w+)\s+expr: (?:rate|increase)\((\w+)"
+    rule = r"alert: (\w+)\s+expr: \(?(?:rate|increase)\((\w+)"
     counters = dict(re.findall(rule, ALERTS.read_text()))
     assert len(counters) == 5
     expected = [(query, 12, True) for query in firing(counters)]
