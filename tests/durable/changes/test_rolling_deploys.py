@@ -37,6 +37,7 @@ def orders():
     top = text_of("deploy-a-change.md").partition("\n## ")[0]
     table = re.findall(r"^\| (.*) \| .* \| (.*) \|$", top, re.MULTILINE)
     table.remove(("rename an undo", "hosts"))  # the bank's saga has no undo
+    table.remove(("reorder parameters", "either"))  # the drawn sagas deploy that
     found = {2: {}, 3: {}}
     for (change, order), (words, kind) in zip(table[1:], ROWS.items(), strict=True):
         assert change.startswith(words)

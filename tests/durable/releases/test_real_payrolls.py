@@ -223,4 +223,14 @@ async def test_a_store_passes_to_the_former_release_and_back(
         "gather": ["old hook"],
         "late": ["old hook"],
         "late waits": ["new debit"],
+        # It tries the open step of a child again under another id.
+        **{
+            f"{parent} {case}": acts
+            for parent in PARENTS
+            for case, acts in {
+                "waits": ["new debit", "new refund", "old refund"],
+                "lingers": ["new debit", "old debit", "back refund"],
+                "debits": ["new debit", "old debit", "old credit"],
+            }.items()
+        },
     }
