@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import socket
 import sys
 from contextlib import asynccontextmanager
 
 import dns.flags
 import dns.message
+import dns.name
 import dns.rcode
+import dns.resolver
 import dns.rrset
 import pytest
 import trio
@@ -16,6 +19,7 @@ from clusterkit.discovery import Dns, DnsSrv, dns_srv
 from clusterkit.discovery.dns_srv import MAX_TTL, MIN_TTL
 from clusterkit.errors import ConfigError
 from clusterkit.names import Address
+from clusterkit.net.host_lookup import HostLookups
 
 from .surroundings import Node
 
@@ -65,6 +69,20 @@ class Resolver(trio.abc.HostnameResolver):
 
     async def getnameinfo(self, sockaddr, flags):
         raise NotImplementedError
+
+
+@pytest.fixture(autouse=True)
+def system(monkeypatch):
+    """The system knows each name, but those of Consul and the `broken` ones."""
+    real = socket.getaddrinfo
+
+    def getaddrinfo(host, port, family=0, type=0, proto=0, flags=0):
+        if str(host).endswith((".consul", ".broken")):
+            code = socket.EAI_NONAME if host.endswith(".consul") else socket.EAI_AGAIN
+            raise socket.gaierror(code, "no address")
+        return real(host if flags else "127.0.0.1", port, family, type, proto, flags)
+
+    monkeypatch.setattr(socket, "getaddrinfo", getaddrinfo)
 
 
 async def test_a_failed_query_is_counted_and_repeated():
@@ -195,6 +213,97 @@ async def test_a_thousand_records_are_found_over_udp_and_tcp(how):
     async with odd_server(HELPFUL[how]) as server:
         await node.run(DnsSrv(RECORD, server=server), lambda: len(node.found) == 1000)
     assert not node.counted
+
+
+ZONE = {
+    ("a.consul.", "A"): ["10.0.0.2", "10.1.0.2"],
+    ("six.consul.", "AAAA"): ["fd00::2"],
+    ("group.consul.", "A"): ["224.0.0.1"],
+    ("both.example.", "A"): ["10.0.0.3"],
+    ("a.broken.", "A"): ["10.0.0.4"],
+}
+
+
+def consul(*targets, adds=False):
+    """Give the addresses of `ZONE` with the SRV records, or only when asked for them."""
+
+    def answer(query, _):
+        [asked] = query.question
+        name, kind = str(asked.name).lower(), asked.rdtype.name
+        if kind == "SRV":
+            reply = made(query, srv(*(f"0 0 7022 {target}." for target in targets)))
+            for (owner, of), hosts in ZONE.items() if adds else ():
+                reply.additional.append(dns.rrset.from_text(owner, 5, "IN", of, *hosts))
+            return [reply]
+        if name.startswith("silent"):
+            return []
+        if adds or (name, kind) not in ZONE:
+            return [made(query)]
+        return [made(query, (name, 5, "IN", kind, *ZONE[name, kind]))]
+
+    return odd_server(answer)
+
+
+async def first_read(source):
+    node = Node()
+    await node.run(source, lambda: (node.found or node.counted) and not node.is_looking)
+    return {address.host for address in node.found}, dict(node.counted)
+
+
+@pytest.mark.parametrize("adds", [True, False])
+@pytest.mark.parametrize(
+    ("target", "allow", "hosts"),
+    [
+        ("a.consul", [], {"10.0.0.2", "10.1.0.2"}),
+        ("A.consul", ["*.consul"], {"10.0.0.2", "10.1.0.2"}),
+        ("a.consul", ["10.0.0.0/16"], {"10.0.0.2"}),
+        ("a.consul", ["b.consul", "10.2.0.0/16"], set()),
+        ("six.consul", [], {"fd00::2"}),
+        ("group.consul", ["*.consul"], {"group.consul"}),
+        ("unknown.consul", [], {"unknown.consul"}),
+        ("system.example", [], {"system.example"}),
+        ("both.example", ["both.example"], {"both.example"}),  # TLS may check the name
+        ("a.broken", [], {"a.broken", "10.0.0.4"}),
+    ],
+)
+async def test_the_server_gives_the_addresses_of_targets(target, allow, hosts, adds):
+    async with consul(target, adds=adds) as server:
+        found = await first_read(DnsSrv(RECORD, server=server, allow=allow))
+    assert found == (hosts, {} if hosts else {"not_allowed": 1})
+
+
+async def test_a_silent_server_keeps_the_bound_and_loses_no_target(monkeypatch):
+    monkeypatch.setattr(dns_srv, "RESOLVE_WITHIN", 0.3)
+    targets = {"system.example", *(f"silent{n}.consul" for n in range(40))}
+    async with consul(*targets) as server:
+        with trio.fail_after(2.5):  # a bound for each query would make it 3 s
+            assert await first_read(DnsSrv(RECORD, server=server)) == (targets, {})
+
+
+async def test_targets_leave_the_last_threads_to_links(monkeypatch):
+    monkeypatch.setattr(HostLookups, "are_threads_short", lambda _: True)
+    monkeypatch.delattr(HostLookups, "addresses")
+    async with consul("both.example") as server:
+        hosts, _ = await first_read(DnsSrv(RECORD, server=server))
+    assert hosts == {"both.example", "10.0.0.3"}
+
+
+@pytest.mark.parametrize(("exists", "host"), [(True, "whole"), (False, "searched")])
+async def test_the_search_list_follows_the_name_itself(monkeypatch, exists, host):
+    def answer(query, _):
+        name = str(query.question[0].name)
+        if name == f"{RECORD}.svc.":
+            return [made(query, srv("0 0 1 searched.", name=name))]
+        code = dns.rcode.NXDOMAIN
+        return [made(query, srv("0 0 1 whole.")) if exists else made(query, code=code)]
+
+    def configure(resolver, _):
+        resolver.nameservers, resolver.port = ["127.0.0.1"], Address.parse(server).port
+        resolver.search, resolver.ndots = [dns.name.from_text("svc")], 5
+
+    monkeypatch.setattr(dns.resolver.BaseResolver, "read_resolv_conf", configure)
+    async with odd_server(answer) as server:
+        assert await first_read(DnsSrv(RECORD)) == ({host}, {})
 
 
 USELESS = {
