@@ -261,8 +261,8 @@ class _Report:
 
     def _add(self, name: str, rows: Rows) -> None:
         self.data[name], length = rows
-        if length > MAX_ROWS:
-            self.data["more"][name] = length - MAX_ROWS
+        if (more := length - len(self.data[name])) > 0:
+            self.data["more"][name] = more
 
     def _note(self, text: str | None) -> None:
         self.data["state_note"] = text

@@ -172,6 +172,8 @@ def _stored_tasks(data: Mapping[str, Any], style: Style) -> Iterator[tuple[str, 
     if (tasks := data["steps"]) != []:
         blocks = [_steps(task, task_state(task), style) for task in tasks or ()]
         yield "steps", "\n".join(blocks) or "the store does not answer"
+    elif "steps" in data["more"]:
+        yield "steps", "the first tasks have no steps yet"
     if blocks := [_outcome(each, style) for each in data.get("outcomes") or ()]:
         yield "outcomes", "\n".join(blocks)
 
