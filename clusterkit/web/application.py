@@ -126,7 +126,7 @@ def app(
     require_web()
     gate = BearerAuth(operator_secret)
     if operator_secret is None and os.environ.get(OPERATOR_VARIABLE):
-        remedy = f'pass web.app(operator_secret=os.environ["{OPERATOR_VARIABLE}"])'
+        remedy = f"pass {OPERATOR_VARIABLE} to web.app as operator_secret"
         log(logger, logging.WARNING, "operator_secret_unused", remedy=remedy)
     if node is not None and not isinstance(node, Facade):
         return _on_trio(node, gate, ui=ui)

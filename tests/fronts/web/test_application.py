@@ -131,7 +131,9 @@ async def test_a_secret_in_the_environment_alone_is_named(monkeypatch, caplog):
     web.app(operator_secret=SECRET)
     assert "operator_secret_unused" not in caplog.text
     assert not web.app().state.gate.is_there
-    assert "pass web.app(operator_secret=" in caplog.text
+    assert (
+        "pass CLUSTERKIT_OPERATOR_SECRET to web.app as operator_secret" in caplog.text
+    )
     assert SECRET not in caplog.text
 
 
