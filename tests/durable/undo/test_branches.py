@@ -147,3 +147,34 @@ async def test_a_semaphore_of_trio_in_branches_is_logged(sim, is_in_branch, capl
     await trip.begin(plan)
     await trip.end()
     assert len(events(caplog, "branches_queued")) == is_in_branch
+
+
+@Promise("An undo gets its step's arguments and any result")
+@pytest.mark.long_cases
+@pytest.mark.parametrize("form", ["race", "gather"])
+@pytest.mark.parametrize("cancel_at", [10, 1.5])
+@once
+async def test_a_try_that_outlasts_a_bug_is_stored(sim, form, cancel_at):
+    async def buy(job, run):
+        async def fast():
+            await job.book(run, "a")
+            if form == "gather":
+                raise NameError("a bad release")
+
+        async def slow():
+            await job.book(run, "b")
+            await job.book(run, "c")
+
+        if form == "gather":
+            await asyncio.gather(fast(), slow())
+        await race(trip, fast, slow)
+        raise NameError("a bad release")
+
+    trip = Trip(sim)
+    trip.troubles = {"a": [1], "b": [2, 1000]}
+    await trip.begin(buy)
+    await trio.sleep(cancel_at)
+    await trip.call("cancel")
+    assert (await trip.end()).outcome == "cancelled"
+    assert (trip.undone["b"].result, standing(trip)) == ("B", [])
+    assert trip.seen.count("b") == 1
