@@ -42,6 +42,9 @@ _, Firm = real_payrolls.release(is_bad=False)
 
 PARENTS = "group", "gather"
 
+LATE = {"late", "late waits"}
+"""A parent and its child, whose cancel reaches the host of 0.4.0."""
+
 
 @pytest.fixture
 def database(postgres):
@@ -103,6 +106,11 @@ async def test_each_debit_has_one_credit_or_one_refund(tmp_path, database):
 def transfers(*cases):
     """Return the keys of those that a parent asks to end, or else a call."""
     return {f"{asker} {case}" for asker in (*PARENTS, "alone") for case in cases}
+
+
+def children(*cases):
+    """Return the keys of those that a parent asks to end."""
+    return {f"{parent} {case}" for parent in PARENTS for case in cases}
 
 
 class Handover:
@@ -195,15 +203,17 @@ async def test_a_store_passes_to_the_former_release_and_back(
             await team.start("old", package=release_without_holds)
             for key in "line", *transfers("sleeps"):  # it loads them, and commits
                 await insist(client.entity(Account, key).call, Account.refuse)
-            await team.until_tried("old", "debit", transfers("lingers"))
-            await until(
-                lambda: team.left() == {"line", *transfers("sleeps", "lingers")}
-            )
+            await team.until_tried("old", "debit", {"alone lingers"})
+            asked = {*children(*CASES), "alone sleeps", "alone lingers"}
+            await until(lambda: team.left() == {"line", *LATE, *asked})
+            await until(lambda: not query("select 1 from ck_post"))
             await hosts.end("one")
             assert query(NEWER) == newer
-            assert team.asked() == transfers("sleeps", "lingers")
+            assert team.asked() == asked
 
             await team.start("back")
+            await until(lambda: team.left() == LATE)  # 0.4.0 has dropped that cancel
+            await insist(client.entity(Account, "late waits").call, Account.refuse)
             await until(lambda: not team.left())
             line, other = (client.entity(Account, key) for key in ("line", "other"))
             results = [await line.within(60).result(Account.pay, key=k) for k in keys]
@@ -217,20 +227,12 @@ async def test_a_store_passes_to_the_former_release_and_back(
         **{key: ["new debit", "back refund"] for key in transfers("lingers")},
         "line": ["new run 0", "back run 1", "back run 2", "back run 3"],
         "other": ["old run 9"],
-        # 0.4.0 raises no request, waits for no child, and cuts the child of a stored cancel.
-        **{key: ["new debit", "old credit"] for key in transfers("debits")},
+        # 0.4.0 leaves each child to the release that comes back.
+        **{key: ["new debit", "back refund"] for key in children("debits")},
+        "late waits": ["new debit", "back refund"],
+        "late": ["back hook"],
+        # It raises no request, and waits for no child that is asked to end.
+        "alone debits": ["new debit", "old credit"],
         "group": ["old close", "old hook"],
         "gather": ["old hook"],
-        "late": ["old hook"],
-        "late waits": ["new debit"],
-        # It tries the open step of a child again under another id.
-        **{
-            f"{parent} {case}": acts
-            for parent in PARENTS
-            for case, acts in {
-                "waits": ["new debit", "new refund", "old refund"],
-                "lingers": ["new debit", "old debit", "back refund"],
-                "debits": ["new debit", "old debit", "old credit"],
-            }.items()
-        },
     }

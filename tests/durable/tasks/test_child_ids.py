@@ -1,4 +1,4 @@
-"""The steps of a child keep their `message_id` through a restore, and beside 0.6.0."""
+"""The steps of a child keep their `message_id` through a restore, and beside 0.5.0 and 0.6.0."""
 
 import shutil
 import signal
@@ -64,10 +64,11 @@ async def test_a_restored_saga_starts_its_children_with_the_same_ids(
 @pytest.mark.full
 @pytest.mark.release
 @pytest.mark.parametrize("way", ["upgrade", "rollback"])
+@pytest.mark.parametrize("other", ["release_without_names", "release_without_undos"])
 async def test_a_child_keeps_its_ids_on_the_other_release(
-    postgres_url, tmp_path, release_without_names, way
+    postgres_url, tmp_path, request, other, way
 ):
-    packages = release_without_names, ROOT
+    packages = request.getfixturevalue(other), ROOT
     first, second = packages if way == "upgrade" else packages[::-1]
     shutil.copy(payroll_app.__file__, tmp_path / "wages.py")
     (tmp_path / "hold").touch()
