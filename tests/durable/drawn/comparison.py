@@ -16,6 +16,7 @@ from collections import Counter
 from contextlib import ExitStack
 from dataclasses import replace
 from functools import partial
+from itertools import pairwise
 
 from tests.core.casts.comparison import released
 from tests.core.casts.shrink import shrink
@@ -51,6 +52,21 @@ def costs(journal):
             "seconds": journal.all("hook")[-1].time,
         }
     )
+
+
+def undos_stored_again(journal):
+    """Return how often a step with an undo was tried with other parameters than before."""
+    return sum(
+        before != now
+        for name, tries in journal.parameters.items()
+        if journal.program.node(name).undo
+        for before, now in pairwise(tries)
+    )
+
+
+def net_costs(journal):
+    """Return the costs without the one commit that the manual names for each such try."""
+    return costs(journal) - Counter(commits=undos_stored_again(journal))
 
 
 class Comparison:
@@ -91,16 +107,13 @@ class Comparison:
         self.mended += bool(broken)
         if broken or _differs_by_design(journal):
             return []
-        return self._compare(program, costs(journal), costs(before))
+        for total, each in zip(self.sums, (journal, before), strict=True):
+            total.update(costs(each))
+        return self._compare(program, net_costs(journal), costs(before))
 
     def _compare(self, program, ours, theirs):
-        for total, cost in zip(self.sums, (ours, theirs), strict=True):
-            total.update(cost)
-        # A step whose parameters a deploy changes stores its undo again.
-        is_changed = len({release.of_steps for release in program.releases}) > 1
-        compared = [kind for kind in MARGINS if kind != "commits" or not is_changed]
         for number in range(1, REPEATS + 2):
-            grown = [k for k in compared if ours[k] > theirs[k] + MARGINS[k]]
+            grown = [k for k in MARGINS if ours[k] > theirs[k] + MARGINS[k]]
             if not grown or number > REPEATS:
                 break
             other = replace(program, seed=program.seed + number)
@@ -111,7 +124,7 @@ class Comparison:
                 ]
             if _broken(there) or _differs_by_design(here):
                 return []
-            ours, theirs = ours & costs(here), theirs | costs(there)
+            ours, theirs = ours & net_costs(here), theirs | costs(there)
         return [
             Violation(kind, f"{ours[kind]:g}, and {theirs[kind]:g} on {RELEASE}")
             for kind in grown
