@@ -5,7 +5,7 @@ import pytest
 from tests.entities.overload.drawn_loads import draw_calm, draw_spike
 from tests.entities.overload.drawn_mixes import draw_mix
 from tests.entities.overload.load_laws import breaches_of_calm, breaches_of_spike
-from tests.entities.overload.mix_laws import breaches_of_mix
+from tests.entities.overload.mix_laws import breaches_of_mix, measures_of_mix
 from tests.entities.overload.mixed_services import play_mix
 from tests.entities.overload.services import play, play_without_admission
 from tests.marks import FULL, schedule_seeds
@@ -76,6 +76,12 @@ def test_a_first_batch_that_computes_after_a_wait_is_measured(seed):
 
 
 @pytest.mark.long
+def test_the_loads_of_cheap_calls_do_not_pay_for_a_spike():
+    load = draw_spike(920047)
+    assert breaches_of_spike(load, play(load)) == []
+
+
+@pytest.mark.long
 def test_a_full_batch_of_a_calm_round_grows_only_by_work_that_has_ended():
     assert play(draw_spike(1600116)).longest_pause < 2
 
@@ -122,3 +128,11 @@ FOUND = {
 @pytest.mark.parametrize("seed", FOUND.values(), ids=list(FOUND))
 def test_mixes_that_have_found_a_fault(seed):
     check_mix(seed)
+
+
+@pytest.mark.long
+@pytest.mark.release_cases
+@pytest.mark.parametrize("seed", [920101, 922008])
+def test_inner_calls_pass_a_full_batch_that_awaits_them(seed):
+    mix = draw_mix(seed)
+    assert measures_of_mix(mix, play_mix(mix))["goodput"][0] >= 0.75
