@@ -120,6 +120,7 @@ FOUND = {
     "posts beside a flood of chains": 108,
     "a flood of nested concurrent calls from another host": 920002,
     "sagas beside a few open calls from the host itself": 920230,
+    "reminders beside chains whose ends hid the next batch": 926061,
 }
 
 
