@@ -219,7 +219,7 @@ def _followers(run):
     """Yield the verbs without an undo that follow a final one, with no wait between."""
     follows = False
     for part in _in_sequence(run):
-        if follows and not (part.undo or part.form in WAITS):
+        if follows and not (part.undo or part.form in (*WAITS, *RACES)):
             yield part
         follows = part.final or (follows and part.form not in WAITS)
 
