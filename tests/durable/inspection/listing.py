@@ -5,6 +5,8 @@ import shlex
 from clusterkit.cli.client import Destination, open_client
 from clusterkit.cli.output.render import Result, render
 from clusterkit.cli.parsing.parser import parse_line
+from clusterkit.inspection.requester import Requester
+from clusterkit.inspection.sender import ask
 from clusterkit.names import Address
 
 DB = "app.db"
@@ -35,3 +37,8 @@ async def start(sim, name, **options):
         await node.meet(sim.nodes["a"].address)
         await sim.converged()
     return node
+
+
+async def show(node, name, at=None):
+    tool = Requester("tool-1", "tool", {})
+    return await ask(node._runtime, "show", name, requester=tool, node=at or node.name)

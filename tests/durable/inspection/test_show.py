@@ -24,21 +24,16 @@ from clusterkit import (
 )
 from clusterkit.actors.display.values import FORBIDDEN
 from clusterkit.errors import NoSuchActor, RemoteFault
-from clusterkit.inspection.requester import Requester
-from clusterkit.inspection.sender import ask
 from clusterkit.inspection.show import STORE_WAIT, TURN_WAIT
 from clusterkit.testing import simulated
 from clusterkit.text.passwords import HIDDEN
+from tests.durable.inspection.listing import show
 from tests.waiting import until
 
 once = simulated(seeds=[0])
 LONG = 1000
+
 STORE = "app.db"
-
-
-async def show(node, name, at=None):
-    tool = Requester("tool-1", "tool", {})
-    return await ask(node._runtime, "show", name, requester=tool, node=at or node.name)
 
 
 def functions(stack):

@@ -9,7 +9,7 @@ from clusterkit import DurableEntity, TaskRun, saga
 from clusterkit.cli.output.actor_report import actor_report, with_values_as_text
 from clusterkit.cli.output.tables import Style
 from clusterkit.inspection.tasks import listing
-from tests.durable.inspection.test_show import STORE, show
+from tests.durable.inspection.listing import show
 from tests.durable.tasks.families import Family, nap
 from tests.durable.tasks.sagas import once
 
@@ -39,7 +39,7 @@ class Line(DurableEntity[int], kind="counted_line"):
 @pytest.mark.parametrize(("handler", "listed"), [("pause", 1), ("hang", 0)])
 @once
 async def test_show_counts_the_runs_that_it_leaves_out(sim, handler, listed, runs):
-    node = await sim.start("a", entities=[Line], store=STORE)
+    node = await sim.start("a", entities=[Line], store="app.db")
     for _ in range(runs):
         await node.entity(Line, "k").post(getattr(Line, handler))
     await trio.sleep(2)
