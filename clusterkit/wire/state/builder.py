@@ -60,9 +60,9 @@ class _Scope(NamedTuple):
     variables: tuple[tuple[Any, Schema], ...] = ()
     enum_values: bool = False
 
-    def evaluate(self, annotation: Any) -> Any:
-        """Return the type that text names; other annotations as they are."""
-        if not isinstance(annotation, str | typing.ForwardRef):
+    def evaluate(self, annotation: Any, *, is_deep: bool = False) -> Any:
+        """Return the type that text names; other annotations as they are, unless `is_deep`."""
+        if not (is_deep or isinstance(annotation, str | typing.ForwardRef)):
             return annotation
         owner = self.owner
         names = {name: getattr(owner, name) for name in _nested_types(owner)}
@@ -91,6 +91,11 @@ def schema_of(annotation: Any, owner: type) -> Schema:
         raise Unsupported(
             "the annotation is defined by itself without an end"
         ) from None
+
+
+def annotation_in(owner: type, annotation: Any) -> Any:
+    """Return an annotation that was written in a class, with the text in it evaluated."""
+    return _Scope(owner).evaluate(annotation, is_deep=True)
 
 
 class _Builder:

@@ -278,7 +278,7 @@ def leaf_of(cls: type, *, enum_values: bool) -> Schema | None:
 
 def constants(name: str, values: Iterable[Any], *, enum_values: bool) -> Constants:
     """Return the schema for the members of an enum, or the values of a `Literal`."""
-    pairs = [(value, _plain_constant(value)) for value in values]
+    pairs = [(value, plain_constant(value)) for value in values]
     if enum_values:
         # pydantic leaves a default as it is. The last pair decides what is read.
         pairs = [pair for pair in pairs if pair[0] == pair[1]] + [
@@ -287,7 +287,8 @@ def constants(name: str, values: Iterable[Any], *, enum_values: bool) -> Constan
     return Constants(name, pairs)
 
 
-def _plain_constant(value: Any) -> Any:
+def plain_constant(value: Any) -> Any:
+    """Return what a row has for a member of an enum, or a value of a `Literal`."""
     if isinstance(value, Enum):
         has_values = all(_is_scalar(member.value) for member in type(value))
         return value.value if has_values else value.name

@@ -111,6 +111,11 @@ class AnnotatedClasses:
             self._unread.pop(key, None)
         return list(self._classes.get(name, ()))
 
+    def newest(self) -> dict[str, type]:
+        """Return the newest class of each name."""
+        self.named("")  # reads the annotations
+        return {name: [*each][-1] for name, each in [*self._classes.items()]}
+
 
 # Weak, since a reference to a class of ormsgpack turns off `native_validation`.
 _TRAVELS: Final[WeakKeyDictionary[type, bool]] = WeakKeyDictionary()

@@ -74,6 +74,12 @@ def fields_of(cls: Any) -> dict[str, Field] | None:
     return None
 
 
+def extra_of(cls: type) -> str | None:
+    """Return "allow" or "forbid" for a model that does not ignore unknown fields."""
+    extra = getattr(cls, "model_config", {}).get("extra")
+    return None if extra == "ignore" else extra
+
+
 def is_secret_type(cls: type) -> bool:
     """Return whether a class is `SecretStr`, or like it."""
     return any("get_secret_value" in vars(base) for base in cls.__mro__)

@@ -66,6 +66,11 @@ class Fingerprint:
         return {name for name, ours in self._fields.items() if ours in theirs}
 
 
+def checksum_of(thing: Any) -> str:
+    """Return the checksum of an annotation, a constraint, a function, or a list of such."""
+    return _checksum(_Description(with_checks=True).of(thing)).hex()
+
+
 def _checksum(text: str) -> bytes:
     return crc32(text.encode(errors="replace")).to_bytes(SIZE)
 
