@@ -17,6 +17,7 @@ WORLDS = [
     "tests/*/test_*schedules.py",
     "tests/*/*/test_*schedules.py",
     "tests/core/actors/test_actor_chaos.py",
+    "tests/durable/changes/drawn/test_change_schedules.py",
     "tests/durable/drawn/test_drawn_sagas.py",
     "tests/entities/reminders/test_reminder_failures.py",
     "tests/property/test_ring_promises.py",

@@ -57,8 +57,11 @@ def find_function(name: str, cls: type) -> Callable[..., Any] | None:
     found: Any = cls if is_method else sys.modules.get(module or cls.__module__)
     for part in path.removeprefix("self.").split("."):
         found = getattr(found, part, None)
-    if isinstance(found, TaskMethod):
-        found = found.spec.function
-    elif isinstance(found, DecoratedMethod):
-        found = found.handler.function
-    return found if callable(found) else None
+    return found if callable(found := declared_function(found)) else None
+
+
+def declared_function(member: Any) -> Any:
+    """Return the function under the decorator of a task or handler; else `member`."""
+    if isinstance(member, TaskMethod):
+        return member.spec.function
+    return member.handler.function if isinstance(member, DecoratedMethod) else member

@@ -1,4 +1,4 @@
-"""Each row of the table in "Deploy a change" goes through rolling deploys of real processes.
+"""The rows of the table in "Deploy a change" go through rolling deploys of real processes.
 
 Web processes of both releases stay connected. In the order that the row gives, each read
 returns the last write. In the other order it may fail, and still returns no wrong value.
@@ -22,13 +22,18 @@ ROWS = {
     "add a field with a default": "field",
     "rename or move an entity's class": "class",
     "add a handler": "added",
-    "remove either": "removed",
-    "rename, remove or retype a field of a state": "version",
+    "remove any of these": "removed",
+    "rename or retype a field of any other state": "version",
     "change the entries of a log": "log",
     "rename or retype anything else": "twice",
     "add, rename or retype a step": "saga",
     "make an `Entity` durable": "durable",
 }
+"""The drawn pairs and the drawn sagas deploy the other rows."""
+
+SIDES = {"its senders": "web processes", "its receivers": "web processes"}
+"""The bank removes a handler, and returns its state."""
+
 KEYS = range(3)
 
 
@@ -36,13 +41,11 @@ def orders():
     """Return for the second and third release which processes get it first, by kind."""
     top = text_of("deploy-a-change.md").partition("\n## ")[0]
     table = re.findall(r"^\| (.*) \| .* \| (.*) \|$", top, re.MULTILINE)
-    table.remove(("rename an undo", "hosts"))  # the bank's saga has no undo
-    table.remove(("reorder parameters", "either"))  # the drawn sagas deploy that
     found = {2: {}, 3: {}}
-    for (change, order), (words, kind) in zip(table[1:], ROWS.items(), strict=True):
-        assert change.startswith(words)
+    for words, kind in ROWS.items():
+        (order,) = (order for change, order in table if change.startswith(words))
         for release, first in enumerate(order.split("; the second time, "), 2):
-            found[release][kind] = re.sub(r"\[(.*)\]\(.*\)", r"\1", first)
+            found[release][kind] = SIDES.get(first, first)
     return found
 
 
@@ -125,9 +128,9 @@ async def test_each_row_survives_its_rolling_deploys(tmp_path, monkeypatch):
                 if not host:
                     named[new] = await service.check(new, first)
 
-    assert named[2] == {
-        (k, orders()[2][k]) for k in ("added", "removed", "version", "saga")
-    }
+    ordered = ("added", "removed", "version", "log", "twice", "saga")
+    in_argument = ("field", "hosts")  # the bank also takes the class that gains it
+    assert named[2] == {in_argument, *((kind, orders()[2][kind]) for kind in ordered)}
     assert named[3] == {("twice", "hosts"), ("twice", "web processes")}
     assert "DecodeError" in service.errors["version"]
     assert "Wallet has version 2" in service.errors["version"]

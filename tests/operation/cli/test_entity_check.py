@@ -230,7 +230,7 @@ async def test_init_gets_no_paths(foo, check, tmp_path):
     (file := tmp_path / "lines").touch()
     await foo.entity(Desk, "a").call(Desk.write, str(file))
     ran = await check(WithPaths)
-    assert (file.exists(), ran.data.get("unchecked")) == (True, 1)
+    assert (file.exists(), ran.data.get("unchecked")) == (True, 2)  # and its type
 
 
 @pytest.mark.long

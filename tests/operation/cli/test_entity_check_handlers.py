@@ -3,12 +3,14 @@
 import sys
 import textwrap
 import types
+from typing import Any
 
 import msgpack
 import pytest
 
 from clusterkit import DurableEntity, call
 from clusterkit.cli.entity import check as command
+from clusterkit.cli.entity.difference import TWICE, USE_LATER
 from clusterkit.cli.entity.differences import differences
 from clusterkit.errors import BadArguments
 from clusterkit.inspection import export_pages
@@ -22,14 +24,20 @@ from collections.abc import *
 from dataclasses import dataclass
 from enum import *
 from typing import *
-from pydantic import BaseModel
+from pydantic import BaseModel, Field, field_validator
 from clusterkit import *
 T = TypeVar("T")
 {classes}
 class Account(DurableEntity[{state}], kind="account", version={version}):
-{handlers}
+{handlers}    pass
 """
 BOTH_WAYS = "f(self, a: A) -> A"
+TAKES = "f(self, a: A)"
+AUTO = "A(Enum): X = auto()"
+RUN = "self, run: TaskRun"
+UNDO = "@ back(self, step: Undo[None]"
+ORDER = f"@saga s({RUN}) does print(self.back)"
+ENCODED = "register(A, encode=str, decode=print)"
 
 
 @pytest.fixture
@@ -43,13 +51,18 @@ def describe(own_names, monkeypatch):
         for part in text.split("; "):
             if part.startswith("version "):
                 parts |= {"state": "A | None", "version": part.split()[1]}
+            elif part.startswith("state "):
+                parts["state"] = f"{part.removeprefix('state ')} | None"
+            elif part.startswith("history"):
+                parts["handlers"] += f"    {part}\n"
             elif "(self" in part:
                 mark, _, head = (
                     part.partition(" ") if part[0] == "@" else ("@call", 0, part)
                 )
-                parts["handlers"] += textwrap.indent(
-                    f"{mark}\ndef {head}: ...\n", "    "
-                )
+                head, _, body = head.partition(" does ")
+                word = "def" if mark in ("@call", "@cast", "@feed") else "async def"
+                text = f"{mark * (mark != '@')}\n{word} {head}: {body or '...'}\n"
+                parts["handlers"] += textwrap.indent(text, "    ")
             elif part.startswith("register"):
                 parts["classes"] += f"{part}\n"
             else:
@@ -69,11 +82,15 @@ SAME = [
     ("f(self, a)", "f(self, a: int) -> int"),
     ("f(self, *a: int)", "f(self, *b: Annotated[int, 1])"),
     ("f(self, a: Unknown)", "f(self, a: int)"),
-    (f"A: x: int; {BOTH_WAYS}", f"A: x: int, y: A | None = None; {BOTH_WAYS}"),
+    ("A: x: int; f(self) -> A", "A: x: int, y: A | None = None; f(self) -> A"),
     (f"A: x: int = 0; {BOTH_WAYS}", f"A(BaseModel): x: int; {BOTH_WAYS}"),
-    ("A(TypedDict): x: int; f(self) -> A", "B(TypedDict): x: int, y: NotRequired[int]; f(self) -> B"),
+    ("A(TypedDict): x: int; f(self) -> A", "B(TypedDict): x: int; f(self) -> B"),
+    ("f(self, a: Literal[1] | Literal[2])", "f(self, a: Literal[2, 1])"),
+    ("f(self, a: list[int] | list[str])", "f(self, a: list[str] | list[int])"),
+    ("A(Enum): X = 1, Y = 1; f(self, a: A)", "A(Enum): Y = 1, X = 1; f(self, a: A)"),
+    ("A(StrEnum): X = 'x'; state A", "B(Enum): Y = 'x'; state B"),
+    ("A: x: int = 0; state A", "B(BaseModel): x: int = Field(0,lt=5), y: int = 0; state B"),
     ("A(StrEnum): X = 'x'; f(self, a: A)", "f(self, a: Literal['x'])"),
-    ("A: x: int; version 1; f(self) -> int", "A: y: int; version 2; f(self) -> int"),
     (
         "A: x: int; register(A, name='B'); f(self) -> A",
         "B: x: int; register(B, name='A'); f(self) -> B",
@@ -89,8 +106,16 @@ HOSTS_FIRST = [
     ("f(self) -> None", "f(self) -> int"),
     ("f(self) -> list[int | str]", "f(self) -> list[int]"),
     ("A(Enum): X = 1; f(self, a: A)", "A(Enum): X = 1, Y = 2; f(self, a: A)"),
-    ("A: x: int; version 1; f(self, a: A)", "A: y: str; version 2; f(self, a: A)"),
-    ("A: x: int; version 2; f(self) -> A", "A: x: int; version 1; f(self) -> A"),
+    ("f(self, a: int)", "f(self, a: float)"),
+    ("f(self, a: Literal['x'])", "f(self, a: str)"),
+    (
+        f"A(BaseModel): x: int = Field(gt=0); {TAKES}",
+        f"A(BaseModel): x: int = Field(ge=0); {TAKES}",
+    ),
+    (
+        f"A(BaseModel): x: str = Field(max_length=2); {TAKES}",
+        f"A(BaseModel): x: str; {TAKES}",
+    ),
 ]
 UNSAFE = [
     ("f(self)", "g(self)", "the class has @call g in place of @call f"),
@@ -99,7 +124,7 @@ UNSAFE = [
     ("f(self, a, b)", "f(self, b, a)", "@call f(a) has position 2 in place of position 1"),
     ("f(self)", "f(self, a)", "gains a, without a default"),
     ("f(self) -> int", "f(self) -> str", "the result of @call f has str in place of int"),
-    ("f(self) -> tuple[int, int]", "f(self) -> tuple[int]", "tuple of 1 in place of"),
+    ("f(self) -> tuple[int, int]", "f(self) -> tuple[int]", "tuple of 1[int] in place of"),
     ("A: x: int; f(self) -> A", "B: x: int; f(self) -> B", "has B in place of A"),
     ("A: x: int; f(self) -> A", "A: x: int, y: int; f(self) -> A", "gains y, without"),
     (
@@ -120,6 +145,34 @@ UNSAFE = [
     ("A(Enum): X = 1; f(self, a: A)", "A(Enum): Y = 1; f(self, a: A)", "Y in place of X"),
     ("A(TypedDict): x: int; version 1; f(self) -> A", "A(TypedDict): y: int; version 2; f(self) -> A", "has y in place of x"),
     (f"A: x: int; version 1; {BOTH_WAYS}", f"A: x: int; version 2; {BOTH_WAYS}", "travels both ways"),
+    ("f(self, a: list[int] | list[str])", "f(self, a: list[int] | list[bool])", "list[bool] in place of list[str]"),
+    ("f(self) -> None", "A: x: int; f(self) -> A", "has A in place of None"),
+    ("A(TypedDict): x: int; f(self) -> A", "A: x: int; f(self) -> A", "has A in place of dict A"),
+    ("A: x: int = 0; state A", "A: x: float = 0; state A", "the state.x has float in place of int"),
+    ("A: x: int; history = Log(A)", "A: y: int; history = Log(A)", "the log history has y in place of x"),
+    (f"@saga s({RUN}, a: int)", f"@saga s({RUN}, a: str)", "task s(a) has str in place of int"),
+    (f"{UNDO}, a: int); {ORDER}", f"{UNDO}, a: str); {ORDER}", "self.back(a) has str in place of int"),
+    (f"{AUTO}, Y = auto(); state A", f"{AUTO}, Z = auto(), Y = auto(); state A", "the value of Y to Z (keep Y = 2)"),
+    (f"{AUTO}, Y = auto(); version 1", f"{AUTO}, Z = auto(); version 2", "the value of Y to Z"),
+    ("A(IntEnum): X = 1, Y = 2; f(self, a: A)", "B(IntEnum): Y = 1, X = 2; f(self, a: B)", "the value of X to Y"),
+    ("A(StrEnum): X = 'x', Y = 'y'; state A", "A(StrEnum): X = 'y', Y = 'x'; state A", "the value of X to Y"),
+    ("E(Enum): X = 1; A: e: E; version 1; f(self) -> A", "A: x: int; version 2; f(self) -> A", "only with the E that it has now"),
+]  # fmt: skip
+UNKNOWN = [
+    (f"A(BaseModel): x: str; {TAKES}", f"A(BaseModel): x: str = Field(pattern='a'); {TAKES}", "its constraints"),
+    (f"A(BaseModel): x: list[str]; {TAKES}", f"A(BaseModel): x: list[Annotated[str,Field(max_length=1)]]; {TAKES}", "its constraints"),
+    (f"A(BaseModel): x: str; {TAKES}", f"A(BaseModel): x: str, v = field_validator('x')(lambda x: x); {TAKES}", "the validator"),
+    (f"A(BaseModel): x: str; {TAKES}", f"A(BaseModel,str_max_length=3): x: str; {TAKES}", "str_max_length"),
+    (f"A: x: int; {TAKES}", f"A: x: int, def __post_init__(_): assert _.x; {TAKES}", "__post_init__"),
+    (f"A(BaseModel,extra='forbid'): x: int, y: int = 0; {TAKES}", f"A(BaseModel,extra='forbid'): x: int; {TAKES}", "refuses each value"),
+    (f"A(object): x: int; {ENCODED}; {TAKES}", f"A(object): y: int; {ENCODED}; {TAKES}", "is converted otherwise"),
+    (f"A: x: Any; {TAKES}", f"A: x: int; {TAKES}", "a type in only one release"),
+    ("state list[int]", "state set[int]", "has set[int] in place of list[int]"),
+    ("f(self, a: int = 0)", "f(self, a: int = 1)", "another default"),
+    ("A: x: int = 0; state A", "A: x: int = 1; state A", "another default"),
+    ("f(self, a: int)", "g(self, a: str)", "@call g may replace @call f"),
+    (f"@saga s({RUN}) does await run.sleep('a', 1)", f"@saga s({RUN}) does await run.sleep('b', 1)", "self.s has other code"),
+    (f"@ back(self) -> int; {ORDER}", f"@ back(self) -> str; {ORDER}", "breaks a saga if a step runs it"),
 ]  # fmt: skip
 
 
@@ -139,8 +192,45 @@ def test_a_change_and_its_rollback_have_opposite_orders(describe, old, new):
 def test_a_change_that_no_order_survives(describe, old, new, text):
     old, new = describe(old), describe(new)
     found = differences(old, new)
-    assert text in "{} {}".format(*found[0])
-    assert not any(each.first for each in [*found, *differences(new, old)])
+    assert any(text in str(each) and not each.first for each in found), found
+    assert not all(each.first for each in differences(new, old))
+
+
+@pytest.mark.parametrize(("old", "new", "text"), UNKNOWN)
+def test_a_change_that_cannot_be_judged_is_named(describe, old, new, text):
+    found = differences(describe(old), describe(new))
+    assert any(text in str(one) and one.first == "unknown" for one in found), found
+    assert all(each.first for each in found)
+
+
+@pytest.mark.parametrize(
+    ("handler", "first"), [(TAKES, "hosts"), ("f(self) -> A", "web processes")]
+)
+def test_a_state_of_a_new_version_has_no_order_between_hosts(describe, handler, first):
+    old = describe(f"A: x: int; version 1; {handler}")
+    new = describe(f"A: y: str; version 2; {handler}")
+    sent, stored = differences(old, new)
+    assert (sent.first, sent.between_hosts) == (first, TWICE)
+    assert "a rollback needs version 3" in str(stored)
+    assert "go back as version 3); no order is safe" in str(differences(new, old)[-1])
+
+
+def test_a_field_of_an_argument_is_set_only_in_the_next_deploy(describe):
+    old = describe(f"A: x: int; {TAKES}")
+    (found,) = differences(old, describe(f"A: x: int, y: int = 0; {TAKES}"))
+    assert (found.first, found.between_hosts) == ("hosts", USE_LATER)
+
+
+def test_a_new_value_of_a_state_needs_no_version(describe):
+    old, new = describe(f"{AUTO}; state A"), describe(f"{AUTO}, Y = auto(); state A")
+    (found,) = map(str, differences(old, new))
+    assert found == "the state gains 2; use it only from the next deploy on"
+
+
+def test_an_enum_that_stays_registered_lets_an_older_state_migrate(describe):
+    old = describe("E(Enum): X = 1; A: e: E; version 1; f(self) -> A")
+    new = describe("E(Enum): X = 1; register(E); A: x: int; version 2; f(self) -> A")
+    assert all(each.first for each in differences(old, new))
 
 
 class Running(DurableEntity[int], kind="till"):
@@ -153,6 +243,10 @@ class Renamed(Running):
     @call
     def pay(self, cents: int) -> None:
         self.state += cents // 100
+
+
+class Untyped(DurableEntity[Any], kind="till"):
+    pay = Running.pay
 
 
 class Added(Running):
@@ -176,6 +270,8 @@ async def test_the_command(start_node, cli, sqlite_url, monkeypatch):
     async with start_node("foo", entities=[Running], store=sqlite_url) as foo:
         same, added, renamed = [await check(c) for c in ("Running", "Added", "Renamed")]
         stopped = await check("Renamed", "--stored-only")
+        lenient, strict = await check("Untyped"), await check("Untyped", "--strict")
+        strictly_added = await check("Added", "--strict")
         monkeypatch.setattr(export_pages, "signatures_of", as_on_0_5_0)
         unknown = await check("Renamed")
 
@@ -183,6 +279,9 @@ async def test_the_command(start_node, cli, sqlite_url, monkeypatch):
     assert (added.status, unknown.status, renamed.status) == (0, 0, 1)
     assert "the class gains @call pay_cents; deploy the hosts first" in added.err
     assert "did not check the handlers" in unknown.err
+    assert (lenient.status, strict.status, strictly_added.status) == (0, 1, 0)
+    assert "the state has a type in only one release; the check cannot" in lenient.err
+    assert lenient.json["data"]["unchecked"] == 1
     change = {"place": "@call pay", "text": "has cents in place of euros", "first": ""}
     assert renamed.json["data"]["changes"] == [change]
     assert "has cents in place of euros; no order is safe" in renamed.err

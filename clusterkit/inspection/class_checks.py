@@ -1,0 +1,99 @@
+"""Describes what a class does with a value, beyond the types of its fields.
+
+Bounds can be compared. All else is a checksum, which only shows that something has changed.
+"""
+
+from __future__ import annotations
+
+import sys
+from decimal import Decimal
+from typing import TYPE_CHECKING, Any, Final, get_args
+
+from clusterkit.wire.state.rename_detector import types_in
+from clusterkit.wire.values.class_fields import extra_of
+from clusterkit.wire.values.dataclass_and_model_codecs import own_methods, validators_of
+from clusterkit.wire.values.declared_types import hints_of, marked_type
+from clusterkit.wire.values.fingerprint import checksum_of
+from clusterkit.wire.values.registration import own_encoding
+
+if TYPE_CHECKING:
+    from clusterkit.wire.values.class_fields import Field
+
+_BOUNDS: Final = {
+    "Ge": ("ge", "lower", -1, 1),
+    "Gt": ("gt", "lower", -1, 0),
+    "Le": ("le", "higher", 1, 1),
+    "Lt": ("lt", "higher", 1, 0),
+    "MinLen": ("min_length", "shorter", -1, 1),
+    "MaxLen": ("max_length", "longer", 1, 1),
+}
+"""For each class of `annotated_types`: its attribute, what it keeps out, the sign that makes a
+wider bound the greater one, and whether the bound itself is allowed."""
+
+_OPTIONS: Final = ("allow_inf_nan", "revalidate_instances", "str_", "use_enum_values")
+"""The beginnings of those options of pydantic that act on a message."""
+
+_STRUCT_OPTIONS: Final = ("array_like", "forbid_unknown_fields", "tag", "tag_field")
+
+
+def constraints_of(field: Field) -> dict[str, Any]:
+    """Return the `limits` of a field by what they keep out, and its other `checks`."""
+    rest = [one for one in field.constraints if not _bound(one)]
+    rest += _constraints_in(field.annotation)
+    checksum = checksum_of([(one, getattr(one, "__dict__", None)) for one in rest])
+    return {
+        "limits": dict(filter(None, map(_bound, field.constraints))),
+        "checks": {"its constraints": checksum} if rest else {},
+    }
+
+
+def checks_of(cls: type) -> dict[str, str]:
+    """Return the checksums of the options and the code with which a class checks itself."""
+    config = getattr(cls, "model_config", getattr(cls, "__pydantic_config__", {}))
+    checks = {n: one for n, one in config.items() if n.startswith(_OPTIONS)}
+    if extra_of(cls) == "allow":
+        checks["extra"] = "allow"
+    checks |= {method.__name__: method for method in own_methods(cls)}
+    for function, info in validators_of(cls):
+        checks[f"the validator {getattr(function, '__name__', '')}"] = function, info
+    return {name: checksum_of(one) for name, one in checks.items()}
+
+
+def encoding_of(cls: type) -> str | None:
+    """Return a checksum of a class that the application's code converts, and of its parts."""
+    if not own_encoding(cls):
+        return None
+    classes = [cls]
+    for one in classes:  # the list grows meanwhile
+        parts = types_in([*hints_of(one).values()])
+        classes += [c for c in parts if c not in classes and not _is_library(c)]
+    return checksum_of([[one, hints_of(one), _converters(one)] for one in classes])
+
+
+def _is_library(cls: type) -> bool:
+    return cls.__module__.partition(".")[0] in (*sys.stdlib_module_names, "pydantic")
+
+
+def _converters(cls: type) -> list[Any]:
+    code = own_encoding(cls)
+    if config := getattr(cls, "__struct_config__", None):  # of msgspec
+        code += [getattr(config, name) for name in _STRUCT_OPTIONS]
+        code += [getattr(cls, f"__struct_{n}__") for n in ("encode_fields", "defaults")]
+    return code
+
+
+def _bound(constraint: Any) -> tuple[str, list[float]] | None:
+    name, word, sign, is_allowed = _BOUNDS.get(
+        type(constraint).__name__, ("", "", 0, 0)
+    )
+    value: Any = getattr(constraint, name, None)
+    is_number = isinstance(value, int | float | Decimal)
+    return (word, [sign * float(value), is_allowed]) if is_number else None
+
+
+def _constraints_in(hint: Any) -> list[Any]:
+    """Return the constraints inside an annotation, and markers such as `PastDate`."""
+    found = [hint] if isinstance(hint, type) and marked_type(hint) else []
+    for one in getattr(hint, "__metadata__", ()):
+        found += getattr(one, "metadata", [one])  # a `Field` has several
+    return found + [one for part in get_args(hint) for one in _constraints_in(part)]

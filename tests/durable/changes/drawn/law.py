@@ -1,0 +1,83 @@
+"""What `entity check` passes is safe to deploy: checks that on drawn pairs of releases.
+
+    python -m tests.durable.changes.drawn.law FIRST COUNT [--alarms]
+
+This prints a line for each pair that breaks the law, and a summary. With a single seed it
+prints both releases. `--alarms` also deploys the pairs that the check has refused or cannot
+judge, with separate web processes. If an order then works, the alarm was false.
+"""
+
+from __future__ import annotations
+
+import argparse
+import logging
+import sys
+from collections import Counter
+
+from tests.core.casts.world import say
+from tests.durable.changes.drawn.pairs import draw_pair
+from tests.durable.changes.drawn.world import (
+    HEAD,
+    HOSTS,
+    SEPARATE,
+    SHARED,
+    WEB,
+    play,
+    source_of,
+)
+
+
+def judge(pair):
+    """Return the outcome with separate web processes, and the breaches in both deployments."""
+    outcomes = {SEPARATE: (first := play(pair, SEPARATE))}
+    if first.is_deployed:
+        outcomes[SHARED] = play(pair, SHARED)
+    return first, [
+        f"{how}, {text}" for how, one in outcomes.items() for text in one.faults
+    ]
+
+
+def is_harmless(pair):
+    return any(not play(pair, SEPARATE, first).faults for first in (HOSTS, WEB))
+
+
+def main():
+    parser = argparse.ArgumentParser(description="Check the law of `entity check`.")
+    parser.add_argument("first", type=int, help="the first seed")
+    parser.add_argument("count", type=int, help="the number of seeds")
+    parser.add_argument("--alarms", action="store_true", help="count the false alarms")
+    given, counts = parser.parse_args(), Counter()
+    if given.count > 1:
+        logging.disable(logging.CRITICAL)
+    for seed in range(given.first, given.first + given.count):
+        pair = draw_pair(seed)
+        if given.count == 1:
+            say(
+                "\n".join(
+                    source_of(one).removeprefix(HEAD) for one in (pair.old, pair.new)
+                )
+            )
+        outcome, breaches = judge(pair)
+        verdict = outcome.verdict
+        word = (
+            "refused"
+            if not verdict.passes
+            else "unjudged"
+            if verdict.is_unsure
+            else "passed"
+        )
+        counts.update([word] + ["passed and rolled back"] * outcome.is_rolled_back)
+        counts["BROKEN"] += bool(breaches)
+        if given.count == 1:
+            say("\n".join([str(pair), word, *verdict.notes, *breaches]))
+        elif breaches:
+            say(f"{seed}: {pair} | {breaches[0]:.300}")
+        if given.alarms and word != "passed" and is_harmless(pair):
+            counts[f"{word} though harmless"] += 1
+            say(f"{seed}: {word} though harmless: {pair} | {verdict.notes[0]:.150}")
+    say(f"of {given.count} pairs: {dict(sorted(counts.items()))}")
+    return bool(counts["BROKEN"])
+
+
+if __name__ == "__main__":
+    sys.exit(main())

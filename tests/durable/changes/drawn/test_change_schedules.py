@@ -1,0 +1,45 @@
+"""Drawn pairs of releases keep the law of `entity check`; `law.py` plays any number of them."""
+
+import pytest
+
+from tests.durable.changes.drawn.law import judge
+from tests.durable.changes.drawn.pairs import draw_pair
+from tests.durable.changes.drawn.world import HOSTS, SEPARATE, play
+from tests.marks import FULL, schedule_seeds
+from tests.promises import Promise
+
+PAIRS = 8 if FULL else 2
+
+FOUND = {
+    "a narrower bound": 2,
+    "a log's version": 8,
+    "a value that a log gains": 9,
+    "a field that a task's argument gains": 26,
+    "a state's version in an answer": 44,
+    "a state's field that becomes optional": 49,
+}
+"""0.6.0 passes these pairs, and their deploys fail."""
+
+
+def check(seed):
+    _, breaches = judge(draw_pair(seed))
+    assert not breaches, f"python -m tests.durable.changes.drawn.law {seed} 1"
+
+
+@Promise("What `entity check --strict` passes is safe to deploy")
+@pytest.mark.long
+@pytest.mark.parametrize("seed", FOUND.values(), ids=list(FOUND))
+def test_a_pair_that_has_found_a_fault(seed):
+    check(seed)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("number", range(PAIRS))
+def test_what_the_check_passes_is_safe_to_deploy(number, sim_seed):
+    check(schedule_seeds(sim_seed, PAIRS)[number])
+
+
+@pytest.mark.long
+def test_a_deploy_against_the_advice_fails():
+    outcome = play(draw_pair(44), SEPARATE, forced_order=HOSTS)
+    assert any("NewerState" in text for text in outcome.faults)
