@@ -121,6 +121,8 @@ FOUND = {
     "a flood of nested concurrent calls from another host": 920002,
     "sagas beside a few open calls from the host itself": 920230,
     "reminders beside chains whose ends hid the next batch": 926061,
+    "cheap chains beside a flood": 927023,
+    "posts and cheap chains beside calls that never wait": 927108,
 }
 
 
