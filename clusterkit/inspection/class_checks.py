@@ -6,13 +6,15 @@ Bounds can be compared. All else is a checksum, which only shows that something 
 from __future__ import annotations
 
 import sys
+from collections.abc import Collection
 from decimal import Decimal
+from enum import Enum
 from typing import TYPE_CHECKING, Any, Final, get_args
 
 from clusterkit.wire.state.rename_detector import types_in
-from clusterkit.wire.values.class_fields import extra_of
+from clusterkit.wire.values.class_fields import config_of, extra_of
 from clusterkit.wire.values.dataclass_and_model_codecs import own_methods, validators_of
-from clusterkit.wire.values.declared_types import hints_of, marked_type
+from clusterkit.wire.values.declared_types import aliased, hints_of, marked_type
 from clusterkit.wire.values.fingerprint import checksum_of
 from clusterkit.wire.values.registration import own_encoding
 
@@ -49,14 +51,20 @@ def constraints_of(field: Field) -> dict[str, Any]:
 
 def checks_of(cls: type) -> dict[str, str]:
     """Return the checksums of the options and the code with which a class checks itself."""
-    config = getattr(cls, "model_config", getattr(cls, "__pydantic_config__", {}))
-    checks = {n: one for n, one in config.items() if n.startswith(_OPTIONS)}
+    checks = {n: one for n, one in config_of(cls).items() if n.startswith(_OPTIONS)}
     if extra_of(cls) == "allow":
         checks["extra"] = "allow"
     checks |= {method.__name__: method for method in own_methods(cls)}
     for function, info in validators_of(cls):
         checks[f"the validator {getattr(function, '__name__', '')}"] = function, info
     return {name: checksum_of(one) for name, one in checks.items()}
+
+
+def default_checksum(default: Any) -> str:
+    """Return the checksum of a default or of its factory. An instance counts by its `repr`."""
+    is_described = callable(default) or isinstance(default, Enum | Collection)
+    text = "" if is_described else repr(default)
+    return checksum_of([default, "" if " at 0x" in text else text])
 
 
 def encoding_of(cls: type) -> str | None:
@@ -91,9 +99,14 @@ def _bound(constraint: Any) -> tuple[str, list[float]] | None:
     return (word, [sign * float(value), is_allowed]) if is_number else None
 
 
-def _constraints_in(hint: Any) -> list[Any]:
+def _constraints_in(annotation: Any) -> list[Any]:
     """Return the constraints inside an annotation, and markers such as `PastDate`."""
-    found = [hint] if isinstance(hint, type) and marked_type(hint) else []
-    for one in getattr(hint, "__metadata__", ()):
-        found += getattr(one, "metadata", [one])  # a `Field` has several
-    return found + [one for part in get_args(hint) for one in _constraints_in(part)]
+    found, hints = [], [annotation]
+    for hint in hints:  # the list grows meanwhile
+        if isinstance(hint, type) and marked_type(hint):
+            found.append(hint)
+        for one in getattr(hint, "__metadata__", ()):
+            found += getattr(one, "metadata", [one])  # a `Field` has several
+        meant = aliased(hint)  # an alias may contain itself
+        hints += get_args(hint) if meant is None or meant in hints else [meant]
+    return found

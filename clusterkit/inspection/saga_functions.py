@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from inspect import getattr_static, isclass, ismodule, unwrap
-from types import CodeType, FunctionType
+from inspect import getattr_static, unwrap
+from types import CodeType, FunctionType, MethodType, ModuleType
 from typing import TYPE_CHECKING, Any, get_origin
 
 from clusterkit.actors.tasks.run import TaskRun
@@ -30,27 +30,35 @@ def functions_of(
         if name not in code:
             code[name] = checksum_of(function)
             named = dict(_named_by(unwrap(function), cls))
-            waiting += [(n, one) for n, one in named.items() if takes(one, TaskRun)]
+            waiting += [
+                (n, one)
+                for n, one in named.items()
+                if place_of(TaskRun, one) is not None
+            ]
             found |= named
     return {name: one for name, one in found.items() if name not in code}, code
 
 
-def takes(function: Callable[..., Any], cls: type) -> int:
-    """Return the place of the first parameter of a class, from 1; 0 if there is none."""
+def place_of(cls: type, function: Callable[..., Any]) -> int | None:
+    """Return the index of a function's first parameter of a class, or None."""
     hints = (annotation_of(function, n) for n in signature_of(function).parameters)
-    places = (n for n, one in enumerate(hints, 1) if (get_origin(one) or one) is cls)
-    return next(places, 0)
+    places = (n for n, one in enumerate(hints) if (get_origin(one) or one) is cls)
+    return next(places, None)
 
 
 def _named_by(function: Any, cls: type) -> Iterator[tuple[str, FunctionType]]:
     """Yield the global functions, and those of the entity, a module or a class."""
     names, scope = _names_in(function.__code__), function.__globals__
-    members = {name: scope.get(name) for name in names}
-    owners = {n: one for n, one in members.items() if ismodule(one) or isclass(one)}
+    members: dict[str, Any] = {name: scope.get(name) for name in names}
+    # By `type`, since `isinstance` would wake a lazy proxy.
+    owners = {
+        n: o for n, o in members.items() if issubclass(type(o), ModuleType | type)
+    }
     for prefix, owner in (owners | {"self": cls}).items():
         members |= {f"{prefix}.{n}": getattr_static(owner, n, None) for n in names}
     for name, member in members.items():
-        found = declared_function(getattr(member, "__func__", member))
+        is_wrapped = type(member) in (staticmethod, classmethod, MethodType)
+        found = declared_function(member.__func__ if is_wrapped else member)
         if type(found) is FunctionType and not is_ours(found):
             yield name, found
 

@@ -9,12 +9,13 @@ from itertools import product, zip_longest
 from math import inf
 from typing import TYPE_CHECKING, Any
 
-from clusterkit.cli.entity.difference import (
+from clusterkit.cli.entity.advice import (
     CALLERS,
     EITHER,
     MIGRATED,
     TWICE,
     UNKNOWN,
+    UNSAFE,
     UNUSED,
     Difference,
     of_names,
@@ -33,9 +34,6 @@ class TypeComparison:
         new: That of the next.
         is_row: Whether the values are JSON in the store. A row names no classes, has an
             enum's member by value, keeps unknown fields, and is read without validators.
-
-    Attributes:
-        enums: The pairs of enums that it has met in the same place.
     """
 
     def __init__(
@@ -43,7 +41,6 @@ class TypeComparison:
     ) -> None:
         self._old, self._new, self._is_row = old, new, is_row
         self._seen: set[tuple[int, int, str]] = set()
-        self.enums: list[tuple[Any, Any]] = []
 
     def both_read(self, old: Any, new: Any) -> bool:
         """Return whether each release knows the classes in the other's type."""
@@ -67,21 +64,7 @@ class TypeComparison:
                 yield Difference(place, "has a type in only one release", UNKNOWN)
             return
         pairs = [(o, n) for o in old for n in new if self._is_pair(o, n, old, new)]
-        gone = self._unread(old, new, [one for one, _ in pairs])
-        added = self._unread(new, old, [other for _, other in pairs])
-        forms = (
-            {one.get("json") for one in type_ if label_of(one) in unread} - {None}
-            for type_, unread in ((old, gone), (new, added))
-        )
-        is_alike = self._is_row and bool(set.intersection(*forms))
-        for found in of_names(place, gone, added, reader):
-            yield found._replace(first=UNKNOWN) if is_alike else found
-        enums = [[one for one in each if "enum" in one] for each in (old, new)]
-        self.enums += [
-            (one, other)
-            for one, other in product(*enums)
-            if one["enum"] == other["enum"] or len(enums[0] + enums[1]) == 2
-        ]
+        yield from self._of_alternatives(place, old, new, pairs, reader)
         for one, other in pairs:
             if one.get("encoding", other.get("encoding")) != other.get("encoding"):
                 yield Difference(place, "is converted otherwise", UNKNOWN)
@@ -111,9 +94,33 @@ class TypeComparison:
         """Compare the defaults of a parameter or field that a sender may leave out."""
         was, now = (["a default"] * (not each["is_required"]) for each in (old, new))
         yield from of_names(place, was, now, reader)
-        if was and now and old.get("default", new["default"]) != new["default"]:
-            text = "has another default, also for what is stored without it"
-            yield Difference(place, text, UNKNOWN)
+        yield from _of_default_values(place, old, new)
+
+    def _of_alternatives(
+        self, place: str, old: Any, new: Any, pairs: list[Any], reader: str
+    ) -> Iterator[Difference]:
+        """Compare which alternatives and constants two types have."""
+        gone = self._unread(old, new, [one for one, _ in pairs])
+        added = self._unread(new, old, [other for _, other in pairs])
+        forms = (
+            {one.get("json") for one in type_ if label_of(one) in unread} - {None}
+            for type_, unread in ((old, gone), (new, added))
+        )
+        is_alike = self._is_row and bool(set.intersection(*forms))
+        for found in of_names(place, gone, added, reader):
+            yield found._replace(first=UNKNOWN) if is_alike else found
+        # A message has the member of an enum by name, unless that is a number or a text.
+        before, after = (
+            [
+                one
+                for one in each
+                if "enum" in one and (self._is_row or not one["is_own"])
+            ]
+            for each in (old, new)
+        )
+        for one, other in product(before, after):
+            if one["enum"] == other["enum"] or len(before + after) == 2:
+                yield from passed_values(one, other)
 
     def _is_pair(self, one: Any, other: Any, old: Any, new: Any) -> bool:
         """Return whether two alternatives stand for each other."""
@@ -134,18 +141,15 @@ class TypeComparison:
         taken = {pair for one in read for pair in self._constants(one)}
         found = []
         for one in sent:
-            is_taken = any(one is each for each in paired) or one["name"] in plain & {
-                "int"
-            }
             if "values" not in one:
-                found += [] if is_taken else [label_of(one)]
+                fits_float = one["name"] == "int" and "int" in plain
+                if not (fits_float or any(one is each for each in paired)):
+                    found.append(label_of(one))
             elif one.get("is_own") and not self._is_row:
                 found += _unread_members(one, read)
             else:
-                constants = self._constants(one)
-                found += [
-                    c[1] for c in constants if c[0] not in plain and c not in taken
-                ]
+                constants = (pair for pair in self._constants(one) if pair not in taken)
+                found += [text for kind, text in constants if kind not in plain]
         return found
 
     def _constants(self, one: Any) -> list[tuple[str, str]]:
@@ -173,11 +177,10 @@ class TypeComparison:
             if name in before:
                 both, inner = (before[name], field), f"{place}.{name}"
                 yield from self.of(inner, both[0]["type"], field["type"], reader)
-                if "label" in new or (self._is_row and not field["is_required"]):
-                    found = self.of_defaults(inner, *both, reader)
-                    yield from (
-                        f for f in found if "label" in new or f.first == UNKNOWN
-                    )
+                if "label" in new:  # a `TypedDict` may lack a key
+                    yield from self.of_defaults(inner, *both, reader)
+                elif self._is_row:
+                    yield from _of_default_values(inner, *both)
                 if not self._is_row:
                     yield from _of_limits(inner, *both, reader)
         if not self._is_row:
@@ -190,8 +193,8 @@ class TypeComparison:
         after = self._new["classes"][new["class"]]
         for found in self.of_members(place, before, after, reader):
             if not found.first:
-                hint = " (a higher version of this state would migrate that)"
-                yield Difference(place, found.text + hint * bool(new.get("tag")))
+                advice = "raise the version, and migrate it" if new.get("tag") else ""
+                yield found._replace(advice=advice)
             elif after.keys() > before.keys():
                 # A host that drops the field may store the rest, or send it on.
                 if not self._is_row and (reader != CALLERS or old.get("extra")):
@@ -213,7 +216,7 @@ class TypeComparison:
                     text = (
                         f"can be migrated only with the {one['name']} that it has now"
                     )
-                    yield Difference(place, f"{text} (keep that registered, and whole)")
+                    yield Difference(place, text, UNSAFE, "keep that, under @register")
                 elif one.get("encoding") != kept["encoding"]:
                     yield Difference(one["name"], "is converted otherwise", UNKNOWN)
 
@@ -235,9 +238,32 @@ def _unread_members(sent: Any, read: Any) -> list[str]:
     same = next((one for one in read if one["name"] == sent["name"]), None)
     if same is None:
         return [sent["name"]]
-    if same.get("members", {}).keys() == sent["members"].keys():  # with their aliases
-        return []
-    return [name for name in sent["values"] if name not in same.get("values", ())]
+    known, taken = same.get("members", {}), same.get("values", ())
+    # An alias serves if the sender also reads the name that comes back for it.
+    shared = {known.get(name) for name in taken if name in sent["members"]} - {None}
+    return [n for n in sent["values"] if n not in taken and known.get(n) not in shared]
+
+
+def passed_values(one: Any, other: Any) -> Iterator[Difference]:
+    """Find the values of an enum that pass to another member. A text survives a rename."""
+    old, new = one["members"], other["members"]
+    for member, value in old.items():
+        for heir in (name for name in new if new[name] == value != new.get(member)):
+            is_renamed = member not in new and heir not in old and value[0] in "'\""
+            was_alias = member not in new and old.get(heir) == value
+            if not (is_renamed or was_alias):
+                text, advice = (
+                    f"gives the value of {member} to {heir}",
+                    f"keep {member} = {value}",
+                )
+                yield Difference(f"the enum {other['enum']}", text, UNSAFE, advice)
+
+
+def _of_default_values(place: str, old: Any, new: Any) -> Iterator[Difference]:
+    has_both = not (old["is_required"] or new["is_required"])
+    if has_both and old.get("default", new["default"]) != new["default"]:
+        text = "has another default, also for what is stored without it"
+        yield Difference(place, text, UNKNOWN)
 
 
 def _of_limits(place: str, old: Any, new: Any, reader: str) -> Iterator[Difference]:
@@ -258,6 +284,8 @@ def _of_checks(place: str, old: Any, new: Any) -> Iterator[Difference]:
 
 def label_of(one: dict[str, Any]) -> str:
     """Return what tells an alternative from the others of its union."""
+    if "values" in one:
+        return " | ".join(sorted(one["values"]))
     items = (" | ".join(sorted(map(label_of, each))) for each in one.get("items", ()))
     inside = ", ".join(each or "Any" for each in items)
     name = " ".join(filter(None, (one["name"], one.get("label"))))

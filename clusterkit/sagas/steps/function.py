@@ -62,6 +62,7 @@ def find_function(name: str, cls: type) -> Callable[..., Any] | None:
 
 def declared_function(member: Any) -> Any:
     """Return the function under the decorator of a task or handler; else `member`."""
-    if isinstance(member, TaskMethod):
+    cls = type(member)  # `isinstance` would wake a lazy proxy
+    if issubclass(cls, TaskMethod):
         return member.spec.function
-    return member.handler.function if isinstance(member, DecoratedMethod) else member
+    return member.handler.function if issubclass(cls, DecoratedMethod) else member

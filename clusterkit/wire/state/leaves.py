@@ -7,6 +7,7 @@ import math
 from base64 import b64decode, b64encode
 from decimal import Decimal
 from enum import Enum, Flag
+from functools import lru_cache
 from json.encoder import encode_basestring as quoted
 from types import NoneType
 from typing import TYPE_CHECKING, Any, Final
@@ -290,11 +291,15 @@ def constants(name: str, values: Iterable[Any], *, enum_values: bool) -> Constan
 def plain_constant(value: Any) -> Any:
     """Return what a row has for a member of an enum, or a value of a `Literal`."""
     if isinstance(value, Enum):
-        has_values = all(_is_scalar(member.value) for member in type(value))
-        return value.value if has_values else value.name
+        return value.value if _has_scalar_values(type(value)) else value.name
     if not _is_scalar(value):
         raise Unsupported(f"JSON has no constant {shown(value)}; use text or a number")
     return value
+
+
+@lru_cache(maxsize=1024)
+def _has_scalar_values(cls: type[Enum]) -> bool:
+    return all(_is_scalar(member.value) for member in cls)
 
 
 def _is_scalar(value: Any) -> bool:

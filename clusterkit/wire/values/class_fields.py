@@ -74,9 +74,14 @@ def fields_of(cls: Any) -> dict[str, Field] | None:
     return None
 
 
+def config_of(cls: type) -> dict[str, Any]:
+    """Return the options of a class of pydantic; none for any other."""
+    return getattr(cls, "model_config" if is_model(cls) else "__pydantic_config__", {})
+
+
 def extra_of(cls: type) -> str | None:
     """Return "allow" or "forbid" for a model that does not ignore unknown fields."""
-    extra = getattr(cls, "model_config", {}).get("extra")
+    extra = config_of(cls).get("extra") if is_model(cls) else None
     return None if extra == "ignore" else extra
 
 

@@ -10,7 +10,7 @@ import pytest
 
 from clusterkit import DurableEntity, call
 from clusterkit.cli.entity import check as command
-from clusterkit.cli.entity.difference import TWICE, USE_LATER
+from clusterkit.cli.entity.advice import TWICE, USE_LATER
 from clusterkit.cli.entity.differences import differences
 from clusterkit.errors import BadArguments
 from clusterkit.inspection import export_pages
@@ -23,6 +23,7 @@ from __future__ import annotations
 from collections.abc import *
 from dataclasses import dataclass
 from enum import *
+from pathlib import Path
 from typing import *
 from pydantic import BaseModel, Field, field_validator
 from clusterkit import *
@@ -63,8 +64,8 @@ def describe(own_names, monkeypatch):
                 word = "def" if mark in ("@call", "@cast", "@feed") else "async def"
                 text = f"{mark * (mark != '@')}\n{word} {head}: {body or '...'}\n"
                 parts["handlers"] += textwrap.indent(text, "    ")
-            elif part.startswith("register"):
-                parts["classes"] += f"{part}\n"
+            elif part.startswith(("register", "let ")):
+                parts["classes"] += f"{part.removeprefix('let ')}\n"
             else:
                 head, _, body = part.partition(": ")
                 mark = "" if "(" in head else "@dataclass\n"
@@ -88,6 +89,11 @@ SAME = [
     ("f(self, a: Literal[1] | Literal[2])", "f(self, a: Literal[2, 1])"),
     ("f(self, a: list[int] | list[str])", "f(self, a: list[str] | list[int])"),
     ("A(Enum): X = 1, Y = 1; f(self, a: A)", "A(Enum): Y = 1, X = 1; f(self, a: A)"),
+    ("A(Enum): X = 1, Y = 1; state A; f(self, a: A)", "A(Enum): X = 1; state A; f(self, a: A)"),
+    ("A(Enum): X = 1, Y = 2; f(self, a: A)", "A(Enum): Y = 1, X = 2; f(self, a: A)"),
+    2 * ("f(self) -> tuple[Literal['ok'], int] | tuple[Literal['no'], int]",),
+    2 * ("A: model_config: str = 'small'; f(self, a: A)",),
+    2 * (f"B(dict): __getattr__ = dict.__getitem__; let b = B(); @saga s({RUN}) does b.x",),
     ("A(StrEnum): X = 'x'; state A", "B(Enum): Y = 'x'; state B"),
     ("A: x: int = 0; state A", "B(BaseModel): x: int = Field(0,lt=5), y: int = 0; state B"),
     ("A(StrEnum): X = 'x'; f(self, a: A)", "f(self, a: Literal['x'])"),
@@ -107,6 +113,11 @@ HOSTS_FIRST = [
     ("f(self) -> list[int | str]", "f(self) -> list[int]"),
     ("A(Enum): X = 1; f(self, a: A)", "A(Enum): X = 1, Y = 2; f(self, a: A)"),
     ("f(self, a: int)", "f(self, a: float)"),
+    (
+        "A(Enum): X = 1, Y = 2; f(self, a: Literal[A.X])",
+        "A(Enum): X = 1, Y = 2; f(self, a: A)",
+    ),
+    (f"@saga s({RUN}, a: int) -> None", f"@saga(public=True) s({RUN}, a: int) -> None"),
     ("f(self, a: Literal['x'])", "f(self, a: str)"),
     (
         f"A(BaseModel): x: int = Field(gt=0); {TAKES}",
@@ -143,6 +154,7 @@ UNSAFE = [
         "has y in place of x",
     ),
     ("A(Enum): X = 1; f(self, a: A)", "A(Enum): Y = 1; f(self, a: A)", "Y in place of X"),
+    ("A(StrEnum): X = 'x'; register(A); f(self, a: A)", "A(StrEnum): Y = 'x'; register(A); f(self, a: A)", "Y in place of X"),
     ("A(TypedDict): x: int; version 1; f(self) -> A", "A(TypedDict): y: int; version 2; f(self) -> A", "has y in place of x"),
     (f"A: x: int; version 1; {BOTH_WAYS}", f"A: x: int; version 2; {BOTH_WAYS}", "travels both ways"),
     ("f(self, a: list[int] | list[str])", "f(self, a: list[int] | list[bool])", "list[bool] in place of list[str]"),
@@ -152,7 +164,7 @@ UNSAFE = [
     ("A: x: int; history = Log(A)", "A: y: int; history = Log(A)", "the log history has y in place of x"),
     (f"@saga s({RUN}, a: int)", f"@saga s({RUN}, a: str)", "task s(a) has str in place of int"),
     (f"{UNDO}, a: int); {ORDER}", f"{UNDO}, a: str); {ORDER}", "self.back(a) has str in place of int"),
-    (f"{AUTO}, Y = auto(); state A", f"{AUTO}, Z = auto(), Y = auto(); state A", "the value of Y to Z (keep Y = 2)"),
+    (f"{AUTO}, Y = auto(); state A", f"{AUTO}, Z = auto(), Y = auto(); state A", "the value of Y to Z; no order is safe: keep Y = 2"),
     (f"{AUTO}, Y = auto(); version 1", f"{AUTO}, Z = auto(); version 2", "the value of Y to Z"),
     ("A(IntEnum): X = 1, Y = 2; f(self, a: A)", "B(IntEnum): Y = 1, X = 2; f(self, a: B)", "the value of X to Y"),
     ("A(StrEnum): X = 'x', Y = 'y'; state A", "A(StrEnum): X = 'y', Y = 'x'; state A", "the value of X to Y"),
@@ -167,6 +179,8 @@ UNKNOWN = [
     (f"A(BaseModel,extra='forbid'): x: int, y: int = 0; {TAKES}", f"A(BaseModel,extra='forbid'): x: int; {TAKES}", "refuses each value"),
     (f"A(object): x: int; {ENCODED}; {TAKES}", f"A(object): y: int; {ENCODED}; {TAKES}", "is converted otherwise"),
     (f"A: x: Any; {TAKES}", f"A: x: int; {TAKES}", "a type in only one release"),
+    ("f(self, a: Path = Path('a'))", "f(self, a: Path = Path('b'))", "another default"),
+    (f"let N = NewType('N', str); A(BaseModel): x: N; {TAKES}", f"let N = NewType('N', Annotated[str, Field(max_length=1)]); A(BaseModel): x: N; {TAKES}", "its constraints"),
     ("state list[int]", "state set[int]", "has set[int] in place of list[int]"),
     ("f(self, a: int = 0)", "f(self, a: int = 1)", "another default"),
     ("A: x: int = 0; state A", "A: x: int = 1; state A", "another default"),
@@ -206,25 +220,31 @@ def test_a_change_that_cannot_be_judged_is_named(describe, old, new, text):
 @pytest.mark.parametrize(
     ("handler", "first"), [(TAKES, "hosts"), ("f(self) -> A", "web processes")]
 )
-def test_a_state_of_a_new_version_has_no_order_between_hosts(describe, handler, first):
+def test_a_state_of_a_new_version_has_no_order_advice(describe, handler, first):
     old = describe(f"A: x: int; version 1; {handler}")
     new = describe(f"A: y: str; version 2; {handler}")
     sent, stored = differences(old, new)
-    assert (sent.first, sent.between_hosts) == (first, TWICE)
+    assert (sent.first, sent.advice) == (first, TWICE)
     assert "a rollback needs version 3" in str(stored)
-    assert "go back as version 3); no order is safe" in str(differences(new, old)[-1])
+    assert "no order is safe: go back as version 3" in str(differences(new, old)[-1])
 
 
 def test_a_field_of_an_argument_is_set_only_in_the_next_deploy(describe):
     old = describe(f"A: x: int; {TAKES}")
     (found,) = differences(old, describe(f"A: x: int, y: int = 0; {TAKES}"))
-    assert (found.first, found.between_hosts) == ("hosts", USE_LATER)
+    assert (found.first, found.advice) == ("hosts", USE_LATER)
 
 
 def test_a_new_value_of_a_state_needs_no_version(describe):
     old, new = describe(f"{AUTO}; state A"), describe(f"{AUTO}, Y = auto(); state A")
     (found,) = map(str, differences(old, new))
     assert found == "the state gains 2; use it only from the next deploy on"
+
+
+def test_a_new_version_may_replace_an_enum_by_another(describe):
+    old = describe("S(Enum): SMALL = 1; A: e: S; version 1")
+    new = describe("T(Enum): LETTER = 1; A: e: T; version 2")
+    assert [each.first for each in differences(old, new)] == ["either"]
 
 
 def test_an_enum_that_stays_registered_lets_an_older_state_migrate(describe):

@@ -29,16 +29,20 @@ from tests.durable.changes.drawn.world import (
 
 def judge(pair):
     """Return the outcome with separate web processes, and the breaches in both deployments."""
-    outcomes = {SEPARATE: (first := play(pair, SEPARATE))}
+    drains = bool(pair.seed % 2)
+    outcomes = {SEPARATE: (first := play(pair, SEPARATE, drains=drains))}
     if first.is_deployed:
-        outcomes[SHARED] = play(pair, SHARED)
+        outcomes[SHARED] = play(pair, SHARED, drains=not drains)
     return first, [
         f"{how}, {text}" for how, one in outcomes.items() for text in one.faults
     ]
 
 
 def is_harmless(pair):
-    return any(not play(pair, SEPARATE, first).faults for first in (HOSTS, WEB))
+    return any(
+        not any(play(pair, SEPARATE, first, drains=one).faults for one in (True, False))
+        for first in (HOSTS, WEB)
+    )
 
 
 def main():

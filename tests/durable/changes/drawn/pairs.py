@@ -60,7 +60,7 @@ class Pair:
 
 class Drawer:
     def __init__(self, rng):
-        self.rng, self.numbers = rng, count()
+        self.rng, self.numbers, self.registers = rng, count(), False
 
     def name(self, word):
         return f"{word}{next(self.numbers)}"
@@ -118,7 +118,8 @@ class Drawer:
         base = self.rng.choice(("Enum", "Enum", "StrEnum", "IntEnum", "Literal"))
         is_auto = base == "IntEnum" or (base == "Enum" and self.rng.random() < 0.5)
         name, members = self.name("Status"), [self.value() for _ in range(3)]
-        return Choice(name.lower(), name, base, tuple(members), is_auto)
+        is_registered = self.rng.random() < 0.2 or self.registers
+        return Choice(name.lower(), name, base, tuple(members), is_auto, is_registered)
 
     def value(self):
         name = self.name("v")
@@ -242,7 +243,9 @@ def put(shape, path, new):
             for one in options
             for o in (one.options if isinstance(one, Either) else [one])
         )
-        return Either(tuple(dict.fromkeys(flat)))
+        return Either(tuple({bare(one).id: one for one in flat}.values()))
+    if isinstance(shape, Alias) and isinstance(part, Either):
+        return part
     if not isinstance(shape, Record):
         return replace(shape, of=part)
     one = shape.members[at]
@@ -284,6 +287,8 @@ def draw_pair(seed):
     uses = rng.sample(choices, rng.choice((1, 1, 1, 2, 3)))
     if style != "parameters" and rng.random() < 0.25:
         uses = ["state", rng.choice(("answer", "answer", "kept", "kept", "post"))]
+    # Otherwise a `StrEnum` arrives as its text, which a state does not take.
+    drawer.registers = "kept" in uses
     old = new = Release(drawer.record(1, style), tuple(uses))
     names = []
     for _ in range(rng.choice((1, 1, 1, 2))):

@@ -56,8 +56,6 @@ class Number(Shape):
 
     kind: str
     digits: int | None = None
-    is_nested: bool = False
-    """Whether the bound stands in the annotation, inside of a list or union."""
 
     id = "number"
 
@@ -114,6 +112,7 @@ class Choice(Shape):
     base: str
     members: tuple
     is_auto: bool = False
+    is_registered: bool = False
 
     def __str__(self):
         texts = ", ".join(repr(text) for _, _, text in self.members)
@@ -126,7 +125,8 @@ class Choice(Shape):
         lines = (
             f"    {m[1]} = {v}\n" for m, v in zip(self.members, values, strict=True)
         )
-        return f"class {self.name}({self.base}):\n{''.join(lines)}"
+        mark = "@register\n" * self.is_registered
+        return f"{mark}class {self.name}({self.base}):\n{''.join(lines)}"
 
     @property
     def stored(self):

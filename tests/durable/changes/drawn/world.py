@@ -171,9 +171,7 @@ class Verdict:
 
     def allows(self, deployment):
         """Return whether it has named a way to deploy the release at once."""
-        has_no_order = any(
-            "no order" in o.get("between_hosts", "") for o in self.changes
-        )
+        has_no_order = any("no order" in o.get("advice", "") for o in self.changes)
         is_barred = deployment == SHARED and has_no_order
         return self.passes and not (self.is_unsure or is_barred)
 
@@ -193,9 +191,9 @@ class Verdict:
                 return one["first"]
         return next(iter(self.orders)) if len(self.orders) == 1 else None
 
-    def restrains(self, word, *, is_between_hosts):
+    def restrains(self, word, *, is_among_hosts):
         """Return whether a release must not use what the change `word`s: "gains" or "loses"."""
-        is_all = is_between_hosts or len(self.orders) > 1
+        is_all = is_among_hosts or len(self.orders) > 1
         return any(
             one["text"].startswith(word) and (is_all or one["first"] == "either")
             for one in self.changes
@@ -266,9 +264,10 @@ class Running:
 
 
 class World:
-    """One cluster, which gets one deploy and its rollback."""
+    """One cluster, which gets one deploy and its rollback; see `play`."""
 
-    def __init__(self, pair, deployment, forced_order=None):
+    def __init__(self, pair, deployment, forced_order, drains):
+        self.drains = drains
         self.pair, self.deployment, self.forced_order = pair, deployment, forced_order
         self.rng, self.outcome = random.Random(f"world {pair.seed}"), Outcome()
         self.has_version = bool(pair.new.earlier)
@@ -396,7 +395,7 @@ class World:
             use
             for use in (*running.release.uses, "extras")
             if verdict.restrains(
-                word, is_between_hosts=is_shared or use in ("post", "queued")
+                word, is_among_hosts=is_shared or use in ("post", "queued")
             )
         ]
 
@@ -419,13 +418,19 @@ class World:
             first = self.forced_order or verdict.order()
             await self.roll(new, first)
             outcome.is_deployed = True
+            if self.drains:
+                await self.drain()
             await self.roll_back(old, first)
-            self.phase += 10
-            await sim.skip(10 * PHASE)
-            await trio.sleep(2)
-            for n in sorted(self.unseen):
-                self.fault(n, "it has not run")
+            await self.drain()
             return await self.stop()
+
+    async def drain(self):
+        """Let all waiting work become due, and note what has not run."""
+        self.phase += 10
+        await self.sim.skip(10 * PHASE)
+        await trio.sleep(2)
+        for n in sorted(self.unseen):
+            self.fault(n, "it has not run")
 
     async def roll_back(self, old, first):
         """Deploy the old code in the other order; as the next version if there was one."""
@@ -449,8 +454,11 @@ class World:
             await self.sim.crash(name)
 
 
-def play(pair, deployment, forced_order=None):
-    """Return the outcome of a deploy. With an order, it ignores the check."""
-    world = World(pair, deployment, forced_order)
+def play(pair, deployment, forced_order=None, *, drains=False):
+    """Return the outcome of a deploy. With an order, it ignores the check.
+
+    With `drains`, the new release must finish all waiting work before its rollback.
+    """
+    world = World(pair, deployment, forced_order, drains)
     simulate(world.run, seed=pair.seed)
     return world.outcome

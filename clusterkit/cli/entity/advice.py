@@ -17,6 +17,7 @@ HOSTS: Final = "hosts"
 CALLERS: Final = "web processes"
 EITHER: Final = "either"
 UNKNOWN: Final = "unknown"
+UNSAFE: Final = ""
 
 USE_LATER: Final = "use it only from the next deploy on"
 UNUSED: Final = "the running release must not use it"
@@ -31,14 +32,14 @@ class Difference(NamedTuple):
         place: The handler, task, state or log, and the way to the value in it.
         text: What has changed.
         first: Which processes have to get the new release first: `HOSTS`, `CALLERS` or
-            `EITHER`; "" if no order is safe; `UNKNOWN` if the check cannot judge the change.
-        between_hosts: What holds in place of that order where both releases read the value.
+            `EITHER`; `UNSAFE` if no order is safe; `UNKNOWN` if the check cannot judge it.
+        advice: What else to do. Beside an order, it holds where both releases read the value.
     """
 
     place: str
     text: str
-    first: str = ""
-    between_hosts: str = ""
+    first: str = UNSAFE
+    advice: str = ""
 
     def as_data(self) -> dict[str, str]:
         """Return its members for JSON."""
@@ -47,16 +48,17 @@ class Difference(NamedTuple):
         }
 
     def __str__(self) -> str:
+        advice = self.advice
         if self.first in (HOSTS, CALLERS):
-            stored = ", or it is stored" * (self.between_hosts != TWICE)
+            stored = "" if advice == TWICE else ", or it is stored"
             advice = (
                 f"deploy the {self.first} first; if each web process is a host, or hosts "
-                f"send it to each other{stored}: {self.between_hosts}"
+                f"send it to each other{stored}: {advice}"
             )
         elif self.first == UNKNOWN:
             advice = "the check cannot judge that"
-        else:
-            advice = self.between_hosts if self.first else "no order is safe"
+        elif self.first == UNSAFE:
+            advice = f"no order is safe: {advice}" if advice else "no order is safe"
         return f"{self.place} {self.text}; {advice}"
 
 
