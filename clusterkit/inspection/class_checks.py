@@ -12,6 +12,7 @@ from enum import Enum
 from typing import TYPE_CHECKING, Any, Final, get_args
 
 from clusterkit.wire.state.rename_detector import types_in
+from clusterkit.wire.values.class_codecs import conversion_of
 from clusterkit.wire.values.class_fields import config_of, extra_of
 from clusterkit.wire.values.dataclass_and_model_codecs import own_methods, validators_of
 from clusterkit.wire.values.declared_types import aliased, hints_of, marked_type
@@ -54,7 +55,8 @@ def checks_of(cls: type) -> dict[str, str]:
     checks = {n: one for n, one in config_of(cls).items() if n.startswith(_OPTIONS)}
     if extra_of(cls) == "allow":
         checks["extra"] = "allow"
-    checks |= {method.__name__: method for method in own_methods(cls)}
+    if conversion_of(cls):  # any other class is built without its constructor
+        checks |= {method.__name__: method for method in own_methods(cls)}
     for function, info in validators_of(cls):
         checks[f"the validator {getattr(function, '__name__', '')}"] = function, info
     return {name: checksum_of(one) for name, one in checks.items()}

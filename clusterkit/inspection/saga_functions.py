@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dis
 from inspect import getattr_static, unwrap
 from types import CodeType, FunctionType, MethodType, ModuleType
 from typing import TYPE_CHECKING, Any, get_origin
@@ -14,7 +15,7 @@ from clusterkit.wire.values.annotated_classes import is_ours
 from clusterkit.wire.values.fingerprint import checksum_of
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable
 
     from clusterkit.actors.tasks.methods import TaskSpec
 
@@ -22,19 +23,20 @@ if TYPE_CHECKING:
 def functions_of(
     cls: type, sagas: list[TaskSpec]
 ) -> tuple[dict[str, FunctionType], dict[str, str]]:
-    """Return those functions, and the checksum of each that takes a `TaskRun`."""
+    """Return those functions, and the checksum of each that gets the saga's `run`.
+
+    A checksum covers the texts that the function names, since those may be the names of steps.
+    """
     waiting = [(f"self.{one.name}", one.function) for one in sagas]
     found: dict[str, FunctionType] = {}
     code: dict[str, str] = {}
     for name, function in waiting:  # the list grows meanwhile
         if name not in code:
-            code[name] = checksum_of(function)
-            named = dict(_named_by(unwrap(function), cls))
-            waiting += [
-                (n, one)
-                for n, one in named.items()
-                if place_of(TaskRun, one) is not None
-            ]
+            members = _named_by(inner := unwrap(function), cls)
+            texts = [one for one in members.values() if issubclass(type(one), str)]
+            code[name] = checksum_of([_instructions(inner.__code__), texts])
+            named = {n: one for n, one in members.items() if _is_users_function(one)}
+            waiting += [(n, one) for n, one in named.items() if _takes_run(one)]
             found |= named
     return {name: one for name, one in found.items() if name not in code}, code
 
@@ -46,8 +48,17 @@ def place_of(cls: type, function: Callable[..., Any]) -> int | None:
     return next(places, None)
 
 
-def _named_by(function: Any, cls: type) -> Iterator[tuple[str, FunctionType]]:
-    """Yield the global functions, and those of the entity, a module or a class."""
+def _takes_run(function: FunctionType) -> bool:
+    is_annotated = place_of(TaskRun, function) is not None
+    return is_annotated or "run" in signature_of(function).parameters
+
+
+def _is_users_function(member: Any) -> bool:
+    return type(member) is FunctionType and not is_ours(member)
+
+
+def _named_by(function: Any, cls: type) -> dict[str, Any]:
+    """Return the globals that it names, and the members of the entity, a module or a class."""
     names, scope = _names_in(function.__code__), function.__globals__
     members: dict[str, Any] = {name: scope.get(name) for name in names}
     # By `type`, since `isinstance` would wake a lazy proxy.
@@ -56,11 +67,17 @@ def _named_by(function: Any, cls: type) -> Iterator[tuple[str, FunctionType]]:
     }
     for prefix, owner in (owners | {"self": cls}).items():
         members |= {f"{prefix}.{n}": getattr_static(owner, n, None) for n in names}
-    for name, member in members.items():
-        is_wrapped = type(member) in (staticmethod, classmethod, MethodType)
-        found = declared_function(member.__func__ if is_wrapped else member)
-        if type(found) is FunctionType and not is_ours(found):
-            yield name, found
+    wrappers = (staticmethod, classmethod, MethodType)
+    return {
+        name: declared_function(one.__func__ if type(one) in wrappers else one)
+        for name, one in members.items()
+    }
+
+
+def _instructions(code: CodeType) -> list[Any]:
+    """Return what a function does, without its docstring and its unused parameters."""
+    pairs = ((one.opname, one.argval) for one in dis.get_instructions(code))
+    return [(op, _instructions(v) if type(v) is CodeType else v) for op, v in pairs]
 
 
 def _names_in(code: CodeType) -> list[str]:

@@ -69,6 +69,13 @@ class TypeComparison:
             if one.get("encoding", other.get("encoding")) != other.get("encoding"):
                 yield Difference(place, "is converted otherwise", UNKNOWN)
             items = one.get("items", ()), other.get("items", ())
+            is_map = self._is_row and one.get("json") == "object"
+            if (
+                is_map
+                and all(items)
+                and _key_form(items[0][0]) != _key_form(items[1][0])
+            ):
+                yield Difference(place, "has keys of other types, and so another form")
             for was, now in zip_longest(*items):
                 yield from self.of(f"{place}[…]", was, now, reader)
             if "class" in one and "class" in other:
@@ -109,17 +116,13 @@ class TypeComparison:
         is_alike = self._is_row and bool(set.intersection(*forms))
         for found in of_names(place, gone, added, reader):
             yield found._replace(first=UNKNOWN) if is_alike else found
-        # A message has the member of an enum by name, unless that is a number or a text.
-        before, after = (
-            [
-                one
-                for one in each
-                if "enum" in one and (self._is_row or not one["is_own"])
-            ]
-            for each in (old, new)
-        )
+        before, after = ([one for one in each if "enum" in one] for each in (old, new))
         for one, other in product(before, after):
-            if one["enum"] == other["enum"] or len(before + after) == 2:
+            if one["enum"] != other["enum"] and len(before + after) > 2:
+                continue
+            if one["is_own"] and not self._is_row:  # it is sent by name
+                yield from _of_checks(place, one, other)
+            else:
                 yield from passed_values(one, other)
 
     def _is_pair(self, one: Any, other: Any, old: Any, new: Any) -> bool:
@@ -231,6 +234,15 @@ def alternatives_in(type_: Any, classes: list[Any]) -> list[Any]:
             inner += [field["type"] for field in classes[one["class"]].values()]
         found += [each for part in inner for each in part]
     return found
+
+
+def _key_form(keys: Any) -> str:
+    """Return how a row has the keys of a dict: as "text", as "int", or in "pairs"."""
+    kinds = {one.get("json", one["name"]) for one in keys if "stored" not in one}
+    kinds |= {kind for one in keys for kind, _ in one.get("stored", ())}
+    return (
+        "text" if kinds <= {"text", "str"} else "int" if kinds == {"int"} else "pairs"
+    )
 
 
 def _unread_members(sent: Any, read: Any) -> list[str]:

@@ -8,6 +8,7 @@ import pytest
 
 from clusterkit import register
 from clusterkit.wire.codec import Codec
+from clusterkit.wire.state.row import StateCodec
 from clusterkit.wire.validation import Undecodable
 from clusterkit.wire.values import registration
 from clusterkit.wire.values.stream_values import decode_value, encode_value
@@ -58,6 +59,11 @@ def test_a_field_that_is_set_is_dropped_only_by_a_class_that_ignores_it(style, a
         assert isinstance(got, Undecodable)
     else:
         assert (got.items, hasattr(got, "note")) == (7, False)
+
+
+def test_a_model_that_has_dropped_a_field_can_be_stored():
+    got = received("ignore", ADDED["text"], {})
+    assert StateCodec(type(got), type(got)).write(got, {}).endswith(b'{"items":7}}')
 
 
 @pytest.mark.parametrize("style", ["dataclass", "forbid"])

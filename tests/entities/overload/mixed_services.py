@@ -315,7 +315,7 @@ class Service:
                     await trio.sleep_until(self.zero + due)
                 nursery.start_soon(self.send, senders, flow, due)
             await trio.sleep_until(self.zero + mix.end)
-            await trio.sleep(0.001)  # a call that was due in a pause has only just begun
+            await trio.sleep(0.001)  # so that the last call has begun
             with trio.move_on_after(PATIENCE):
                 while not self.is_over() or any(c.free_at for c in self.cores.values()):
                     await trio.sleep(0.5)

@@ -3,12 +3,13 @@
 import sys
 import textwrap
 import types
+from dataclasses import make_dataclass
 from typing import Any
 
 import msgpack
 import pytest
 
-from clusterkit import DurableEntity, call
+from clusterkit import DurableEntity, Entity, call
 from clusterkit.cli.entity import check as command
 from clusterkit.cli.entity.advice import TWICE, USE_LATER
 from clusterkit.cli.entity.differences import differences
@@ -38,6 +39,7 @@ AUTO = "A(Enum): X = auto()"
 RUN = "self, run: TaskRun"
 UNDO = "@ back(self, step: Undo[None]"
 ORDER = f"@saga s({RUN}) does print(self.back)"
+ATTRS = "let import attrs; let A = attrs.make_class('A', "
 ENCODED = "register(A, encode=str, decode=print)"
 
 
@@ -92,6 +94,8 @@ SAME = [
     ("A(Enum): X = 1, Y = 1; state A; f(self, a: A)", "A(Enum): X = 1; state A; f(self, a: A)"),
     ("A(Enum): X = 1, Y = 2; f(self, a: A)", "A(Enum): Y = 1, X = 2; f(self, a: A)"),
     2 * ("f(self) -> tuple[Literal['ok'], int] | tuple[Literal['no'], int]",),
+    (f"@saga s({RUN}) does print(run)", f"@saga s({RUN}) does 'Says.';print(run)"),
+    (f"{ATTRS}['x']); f(self) -> A", f"{ATTRS}dict(x=attrs.field(), y=attrs.field(default=0))); f(self) -> A"),
     2 * ("A: model_config: str = 'small'; f(self, a: A)",),
     2 * (f"B(dict): __getattr__ = dict.__getitem__; let b = B(); @saga s({RUN}) does b.x",),
     ("A(StrEnum): X = 'x'; state A", "B(Enum): Y = 'x'; state B"),
@@ -154,6 +158,8 @@ UNSAFE = [
         "has y in place of x",
     ),
     ("A(Enum): X = 1; f(self, a: A)", "A(Enum): Y = 1; f(self, a: A)", "Y in place of X"),
+    ("A(StrEnum): X = 'x'; f(self, a: A)", "A(StrEnum): X = 'x'; register(A); f(self, a: A)", "A in place of 'x'"),
+    ("state dict[int,int]", "state dict[int|str,int]", "keys of other types"),
     ("A(StrEnum): X = 'x'; register(A); f(self, a: A)", "A(StrEnum): Y = 'x'; register(A); f(self, a: A)", "Y in place of X"),
     ("A(TypedDict): x: int; version 1; f(self) -> A", "A(TypedDict): y: int; version 2; f(self) -> A", "has y in place of x"),
     (f"A: x: int; version 1; {BOTH_WAYS}", f"A: x: int; version 2; {BOTH_WAYS}", "travels both ways"),
@@ -181,6 +187,9 @@ UNKNOWN = [
     (f"A: x: Any; {TAKES}", f"A: x: int; {TAKES}", "a type in only one release"),
     ("f(self, a: Path = Path('a'))", "f(self, a: Path = Path('b'))", "another default"),
     (f"let N = NewType('N', str); A(BaseModel): x: N; {TAKES}", f"let N = NewType('N', Annotated[str, Field(max_length=1)]); A(BaseModel): x: N; {TAKES}", "its constraints"),
+    (f"let S = 'a'; @saga s({RUN}) does print(S)", f"let S = 'b'; @saga s({RUN}) does print(S)", "self.s has other code"),
+    (f"let def g(run): 1; @saga s({RUN}) does g(run)", f"let def g(run): run.x; @saga s({RUN}) does g(run)", "g has other code"),
+    (f"A(Flag): R = 1, W = 2; {TAKES}", f"A(Flag): R = 1, W = 2, RW = 3; {TAKES}", "differs in RW"),
     ("state list[int]", "state set[int]", "has set[int] in place of list[int]"),
     ("f(self, a: int = 0)", "f(self, a: int = 1)", "another default"),
     ("A: x: int = 0; state A", "A: x: int = 1; state A", "another default"),
@@ -245,6 +254,16 @@ def test_a_new_version_may_replace_an_enum_by_another(describe):
     old = describe("S(Enum): SMALL = 1; A: e: S; version 1")
     new = describe("T(Enum): LETTER = 1; A: e: T; version 2")
     assert [each.first for each in differences(old, new)] == ["either"]
+
+
+def test_a_renamed_field_of_what_a_plain_entity_saves_is_named(own_names):
+    def saving(field):
+        def dump(self) -> make_dataclass("Saved", [(field, int, 0)]): ...
+
+        return signatures_of(type("Cart", (Entity,), {"dump": dump, "load": dump}))
+
+    (found,) = differences(saving("hits"), saving("count"))
+    assert (found.place, found.first) == ("the result of dump", "unknown")
 
 
 def test_an_enum_that_stays_registered_lets_an_older_state_migrate(describe):

@@ -197,6 +197,8 @@ class Drawer:
 
     def change_of_number(self, number, style):
         changes = ["retype", "int to float", "make optional"]
+        if style == "struct":  # no `int` may stand for its `float`
+            changes = ["make optional"] + ["retype"] * (number.kind == "str")
         changes += ["widen", "narrow", "drop the bound"] * 2 * (style in MODELS)
         change, others = self.rng.choice(changes), ["int", "str", "float"]
         return change, {
