@@ -12,11 +12,12 @@ PAIRS = 8 if FULL else 2
 
 FOUND = {
     "a narrower bound": 2,
-    "a log's version": 8,
-    "a value that a log gains": 9,
-    "a field that a task's argument gains": 26,
-    "a state's version in an answer": 44,
+    "a log's version": 9,
+    "a field that a task's argument gains": 37,
     "a state's field that becomes optional": 49,
+    "the reordered enum of a log": 70,
+    "a field that a forbidding model gains": 79,
+    "a state's version in an answer": 87,
 }
 """0.6.0 passes these pairs, and their deploys fail."""
 
@@ -41,5 +42,5 @@ def test_what_the_check_passes_is_safe_to_deploy(number, sim_seed):
 
 @pytest.mark.long
 def test_a_deploy_against_the_advice_fails():
-    outcome = play(draw_pair(44), SEPARATE, forced_order=HOSTS)
+    outcome = play(draw_pair(87), SEPARATE, forced_order=HOSTS)
     assert any("NewerState" in text for text in outcome.faults)
