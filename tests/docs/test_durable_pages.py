@@ -20,7 +20,7 @@ DEPLOY = "how-to/deploy-a-change.md"
 async def test_rollback_reads_unchanged_keys_and_the_next_version_all(sim, load):
     page = load(DEPLOY, "class OldWallet")
     first, second = opened(page.OldAccount), opened(page.Account)
-    third = opened(load(DEPLOY, "version=3").Account)
+    third = opened(load("reference/stored-data.md", "version=3").Account)
     read, changed = ("read", "put", {}), ("changed", "put", {})
 
     await release(

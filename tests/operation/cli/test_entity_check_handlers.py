@@ -264,6 +264,7 @@ def test_a_renamed_field_of_what_a_plain_entity_saves_is_named(own_names):
 
     (found,) = differences(saving("hits"), saving("count"))
     assert (found.place, found.first) == ("the result of dump", "unknown")
+    assert "no rollback" in str(differences(saving("hits"), signatures_of(Running))[-1])
 
 
 def test_an_enum_that_stays_registered_lets_an_older_state_migrate(describe):

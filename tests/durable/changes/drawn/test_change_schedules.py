@@ -6,7 +6,6 @@ from tests.durable.changes.drawn.law import judge
 from tests.durable.changes.drawn.pairs import draw_pair
 from tests.durable.changes.drawn.world import HOSTS, SEPARATE, play
 from tests.marks import FULL, schedule_seeds
-from tests.promises import Promise
 
 PAIRS = 8 if FULL else 2
 
@@ -27,7 +26,6 @@ def check(seed):
     assert not breaches, f"python -m tests.durable.changes.drawn.law {seed} 1"
 
 
-@Promise("What `entity check --strict` passes is safe to deploy")
 @pytest.mark.long
 @pytest.mark.parametrize("seed", FOUND.values(), ids=list(FOUND))
 def test_a_pair_that_has_found_a_fault(seed):
