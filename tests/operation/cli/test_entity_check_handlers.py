@@ -190,6 +190,7 @@ UNKNOWN = [
     (f"let S = 'a'; @saga s({RUN}) does print(S)", f"let S = 'b'; @saga s({RUN}) does print(S)", "self.s has other code"),
     (f"let def g(run): 1; @saga s({RUN}) does g(run)", f"let def g(run): run.x; @saga s({RUN}) does g(run)", "g has other code"),
     (f"A(Flag): R = 1, W = 2; {TAKES}", f"A(Flag): R = 1, W = 2, RW = 3; {TAKES}", "differs in RW"),
+    (f"@saga s({RUN}, a: int)", f"@saga s({RUN}, b: int)", "task s has b in place of a"),
     ("state list[int]", "state set[int]", "has set[int] in place of list[int]"),
     ("f(self, a: int = 0)", "f(self, a: int = 1)", "another default"),
     ("A: x: int = 0; state A", "A: x: int = 1; state A", "another default"),
