@@ -422,12 +422,14 @@ def first_row(shape):
     return None
 
 
-def agree(sent, got):
-    """Return whether two meanings are equal in all that both releases know."""
+def agree(sent, got, dropped=()):
+    """Return whether two meanings are equal in all that both releases know, but `dropped`."""
     if isinstance(sent, dict) and isinstance(got, dict):
-        return all(agree(sent[key], got[key]) for key in sent.keys() & got.keys())
+        keys = (sent.keys() & got.keys()) - {*dropped}
+        return all(agree(sent[key], got[key], dropped) for key in keys)
     if isinstance(sent, list) and isinstance(got, list):
-        return len(sent) == len(got) and all(map(agree, sent, got))
+        pairs = zip(sent, got, strict=False)
+        return len(sent) == len(got) and all(agree(*pair, dropped) for pair in pairs)
     return sent == got
 
 

@@ -22,7 +22,7 @@ from clusterkit.errors import ClusterError
 from clusterkit.names import Address
 from clusterkit.testing import simulate
 from tests.durable.changes.drawn.processes import MODULE, Image, Imports
-from tests.durable.changes.drawn.shapes import Unmeant, agree, migrated
+from tests.durable.changes.drawn.shapes import Member, Unmeant, agree, migrated
 
 HOSTS, WEB = "hosts", "web processes"
 SEPARATE, SHARED = "separate web processes", "hosts that call each other"
@@ -255,7 +255,7 @@ class Running:
         except Unmeant as error:
             world.fault(n, str(error))
         else:
-            if not agree(world.sent[n], got):
+            if not agree(world.sent[n], got, world.dropped):
                 world.fault(n, f"{world.sent[n]} has become {got}")
 
     def migrate(self, old, version):
@@ -271,6 +271,16 @@ class World:
         self.pair, self.deployment, self.forced_order = pair, deployment, forced_order
         self.rng, self.outcome = random.Random(f"world {pair.seed}"), Outcome()
         self.has_version = bool(pair.new.earlier)
+        old, new = (
+            {
+                m.id
+                for one in release.shape.walk()
+                for m in getattr(one, "members", ())
+                if isinstance(m, Member)
+            }
+            for release in (pair.old, pair.new)
+        )
+        self.dropped = old - new if self.has_version else ()  # by `migrate`, on purpose
         self.has_extras = pair.old.extras != pair.new.extras
         self.sent, self.uses, self.pauses, self.unseen = {}, {}, {}, set()
         self.numbers, self.phase, self.opens = count(), 0, {}
