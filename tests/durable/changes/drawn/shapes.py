@@ -42,8 +42,10 @@ def peer(shape, other):
     while isinstance(other, Alias):
         other = other.of
     options = other.options if isinstance(other, Either) else [other]
-    found = (bare(one) for one in options if one and bare(one).id == bare(shape).id)
-    return next(found, None)
+    shape, options = bare(shape), [bare(one) for one in options if one]
+    if isinstance(shape, Many):
+        return next((one for one in options if isinstance(one, Many)), None)
+    return next((one for one in options if one.id == shape.id), None)
 
 
 def bare(shape):
@@ -184,9 +186,9 @@ class Many(Shape):
         return [self.of.meaning(one, names) for one in items]
 
     def migrate(self, plain, to):
-        if self.id == "list":
-            return [migrated(one, self.of, to.of) for one in plain]
-        return {key: migrated(one, self.of, to.of) for key, one in plain.items()}
+        items = plain if self.id == "list" else plain.values()
+        new = [migrated(one, self.of, to.of) for one in items]
+        return new if to.id == "list" else {str(n): one for n, one in enumerate(new)}
 
 
 @dataclass(frozen=True)
