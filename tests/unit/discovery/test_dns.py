@@ -342,10 +342,10 @@ async def test_an_unusable_answer_is_counted_and_logged(how, monkeypatch):
     "record", ["a\\ b", "\\000x", "*.example", ".".join(["a" * 60] * 5)]
 )
 async def test_a_record_with_an_invalid_host_is_skipped(record):
-    node = Node()
+    node, valid = Node(), Address("h.example", 7022)
     async with name_server(f"0 0 1 {record[:250]}.", "9 9 7022 h.example.") as server:
-        await node.run(DnsSrv(RECORD, server=server), lambda: node.found)
-    assert Address("h.example", 7022) in node.found
+        await node.run(DnsSrv(RECORD, server=server), lambda: valid in node.found)
+    assert valid in node.found
 
 
 @pytest.mark.parametrize("server", ["localhost", "ns.example:53", "", 5, "::1:x"])
