@@ -63,6 +63,8 @@ class TypeComparison:
             if old or new:
                 yield Difference(place, "has a type in only one release", UNKNOWN)
             return
+        if "rows" in self._old:  # or it is from 0.6.0
+            old, new = [*map(_as_sent, old)], [*map(_as_sent, new)]
         pairs = [(o, n) for o in old for n in new if self._is_pair(o, n, old, new)]
         yield from self._of_alternatives(place, old, new, pairs, reader)
         for one, other in pairs:
@@ -233,7 +235,11 @@ def alternatives_in(type_: Any, classes: list[Any]) -> list[Any]:
             seen.add(one["class"])
             inner += [field["type"] for field in classes[one["class"]].values()]
         found += [each for part in inner for each in part]
-    return found
+    return [*map(_as_sent, found)]
+
+
+def _as_sent(one: dict[str, Any]) -> dict[str, Any]:
+    return {**one, **one.get("by_name", {})}
 
 
 def _key_form(keys: Any) -> str:
