@@ -6,7 +6,7 @@ from collections import Counter
 from math import inf
 
 from tests.core.casts.history import UNDER_WAY, History
-from tests.core.casts.refusals import has_timed_out_in_a_pause
+from tests.core.casts.refusals import has_timed_out_in_a_pause, is_long_poll_in_a_move
 
 
 def losses_of(ledger):
@@ -90,6 +90,12 @@ def call_that_times_out_in_the_pause_of_a_move(history, call):
     return has_timed_out_in_a_pause(history, call)
 
 
+def long_poll_on_a_host_that_is_removed(history, call):
+    """Its entity moves, which may cut it. 0.5.0 left the entity running outside of the ring."""
+    removes = any(event.kind == "remove" for event in history.program.events)
+    return removes and is_long_poll_in_a_move(history, call)
+
+
 MEANT_FOR_CASTS = (
     cast_that_a_full_mailbox_has_kept_at_its_sender,
     cast_for_a_node_that_is_ending_or_away,
@@ -100,4 +106,5 @@ MEANT_FOR_CALLS = (
     call_to_a_node_that_is_ending_or_away,
     call_from_outside_whose_own_node_ends,
     call_that_times_out_in_the_pause_of_a_move,
+    long_poll_on_a_host_that_is_removed,
 )
