@@ -69,6 +69,14 @@ def test_one_calm_load_and_one_spike():
 
 
 @pytest.mark.long
+@pytest.mark.parametrize(
+    "seed", [928065, 928188], ids=["a stall of other work", "a reminder that waits"]
+)
+def test_other_work_does_not_delay_a_burst_on_a_free_loop(seed):
+    check_calm(seed)
+
+
+@pytest.mark.long
 @pytest.mark.parametrize("seed", [1500021, 1500224])
 def test_a_first_batch_that_computes_after_a_wait_is_measured(seed):
     load = draw_spike(seed)
@@ -123,6 +131,8 @@ FOUND = {
     "reminders beside chains whose ends hid the next batch": 926061,
     "cheap chains beside a flood": 927023,
     "posts and cheap chains beside calls that never wait": 927108,
+    "a hop that computes between two waits": 927143,
+    "new chains beside a full round of open ones": 928130,
 }
 
 
