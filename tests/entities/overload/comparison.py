@@ -5,7 +5,8 @@
 This prints a line for each load that fails, and a summary. With a single seed it prints
 all figures. `--control` judges runs without admission, in another order of tasks: the calm
 loads must then hold, or their slack is too small, and the spikes must fail.
-A mix runs on the releases only if one of its figures leaves room to be markedly better.
+A mix runs on the releases only if one of its figures leaves room to be markedly better,
+and a calm load only if one of its jobs fails.
 """
 
 from __future__ import annotations
@@ -49,10 +50,11 @@ def judged_run(checkout, load, is_control, player=play):
     return record_of(checkout, player, load)
 
 
-def check_calm(load, checkout, releases, is_control):
-    """Return the breaches, a table, and the releases that break the laws."""
+def check_calm(load, checkout, releases, is_control, *, is_told=False):
+    """Return the breaches, and a table."""
     ours = judged_run(checkout, load, is_control)
     free = record_of(checkout, play_without_admission, load)
+    releases = releases if is_told or ours.failed else ()
     olds = {release.name: record_of(release, play, load) for release in releases}
     records = ours, free, *olds.values()
     again = partial(record_of, checkout, play_without_admission)
@@ -75,8 +77,7 @@ def check_calm(load, checkout, releases, is_control):
         cells = "".join(f"{usual:9.3f}{most:7.3f}" for usual, most in pairs)
         table.append(f"{sum(job.work == work for job in load.jobs):4}{cells}  {work}")
     table.append("fail" + "".join(f"{len(r.failed):16}" for r in records))
-    broken = [n for n, old in olds.items() if laws.breaches_beside(load, old, free)]
-    return breaches, table, broken
+    return breaches, table
 
 
 def check_spike(load, checkout, _releases, is_control):
@@ -87,7 +88,7 @@ def check_spike(load, checkout, _releases, is_control):
     ]
     table.append(f"{'longest pause':>16} {record.longest_pause:.2f} s")
     table.append(f"{'failed':>16} {dict(Counter(record.failed.values()))}")
-    return laws.breaches_of_spike(load, record), table, []
+    return laws.breaches_of_spike(load, record), table
 
 
 def check_mix(mix, checkout, releases, is_control, *, is_told=False):
@@ -103,7 +104,7 @@ def check_mix(mix, checkout, releases, is_control, *, is_told=False):
         figures = *(column[law][0] for column in columns), least
         table.append(f"{law:>16}" + "".join(f"{figure:10.2f}" for figure in figures))
     outcomes = Counter(f"{made.flow} {made.outcome}" for made in ours.calls)
-    return breaches, [*table, f"{'outcomes':>16} {dict(outcomes)}"], []
+    return breaches, [*table, f"{'outcomes':>16} {dict(outcomes)}"]
 
 
 FAMILIES = {
@@ -116,7 +117,7 @@ FAMILIES = {
 def compare(family, seeds, products, is_control):
     """Print the failures and their sums; return whether all holds."""
     draw, check = FAMILIES[family]
-    if family == "mix":
+    if family != "spike":
         check = partial(check, is_told=len(seeds) == 1)
 
     def one(seed):
@@ -124,25 +125,21 @@ def compare(family, seeds, products, is_control):
         try:
             return load, *check(load, *pair, is_control)
         except RunFailed as error:
-            return load, [str(error)], [], []
+            return load, [str(error)], []
         finally:
             products.put(pair)
 
-    failed, broken, old_failures = 0, Counter(), Counter()
+    failed, broken = 0, Counter()
     with ThreadPoolExecutor(products.qsize()) as threads:
-        for load, breaches, table, old_fails in threads.map(one, seeds):
+        for load, breaches, table in threads.map(one, seeds):
             failed += bool(breaches)
-            old_failures.update(old_fails)
             broken.update({text.partition(":")[0] for text in breaches})
             if len(seeds) == 1:
                 say("\n".join((f"{family} {load.seed}: {load}", *table, *breaches)))
             elif breaches:
                 more = f"; and {len(breaches) - 3} more" * (len(breaches) > 3)
                 say(f"{family} {load.seed}: {load} | {'; '.join(breaches[:3])}{more}")
-    old = "".join(f"; {name} fails in {count}" for name, count in old_failures.items())
-    say(
-        f"{family}: {len(seeds) - failed} of {len(seeds)} seeds hold{old} {dict(broken)}"
-    )
+    say(f"{family}: {len(seeds) - failed} of {len(seeds)} seeds hold {dict(broken)}")
     return not failed
 
 

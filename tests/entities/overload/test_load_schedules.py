@@ -133,6 +133,8 @@ FOUND = {
     "posts and cheap chains beside calls that never wait": 927108,
     "a hop that computes between two waits": 927143,
     "new chains beside a full round of open ones": 928130,
+    "cheap chains that share a turn with a flood": 950006,
+    "chains whose first hops only wait": 950153,
 }
 
 
