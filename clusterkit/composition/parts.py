@@ -11,6 +11,7 @@ from clusterkit.entities.host import EntityHost
 from clusterkit.entities.kind import checked_entities, require_store
 from clusterkit.node import by_need
 from clusterkit.node.optional_parts import OptionalParts
+from clusterkit.runtime.shutdown.timetable import LAST_WRITES
 from clusterkit.store.database import Database
 from clusterkit.store.engine import real_engine
 from clusterkit.store.identity import announce_store
@@ -131,7 +132,7 @@ class StoreAndEntities(OptionalParts):
         self.locks.end()
         if self.database is None:
             return
-        seconds = self._plan.config.drain_timeout / 4
+        seconds = self._plan.config.drain_timeout * LAST_WRITES
         await self.database.drain(seconds)
         if self.jobs.are_working:
             if (actors := self._runtime.nursery) is not None:

@@ -10,7 +10,7 @@ import trio
 from clusterkit.cluster.state.keys import StateKeys
 from clusterkit.events import Event
 from clusterkit.names import Duration, check_timeout
-from clusterkit.node.shutdown import in_foreground
+from clusterkit.node.signals import in_foreground
 
 if TYPE_CHECKING:
     from collections import Counter

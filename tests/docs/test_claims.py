@@ -35,21 +35,14 @@ async def test_fourth_crash_within_five_seconds_is_the_last() -> None:
             await foo.call("fragile", "crash")
 
 
-async def test_signal_gives_the_drain_as_long_as_the_config_says(monkeypatch) -> None:
-    given = []
-
+async def test_signal_gives_the_drain_as_long_as_the_config_says() -> None:
     async with node(config=Config(drain_timeout=3.5)) as foo:
-        quiescence = foo._runtime.quiescence
-        schedule = quiescence.schedule
-        monkeypatch.setattr(
-            quiescence, "schedule", lambda times: (given.append(times), schedule(times))
-        )
         async with trio.open_nursery() as nursery:
             await nursery.start(foo.serve_forever)
             os.kill(os.getpid(), signal.SIGTERM)
-    [times] = given
+    times = foo._runtime.shutdown.times
     assert times.seconds == 3.5
-    assert times.longest <= 2 * 3.5  # what a process manager has to allow
+    assert times.stopped_by <= times.due_at + 3.5  # a process manager allows twice
 
 
 async def test_work_beside_a_draining_node_is_told_that_actors_are_gone() -> None:

@@ -15,8 +15,8 @@ pytestmark = [
 CHANGES = {
     "a changed share": (
         "casts",
-        "ACTORS_ENDED_BY: Final = 0.8\n",
-        "ACTORS_ENDED_BY: Final = 0.79\n",
+        "MOST: Final = 0.8\n",
+        "MOST: Final = 0.79\n",
     ),
     "a swapped order": (
         "sagas",

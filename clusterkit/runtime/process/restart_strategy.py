@@ -17,7 +17,6 @@ from typing import TYPE_CHECKING
 import trio
 
 from clusterkit.errors import ActorDown, ChildGaveUp
-from clusterkit.runtime.process.lifecycle import halfway_to, stop_in_turn
 
 if TYPE_CHECKING:
     from clusterkit.actors.supervisor import Supervisor
@@ -61,7 +60,7 @@ class Children:
         self.members: OrderedDict[SupervisedProcess, int] = OrderedDict()
         self.are_ending = False
         self._have_ended = False
-        self._turns: trio.Event | None = None  # set when `hurry` has asked all
+        self._notices: trio.Event | None = None  # set when `hurry` has asked all
         self._ends_at = inf
         self._numbers = count()
         self._strategy = server.strategy
@@ -190,8 +189,8 @@ class Children:
                 time to end, and is cancelled after it.
         """
         self._begin_ending()
-        if self._turns is not None and not restarts:  # they also wait for casts
-            await self._turns.wait()
+        if self._notices is not None and not restarts:  # they also wait for casts
+            await self._notices.wait()
         latest_first = list(reversed(self.members))
         for group in [latest_first] if self._together else zip(latest_first):
             for child in group:
@@ -205,20 +204,21 @@ class Children:
     async def hurry(self, until: float) -> None:
         """Ask all children to stop by a time, however long `end` waits for one of them.
 
-        The supervisor has the first turn, for the messages that may still need them.
+        The supervisor gets the first notice, for the messages that may still need them.
         """
-        self._turns = turns = trio.Event()
+        machine = self.supervisor.runtime.shutdown
+        self._notices = notices = trio.Event()
         try:
-            with trio.move_on_at(halfway_to(until)):
+            with trio.move_on_at(machine.times.children_at(trio.current_time(), until)):
                 while not self.are_ending:
                     await self._settled.park()
             self._begin_ending()
             if self._together:
                 for child in self.members:
                     child.request_stop()
-            await stop_in_turn(list(reversed(self.members)), until)
+            await machine.stop_in_order(list(reversed(self.members)), until)
         finally:
-            turns.set()
+            notices.set()
 
     def limit(self, until: float) -> None:
         """Cancel the children that are ending for good, if they still run at a time."""

@@ -4,6 +4,5 @@ The link acknowledges each record that it passes on, and this node is responsibl
 from then on. So nothing here blocks or raises: a record is delivered, answered with a
 refusal, or counted as dropped.
 
-An ending node holds its peers' casts here, or returns them; `node/shutdown.py` explains
-when.
+An ending node first shows each call and cast to the door, in `runtime/shutdown/`.
 """

@@ -10,7 +10,7 @@ import trio
 from clusterkit import Config
 from clusterkit.discovery import Beacons
 from clusterkit.names import Address, NodeInfo
-from clusterkit.node.shutdown import LEFT_BY
+from clusterkit.runtime.shutdown.timetable import RING_SHARE
 from clusterkit.testing.sim import simulate
 from tests.sim.rings import Listed, at, members, until
 
@@ -189,7 +189,7 @@ def test_a_source_knows_how_long_it_can_run_at_shutdown(sim_seed):
         assert sim.now - began <= 2.0
 
     simulate(main, seed=sim_seed)
-    assert left == [inf, 2.0 * LEFT_BY / 2]
+    assert left == [inf, 2.0 * RING_SHARE / 2]
 
 
 def test_a_node_with_beacons_is_dialled_before_a_long_list(

@@ -20,7 +20,7 @@ from clusterkit import (
 )
 from clusterkit.errors import NodeDown
 from clusterkit.events import LinkDown, RingChanged
-from clusterkit.runtime.receive.restart_casts import RESTART_TIME
+from clusterkit.runtime.shutdown.restart_casts import RESTART_TIME
 from clusterkit.testing import simulated
 from clusterkit.testing.sim import simulate
 from tests.promises import Promise

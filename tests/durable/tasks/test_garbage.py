@@ -79,7 +79,7 @@ async def test_a_shutdown_stops_few_sagas_at_once_while_it_has_time(
             closing.append(sum(one.state == "closing" for one in activations))
 
     if not has_time:
-        monkeypatch.setattr(drain, "halfway_to", lambda _: trio.current_time())
+        monkeypatch.setattr(drain, "halfway", lambda now, _: now)
     saga = Saga(script, is_saga=True)
     await saga.start(sim, begins=False)
     await saga.together(*(partial(saga.call, "begin", key=str(n)) for n in range(90)))

@@ -10,7 +10,7 @@ from math import inf
 import pytest
 import trio
 
-from clusterkit.node.shutdown import until_second_signal
+from clusterkit.node.signals import until_second_signal
 from tests.waiting import TIMEOUT
 
 ACTOR = """

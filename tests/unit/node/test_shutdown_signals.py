@@ -14,7 +14,7 @@ import trio
 
 from clusterkit.node import early_signals
 from clusterkit.node.early_signals import Hangups
-from clusterkit.node.shutdown import until_ending_signal
+from clusterkit.node.signals import until_ending_signal
 from tests.unit.nodes import virtual
 
 

@@ -5,18 +5,12 @@ message, or an `Own` cast. What handlers send to each other passes. So does what
 of an actor send to others while it has work, since its handlers may wait for these tasks.
 Peers reach the entities that the node keeps until these stop.
 
-Work inside may wait for new work. So the door opens:
-
-- for an actor that has a promised answer or a concurrent handler, or that a handler polls or
-  reads a stream from;
-- for an idle actor, if a handler waits for an answer of the peer that casts to it;
-- for all actors while a `terminate` runs, and also for what it has held if that outlasts its
-  turn;
-- for the node's own code at a standstill; see `quiescence`.
+`phases.fate` decides about each message, and `needs` knows for which ones the work inside may
+wait. The door carries that out, and keeps what is held.
 
 A peer's cast can go back, and a *local* cast, from this node, cannot. So an actor that makes or
 gets local casts *defers* the queued casts of peers: it begins them one at a time, and only
-while no local cast waits. `node/shutdown.py` explains the door's place in a shutdown.
+while no local cast waits.
 """
 
 from __future__ import annotations
@@ -24,20 +18,22 @@ from __future__ import annotations
 from contextlib import contextmanager
 from functools import cache
 from itertools import chain
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import trio
 
 from clusterkit.actors.server import Down
 from clusterkit.runtime.faults import NodeEnds
 from clusterkit.runtime.process.handler_code import owning_actor, running_handler
-from clusterkit.runtime.process.mailbox import Own, abandoned, is_of_peer
-from clusterkit.runtime.receive.held_casts import HeldCasts
+from clusterkit.runtime.process.mailbox import Own, is_of_peer
+from clusterkit.runtime.shutdown.held_casts import HeldCasts
+from clusterkit.runtime.shutdown.needs import Needs
+from clusterkit.runtime.shutdown.phases import Fate, Sort, fate
 from clusterkit.wire import messages as m
 from clusterkit.wire.peer_ending import is_named_actor
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Iterator
 
     from clusterkit.net.peer import Peer
     from clusterkit.runtime.process.mailbox import Item
@@ -51,27 +47,19 @@ class Door:
     """Keeps new work out of an ending node.
 
     Attributes:
-        is_closed: Whether the casts of peers are held.
-        is_holding: Whether it waits for its work. Its own new work is held then, too.
-        reaches_entities: Returns whether a peer may still use the entities of this node.
+        is_closed: Whether the node has reached `CLOSING`. Each message reads this.
+        needs: Knows for which messages it opens.
         busy: The actors that may have work.
-        terminating: The actors whose `terminate` runs.
         deferred: How many of the casts held for an actor were queued before.
     """
 
     def __init__(self, runtime: Runtime) -> None:
         self._runtime = runtime
-        self.is_closed = self.is_holding = self._is_stalled = False
-        self.reaches_entities: Callable[[Peer], bool] = lambda _: True
+        self.is_closed = False
+        self.needs = Needs(runtime)
         self.busy: dict[Process, None] = {}
         self.deferred: dict[Process, int] = {}
         self._with_local_casts: dict[Process, None] = {}  # or that had some
-        self.terminating: set[Process] = set()
-        self._promises: dict[Process, list[tuple[Record, Any]]] = {}
-        self._called: dict[Process, object] = {}  # by the handler of this message, last
-        self._polled: set[Process] = set()
-        self._senders: set[Process] = set()  # have cast to other actors of this node
-        self._late: set[Process] = set()  # have outlasted their turn to stop
         # What it holds. A waiting sender is listed under its receiver and its own actor.
         self._of_peers = HeldCasts(runtime)
         self._barred: dict[str, set[Peer]] = {}  # by actor: the senders of those casts
@@ -82,44 +70,27 @@ class Door:
         """Close the door."""
         runtime = self._runtime
         self.is_closed = True
-        for actor, calls in runtime.inbound_calls.by_actor().items():
-            if is_named_actor(actor) and (callee := runtime.registry.get(actor)):
-                items = [*callee.mailbox.queue, *filter(None, [callee.current])]
-                waiting = {id(item[0]) for item in items}
-                self._promises[callee] = [c for c in calls if id(c[0]) not in waiting]
+        self.needs.note_promises()
         runtime.inbound.end_shortcuts()
         if runtime.quick_casts is not None:
             runtime.quick_casts.end_local_casts()
 
-    @contextmanager
-    def holding(self) -> Iterator[None]:
-        """Hold the node's own new work."""
-        self.is_holding, self._is_stalled = True, False
-        try:
-            yield
-        finally:
-            self.is_holding = False
-            for process in [p for p in self._own if not self._is_cut_off(p)]:
-                self._admit_own(process)
-
-    def end_turn(self, process: Process) -> bool:
-        """Clear what delays an actor that has outlasted its turn; return if it gets another.
+    def end_notice(self, process: Process) -> bool:
+        """Clear what delays an actor that has outlasted its notice; return if it gets another.
 
         It does if it may then end soon, since it may need the actors after it.
         """
         if not self.is_closed:
             return False
-        self._late.add(process)
+        self.needs.late.add(process)
         if any(item[0][m.KIND] == m.CALL for item in process.mailbox.queue):
             process.refuse_calls(NodeEnds(self._runtime.name))
             return True
-        if process.draining and not self._has_open_work(process):  # only for streams
+        if process.draining and not self.needs.has_open_work(process):  # only streams
             if has_terminate := process.has_own_terminate():
                 process.abort_drain()
             return has_terminate
-        awaited = (
-            [*filter(_goes_on, self._with_held_work())] if self.terminating else []
-        )
+        awaited = [*filter(self.needs.serves_terminate, self._with_held_work())]
         for other in awaited:
             self.admit(other)
         return bool(awaited or process.casts_at_work())
@@ -127,87 +98,54 @@ class Door:
     # Hold new work.
 
     def holds(self, process: Process, peer: Peer, record: Record, size: int) -> bool:
-        """Return whether a peer's message stays outside; it is then held or refused."""
-        runtime, actor = self._runtime, process.name
-        has_returned = runtime.restart_casts.has_returned(actor, peer)
-        if not (is_named_actor(actor) or has_returned):
-            return self._holds_for_entity(process, peer, record)
-        is_barred = has_returned or peer in self._barred.get(actor, ())
-        if record[m.KIND] != m.CAST:
-            if is_barred and not has_returned and self._may_pass(process, peer):
-                self.admit_peers(process)
-                is_barred = False
-            if is_refused := is_barred or not process.takes_calls:
-                runtime.inbound_calls.refuse(peer, record, NodeEnds(runtime.name))
-            return is_refused
-        if has_returned and runtime.restart_casts.send_back(peer, record):
-            return True
-        if not is_barred and self._admits(process, peer, record):
+        """Carry out the fate of a peer's message; return whether it stays outside."""
+        runtime, actor, is_cast = self._runtime, process.name, record[m.KIND] == m.CAST
+        earlier: Fate = "hold" if peer in self._barred.get(actor, ()) else "admit"
+        if runtime.restart_casts.has_returned(actor, peer):
+            earlier = "return"
+        elif earlier == "hold" and not is_cast and self._may_pass(process, peer):
+            self.admit_peers(process)
+            earlier = "admit"
+        sort: Sort = "peer's cast" if is_cast else "peer's call"
+        receiver = self.needs.of_peer(process, peer, record)
+        verdict = fate(runtime.shutdown.phase, sort, receiver, earlier)
+        if verdict == "return" and not runtime.restart_casts.send_back(peer, record):
+            verdict = "hold" if earlier == "return" else "admit"  # it cannot go back
+        if verdict == "refuse":
+            runtime.inbound_calls.refuse(peer, record, NodeEnds(runtime.name))
+        elif verdict == "hold":
+            self._barred.setdefault(actor, set()).add(peer)
+            if not self._of_peers.add(peer, record, size):
+                runtime.backpressure.refuse(process, peer, record)
+            elif self._of_peers.has_choked(actor):
+                runtime.shutdown.quiescence.relieve(process)
+        elif verdict == "admit" and receiver != "working":  # a new call is not awaited
             self.busy[process] = None
-            return False
-        self._barred.setdefault(actor, set()).add(peer)
-        if not self._of_peers.add(peer, record, size):
-            runtime.backpressure.refuse(process, peer, record)
-        elif self._of_peers.has_choked(actor):
-            runtime.quiescence.relieve(process)
-        return True
-
-    def _holds_for_entity(self, process: Process, peer: Peer, record: Record) -> bool:
-        """Refuse or return a message that would start an entity again after its stop."""
-        runtime = self._runtime
-        is_open = self.reaches_entities(peer)
-        if not is_open and runtime.router.owner(process.name) == runtime.name:
-            if record[m.KIND] != m.CAST:
-                runtime.inbound_calls.refuse(peer, record, NodeEnds(runtime.name))
-                return True
-            if runtime.restart_casts.send_back(peer, record):
-                return True
-        self.busy[process] = None
-        return False
+        return verdict != "admit"
 
     def _may_pass(self, process: Process, peer: Peer) -> bool:
         """Return whether a call takes the held casts in: they are old, or it is awaited."""
-        held = len(self._of_peers.items.get(process.name, ()))
-        return held == self.deferred.get(process) or self._answers_awaited(peer) > 0
-
-    def _answers_awaited(self, peer: Peer) -> int:
-        """Return for how many answers of a peer the handlers of busy actors wait.
-
-        The peer may need to call back, or to cast, before it can answer.
-        """
-        calls = self._runtime.calls.pending.values() if peer.dependents else ()
-        callers = (call.caller for call in calls if call.peer is peer)
-        handlers = (running_handler(self._runtime, task) for task in callers if task)
-        return sum(
-            bool(handler and handler.process in self.busy) for handler in handlers
-        )
-
-    def _admits(self, process: Process, peer: Peer, record: Record) -> bool:
-        if self._runtime.restart_casts.ends_too(peer):
-            return True
-        if self.terminating and _goes_on(process):
-            return True
-        return self.awaits_message(process, record[m.EVENT])
+        held = self._of_peers.items.get(process.name, ())
+        are_old = len(held) == self.deferred.get(process)
+        return are_old or self.needs.answers_awaited(peer) > 0
 
     def wait_for(self, process: Process, cast: Envelope) -> Wait | None:
         """Return what a cast from this node has to wait for; None if it may enter."""
         handler = running_handler(self._runtime)
         sender = handler.process if handler else owning_actor(self._runtime)
         if sender is not None and sender is not process:
-            self._senders.add(sender)
-        is_inside = handler is not None or (
-            sender is not process and sender in self.busy
-        )
+            self.needs.senders.add(sender)
+        is_inside = handler or (sender is not process and sender in self.busy)
         may_be_held = cast.may_wait and not cast.is_admitted and not is_inside
         if not (may_be_held and self._holds_for(process, cast.event)):
             self.busy[process] = None
             return None
-        turn = trio.Event()
+        permit = trio.Event()
         for actor in {process, sender or process}:
-            self._waiting.setdefault(actor, []).append((turn, process, cast.event))
+            self._waiting.setdefault(actor, []).append((permit, process, cast.event))
 
         async def wait() -> None:
-            await turn.wait()
+            await permit.wait()
             cast.is_admitted = True
 
         return wait
@@ -245,7 +183,7 @@ class Door:
         process.put_back_backlog()
         casts = set[int]()
         for record, peer, *_ in filter(_is_not_local, reversed(process.mailbox.queue)):
-            if record[m.KIND] != m.CAST or self._admits(process, peer, record):
+            if record[m.KIND] != m.CAST or self.needs.takes(process, peer, record):
                 break
             self._barred.setdefault(process.name, set()).add(peer)
             casts.add(id(record))
@@ -276,77 +214,35 @@ class Door:
 
     def _holds_for(self, process: Process, event: str = "") -> bool:
         """Return whether the node's own new work for an actor is held."""
-        if process.name.startswith("_"):
-            return False
-        is_open = bool(self.terminating) or self._is_stalled
-        is_open = is_open or self.awaits_message(process, event)
-        return self._is_cut_off(process) or (self.is_holding and not is_open)
-
-    def _is_cut_off(self, process: Process) -> bool:
-        """Return whether a late actor gets no more new work.
-
-        That work could cast to actors that have stopped meanwhile.
-        """
-        return process in self._late and (
-            process in self._senders or not self._has_open_work(process)
-        )
+        receiver = self.needs.of_own(process, event)
+        return fate(self._runtime.shutdown.phase, "own new work", receiver) == "hold"
 
     # Open for what may be awaited.
 
-    def note_promise(self, process: Process, record: Record, origin: Any) -> None:
-        """Note a call or stream that is answered after its turn."""
-        if record[m.KIND] == m.CALL:
-            self._promises.setdefault(process, []).append((record, origin))
-
-    def note_request(self, process: Process, request: Envelope) -> None:
-        """Note a call or stream to an actor of this node."""
-        handler = running_handler(self._runtime, request.caller)
-        if handler is not None and handler.process in self.busy:
-            if request.kind == m.OPEN or self._called.get(process) is handler.record:
-                self._polled.add(process)
-            self._called[process] = handler.record
-
-    def awaits_message(self, process: Process, event: str = "") -> bool:
-        """Return whether an actor may wait for a message; not for one that adds to its work."""
-        handler = process.declared_handlers.get(event)
-        if (handler and handler.concurrent) or self._is_cut_off(process):
-            return False
-        is_polled = self.is_holding and process in self._polled
-        return is_polled or self._has_open_work(process)
-
-    def _has_open_work(self, process: Process) -> bool:
-        """Return whether an actor has promised an answer, or handles a cast concurrently."""
-        promises, handlers = self._promises.get(process), process.running_concurrently
-        while promises and abandoned(*promises[-1]):
-            promises.pop()
-        has_casts = handlers is not None and handlers.casts
-        return bool(promises or has_casts or process.has_open_calls())
-
-    def open_where_awaited(self, *, is_stalled: bool) -> None:
+    def open_where_awaited(self) -> None:
         """Let in what has been held for actors that may now wait for it."""
-        self._is_stalled |= is_stalled
-        awaited = cache(self._answers_awaited)
+        needs, awaited = self.needs, cache(self.needs.answers_awaited)
         for process in self._with_held_work():
             if not self._holds_for(process):
                 self._admit_own(process)
-            for turn, receiver, event in self._waiting.get(process, ()):
+            for permit, receiver, event in self._waiting.get(process, ()):
                 if not self._holds_for(process, event if process is receiver else ""):
-                    turn.set()
+                    permit.set()
             if held := self._of_peers.items.get(process.name):
-                is_idle = process not in self.busy and process not in self._senders
+                is_idle = process not in self.busy and process not in needs.senders
                 is_callback = is_idle and len(held) <= awaited(held[0][1])
-                if is_callback or all(self._admits(process, i[1], i[0]) for i in held):
+                if is_callback or all(needs.takes(process, i[1], i[0]) for i in held):
                     self.admit_peers(process)
 
     @contextmanager
     def opened(self, process: Process) -> Iterator[None]:
         """Open the door for a `terminate`, also if it closes meanwhile."""
-        self.terminating.add(process)
+        self.needs.terminating.add(process)
         self._admit_local(process)  # it may wait for its tasks
         try:
             yield
         finally:
-            self.terminating.discard(process)
+            self.needs.terminating.discard(process)
 
     def _with_held_work(self) -> list[Process]:
         barred = filter(None, map(self._runtime.registry.get, self._barred))
@@ -374,15 +270,20 @@ class Door:
     def admit_waiting_senders(self) -> bool:
         """Let each sender of this node make the cast that it waits with; False if none does."""
         waiting, self._waiting = self._waiting, {}
-        turns = [turn for turn, *_ in chain(*waiting.values()) if not turn.is_set()]
-        for turn in turns:
-            turn.set()
-        return bool(turns)
+        permits = [p for p, *_ in chain(*waiting.values()) if not p.is_set()]
+        for permit in permits:
+            permit.set()
+        return bool(permits)
+
+    def admit_own_work(self) -> None:
+        """Let in the timers' messages and `Own` casts that a wait for quiescence has held."""
+        for process in [p for p in self._own if not self.needs.is_cut_off(p)]:
+            self._admit_own(process)
 
     def _admit_local(self, process: Process) -> None:
         self._admit_own(process)
-        for turn, *_ in self._waiting.pop(process, ()):
-            turn.set()
+        for permit, *_ in self._waiting.pop(process, ()):
+            permit.set()
 
     def _admit_own(self, process: Process) -> None:
         for instance, item in self._own.pop(process, ()):
@@ -409,8 +310,3 @@ def _is_local_cast(item: Item) -> bool:
 def _is_not_local(item: Item) -> bool:
     """Return whether a message is a peer's, or a `Down`, which must not pass its casts."""
     return is_of_peer(item) or isinstance(item[0][-1], Down)
-
-
-def _goes_on(process: Process) -> bool:
-    """Return whether an actor could handle what a `terminate` waits for."""
-    return process.stop_request is None and process.ended is None

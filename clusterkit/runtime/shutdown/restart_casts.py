@@ -1,7 +1,7 @@
 """Casts from peers that find no actor because this node restarts.
 
-A node that ends returns them to their senders, which hold them for its next run. So
-each actor can receive until its own end. The next run keeps the casts that arrive before
+A node that ends returns them to their senders, which hold them until it is back. So
+each actor can receive until its own end. Its next process keeps the casts that arrive before
 the program has started their actors.
 """
 
@@ -19,7 +19,8 @@ from clusterkit.names import MAX_ACTOR_NAME
 from clusterkit.runtime.faults import NodeEnds
 from clusterkit.runtime.local_peer import LocalPeer
 from clusterkit.runtime.process.mailbox import Own, abandoned, count, is_of_peer
-from clusterkit.runtime.receive.held_casts import HeldCasts
+from clusterkit.runtime.shutdown.held_casts import HeldCasts
+from clusterkit.runtime.shutdown.phases import Phase
 from clusterkit.wire import messages as m
 from clusterkit.wire.peer_ending import ALL, LEAVE, RESTART_TIME, is_named_actor
 
@@ -42,13 +43,17 @@ class RestartCasts:
 
     def __init__(self, runtime: Runtime) -> None:
         self._runtime = runtime
-        self._is_keeping = self._is_returning = self.stays = False
+        self._is_keeping = self.stays = False
         self._keeps_until = -inf
         self._held = HeldCasts(runtime)
         self._returned: set[tuple[str, Peer]] = set()
         self._leaves: Collection[str] | None = None  # None until all actors have ended
         # The conversation in which each peer was told of that, and the record's number.
         self._announced: dict[Peer, tuple[Outgoing, int]] = {}
+
+    @property
+    def _is_returning(self) -> bool:
+        return self._runtime.shutdown.phase >= Phase.CLOSING
 
     def take(self, peer: Peer, record: Record, size: int) -> bool:
         """Keep or return a cast that has no actor; False if it has to be dropped."""
@@ -94,7 +99,7 @@ class RestartCasts:
 
     def begin_returning(self, *, stays: bool) -> None:
         """Return casts from now on, since the node stops its actors."""
-        self._is_returning, self.stays = True, stays
+        self.stays = stays
         self._stop_keeping()
         for peer in self._runtime.kernel.all_peers():
             self.announce_end(peer)
@@ -127,10 +132,11 @@ class RestartCasts:
         process.release_senders()
 
     def return_queued(self, process: Process) -> None:
-        """Return the casts that still wait for an actor whose run ends in a shutdown.
+        """Return the casts that still wait for an instance that ends in a shutdown.
 
         If its start has failed, keep them for another start, or return them later.
         """
+        runtime = self._runtime
         if self._is_keeping and process.startup is not None:
             self._held.items.setdefault(process.name, [])
         elif not self._is_returning:
@@ -139,16 +145,13 @@ class RestartCasts:
             ended = process.ended or []
             if count([item for item in ended if type(item[0]) is not Own])[0]:
                 process.ended = self._save_all(ended)
-                self._runtime.door.admit_peers(process)
+                runtime.door.admit_peers(process)
                 self.return_backlog(process)
-            elif (
-                process.crash
-                and self._runtime.router.owner(process.name) == self._runtime.name
-            ):
+            elif process.crash and runtime.router.owner(process.name) == runtime.name:
                 self.return_backlog(process)  # each cast might crash the entity again
             return
         process.put_back_backlog()
-        self._runtime.door.admit(process)
+        runtime.door.admit(process)
         if process.ended:
             process.ended = self._save_all(process.ended)
         for item in self._save_all(process.mailbox.take_from_oldest_cast()):
@@ -183,10 +186,8 @@ class RestartCasts:
         runtime = self._runtime
         if not self._is_returning or peer.connection is None:
             return
-        if (
-            peer.role != "member"
-            and self._silence_of(peer) >= runtime.config.dead_after
-        ):
+        is_silent = self._silence_of(peer) >= runtime.config.dead_after
+        if is_silent and peer.role != "member":
             return
         if self._leaves is None:
             runtime.post_control(peer, [m.REFUSED, ALL, 0, b""])
@@ -216,20 +217,14 @@ class RestartCasts:
         entries = chain(peer.outbox, peer.conversations.outgoing.unfinished())
         actors = (str(entry.about) for entry in entries if entry.kind == m.CAST)
         has_casts = any(not (a.startswith("_") or peer.has_ended(a)) for a in actors)
-        return has_casts or bool(peer.outbox.control) or not self._knows_end(peer)
+        outgoing, number = self._announced[peer]  # that all actors have ended
+        return has_casts or bool(peer.outbox.control) or outgoing.acked < number
 
     def _silence_of(self, peer: Peer) -> float:
         """Return the seconds since a peer's last byte; infinite without a connection."""
         if peer.connection is None:
             return inf
         return self._runtime.now() - peer.connection.session.last_received
-
-    def _knows_end(self, peer: Peer) -> bool:
-        """Return whether a peer has acknowledged that all actors have ended."""
-        if peer not in self._announced:
-            return False
-        outgoing, number = self._announced[peer]
-        return outgoing.acked >= number
 
     def _save_all(self, items: list[Item]) -> list[Item]:
         """Keep or send back the casts of peers; return the items that are left."""
@@ -248,11 +243,11 @@ class RestartCasts:
         runtime, actor = self._runtime, record[m.ACTOR]
         if not self._is_returning or actor.startswith("_"):
             return False
-        if peer.role == "member" and not isinstance(peer, LocalPeer) and peer.gone:
-            peer = runtime.kernel.peers.get(peer.name, peer)  # it has left, and is back
-        if not _is_peer(peer) or len(actor) > MAX_ACTOR_NAME:
+        if isinstance(peer, LocalPeer) or len(actor) > MAX_ACTOR_NAME:
             return False
-        if peer.connection is None and peer.name in runtime.absent:
+        if peer.role == "member" and peer.gone:
+            peer = runtime.kernel.peers.get(peer.name, peer)  # it has left, and is back
+        if peer.gone or (peer.connection is None and peer.name in runtime.absent):
             return False
         plain = [dict(f) if isinstance(f, Metadata) else f for f in record]
         try:
@@ -269,8 +264,3 @@ class RestartCasts:
         peer.holds_casts = True
         peer.wake()
         return True
-
-
-def _is_peer(sender: Peer | LocalPeer) -> bool:
-    """Return whether a sender is another process, which is not gone."""
-    return not isinstance(sender, LocalPeer) and not sender.gone

@@ -1,0 +1,179 @@
+"""The state of a node's shutdown, and how it stops the actors.
+
+An actor's *notice* is the time for which the next actor waits for it to stop: half of the time
+that is left. So an actor can rely on those that were started before it until it has stopped,
+and one that hangs leaves time for the others.
+"""
+
+from __future__ import annotations
+
+from contextlib import contextmanager
+from functools import partial
+from math import inf
+from typing import TYPE_CHECKING, cast as typed
+
+import trio
+
+from clusterkit.runtime.shutdown.overdue import Overdue
+from clusterkit.runtime.shutdown.phases import Phase
+from clusterkit.runtime.shutdown.quiescence import Quiescence
+from clusterkit.runtime.shutdown.timetable import Timetable
+from clusterkit.runtime.start_gate import Ending
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Collection, Iterator, Sequence
+
+    from clusterkit.runtime.process.process import Process
+    from clusterkit.runtime.process.timers import Timer
+    from clusterkit.runtime.runtime import Runtime
+
+
+class Machine:
+    """Takes a node's actors through the phases. `node/shutdown.py` calls it in this order.
+
+    Attributes:
+        times: The deadlines.
+        urgent_at: When handlers stop waiting for the restart of another node.
+    """
+
+    def __init__(self, runtime: Runtime) -> None:
+        self._runtime = runtime
+        self._reached = Phase.SERVING
+        self._wait: Phase | None = None  # `QUIETING` or `STALLED`
+        self.times, self.urgent_at = Timetable(inf, 0.0, None), inf
+        self.quiescence, self.overdue = Quiescence(runtime), Overdue(runtime)
+
+    @property
+    def phase(self) -> Phase:
+        """That of the wait for quiescence while there is one, else the one it has reached."""
+        return self._wait or self._reached
+
+    def begin(self, began: float, timeout: float | None) -> None:
+        """Enter `FINISHING` with a new timetable; again after a wait for tasks."""
+        runtime = self._runtime
+        self._reached = max(self._reached, Phase.FINISHING)
+        self.times = times = Timetable(began, runtime.config.drain_timeout, timeout)
+        self.quiescence.is_over = False
+        runtime.timers.call_after(times.watches_at - runtime.now(), self.overdue.watch)
+        runtime.ending = runtime.ending or Ending(runtime.registry)
+
+    def close(self, *, stays: bool) -> None:
+        """Enter `CLOSING`. A node that `stays` remains a member of its ring."""
+        self._reached = Phase.CLOSING
+        self._runtime.restart_casts.begin_returning(stays=stays)
+        self._runtime.door.close()
+        self.urgent_at = self.times.urgent_at(self._runtime.now())
+        self.quiescence.note_work()
+
+    async def quiet(self) -> None:
+        """Be `QUIETING` until no handler is queued or at work, if there is time."""
+        if self._wait or self.quiescence.is_over or not self._runtime.door.is_closed:
+            return
+        self._wait, began = Phase.QUIETING, self._runtime.now()
+        try:
+            await self.quiescence.wait()
+        finally:
+            self._wait, self._reached = None, max(self._reached, Phase.STOPPING)
+            self._runtime.door.admit_own_work()
+        self.times.note_wait(began, self._runtime.now())
+
+    def stall(self) -> None:
+        """Be `STALLED` for the rest of that wait."""
+        self._wait = Phase.STALLED
+
+    async def stop_actors(self) -> None:
+        """Stop the application's actors, the one that was started last first.
+
+        Those that still run at `cuts_at` are cut. An actor that has called for the
+        shutdown is asked to stop, but not waited for.
+        """
+        runtime, times, asked = self._runtime, self.times, set["Process"]()
+        me = runtime.thread.task()
+        times.begin_stop(runtime.now())
+        with trio.CancelScope() as scope, self._alarm(times.cuts_at, scope.cancel):
+            while roots := [p for p in self._roots() if p not in asked]:
+                asked.update(roots)
+                typed("Ending", runtime.ending).stopped.update(p.name for p in roots)
+                for process in roots:
+                    if process.has_in_tree(me):
+                        process.request_stop()
+                others = [p for root in reversed(roots) for p in root.apart_from(me)]
+                with self._alarm(times.hurries_at, partial(self._hurry, others)):
+                    await self.stop_in_order(others, times.hurries_at)
+                    for process in others:
+                        await process.request_stop().done.wait()
+        for process in list(runtime.registry):
+            if not (process.name.startswith("_") or process.has_in_tree(me)):
+                process.give_up()
+
+    async def stop_in_order(self, actors: Sequence[Process], until: float) -> None:
+        """Give each actor its notice. The children of a supervisor get theirs first.
+
+        A supervisor with a time limit uses this for its children, in a task of its own and
+        in any phase. So the timetable may be replaced meanwhile.
+
+        Args:
+            actors: In the order in which they stop.
+            until: By then all have been asked to stop, but for the timetable's `delay`.
+        """
+        now = self._runtime.now
+        for process in actors:
+            await self.quiet()  # the last `terminate` may have cast
+            began, done = now(), process.request_stop().done
+            await process.hurry_children(until)
+            ends = self.times.notice_ends(now(), until)
+            if self.overdue.is_decided_before(ends):
+                with trio.move_on_at(self.times.finished_by):
+                    await done.wait()
+            if self.overdue.holds_up(process):
+                continue
+            with trio.move_on_at(ends):
+                await done.wait()
+            if done.is_set():
+                self.times.note_stop(began, now(), until)
+            else:
+                with trio.move_on_at(self._extend_notice(process, until)):
+                    await done.wait()
+
+    def leave(self, members: Collection[str]) -> list[Process]:
+        """Enter `LEAVING`; see `RestartCasts.finish`."""
+        self._reached = Phase.LEAVING
+        return self._runtime.restart_casts.finish(members)
+
+    def _extend_notice(self, process: Process, until: float) -> float:
+        """Return until when the next actor waits for one that has outlasted its notice."""
+        door, now = self._runtime.door, self._runtime.now()
+        ends = self.times.notice_ends(now, until) if door.end_notice(process) else now
+        if process in door.needs.terminating:  # it may need the later actors
+            return self.times.extend_for_terminate(now, ends)
+        return ends
+
+    def _hurry(self, actors: list[Process]) -> None:
+        """Let actors stop without their concurrent handlers and promised answers."""
+        for process in actors:
+            process.abort_drain()
+            process.limit_children(self.times.cuts_at + self.times.delay)
+
+    @contextmanager
+    def _alarm(self, at: float, function: Callable[[], object]) -> Iterator[None]:
+        """Call a function if the block outlasts a deadline of the stop, and the `delay`."""
+        timers, now = self._runtime.timers, self._runtime.now
+        timer: Timer
+
+        def ring() -> None:
+            nonlocal timer
+            if (left := at + self.times.delay - now()) > 0:
+                timer = timers.call_after(left, ring)
+            else:
+                function()
+
+        timer = timers.call_after(at - now(), ring)
+        try:
+            yield
+        finally:
+            timer.cancel()
+
+    def _roots(self) -> Iterator[Process]:
+        """Return the application's actors that have no supervisor to end them."""
+        every = self._runtime.registry
+        return (p for p in every if not (p.supervisor or p.name.startswith("_")))

@@ -1,0 +1,74 @@
+"""The phases of a shutdown, and the fate of a message in each. Nothing here has state.
+
+    SERVING → FINISHING → CLOSING → QUIETING ⇄ STOPPING → LEAVING
+                                        ↘ STALLED ↗
+
+A shutdown that was cancelled begins again, but a door that has closed stays closed.
+"""
+
+from __future__ import annotations
+
+from enum import IntEnum
+from typing import Literal
+
+
+class Phase(IntEnum):
+    """How far a node has come with its shutdown."""
+
+    SERVING = 0
+    """It has announced no end. It may be waiting for tasks that no other node could take."""
+    FINISHING = 1
+    """Jobs and tasks finish, and entities move. Only actors can still start actors."""
+    CLOSING = 2
+    """The door closes, and the peers are told. Casts can go back from now on."""
+    QUIETING = 3
+    """It waits until no handler is queued or at work; again before each actor stops."""
+    STALLED = 4
+    """That wait sees no advance. A handler may await an event that a timer or a task sets."""
+    STOPPING = 5
+    """The entities that it has kept stop, or one of the actors does."""
+    LEAVING = 6
+    """All actors have ended or are cut. It leaves the ring, and closes its links."""
+
+
+Fate = Literal["admit", "hold", "return", "refuse"]
+"""A message enters the mailbox, waits at the door, goes back to its sender, or fails."""
+
+Sort = Literal["peer's cast", "peer's call", "own new work"]
+"""What has to pass the door. A stream counts as a call. The node's *own new work* is a
+timer's message, an `Own` cast, or a cast from code that is no handler. Calls within the node
+and the casts of its handlers always enter."""
+
+Receiver = Literal["open", "working", "stopping", "stopped"]
+"""How the receiver stands to a message; `Needs` finds that out.
+
+- open: Work inside may wait for it, or its sender ends, too. To peers, so is an entity.
+- working: It can finish without the message.
+- stopping: For a call, it was asked to stop. For own work, it has outlasted its notice.
+- stopped: It is an entity that the message would start again after its stop.
+"""
+
+
+def fate(phase: Phase, sort: Sort, receiver: Receiver, earlier: Fate = "admit") -> Fate:
+    """Return what becomes of a message for an actor or entity that exists.
+
+    A peer's cast that is held enters if its receiver opens. It goes back if that still has
+    work at `returns_at`, or has stopped, or if the door holds a whole window of the peer's.
+
+    Args:
+        phase: That of the node.
+        sort: What it is.
+        receiver: How its receiver stands to it.
+        earlier: The fate of the peer's earlier casts to that receiver. It must not
+            overtake them.
+    """
+    if phase < Phase.CLOSING:
+        return "admit"
+    if sort == "own new work":
+        would_prolong = receiver == "working" and phase is Phase.QUIETING
+        return "hold" if would_prolong or receiver == "stopping" else "admit"
+    if earlier == "return" or receiver == "stopped":
+        return "return" if sort == "peer's cast" else "refuse"
+    if sort == "peer's call":
+        return "refuse" if earlier == "hold" or receiver == "stopping" else "admit"
+    return "admit" if earlier == "admit" and receiver == "open" else "hold"
