@@ -93,39 +93,9 @@ class StoreAndEntities(OptionalParts):
         if self.entities is not None:
             self.entities.discovery.refresh()
 
-    def limit_holds(self, began: float) -> None:
-        """Count the grace of the entities' tasks from a time; `-inf` ends it."""
-        if self.entities is not None:
-            self.entities.holds.limit(began)
-
-    def release_attempts(self) -> None:
-        """Prepare the stored tasks for a kill during the shutdown."""
-        if self.entities is not None:
-            self._runtime.spawn(self.entities.drain.release_attempts)
-
     def stop_jobs(self) -> bool:
         """Begin no more runs; return whether there are `jobs` to finish."""
         return self.jobs.stop()
-
-    async def until_released(self, began: float, timeout: float) -> bool:
-        """Wait for the entities that tasks hold here; return whether there were any."""
-        host = self.entities
-        return host is not None and await host.drain.until_released(began, timeout)
-
-    async def hand_over(self, deadline: float) -> bool:
-        """Move the entities to other hosts; return whether this node keeps some."""
-        host = self.entities
-        return host is not None and await host.drain.hand_over(deadline)
-
-    async def stop_entities(self, deadline: float) -> None:
-        """Stop the entities that it keeps."""
-        if self.entities is not None:
-            await self.entities.drain.stop(deadline)
-
-    async def finish(self, deadline: float) -> None:
-        """End the last entities, after the actors have stopped."""
-        if self.entities is not None:
-            await self.entities.drain.finish(deadline)
 
     async def drain(self) -> None:
         """Wait for the last writes. A job keeps its lock for as long as its thread works."""

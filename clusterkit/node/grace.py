@@ -37,7 +37,7 @@ class Grace:
 
     def __init__(self, runtime: Runtime, features: Features) -> None:
         self._runtime = runtime
-        self._features, self._optional = features, features.optional
+        self._members, self._host = features.members, features.optional.entities
         self._began = inf
 
     def __repr__(self) -> str:
@@ -51,8 +51,9 @@ class Grace:
         """Start the clock, unless it runs; return whether there are tasks to wait for."""
         now = self._runtime.now()
         self._began = began = min(self._began, now)
-        self._optional.limit_holds(began)
-        self._optional.release_attempts()
+        if self._host is not None:
+            self._host.holds.limit(began)
+            self._runtime.spawn(self._host.drain.release_attempts)  # it may be killed
         runs = [run for tasks in self._awaited() for run in tasks.in_grace(began)]
         if runs:
             left = began + max(run.spec.grace for run in runs) - now
@@ -75,15 +76,16 @@ class Grace:
         Returns:
             The seconds that do not count as those; 0 if it has waited only for handlers.
         """
-        before = self._runtime.now()
-        has_waited = False
+        host, before, has_waited = self._host, self._runtime.now(), False
         while True:
-            has_waited |= await self._optional.until_released(self._began, timeout)
+            if host is not None:
+                has_waited |= await host.drain.until_released(self._began, timeout)
             if not any(self._awaited()):
                 break
             has_waited = True
             await trio.sleep(POLL_INTERVAL)
-        self._optional.limit_holds(-inf)
+        if host is not None:
+            host.holds.limit(-inf)
         return self._runtime.now() - before if has_waited else 0.0
 
     def _awaited(self) -> Iterator[Tasks]:
@@ -94,6 +96,6 @@ class Grace:
         """Return whether another host takes an entity; for an actor, another member."""
         kind, is_entity, _ = tasks.process.name.partition("/")
         if not is_entity:
-            return len(self._features.members.alive()) > 1
+            return len(self._members.alive()) > 1
         hosts = self._runtime.router.placement.kinds.get(kind, ())
         return any(host.node.id != self._runtime.name for host in hosts)

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import logging
 from collections import Counter
+from logging import WARNING
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -82,7 +83,9 @@ class DropCounts:
         self._interval = interval
         self._is_finished = False
         self._unpublished: dict[_Kind, int] = {}
-        self._throttle = LogThrottle(trio.current_time, silence=SILENCE)
+        now = trio.current_time
+        self._throttle = LogThrottle(now, silence=SILENCE)
+        self._casts = LogThrottle(now, silence=CAST_SILENCE, most=MAX_KINDS)
 
     def __repr__(self) -> str:
         return f"<DropCounts dropped={self.dropped.total()} busy={self.busy.total()}>"
@@ -140,6 +143,25 @@ class DropCounts:
         self.busy[reason] += 1
         self._note((Busy, reason, peer, _cut(actor)), 1)
 
+    def log_cast(
+        self, actor: str, cast: str, peer: str, error: object, level: int = WARNING
+    ) -> None:
+        """Log a cast that no handler took, at most once per `CAST_SILENCE`.
+
+        Args:
+            actor: The actor that it was for.
+            cast: The event.
+            peer: The node or tool that sent it.
+            error: Why it was dropped.
+            level: Level of the line. From `ERROR` on it is on stderr even if the
+                program has not configured logging.
+        """
+        actor, cast = text_of(actor, MAX_TEXT), text_of(cast, MAX_TEXT)
+        due = self._casts.due(actor, cast)
+        if due is not None:
+            fields = {"actor": actor, "cast": cast, "peer": peer, "error": error}
+            log(logger, level, "cast_dropped", **fields, **due)
+
     def _note(self, kind: _Kind, n: int) -> None:
         """Add to the counts that are published next.
 
@@ -168,7 +190,7 @@ class DropCounts:
         due = self._throttle.due(event, reason, peer, actor)
         if due is None:
             return
-        level = logging.INFO if reason in _HARMLESS else logging.WARNING
+        level = logging.INFO if reason in _HARMLESS else WARNING
         fields = {"reason": reason, "peer": peer or None, "actor": actor or None}
         hint = _OVERLOAD_HINT if reason == "overload" else None
         log(logger, level, event, **fields, n=n, **due, hint=hint)
@@ -181,42 +203,3 @@ def _cut(name: str) -> str:
     """
     name = "".join(name.partition("/")[:2])
     return name if len(name) <= MAX_TEXT else text_of(name, MAX_TEXT)
-
-
-class DroppedCasts:
-    """Logs casts that no handler took, each at most once per `CAST_SILENCE`.
-
-    Args:
-        clock: Returns the time, in seconds.
-    """
-
-    def __init__(self, clock: Callable[[], float]) -> None:
-        self._throttle = LogThrottle(clock, silence=CAST_SILENCE, most=MAX_KINDS)
-
-    def __repr__(self) -> str:
-        return f"<DroppedCasts {self._throttle!r}>"
-
-    def log(
-        self,
-        actor: str,
-        cast: str,
-        peer: str,
-        error: object,
-        *,
-        level: int = logging.WARNING,
-    ) -> None:
-        """Log a dropped cast, unless the same was logged lately.
-
-        Args:
-            actor: The actor that it was for.
-            cast: The event.
-            peer: The node or tool that sent it.
-            error: Why it was dropped.
-            level: Level of the line. From `ERROR` on it is on stderr even if the
-                program has not configured logging.
-        """
-        actor, cast = text_of(actor, MAX_TEXT), text_of(cast, MAX_TEXT)
-        due = self._throttle.due(actor, cast)
-        if due is not None:
-            fields = {"actor": actor, "cast": cast, "peer": peer, "error": error}
-            log(logger, level, "cast_dropped", **fields, **due)

@@ -30,12 +30,13 @@ class Ending:
 
     Attributes:
         stopped: Names of the actors that the node has asked to stop.
+        started: The actors that were started during the end.
     """
 
     def __init__(self, registry: Registry) -> None:
         self.stopped: set[str] = set()
         self._registry = registry
-        self._late: set[Process] = set()
+        self.started: set[Process] = set()
 
     def check(self, name: str | None, task: trio.lowlevel.Task) -> None:
         """Check that a task may start an actor with this name.
@@ -50,13 +51,9 @@ class Ending:
             starter is None
             or name in self.stopped
             or (self.stopped and _handles_down(starter))
-            or (starter in self._late and starter.stop_request is not None)
+            or (starter in self.started and starter.stop_request is not None)
         ):
             raise StartRefused("this node is ending", "not sent")
-
-    def add(self, process: Process) -> None:
-        """Note an actor that is started during the end."""
-        self._late.add(process)
 
 
 def _handles_down(process: Process) -> bool:

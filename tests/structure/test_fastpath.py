@@ -17,7 +17,7 @@ REFUSALS = re.compile(
 )
 """Functions that build an error, or answer, count or log with one."""
 
-COUNTERS = {"drop_counts", "dropped", "dropped_casts", "refused", "undelivered"}
+COUNTERS = {"drop_counts", "dropped", "refused", "undelivered"}
 
 
 def name_of(node):

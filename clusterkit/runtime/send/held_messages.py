@@ -65,6 +65,7 @@ def _send_deferred(runtime: Runtime, envelope: Envelope) -> None:
     try:
         runtime.outbound.try_send(envelope)
     except Exception as error:  # noqa: BLE001 - its sender has gone on; middleware may raise
+        actor = envelope.actor
         if not isinstance(error, NoSuchActor):  # that one is counted
-            runtime.inbound.report_undelivered(envelope.node, envelope.actor, 1)
-        runtime.dropped_casts.log(envelope.actor, envelope.event, runtime.name, error)
+            runtime.inbound.report_undelivered(envelope.node, actor, 1)
+        runtime.drop_counts.log_cast(actor, envelope.event, runtime.name, error)

@@ -39,13 +39,18 @@ PIECE: Final = 32 * 1024
 
 
 class RestartCasts:
-    """Keeps casts at the start of a node, and returns them at its end."""
+    """Keeps casts at the start of a node, and returns them at its end.
+
+    Attributes:
+        kept: The casts for actors that have not started yet.
+        stays: Whether the ending node remains a member of its ring.
+    """
 
     def __init__(self, runtime: Runtime) -> None:
         self._runtime = runtime
         self._is_keeping = self.stays = False
         self._keeps_until = -inf
-        self._held = HeldCasts(runtime)
+        self.kept = HeldCasts(runtime)
         self._returned: set[tuple[str, Peer]] = set()
         self._leaves: Collection[str] | None = None  # None until all actors have ended
         # The conversation in which each peer was told of that, and the record's number.
@@ -60,10 +65,10 @@ class RestartCasts:
         runtime, actor = self._runtime, record[m.ACTOR]
         if not self._is_keeping:
             return self.send_back(peer, record)
-        has_run = runtime.registry.had(actor) and actor not in self._held.items
+        has_run = runtime.registry.had(actor) and actor not in self.kept.items
         if has_run or not is_named_actor(actor):
             return False
-        return self._held.add(peer, record, size)
+        return self.kept.add(peer, record, size)
 
     def keep(self) -> None:
         """Keep the casts for actors that have not started yet, until `RESTART_TIME`."""
@@ -86,14 +91,10 @@ class RestartCasts:
         await trio.sleep(max(0.0, self._keeps_until - self._runtime.now()))
         self._stop_keeping()
 
-    def deliver_to(self, process: Process) -> None:
-        """Give a new actor the casts that were held for it."""
-        self._held.deliver_to(process)
-
     def _stop_keeping(self) -> None:
         self._is_keeping = False
-        for actor in list(self._held.items):
-            for record, peer, *_ in self._held.take(actor):
+        for actor in list(self.kept.items):
+            for record, peer, *_ in self.kept.take(actor):
                 if not self.send_back(peer, record):
                     self._runtime.inbound.drop_unknown(record, peer.name)
 
@@ -138,7 +139,7 @@ class RestartCasts:
         """
         runtime = self._runtime
         if self._is_keeping and process.startup is not None:
-            self._held.items.setdefault(process.name, [])
+            self.kept.items.setdefault(process.name, [])
         elif not self._is_returning:
             return
         elif not (process.stop_request or process.startup):  # it has crashed or exited
@@ -233,7 +234,7 @@ class RestartCasts:
             record, sender = item[:2]
             is_cast = record[m.KIND] == m.CAST
             if is_cast and self._is_keeping and not isinstance(sender, LocalPeer):
-                self._held.items.setdefault(record[m.ACTOR], []).append(item)
+                self.kept.items.setdefault(record[m.ACTOR], []).append(item)
             elif not (is_cast and self.send_back(sender, record)):
                 left.append(item)
         return left

@@ -9,7 +9,7 @@ import trio
 
 from clusterkit.errors import NoSuchActor
 from clusterkit.runtime import registry
-from clusterkit.runtime.drop_counts import CAST_SILENCE, MAX_KINDS, DroppedCasts
+from clusterkit.runtime.drop_counts import CAST_SILENCE, MAX_KINDS, DropCounts
 from tests.promises import Promise
 from tests.unit.nodes import alone, pair, virtual
 from tests.unit.servers import Counter
@@ -113,22 +113,29 @@ async def test_abcast_drops_what_an_unknown_actor_would_get_on_every_node():
         assert b.statistics().unknown_casts == 0
 
 
-def test_the_number_of_remembered_names_is_bounded(caplog):
-    dropped = DroppedCasts(lambda: 0.0)
+def counts():
+    return DropCounts(None, None, 1.0)
+
+
+@virtual
+async def test_the_number_of_remembered_names_is_bounded(caplog):
+    dropped = counts()
     for number in range(2 * MAX_KINDS):
-        dropped.log("x", f"made up {number}", "evil", "no")
-    assert repr(dropped) == f"<DroppedCasts <LogThrottle kinds={MAX_KINDS}>>"
+        dropped.log_cast("x", f"made up {number}", "evil", "no")
+    assert repr(dropped._casts) == f"<LogThrottle kinds={MAX_KINDS}>"
     assert len(caplog.records) == MAX_KINDS
 
 
-def test_a_long_name_makes_a_short_line(caplog):
-    DroppedCasts(lambda: 0.0).log("x", "y" * 100_000, "evil", "no")
+@virtual
+async def test_a_long_name_makes_a_short_line(caplog):
+    counts().log_cast("x", "y" * 100_000, "evil", "no")
     assert len(caplog.records[-1].getMessage()) < 400
 
 
-def test_nothing_is_logged_below_the_level_of_the_logger(caplog):
+@virtual
+async def test_nothing_is_logged_below_the_level_of_the_logger(caplog):
     caplog.set_level(logging.CRITICAL, "clusterkit.actors")
-    DroppedCasts(lambda: 0.0).log("x", "y", "z", "no")
+    counts().log_cast("x", "y", "z", "no")
     assert caplog.records == []
 
 
