@@ -1,6 +1,6 @@
 """`ExactlyOnce`: an application's SQL takes effect once, however often its turn runs.
 
-`durable.once_ids` checks the calling turn or step, and `transactions.once_table`
+`sagas.once_ids` checks the calling turn or step, and `transactions.once_table`
 has the SQL.
 """
 

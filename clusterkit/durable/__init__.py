@@ -2,7 +2,8 @@
 
 `entities/` places and moves all entities; this package adds what makes one durable. It is
 one layer with `sagas/`, and they import each other: a load resumes an entity's tasks, and a
-task stores its steps in turns. The class that users write is in `actors/durable.py`.
+task stores its steps in turns. Here, only `activation.py`, `host.py` and `posts/delivery.py`
+import `sagas/`. The class that users write is in `actors/durable.py`.
 
 The state of a durable entity is one row of the store. The row has a *revision* (the
 column `version`), which each commit compares and raises. So of two hosts that run the

@@ -8,7 +8,7 @@ from __future__ import annotations
 from contextlib import suppress
 from functools import partial
 from math import ceil, inf
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, cast
 
 import trio
 
@@ -41,6 +41,7 @@ if TYPE_CHECKING:
     from clusterkit.durable.tables import Loaded
     from clusterkit.entities.host import EntityHost
     from clusterkit.entities.kind import Kind
+    from clusterkit.sagas.durable_tasks import DurableTasks
 
 TIMEOUT_SHARE: Final = 0.125
 """The share of its callers' timeout that a commit may take under overload. A call awaits about
@@ -179,6 +180,13 @@ class DurableHost:
 
     def _wake_task(self, name: str, task: int) -> None:
         self.task_recoveries[name.partition("/")[0]].offer_place(name, task)
+
+    def waiting_tasks(self, name: str) -> set[int]:
+        """Return the ids of an entity's tasks that only wait on this host."""
+        activation = self.host.kinds[name.partition("/")[0]].activations.get(name)
+        tasks = cast("DurableTasks | None", activation and activation.tasks)
+        runs = tasks.records_of_runs if tasks else {}
+        return {record.id for run, record in runs.items() if run.is_waiting}
 
     def activation(self, kind: Kind, name: str) -> DurableActivation:
         """Return a new activation."""

@@ -7,7 +7,7 @@ state pays for these reads.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.actors.durable import no_such_entity
 from clusterkit.clock import SECOND
@@ -20,8 +20,8 @@ from clusterkit.errors import (
     NoSuchEntity,
     StoreError,
 )
-from clusterkit.sagas.statements import STEPS, TASK_RECORDS
 from clusterkit.store.statements import LoadSubquery
+from clusterkit.store.tasks.loads import STEPS, TASK_RECORDS
 from clusterkit.store.tasks.record_rows import PARKED, task_name
 from clusterkit.store.tasks.step_rows import OPEN, Step, parse_id, parse_step
 from clusterkit.wire.state.row import parse_row
@@ -29,7 +29,6 @@ from clusterkit.wire.state.row import parse_row
 if TYPE_CHECKING:
     from clusterkit.durable.host import DurableHost
     from clusterkit.durable.tables import Loaded
-    from clusterkit.sagas.durable_tasks import DurableTasks
 
 NEW_TASK: Final = 3 * SECOND
 """How long requests wait for any durable task, since it may assign the state."""
@@ -61,17 +60,9 @@ async def absence_of(durables: DurableHost, name: str) -> Exception | None:
     codec = durables.host.runtime.kernel.codec
     if row.data and parse_row(row.data, codec)[1] is not None:
         return None
-    if posts or _may_create(cls, row, _waiting_tasks(durables, name)):
+    if posts or _may_create(cls, row, durables.waiting_tasks(name)):
         return NodeDown(f"{name} has no state yet", "not sent")
     return no_such_entity(cls, key)
-
-
-def _waiting_tasks(durables: DurableHost, name: str) -> set[int]:
-    """Return the ids of an entity's tasks that only wait on this host."""
-    activation = durables.host.kinds[name.partition("/")[0]].activations.get(name)
-    tasks = cast("DurableTasks | None", activation and activation.tasks)
-    runs = tasks.records_of_runs if tasks else {}
-    return {record.id for run, record in runs.items() if run.is_waiting}
 
 
 def _may_create(cls: Any, row: Loaded, waiting: set[int]) -> bool:

@@ -18,7 +18,6 @@ from clusterkit.durable.answers.expiry import prune_regularly
 from clusterkit.durable.answers.statements import CALLERS, KEYS, PAGES
 from clusterkit.durable.intents import STORED_INTENTS
 from clusterkit.errors import StoreDown, StoreError
-from clusterkit.sagas.statements import STEPS, TASK_RECORDS
 from clusterkit.store.batch import BatchQueue
 from clusterkit.store.clock_guard import ClockGuard
 from clusterkit.store.compare_and_set import Save, holds, stamp_for
@@ -40,6 +39,7 @@ from clusterkit.store.schema import (
 )
 from clusterkit.store.statements import execute_for
 from clusterkit.store.tasks.line_rows import LineRequest, read_first
+from clusterkit.store.tasks.loads import STEPS, TASK_RECORDS
 from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:

@@ -1,4 +1,4 @@
-"""The SQL statements that load and change the records, steps and alarms of durable tasks.
+"""The SQL statements that change the records, steps and alarms of durable tasks.
 
 A commit has at most one row for each record: an insert, an update or a delete.
 """
@@ -10,27 +10,16 @@ from typing import Final
 from clusterkit.entities.reminders.rows import COUNTS
 from clusterkit.store.statements import (
     CommitStatement,
-    LoadSubquery,
     given_ctids,
     matching_ctids,
 )
 from clusterkit.store.tasks.alarm_rows import ALARMS
-
-_PROGRESS: Final = {"state": str, "attempt": int, "unfinished": int, "crashes": int}
-_COLUMNS: Final = {"id": int, "name": str, "task_key": str, **_PROGRESS, "data": bytes}
-_NAMES: Final = ", ".join(_COLUMNS)
-
-TASK_RECORDS: Final = LoadSubquery(
-    _COLUMNS,
-    f"""select {_NAMES} from ck_task
-    where kind = wanted.kind and key = wanted.key and id >= 0""",  # noqa: S608
-)
-"""All records of an entity, but not the runs that wait behind them."""
+from clusterkit.store.tasks.loads import COLUMNS, NAMES, PROGRESS
 
 INSERTED: Final = CommitStatement(
     "marked",
-    _COLUMNS,
-    f"insert into ck_task (kind, key, {_NAMES}) select kind, key, {_NAMES} from given",  # noqa: S608
+    COLUMNS,
+    f"insert into ck_task (kind, key, {NAMES}) select kind, key, {NAMES} from given",  # noqa: S608
 )
 """Writes a new record."""
 
@@ -44,9 +33,9 @@ _IS_KEPT: Final = (
 # It inserts nothing. A conflict finds each row by the primary key, and a join may not.
 UPDATED: Final = CommitStatement(
     "updated",
-    {"id": int, "name": str, **_PROGRESS, "data": bytes},
-    f"""insert into ck_task as kept (kind, key, {_NAMES})
-    select kind, key, {_NAMES} from given, lateral (select task_key from ck_task
+    {"id": int, "name": str, **PROGRESS, "data": bytes},
+    f"""insert into ck_task as kept (kind, key, {NAMES})
+    select kind, key, {NAMES} from given, lateral (select task_key from ck_task
       where kind = given.kind and key = given.key and id = given.id for update) found
     on conflict (kind, key, id) do update {_CHANGE}""",  # noqa: S608
     sqlite=f"update ck_task as kept {_CHANGE} from given excluded where {_IS_KEPT}",
@@ -60,13 +49,6 @@ DELETED: Final = CommitStatement(
     sqlite="delete from ck_task where (kind, key, id) in (select kind, key, id from given)",
 )
 """Removes a record."""
-
-STEPS: Final = LoadSubquery(
-    {"id": str, "data": bytes},
-    """select id, data from ck_answer where kind = wanted.kind
-    and key = wanted.key and id >= 's' and id < 't'""",
-)
-"""The steps of all tasks of an entity; see `store.tasks.step_rows`."""
 
 _IS_IN_RANGE: Final = """found.kind = given.kind and found.key = given.key
   and found.id >= given.low and found.id < given.high"""

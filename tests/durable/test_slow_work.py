@@ -6,8 +6,6 @@ import pytest
 import trio
 
 from clusterkit import Rejected, create_client
-from clusterkit.durable import late_restart
-from clusterkit.durable.late_restart import LONGEST_WAIT
 from clusterkit.durable.posts import post_poller
 from clusterkit.entities.saving.revalidation import INTERVAL
 from clusterkit.errors import (
@@ -17,6 +15,8 @@ from clusterkit.errors import (
     MailboxFull,
     RemoteFault,
 )
+from clusterkit.sagas import late_restart
+from clusterkit.sagas.late_restart import LONGEST_WAIT
 from clusterkit.testing import simulated
 from tests.promises import Promise
 from tests.waiting import eventually

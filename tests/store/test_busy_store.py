@@ -10,11 +10,11 @@ import trio
 from clusterkit import DurableEntity, call, task
 from clusterkit.durable.answers.statements import CALLERS
 from clusterkit.errors import StoreDown
-from clusterkit.sagas.statements import TASK_RECORDS
 from clusterkit.store import batch
 from clusterkit.store.engine import Attempt
 from clusterkit.store.load_query import read_snapshots
 from clusterkit.store.pool import Pool
+from clusterkit.store.tasks.loads import TASK_RECORDS
 from clusterkit.testing import simulated
 from tests.store.nodes import node_with, together
 from tests.waiting import until

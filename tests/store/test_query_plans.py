@@ -50,7 +50,7 @@ NOT_RUN = {
     r"^store/dialect.py": "It is a part of other statements.",
     r"^cli/entity/spool.py": "It runs on a temporary file, not on the store.",
     r"^transactions/": "It runs on the application's connection.",
-    r"^durable/once_ids.py": "An error prints it for an operator.",
+    r"^sagas/once_ids.py": "An error prints it for an operator.",
     r"^store/sequences.py\S+ (select moved|select max.id. from ck_|update)": (
         "It runs once, after logical replication."
     ),

@@ -124,7 +124,7 @@ async def main():
         assert "clusterkit.feeds.host" in loaded()
         async with node_with("bar", entities=[Cart]) as bar:
             before = loaded()
-            assert {"clusterkit.durable.once_ids", "clusterkit.sagas.steps.step_try"} < before
+            assert {"clusterkit.sagas.once_ids", "clusterkit.sagas.steps.step_try"} < before
             assert "clusterkit.durable.host" not in before
             await foo.meet(bar.address)
             assert await foo.entity(Cart, 1).call(Cart.size) == 0

@@ -23,6 +23,7 @@ from clusterkit.actors.tasks.run_keys import derived_key
 from clusterkit.clock import SECOND
 from clusterkit.durable.dispatch import run_turn
 from clusterkit.durable.intents import OF_POST, Intent, forget
+from clusterkit.durable.posts.child_events import CANCEL, OUTCOME, START
 from clusterkit.durable.posts.post import (
     AT_ONCE,
     MILLISECOND,
@@ -53,13 +54,7 @@ from clusterkit.runtime.faults import describe, text_of
 from clusterkit.runtime.local_peer import LocalPeer
 from clusterkit.sagas import attempts
 from clusterkit.sagas.children import inbox
-from clusterkit.sagas.children.outbox import (
-    CANCEL,
-    OUTCOME,
-    START,
-    failure,
-    tell_parent,
-)
+from clusterkit.sagas.children.outbox import failure, tell_parent
 from clusterkit.sagas.task_outcome import keep_refusal
 from clusterkit.wire import messages as m
 from clusterkit.wire.state.rename_detector import RenamedField

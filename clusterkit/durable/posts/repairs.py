@@ -17,6 +17,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from clusterkit.clock import SECOND
+from clusterkit.durable.posts.child_events import CANCEL, OUTCOME, START
 from clusterkit.durable.posts.post import (
     AT_ONCE,
     HURRIED,
@@ -27,7 +28,6 @@ from clusterkit.durable.posts.post import (
 )
 from clusterkit.entities.failures import DROPPED, HELD, LONGEST_PAUSE, MAX_TRIES
 from clusterkit.locks.schedule import as_text
-from clusterkit.sagas.children.outbox import CANCEL, OUTCOME, START
 from clusterkit.store.schema import exists
 
 if TYPE_CHECKING:

@@ -21,8 +21,8 @@ import trio
 
 from clusterkit.entities.failures import LONGEST_PAUSE, retry_pause
 from clusterkit.errors import NewerState, StoreError
-from clusterkit.sagas.statements import TASK_RECORDS
 from clusterkit.sagas.task_record import is_unique, open_attempts
+from clusterkit.store.tasks.loads import TASK_RECORDS
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -9,12 +9,9 @@ from clusterkit.durable.turn import Turn
 from clusterkit.errors import DecodeError
 from clusterkit.sagas import attempts
 from clusterkit.sagas.lifecycle import State, TaskStatus
-from clusterkit.sagas.statements import (
-    STEPS,
-    STEPS_DELETED,
-    TASK_RECORDS,
-)
+from clusterkit.sagas.statements import STEPS_DELETED
 from clusterkit.sagas.waits.parking import tasks_of
+from clusterkit.store.tasks.loads import STEPS, TASK_RECORDS
 from clusterkit.store.tasks.step_rows import (
     CANCELLED,
     OPEN,

@@ -8,7 +8,6 @@ from functools import partial
 import pytest
 import trio
 
-from clusterkit.sagas.statements import TASK_RECORDS
 from clusterkit.store.load_query import read_subquery
 from clusterkit.store.tasks.line_rows import (
     SPAN,
@@ -17,6 +16,7 @@ from clusterkit.store.tasks.line_rows import (
     lowest_id,
     read_first,
 )
+from clusterkit.store.tasks.loads import TASK_RECORDS
 from clusterkit.testing import simulate
 from tests.durable.runs.tills import Tills, first_waits
 from tests.store.open_transactions import store  # noqa: F401

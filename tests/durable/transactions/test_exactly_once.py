@@ -17,8 +17,8 @@ from unittest import mock
 import pytest
 
 from clusterkit import aio
-from clusterkit.durable import once_ids
 from clusterkit.errors import ConfigError, EncodeError
+from clusterkit.sagas import once_ids
 from clusterkit.transactions import once_table
 from tests.durable.transactions.shops import (
     LIBRARIES,

@@ -2,8 +2,9 @@
 
 import pytest
 
-from clusterkit.durable import activation, once_ids, reminders
+from clusterkit.durable import activation, reminders
 from clusterkit.durable.intents import Intent
+from clusterkit.sagas import once_ids
 from tests.durable.rules import returns, returns_later
 
 from .refund_world import Schedule, play

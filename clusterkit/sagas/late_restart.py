@@ -20,10 +20,10 @@ LONGEST_WAIT: Final = 600.0
 
 
 class LateRestart:
-    """A pending restart, which waits from the first crash of a run for its tasks.
+    """A pending restart, which waits from the first crash of an instance for its tasks.
 
     Args:
-        tasks: The tasks of that run.
+        tasks: The tasks of that instance.
         reason: What `terminate` gets.
     """
 
@@ -54,7 +54,7 @@ class LateRestart:
 
 
 def restart_after_crash(activation: DurableActivation, reason: str) -> None:
-    """End the run of an entity whose turn has crashed: now, or after its tasks."""
+    """End the instance of an entity whose turn has crashed: now, or after its tasks."""
     tasks = activation.tasks
     if tasks is None or activation.exit_reason is not None or not tasks.is_working():
         activation.exit(reason)
