@@ -14,8 +14,9 @@ from clusterkit.durable.posts.post import AT_ONCE
 from clusterkit.entities.reminders import sql
 from clusterkit.errors import BadArguments
 from clusterkit.inspection.activity import MAX_ROWS
-from clusterkit.inspection.tasks.listing import TaskFilter, select
+from clusterkit.inspection.tasks.listing import select
 from clusterkit.inspection.tasks.live import with_live
+from clusterkit.inspection.tasks.queries import TaskFilter
 from clusterkit.locks.schedule import as_text
 from clusterkit.names import entity_name
 from clusterkit.runtime.redaction import redact_error

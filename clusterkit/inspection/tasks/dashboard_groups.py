@@ -9,9 +9,10 @@ from clusterkit.errors import BadArguments
 from clusterkit.inspection.exclusion import wait_budget
 from clusterkit.inspection.tasks import groups as lists
 from clusterkit.inspection.tasks.groups import BATCH
-from clusterkit.inspection.tasks.listing import TaskFilter, select
+from clusterkit.inspection.tasks.listing import select
 from clusterkit.inspection.tasks.live import with_live
 from clusterkit.inspection.tasks.outcomes import select_failed
+from clusterkit.inspection.tasks.queries import TaskFilter
 from clusterkit.inspection.tasks.repair import (
     batch_in,
     repair_tasks,

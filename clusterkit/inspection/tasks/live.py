@@ -9,8 +9,9 @@ import trio
 from clusterkit.errors import ClusterError
 from clusterkit.inspection.request import admit
 from clusterkit.inspection.sender import ask
-from clusterkit.inspection.tasks.listing import LiveRun, with_run
+from clusterkit.inspection.tasks.views import with_run
 from clusterkit.sagas.steps.runner import runner_of
+from clusterkit.sagas.task_state import LiveRun
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Mapping, Sequence

@@ -16,7 +16,8 @@ from clusterkit.errors import (
 from clusterkit.inspection.exclusion import wait_budget
 from clusterkit.inspection.sender import ask, cause_of
 from clusterkit.inspection.tasks.groups import BATCH
-from clusterkit.inspection.tasks.listing import TaskFilter, select
+from clusterkit.inspection.tasks.listing import select
+from clusterkit.inspection.tasks.queries import TaskFilter
 from clusterkit.runtime.send.entity_router import has_not_run
 from clusterkit.sagas import repairs
 from clusterkit.store.rows import check_text
@@ -27,7 +28,7 @@ if TYPE_CHECKING:
 
     from clusterkit.inspection.request import InspectionRequest
     from clusterkit.inspection.requester import Requester
-    from clusterkit.inspection.tasks.listing import ShowError
+    from clusterkit.inspection.tasks.views import ShowError
     from clusterkit.runtime.runtime import Runtime
     from clusterkit.store.engine import Transaction
 

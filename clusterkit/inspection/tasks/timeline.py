@@ -7,16 +7,18 @@ from typing import TYPE_CHECKING, Any
 
 from clusterkit.clock import SECOND
 from clusterkit.errors import BadArguments
-from clusterkit.inspection.tasks.listing import MAX_STEPS, TaskFilter, timeline_of
+from clusterkit.inspection.tasks.listing import MAX_STEPS, timeline_of
 from clusterkit.inspection.tasks.live import runs_of
 from clusterkit.inspection.tasks.outcomes import ended_timeline
+from clusterkit.inspection.tasks.queries import TaskFilter
 from clusterkit.inspection.tasks.values import add_values
 from clusterkit.store.tasks.record_rows import Parent
 from clusterkit.text.passwords import HIDDEN
 
 if TYPE_CHECKING:
     from clusterkit.inspection.request import InspectionRequest
-    from clusterkit.inspection.tasks.listing import LiveRun, ShowError
+    from clusterkit.inspection.tasks.views import ShowError
+    from clusterkit.sagas.task_state import LiveRun
     from clusterkit.store.engine import Transaction
 
 

@@ -11,7 +11,7 @@ import trio
 
 from clusterkit import Log, Rejected, call
 from clusterkit.errors import ClusterError
-from clusterkit.inspection.tasks.listing import TaskFilter, select
+from clusterkit.inspection.tasks import listing, queries
 from tests.durable import world as cluster
 from tests.durable.audit import Fault
 from tests.durable.bank import Broken
@@ -276,11 +276,13 @@ class StormWorld(world.World):
         listed = set()
         for run in sorted(self._stopped()):
             kind, key = self.program.entity_of(run)
-            which = TaskFilter(kind, key, only_failed=True)
+            which = queries.TaskFilter(kind, key, only_failed=True)
             for host in self.weather.free[:1]:
                 read = self.sim.nodes[host].store.database().read_in_background
                 with suppress(ClusterError), trio.move_on_after(5):
-                    tasks = await read(partial(select, which, ("", "", 0), 100, str))
+                    tasks = await read(
+                        partial(listing.select, which, ("", "", 0), 100, str)
+                    )
                     if any("NameError" in str(task["step"]) for task in tasks):
                         listed.add(run)
         return listed

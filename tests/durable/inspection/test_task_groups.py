@@ -200,12 +200,12 @@ async def test_a_task_that_wakes_between_two_reads_does_not_wait(sim, monkeypatc
     def first_records(which, *rest):  # as read committed may return them
         return earlier.setdefault(which, records(which, *rest))
 
-    web, earlier, records = await cluster(sim), {}, task_list._records
+    web, earlier, records = await cluster(sim), {}, task_list.read_tasks
     BROKEN.add("bug")
     await begin(web, "bug", "hang", 1)
     await trio.sleep(30)
     with monkeypatch.context() as patch:
-        patch.setattr(task_list, "_records", first_records)
+        patch.setattr(task_list, "read_tasks", first_records)
         assert counts(await groups(web)) == [("stuck", 1)]
         BROKEN.clear()
         await tasks(web, "retry", of="payments/bug")

@@ -9,9 +9,11 @@ import pytest
 from clusterkit.clock import SECOND
 from clusterkit.errors import ConfigError
 from clusterkit.inspection.tasks import listing, outcomes
-from clusterkit.inspection.tasks.listing import LiveRun, TaskFilter, with_run
 from clusterkit.inspection.tasks.live import LiveTasks
+from clusterkit.inspection.tasks.queries import TaskFilter, count_failing
 from clusterkit.inspection.tasks.repair import batch_in, select_named
+from clusterkit.inspection.tasks.views import with_run
+from clusterkit.sagas.task_state import LiveRun
 from clusterkit.store.schema import ADDITIONS, prepare, prepare_addition
 from clusterkit.store.tasks.record_rows import Parent
 from clusterkit.store.tasks.step_rows import STUCK, Step
@@ -326,7 +328,7 @@ def test_failing_tasks_count_once_and_up_to_a_bound(store):
     for id_, step in enumerate((RETRYING, WAITING, HELD, CANCELLED), 1):
         add_task(store, id_, series(step, "ab"))
     add_task(store, 1, {"a": RETRYING}, kind="other")
-    assert [listing.count_failing("order", n, store) for n in (1, 2, 9)] == [1, 2, 2]
+    assert [count_failing("order", n, store) for n in (1, 2, 9)] == [1, 2, 2]
 
 
 def test_a_store_without_the_tables_has_nothing(store):

@@ -9,7 +9,8 @@ import trio
 
 from clusterkit import Rejected, RetryAfter, StepFailed
 from clusterkit.errors import CallError
-from clusterkit.inspection.tasks.listing import TaskFilter, select
+from clusterkit.inspection.tasks.listing import select
+from clusterkit.inspection.tasks.queries import TaskFilter
 from clusterkit.sagas import repairs
 from clusterkit.store.tasks.step_rows import parse_step
 from tests.durable.runs.tills import first_waits, nothing, till_class

@@ -17,7 +17,8 @@ from clusterkit.cli.output.tasks import step_error
 from clusterkit.entities import failures
 from clusterkit.entities.failures import full_pause
 from clusterkit.errors import ConfigError, Rejected, StepFailed
-from clusterkit.inspection.tasks.listing import TaskFilter, select
+from clusterkit.inspection.tasks.listing import select
+from clusterkit.inspection.tasks.queries import TaskFilter
 from clusterkit.metrics import Metrics
 from clusterkit.sagas import stuck_count
 from clusterkit.sagas.task_result import MAX_LINE, stored_line

@@ -13,8 +13,8 @@ import pytest
 import trio
 
 from clusterkit import DurableEntity, Rejected, call, task
-from clusterkit.inspection.tasks.listing import TaskFilter
 from clusterkit.inspection.tasks.outcomes import outcomes_of, select_failed
+from clusterkit.inspection.tasks.queries import TaskFilter
 from clusterkit.store.dialect import Dialect
 from clusterkit.store.schema import script as store_sql
 from clusterkit.store.sweep import sweep

@@ -12,6 +12,7 @@ import trio
 from clusterkit import aio, call, task
 from clusterkit.errors import ConfigError, RemoteFault
 from clusterkit.inspection.tasks import listing as task_list
+from clusterkit.inspection.tasks.queries import TaskFilter
 from clusterkit.sagas import repairs
 from tests.marks import some_long
 from tests.promises import Promise
@@ -86,7 +87,7 @@ async def results(node, way):
 
 
 async def retry_failed(node):
-    which = task_list.TaskFilter(None, None, None, True)
+    which = TaskFilter(None, None, None, True)
     select = partial(task_list.select, which, ("", "", 0), 9, str)
     [held] = await node.store.database().read_in_background(select)
     assert held["step"]["next_try"] is None

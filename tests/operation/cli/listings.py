@@ -10,6 +10,7 @@ from clusterkit import Middleware
 from clusterkit.cli.parsing.command_table import COMMANDS
 from clusterkit.errors import Rejected
 from clusterkit.inspection.tasks import listing as task_list
+from clusterkit.inspection.tasks.queries import TaskFilter
 from tests.marks import some_long
 
 engines = pytest.mark.parametrize(
@@ -53,6 +54,6 @@ async def eventually(ask, holds=bool):
 
 
 async def stored_tasks(node):
-    every = task_list.TaskFilter(None, None)
+    every = TaskFilter(None, None)
     work = partial(task_list.select, every, ("", "", 0), 100, str)
     return await node.store.database().read_in_background(work)

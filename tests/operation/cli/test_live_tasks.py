@@ -14,7 +14,10 @@ from clusterkit.errors import BadArguments, ClusterError
 from clusterkit.inspection.operations import OPERATIONS
 from clusterkit.inspection.sender import ask
 from clusterkit.inspection.tasks import listing as task_list
+from clusterkit.inspection.tasks.queries import TaskFilter
+from clusterkit.inspection.tasks.views import with_run
 from clusterkit.metrics import Metrics
+from clusterkit.sagas.task_state import LiveRun
 from clusterkit.store.tasks.record_rows import Parent
 from clusterkit.store.tasks.step_rows import LAST_FAILURES
 from clusterkit.text.tasks import (
@@ -245,7 +248,7 @@ async def test_each_engine_leads_from_a_parent_to_its_children(store_url):
     async with node_with(store_url, entities=[Mail]) as node:
         await node.entity(Mail, 'ü"').post(Mail.fan_out, ["a", "b", "bad"])
         prefix = Parent.prefix('mail/ü"')
-        which = task_list.TaskFilter(None, None, parent=prefix, waits_for="smtp")
+        which = TaskFilter(None, None, parent=prefix, waits_for="smtp")
         work = partial(task_list.select, which, ("", "", 0), 9, str)
         read = partial(node.store.database().read_in_background, work)
         entity, id_, _ = (await eventually(read))[0]["parent"].values()
@@ -416,9 +419,9 @@ async def test_an_outdated_word_of_a_host_yields_to_the_store(sim):
     await (order := Saga(script)).start(sim)
     await order.parked()
     [(id_,)] = order.store.execute("select id from ck_task")
-    outdated = task_list.LiveRun("a", 1.0, [("pay", "step", 1.0, 0, 0)])
+    outdated = LiveRun("a", 1.0, [("pay", "step", 1.0, 0, 0)])
     read = partial(task_list.steps_of, {id_: outdated}, "order", "k", str)
     [task], _ = await order.node.store.database().read_in_background(read)
     states = {step["name"]: step["state"] for step in task["steps"]}
     assert states == {"pay": "done", "rest": "waiting"}
-    assert task_list.with_run(task, outdated)["state"] == "waiting"
+    assert with_run(task, outdated)["state"] == "waiting"

@@ -13,6 +13,7 @@ from clusterkit.composition.commands import tasks as command
 from clusterkit.entities import failures
 from clusterkit.errors import ConfigError, Rejected
 from clusterkit.inspection.tasks import listing as task_list
+from clusterkit.inspection.tasks.queries import TaskFilter
 from clusterkit.store.index_build import build
 from clusterkit.store.tasks import step_rows
 from clusterkit.store.tasks.indexes import FAILING_INDEX
@@ -245,7 +246,7 @@ async def test_pages_of_failing_tasks_are_the_same_with_their_index(foo):
         foo.store.database(),
     )
     await database.transact(add)
-    failing = partial(task_list.TaskFilter, only_failed=True)
+    failing = partial(TaskFilter, only_failed=True)
     for _ in range(2):
         assert await pages(failing(None, None)) == expected
         assert await pages(failing("x", "a")) == expected[:3]

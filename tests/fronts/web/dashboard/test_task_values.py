@@ -10,6 +10,7 @@ from pydantic import SecretStr
 from clusterkit import Config, DurableEntity, Message, call, saga
 from clusterkit.inspection.sender import ask
 from clusterkit.inspection.tasks import listing, values
+from clusterkit.inspection.tasks.queries import TaskFilter, count_parked
 from clusterkit.node.overview import tracer
 from clusterkit.store.tasks.line_rows import RECORD_ID
 from clusterkit.web.dashboard.renderer import compiled_templates
@@ -253,7 +254,7 @@ async def test_each_engine_reads_values_and_counts_a_parked_task_once(store_url)
         for key in ("held", "done"):
             await checkout.buy(node, key)
         await node.entity(checkout.Checkout, "done").result(checkout.Checkout.buy)
-        failing = listing.TaskFilter("checkouts", None, only_failed=True)
+        failing = TaskFilter("checkouts", None, only_failed=True)
         work = partial(listing.select, failing, ("", "", 0), 9, str)
         [task] = await eventually(partial(read, work))
         timeline = partial(ask, node._runtime, "timeline", timeout=30)
@@ -269,7 +270,7 @@ async def test_each_engine_reads_values_and_counts_a_parked_task_once(store_url)
             await node.store.database().request(
                 lambda t: t.execute(statement), "transaction"
             )
-            return await read(partial(listing.count_parked, "checkouts", 9))
+            return await read(partial(count_parked, "checkouts", 9))
 
         assert await parked_after("update ck_task set state = 'parked'") == 0
         assert await parked_after("delete from ck_answer") == 1

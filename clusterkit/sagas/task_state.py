@@ -1,0 +1,132 @@
+"""The state of a task and of its steps, in the words that operators see.
+
+`lifecycle` has the states that a host goes through. An operator also wants to know what holds
+a task up. That follows from its record, its stored steps, and the tries that its host reports.
+This module does no I/O.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from clusterkit.errors import DecodeError
+from clusterkit.sagas.lifecycle import ASK, HURRY, RUNNING
+from clusterkit.store.tasks import step_rows as rows
+from clusterkit.store.tasks.record_rows import (
+    PARKED,
+)
+from clusterkit.text.tasks import FAILING_STATES
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from clusterkit.store.engine import Row
+
+_URGENCY: Final = {state: n for n, state in enumerate(("running", *FAILING_STATES), 1)}
+
+
+class LiveRun(NamedTuple):
+    """What a host says about a task that it works on.
+
+    Attributes:
+        node: The host.
+        age: The seconds since the run has begun.
+        tries: The step, verb, age, earlier failures and `Step.began` of each; the oldest first.
+    """
+
+    node: str
+    age: float
+    tries: Sequence[tuple[str, str, float, int, int]]
+
+
+class SeenStep(NamedTuple):
+    """A row of a step. Its `header` is None if damaged. It has an `age` during a try."""
+
+    name: str
+    is_open: bool
+    header: rows.Step | None
+    age: float | None = None
+
+    @property
+    def state(self) -> str:
+        """Its state as operators see it."""
+        if self.header is None:
+            return "damaged"
+        if self.age is not None:
+            return "running"
+        if self.header.status == rows.OPEN:
+            if self.name == rows.STUCK:
+                return "stuck"
+            if self.header.is_held:
+                return "held"
+            return "retrying" if self.header.is_retried else "waiting"
+        is_skipped = "skipped" in self.header.notes and self.header.status == rows.DONE
+        return "skipped" if is_skipped else self.header.status.replace(" ", "_")
+
+    @property
+    def urgency(self) -> int:
+        """Its rank among the steps that run or fail; 0 for any other."""
+        return _URGENCY.get(self.state, 0)
+
+    @property
+    def order(self) -> tuple[int, str]:
+        """A key that sorts steps by their beginning."""
+        return self.header.began if self.header else 0, self.name
+
+
+def state_of(stored: str, steps: Sequence[SeenStep], *, has_begun: bool) -> str:
+    """Return the state of a task. Its most urgent step decides, unless the task is ending.
+
+    Args:
+        stored: The column `state` of its record.
+        steps: Its steps, from `seen_steps`. The finished ones make no difference.
+        has_begun: Whether it has an unfinished attempt, or a host works on it.
+    """
+    states = {step.state for step in steps}
+    if any(s.age is not None and s.header and s.header.is_retried for s in steps):
+        states.add("retrying")  # a try ends no failure
+    if stored not in (RUNNING, PARKED) and "stuck" not in states:
+        return stored.replace(" ", "_")
+    if urgent := states & _URGENCY.keys():
+        return max(urgent, key=_URGENCY.__getitem__)
+    if stored == PARKED or "waiting" in states:
+        return "waiting"
+    return "running" if has_begun else "queued"
+
+
+def seen_steps(
+    found: Sequence[Row],
+    run: LiveRun | None = None,
+    *,
+    undoes: bool = False,
+    with_cancelled: bool = False,
+) -> list[SeenStep]:
+    """Return the steps in rows, and those that run. A saga that `undoes` awaits each child."""
+    steps: dict[str, SeenStep] = {}
+    for id_, data in found:
+        (_, name, is_open), header = rows.parse_id(id_), None
+        with suppress(DecodeError):  # it is listed as damaged
+            header = rows.parse_step(data)
+        if header is not None and is_open and _is_awaited(header, undoes=undoes):
+            header = header._replace(status=rows.OPEN)
+        if header is not None and header.verb == "end":  # the saga's own outcome
+            continue
+        if header is not None and header.status == rows.CANCELLED:
+            if with_cancelled and name != rows.STUCK:
+                steps.setdefault(name, SeenStep(name, is_open=False, header=header))
+        elif is_open or name not in steps:
+            steps[name] = SeenStep(name, is_open, header)
+    for name, verb, age, failures, began in run.tries if run else ():
+        header = steps[name].header if name in steps else None
+        header = header or rows.Step(rows.OPEN, verb, began, tries=failures)
+        if header.is_open and header.tries <= failures:  # or the try has ended since
+            steps[name] = SeenStep(name, is_open=True, header=header, age=age)
+    return list(steps.values())
+
+
+def _is_awaited(step: rows.Step, *, undoes: bool) -> bool:
+    """Return whether a parent waits for the end of the child that it has given up."""
+    if undoes:
+        return "child" in step.notes
+    return "compensates" in step.notes and step.notes.get("asked") in (ASK, HURRY)
