@@ -44,8 +44,7 @@ async def failed_posts(request: InspectionRequest, key: object) -> dict[str, Any
     if not request.store.is_configured:
         return {"posts": [], "more": False}
     which = repairs.PostFilter(request.kind_name, key, None, None, AT_ONCE + 1)
-    work = partial(repairs.select, which, MAX_POSTS + 1)
-    found = await request.store.database().read_in_background(work)
+    found = await request.read_store(repairs.select, which, MAX_POSTS + 1)
     request.admit(dict.fromkeys(post["key"] for post in found[:MAX_POSTS]))
     posts = [redact_error(request.runtime, post) for post in found[:MAX_POSTS]]
     return {"posts": posts, "more": len(found) > MAX_POSTS}
@@ -71,8 +70,7 @@ async def overdue_reminders(request: InspectionRequest) -> dict[str, Any]:
 async def _listed(
     request: InspectionRequest, read: Callable[[str, Transaction], Found]
 ) -> dict[str, Any]:
-    work = partial(read, request.hosted_kind().name)
-    found, is_cut = await request.store.database().read_in_background(work)
+    found, is_cut = await request.read_store(read, request.hosted_kind().name)
     request.admit(dict.fromkeys(row["key"] for row in found[:MAX_ROWS]))
     return {"rows": found[:MAX_ROWS], "more": is_cut or len(found) > MAX_ROWS}
 

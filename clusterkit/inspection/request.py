@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 from contextlib import contextmanager
 from copy import copy
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar, TypeVarTuple
 
 import trio
 
@@ -29,7 +29,11 @@ if TYPE_CHECKING:
     from clusterkit.inspection.requester import Requester
     from clusterkit.runtime.middleware.hooks import Around
     from clusterkit.runtime.runtime import Runtime
+    from clusterkit.store.engine import Transaction
     from clusterkit.store.store import Store
+
+R = TypeVar("R")
+Ts = TypeVarTuple("Ts")
 
 logger = logging.getLogger("clusterkit.entities")
 
@@ -101,6 +105,10 @@ class InspectionRequest:
             why = self.runtime.router.placement.no_host(self.kind_name)
             raise NodeDown(f"{self.kind_name} cannot be reached: {why}", "not sent")
         return self.kind
+
+    async def read_store(self, read: Callable[[*Ts, Transaction], R], *args: *Ts) -> R:
+        """Return `read(*args, transaction)`, on a connection that no call waits for."""
+        return await self.store.database().read_in_background(lambda t: read(*args, t))
 
     def around(self) -> Around:
         """Return a context that runs incoming middleware around the whole operation.

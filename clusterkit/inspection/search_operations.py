@@ -250,7 +250,7 @@ async def list_keys(
         after=None if after is None else check_text(after, "--after"),
         limit=limit,
     )
-    page = await request.store.database().read_in_background(work)
+    page = await request.read_store(work)
     if not page.rows and request.kind is None:
         await require_known_kind(
             request.runtime, request.store.database(), request.kind_name

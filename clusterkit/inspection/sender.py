@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from contextlib import nullcontext
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import trio
 
@@ -76,13 +76,14 @@ async def ask(
         EarlierRelease: The node does not know the operation.
         ClusterError: What the operation has raised, or the node does not answer.
     """
-    route = _Route(runtime, operation, name, action or operation, timeout)
+    action, end = action or operation, runtime.now() + timeout
+    route = _Route(runtime, operation, name, arguments or {}, requester, action, end)
     if node is not None and ("/" not in name or OPERATIONS[operation].scope == "kind"):
-        return await route.send(node, arguments or {}, requester)
+        return await route.send(node)
     pause = FIRST_PAUSE
     while True:
         try:
-            return await route.try_hosts(arguments or {}, requester)
+            return await route.try_hosts()
         except ClusterError as error:
             if not route.may_repeat(error) or route.left() <= 2 * pause:
                 raise
@@ -100,34 +101,31 @@ def cause_of(error: ClusterError | None) -> str:
     )
 
 
-class _Route:
-    """The tries of one request."""
+class _Route(NamedTuple):
+    """The tries of one request; see `ask`."""
 
-    def __init__(
-        self, runtime: Runtime, operation: str, name: str, action: str, timeout: float
-    ) -> None:
-        self._runtime = runtime
-        self._operation = operation
-        self._name = name
-        self._action = action
-        self._deadline = runtime.now() + timeout
+    runtime: Runtime
+    operation: str
+    name: str
+    arguments: Mapping[str, Any]
+    requester: Requester | None
+    action: str
+    deadline: float
 
     def left(self) -> float:
-        return max(self._deadline - self._runtime.now(), FIRST_PAUSE)
+        return max(self.deadline - self.runtime.now(), FIRST_PAUSE)
 
     def may_repeat(self, error: ClusterError) -> bool:
-        if isinstance(error, NodeDown) and not OPERATIONS[self._operation].changes:
+        if isinstance(error, NodeDown) and not OPERATIONS[self.operation].changes:
             return True
         return isinstance(error, (Moved, NodeDown, NodeUnknown)) and has_not_run(error)
 
-    async def try_hosts(
-        self, arguments: Mapping[str, Any], requester: Requester | None
-    ) -> Any:
+    async def try_hosts(self) -> Any:
         """Try each node that may take the request, and follow its redirects."""
         nodes, errors = self._nodes(), list[ClusterError]()
         for _ in range(len(nodes) + REDIRECTS):
             try:
-                return await self.send(nodes.pop(), arguments, requester)
+                return await self.send(nodes.pop())
             except ClusterError as error:
                 if not (self.may_repeat(error) or isinstance(error, EarlierRelease)):
                     raise
@@ -140,23 +138,22 @@ class _Route:
 
     def _nodes(self) -> list[str]:
         """Return the nodes to try, the best last."""
-        runtime, (kind, _, key) = self._runtime, self._name.partition("/")
+        runtime, (kind, _, key) = self.runtime, self.name.partition("/")
         placement = runtime.router.placement
         hosts = [host.node.id for host in placement.kinds.get(kind, ())]
         if not hosts:  # ask this node, or the one that this client is connected to
             return [runtime.kernel.home]
-        if key and OPERATIONS[self._operation].needs_owner:
-            return [runtime.router.owner(self._name) or runtime.name]
+        if key and OPERATIONS[self.operation].needs_owner:
+            return [runtime.router.owner(self.name) or runtime.name]
         runtime.kernel.rng.shuffle(hosts)
         hosts.sort(key=lambda h: (h == runtime.name, runtime.kernel.is_connected(h)))
         return hosts
 
-    async def send(
-        self, node: str, arguments: Mapping[str, Any], requester: Requester | None
-    ) -> Any:
+    async def send(self, node: str) -> Any:
         """Make one try."""
-        runtime, event = self._runtime, f"{INSPECT}:{self._action}"
-        message = Message("call", self._name, event, (), {}, {}, runtime.name, node)
+        runtime, requester = self.runtime, self.requester
+        event = f"{INSPECT}:{self.action}"
+        message = Message("call", self.name, event, (), {}, {}, runtime.name, node)
         with nullcontext() if requester else runtime.middleware.around_sending(message):
             who = (
                 [*requester[:2], dict(requester.metadata)]
@@ -164,7 +161,7 @@ class _Route:
                 else [None, None, checked(message.metadata)]
             )
             left = self.left()
-            what = self._operation, self._action, self._name, dict(arguments)
+            what = self.operation, self.action, self.name, dict(self.arguments)
             values = *what, who, SHARE * left
             named = node or "the connected node"  # a client does not know its name
             try:
@@ -174,14 +171,14 @@ class _Route:
             except NoSuchHandler as error:
                 raise EarlierRelease(
                     f"{named} runs an earlier release of clusterkit, which has no "
-                    f"`{self._action}` for {self._name.removesuffix('/')}; upgrade it"
+                    f"`{self.action}` for {self.name.removesuffix('/')}; upgrade it"
                 ) from error
             except NoSuchActor as error:  # it has no `_node`
                 raise NodeDown(
                     f"{named} starts or ends just now", "not sent"
                 ) from error
             except CallError as error:
-                error.to, error.event = self._name.removesuffix("/"), self._action
+                error.to, error.event = self.name.removesuffix("/"), self.action
                 raise
             if failure is not None:
                 code, text, attributes = failure

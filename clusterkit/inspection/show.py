@@ -140,6 +140,7 @@ class _Report:
     def __init__(self, request: InspectionRequest) -> None:
         self._request = request
         self._cls: type[GenServer] = request.kind.cls if request.kind else GenServer
+        self._entity = request.kind_name, request.key
         self._lacks_row = False
         self.data: dict[str, Any] = {
             "name": request.name,
@@ -199,13 +200,10 @@ class _Report:
             self._note("the store does not answer")
         with AwakeTimeout(STORE_WAIT), suppress(StoreError):  # as noted above
             if self._lacks_row:
-                _, row = await request.store.load_encoded(
-                    request.kind_name, request.key
-                )
+                _, row = await request.store.load_encoded(*self._entity)
                 self._read_row(row, "as it is stored")
             if has_reminders:
-                work = partial(sql.of_key, request.kind_name, request.key)
-                found, _ = await request.store.database().read_in_background(work)
+                found, _ = await request.read_store(sql.of_key, *self._entity)
                 self._add("reminders", _reminders(found))
             if is_durable:
                 await self._read_logs()
@@ -218,8 +216,8 @@ class _Report:
         with_runs = partial(steps_of, runs_of(request, request.key))
         kept = partial(outcomes_of, database.sweep_clock.surely_past())
         for name, rows_of in ("steps", with_runs), ("outcomes", kept):
-            read = partial(rows_of, request.kind_name, request.key, self._error)
-            self._add(name, await database.read_in_background(read))
+            rows = await request.read_store(rows_of, *self._entity, self._error)
+            self._add(name, rows)
 
     async def _read_causes(self) -> None:
         """Add why the entity is stuck, from the operations that the dashboard asks for."""
@@ -236,9 +234,7 @@ class _Report:
 
     async def _read_logs(self) -> None:
         """Add the logs that the class declares, and those that only the store has."""
-        request = self._request
-        read = partial(_last_entries, request.kind_name, request.key)
-        stored = await request.store.database().read_in_background(read)
+        stored = await self._request.read_store(_last_entries, *self._entity)
         logs = dict.fromkeys(logs_of(self._cls), _NEW_LOG) | stored
         self.data["logs"] = [self._log(name, *log) for name, log in logs.items()]
 

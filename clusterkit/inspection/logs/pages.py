@@ -112,8 +112,9 @@ async def entry_page(
     if not wanted or not has_types(wanted, str, str, int, int, int):
         raise BadArguments(f"{wanted!r:.100} are no ranges of logs")
     refused = await admit(request, [*{key: None for key, *_ in wanted}])
-    read = partial(_read_parts, request.kind_name, wanted, refused, room)
-    return await request.store.database().read_in_background(read)
+    return await request.read_store(
+        _read_parts, request.kind_name, wanted, refused, room
+    )
 
 
 async def rewrite_entries(
@@ -189,8 +190,8 @@ def _read_parts(
         if key in refused:
             part["failures"] = [refused[key]]
         elif first <= last:
-            head = key, name, generation
-            part |= _read_part(kind, *head, first, last, most, budget, transaction)
+            log = kind, key, name, generation
+            part |= _read_part(log, first, last, most, budget, transaction)
         size = sum(len(row) + ENTRY_BYTES for *_, row in part["entries"])
         if size > budget and parts:
             break
@@ -205,10 +206,7 @@ def _read_parts(
 
 
 def _read_part(
-    kind: str,
-    key: str,
-    name: str,
-    generation: int,
+    log: tuple[str, str, str, int],
     first: int,
     last: int,
     most: int,
@@ -216,9 +214,10 @@ def _read_part(
     transaction: Transaction,
 ) -> dict[str, Any]:
     """Read entries without a gap. If the first is gone, the head tells why."""
+    kind, key, name, generation = log
     while first <= last:
         end = min(last, first + most - 1)
-        rows = read_range(kind, key, name, generation, first, end, budget, transaction)
+        rows = read_range(*log, first, end, budget, transaction)
         if entries := [row for n, row in enumerate(rows, first) if row[0] == n]:
             return {"entries": entries, "first": first, "next": first + len(entries)}
         head = read_heads(kind, key, transaction).get(name)

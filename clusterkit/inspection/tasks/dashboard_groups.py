@@ -70,8 +70,7 @@ async def repair_group(
     lists.check_action(action, group)
     named = batch_in(tasks, TaskFilter(request.hosted_kind().name, None))
     request.admit({str(one.key) for one in named})
-    work = partial(select_named, named, request.show_error)
-    found = await request.store.database().read_in_background(work)
+    found = await request.read_store(select_named, named, request.show_error)
     if lists.list_of(group) != lists.FAILING:  # which keeps a step during a new try
         found = await with_live(request, found)
     who, found = (request.runtime, request.requester), lists.with_groups(found)
@@ -90,11 +89,10 @@ async def _page(
     which = TaskFilter(
         kind, None, None, source == lists.FAILING, source == lists.ACTIVE
     )
-    database = request.store.database()
-    ended = partial(select_failed, database.sweep_clock.surely_past())
+    ended = partial(select_failed, request.store.database().sweep_clock.surely_past())
     read = ended if source == lists.ENDED else select
-    work = partial(read, which, last, lists.PAGE, request.show_error)
-    tasks = await with_live(request, await database.read_in_background(work))
+    stored = await request.read_store(read, which, last, lists.PAGE, request.show_error)
+    tasks = await with_live(request, stored)
     following = (
         [tasks[-1]["key"], tasks[-1]["id"]] if len(tasks) == lists.PAGE else None
     )
