@@ -9,12 +9,12 @@ from typing import TYPE_CHECKING, Any
 from clusterkit.errors import DecodeError
 from clusterkit.runtime.process.tasks.run import Run
 from clusterkit.sagas import attempts
-from clusterkit.sagas.lifecycle import (
-    CANCELLED,
-    RUNNING,
-    TaskStatus,
-)
+from clusterkit.sagas.compensates.policy import RequestPolicy
+from clusterkit.sagas.lifecycle import CANCELLED, RUNNING, TaskStatus
+from clusterkit.sagas.steps.commits import StepCommits
+from clusterkit.sagas.steps.end_policy import EndPolicy
 from clusterkit.sagas.steps.runner import StepRunner, runner_of
+from clusterkit.sagas.undo.forward import UndoPolicy
 from clusterkit.sagas.undo.unwinding import unwind
 
 if TYPE_CHECKING:
@@ -34,7 +34,7 @@ def begin(tasks: DurableTasks, record: TaskRecord, status: TaskStatus) -> Run:
     error: Exception
     if status.stored_state == RUNNING and record.is_undoing:
         run = tasks.launch(spec._replace(function=unwind), record.key, (), {}, attempt)
-        run.steps = StepRunner(tasks, record, run, is_unwinding=True)
+        run.steps = StepRunner(StepCommits(tasks, record, run), EndPolicy)
         return run
     if status.stored_state == RUNNING:
         try:
@@ -48,12 +48,21 @@ def begin(tasks: DurableTasks, record: TaskRecord, status: TaskStatus) -> Run:
                 tasks.activation.runtime.spawn(attempts.note_begun, tasks, record)
             spec = spec._replace(function=partial(_follow, spec.function))
             run = tasks.launch(spec, record.key, args, kwargs, attempt)
-            run.steps = StepRunner(tasks, record, run) if spec.durable else None
+            if spec.durable:
+                run.steps = StepRunner(StepCommits(tasks, record, run), _policy(record))
             return run
     else:
         error = attempts.gave_up(record, status)
     failing = spec._replace(function=_raise)
     return tasks.launch(failing, record.key, (error,), {}, attempt)
+
+
+def _policy(record: TaskRecord) -> type[EndPolicy]:
+    """Choose how a method ends. A stored request outlasts a deploy that removes its option."""
+    if record.undoes:
+        return UndoPolicy
+    takes_requests = record.spec.compensates or record.status.asked
+    return RequestPolicy if takes_requests else EndPolicy
 
 
 def _report_restart(
@@ -80,8 +89,8 @@ def _follow(method: Any, server: object, run: Run, /, *args: Any, **kwargs: Any)
     start, runner = partial(method, server, run, *args, **kwargs), runner_of(run)
     if runner is None:
         return start()
-    followed = runner.divergence.follow(start, runner.admit_code, runner.request)
-    return runner.forward.follow(followed) if runner.forward else followed
+    followed = runner.divergence.follow(start, runner.precedence.admit_code)
+    return runner.policy.follow(followed)
 
 
 async def _raise(_: object, __: object, error: Exception) -> None:

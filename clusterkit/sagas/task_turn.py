@@ -87,7 +87,7 @@ class DurableTaskTurn(TaskTurn):
         await self._run_in(turn)
         if turn.error is None:
             if self._is_bare and turn.has_changes and (runner := runner_of(run)):
-                runner.volatile.has_bare_change = True
+                runner.waits.volatile.has_bare_change = True
             attempts.note_progress(tasks, turn, record, is_report=record.spec.is_saga)
         else:
             attempts.note_crash(tasks, turn, record)

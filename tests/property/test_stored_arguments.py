@@ -209,7 +209,7 @@ def class_with_undo(slots):
 def stored_undo(slots):
     server = class_with_undo(slots)()
     runner = SimpleNamespace(
-        tasks=SimpleNamespace(server=server), outcomes=SimpleNamespace(is_secret=False)
+        tasks=SimpleNamespace(server=server), commits=SimpleNamespace(is_secret=False)
     )
     args = [one.meaning for one in slots if one.kind != KEYWORD]
     kwargs = {one.name: one.meaning for one in slots if one.kind == KEYWORD}

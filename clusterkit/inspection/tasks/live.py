@@ -103,7 +103,7 @@ def runs_of(request: InspectionRequest, key: str) -> dict[int, LiveRun]:
     for runner in filter(None, map(runner_of, activation.tasks.runs)):
         tries = [
             (t.name, t.verb, round(now - t.started, 3), t.number - 1, t.step_began)
-            for t in runner.open_tries.values()
+            for t in runner.tries.open.values()
         ]
         if tries or not runner.is_waiting:
             age = round(now - runner.run.began, 3)

@@ -1,4 +1,4 @@
-"""Holds the hook of a task back until its children that compensate have ended."""
+"""Holds the hook of a task back until its children that clean up have ended."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def level_at_end(record: TaskRecord) -> int:
     if record.status.asked and not record.is_running:
         return record.status.asked
     runner = runner_of(record.run)
-    return runner.cancelled.level(has_ended=True) if runner else HURRY
+    return runner.precedence.cancelled.level(has_ended=True) if runner else HURRY
 
 
 def begin(tasks: DurableTasks, run: Run) -> bool:
@@ -37,7 +37,9 @@ def begin(tasks: DurableTasks, run: Run) -> bool:
         return False
     turn, level = tasks.begin_turn(run.name), level_at_end(record)
     if record.is_running and (runner := runner_of(run)):
-        runner.cancelled.take()(turn)  # so a later start ends in the same way
+        runner.precedence.cancelled.take()(
+            turn
+        )  # so a later start ends in the same way
     for name in [*record.open_steps]:
         outbox.cancel_child(turn, record, name, level)
     if record.status.is_open:  # as a suspect, it would bar the tries of its children
@@ -61,3 +63,11 @@ def interrupt(run: Run) -> None:
     if run.awaited_children:
         run.awaited_children = set()
         run.tasks.stopped(run)
+
+
+def wake_asked(record: TaskRecord) -> None:
+    """Let the waits of a run see the new level of its cancel."""
+    if record.run is not None:
+        interrupt(record.run)
+    if (runner := runner_of(record.run)) and runner.commits.is_alive:
+        runner.waits.wake()

@@ -11,7 +11,6 @@ cancellation may stem from a bug or from the end of the loop, so a later run tri
 
 from __future__ import annotations
 
-from functools import partial
 from math import ceil, inf
 from typing import TYPE_CHECKING, Final
 
@@ -20,7 +19,7 @@ import trio
 from clusterkit.clock import SECOND
 from clusterkit.sagas.children.outbox import cancel_child, is_given_up
 from clusterkit.sagas.lifecycle import ASK, HURRY
-from clusterkit.sagas.waits.step_waits import SETTLED
+from clusterkit.sagas.waits.rest import SETTLED
 from clusterkit.store.tasks.step_rows import CANCELLED, Step
 
 if TYPE_CHECKING:
@@ -46,8 +45,8 @@ class CancelledSteps:
     """The steps that a run cancels, and those that an earlier run has cancelled.
 
     Attributes:
-        children: The cancelled steps whose children compensate, and have not ended.
-        is_used: Whether the run has cancelled a step, or has a child that compensates.
+        children: The cancelled steps whose children clean up, and have not ended.
+        is_used: Whether the run has cancelled a step, or has a child that cleans up.
         unstored: How many cancellations of this run no turn has stored yet.
     """
 
@@ -55,7 +54,7 @@ class CancelledSteps:
         self.unstored = 0
         self._commits, self._waits = commits, waits
         self._tasks, self._record = commits.tasks, commits.record
-        self._runtime = commits.tasks.activation.runtime
+        self._runtime = commits.runtime
         steps = self._record.open_steps.items()
         self.children = {n for n, step in steps if is_given_up(step)}
         self.is_used = bool(self.children)
@@ -90,7 +89,7 @@ class CancelledSteps:
         """Note that the task cancels an open verb."""
         if not self._new:
             self._store_when_waiting()
-        now, clock = self._runtime.now(), self._tasks.activation.durables.tables.clock
+        now, clock = self._runtime.now(), self._commits.clock
         took = round((now - self._waits.open[name]) * SECOND)
         step = Step(CANCELLED, "step", clock.at_most() - took, took)
         self.unstored += 1
@@ -103,8 +102,8 @@ class CancelledSteps:
         """Store the cancellations before the task can be parked."""
 
         def check() -> None:
-            if self._new and self._waits.is_waiting:
-                self._commits.queue(self.take(), trio.Event())
+            if self._new and self._waits.rest.is_waiting:
+                self._commits.queue(self.take())
             elif self._new:
                 self._store_when_waiting()
 
@@ -127,11 +126,11 @@ class CancelledSteps:
         return store
 
     async def wait_for_children(self, name: str) -> None:
-        """Hold a verb back until the cancelled children that compensate have ended."""
+        """Hold a verb back until the cancelled children that clean up have ended."""
         while self.children:
             self._blocked[name] = None
             await self._waits.wait_without_row(name)
-        self._waits.resume(name)
+        self._waits.rest.resume(name)
 
     def note_outcome(self, name: str) -> None:
         """Note that the outcome of a child is committed."""
@@ -146,7 +145,7 @@ class CancelledSteps:
         that is no saga, or an operator has asked for a retry.
         """
         record, now = self._record, self._runtime.now
-        note, began = partial(self._tasks.steps.note, record), now()
+        noting, began = self._commits.noting, now()
         self._waiting[name] = None
         try:
             while "cancelled" in (notes := record.notes_of(name)):
@@ -156,18 +155,17 @@ class CancelledSteps:
                     await self._waits.stay(name, trio.Event(), OVERDUE_AFTER / 4)
                     continue
                 if record.spec.is_saga:
-                    overdue = partial(note, [*self._waiting], overdue=True)
-                    self._commits.queue(overdue, trio.Event())
+                    self._commits.queue(noting(*self._waiting, overdue=True))
                 check.report(
                     name,
                     "was cancelled at an earlier start, but is not now",
                     "keep the timeout or race around it until such tasks have ended",
                 )
-                await self._commits.commit(partial(note, [name], cancelled=None))
+                await self._commits.commit(noting(name, cancelled=None))
         finally:
             del self._waiting[name]
             if self._commits.is_alive and "overdue" in record.notes_of(name):
-                self._commits.queue(partial(note, [name], overdue=None), trio.Event())
+                self._commits.queue(noting(name, overdue=None))
 
     def _last_timer(self) -> float:
         """Return when the task last had a pending timer. It checks at most once a second."""

@@ -46,7 +46,7 @@ class DelayedSteps:
     def __init__(
         self, commits: StepCommits, replay: Replay, order: StepOrder, waits: StepWaits
     ) -> None:
-        self._record, self._now = commits.record, commits.tasks.activation.runtime.now
+        self._record, self._now = commits.record, commits.runtime.now
         self._replay, self._order, self._waits = replay, order, waits
         self.after: dict[str, int] = {}
         self.last_event = inf

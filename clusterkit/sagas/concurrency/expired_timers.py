@@ -86,7 +86,7 @@ class ExpiredTimers:
         if not ((self._expected or self.has_expired) and self._record.spec.is_saga):
             return
         is_own, is_new = self._divergence.is_in_method, not self._record.step(name)
-        now = self._commits.tasks.activation.runtime.now
+        now = self._commits.runtime.now
         began = now()
         while is_new and self._is_due(now() - began, is_own=is_own):
             await self._commits.ask(trio.sleep, RECHECK)

@@ -1,11 +1,11 @@
-"""`QueuedSteps`: lets a compensation wait for the steps that `gather` has left in a line.
+"""`QueuedSteps`: lets a compensation wait for the steps that `gather` has left in the queue of a limit.
 
 Say `asyncio.gather` runs 100 steps under a limit of 5, and the third fails. `gather` raises,
 but most of the others still wait for a slot, and will act later. `RunningTries` does not cover
 them, since their tries have not begun. So the compensation waits here, until each has had its
-first try. It also waits for the children that compensate.
+first try. It also waits for the children that clean up.
 
-A line can be long, so only a failure that ends its branch counts. The branches that were in a
+A queue can be long, so only a failure that ends its branch counts. The branches that were in a
 verb at that moment go on without this wait.
 """
 
@@ -22,14 +22,15 @@ if TYPE_CHECKING:
 
 
 class QueuedSteps:
-    """The limited steps whose first try has not ended, and the awaited children that compensate.
+    """The limited steps whose first try has not ended, and the awaited children that clean up.
 
     Attributes:
         failures: How many branches the failure of a step has ended.
+        children: How many verbs await a child that cleans up.
     """
 
     def __init__(self, waits: StepWaits) -> None:
-        self.failures = 0
+        self.failures = self.children = 0
         self._siblings: WeakSet[Any] | None = None
         self._waits = waits
         self._steps: OrderedDict[str, int] = OrderedDict()  # each with `failures`
@@ -62,7 +63,7 @@ class QueuedSteps:
         return self.failures
 
     def add(self, name: str) -> None:
-        """Note that a step is about to ask for its first slot, or to await a child that compensates."""
+        """Note that a step is about to ask for its first slot, or to await a child that cleans up."""
         self._steps[name] = self.failures
 
     def add_sibling(self, branch: object) -> None:
@@ -82,11 +83,11 @@ class QueuedSteps:
         """Hold a verb back until no step is left that was queued at a lower count of `failures`."""
         while self._has_earlier(failures):
             self._blocked[name] = None
-            if self._waits.compensating:
+            if self.children:
                 await self._waits.wait_without_row(name)
             else:
                 await self._waits.wait_for_wake(name, may_park=False)
-        self._waits.resume(name)
+        self._waits.rest.resume(name)
 
     def discard(self, name: str) -> None:
         """Note that a try or a verb has ended."""

@@ -13,8 +13,9 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 if TYPE_CHECKING:
-    from clusterkit.sagas.durable_tasks import DurableTasks
-    from clusterkit.sagas.task_record import TaskRecord
+    from clusterkit.sagas.limits.step_slot import StepSlot
+    from clusterkit.sagas.steps.commits import StepCommits
+    from clusterkit.sagas.steps.step_try import StepTry
 
 WARN_AFTER: Final = 60.0
 """Seconds after which a wait for a try is logged."""
@@ -24,11 +25,21 @@ PLAIN_LIMIT: Final = 300.0
 
 
 class RunningTries:
-    """The steps of a run that are in a try, or about to begin one."""
+    """The steps of a run that are in a try, or about to begin one.
 
-    def __init__(self, tasks: DurableTasks, record: TaskRecord) -> None:
-        self._tasks = tasks
-        self._record = record
+    Attributes:
+        open: The tries whose functions run, the oldest first.
+        branches: The task of trio or asyncio in which each try of a `step` runs.
+        slots: The request of each step that waits for a slot or holds one.
+        unused_slots: How often slots were returned, since the entity was too busy.
+    """
+
+    def __init__(self, commits: StepCommits) -> None:
+        self._commits = commits
+        self.open: dict[str, StepTry] = {}
+        self.branches: dict[str, object] = {}
+        self.slots: dict[str, StepSlot] = {}
+        self.unused_slots = 0
         self._latest: dict[str, None] = {}  # those that came after the last barrier
         self._groups: dict[str, dict[str, None]] = {}
         self._barriers: list[tuple[dict[str, None], trio.Event]] = []
@@ -52,14 +63,13 @@ class RunningTries:
         with trio.move_on_after(WARN_AFTER):
             await barrier.wait()
         if not barrier.is_set():
-            self._tasks.report_task(
+            self._commits.report(
                 "step_left_running",
-                self._record,
-                step=next(iter(self._groups)),
+                next(iter(self._groups)),
                 remedy="a later step or the hook waits for this try; cancel its branch, "
                 "as a task group does, or give the step a timeout=",
             )
-            limit = inf if self._record.spec.is_saga else PLAIN_LIMIT
+            limit = inf if self._commits.record.spec.is_saga else PLAIN_LIMIT
             with trio.move_on_after(limit - WARN_AFTER):
                 await barrier.wait()
             while not barrier.is_set():

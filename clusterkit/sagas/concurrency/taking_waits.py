@@ -56,7 +56,7 @@ class TakingWaits:
         return True
 
     @asynccontextmanager
-    async def next_in_line(self, name: str) -> AsyncIterator[None]:
+    async def next_try(self, name: str) -> AsyncIterator[None]:
         """Surround the next turn of a condition that is outrun."""
         self.outrun.remove(name)
         try:

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 def try_futures(default: set[Future[Any]] | None = None) -> set[Future[Any]] | None:
     """Return the work that the current try has begun, if that is noted."""
     found = current_try()
-    return default if found is None else found.runner.threads.get(found.name, default)
+    return found.runner.threads.work.get(found.name, default) if found else default
 
 
 def run_as(future: Future[Any], function: Callable[..., Any], *args: Any) -> Any:
@@ -49,7 +49,7 @@ def start_noted(
 def _runs_below_try() -> bool:
     """Leave out the node's own tasks, which inherit the context of a try that starts them."""
     found, task = current_try(), current_task()
-    top = found and found.runner._trying.get(found.name)  # noqa: SLF001
+    top = found and found.runner.tries.branches.get(found.name)
     while task is not top and task.parent_nursery is not None:
         task = task.parent_nursery.parent_task
     return task is top

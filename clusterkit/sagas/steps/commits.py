@@ -4,7 +4,11 @@ from __future__ import annotations
 
 from functools import partial
 from math import inf
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
+
+import trio
+
+from clusterkit.actors.secrecy import is_secret
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -15,6 +19,9 @@ if TYPE_CHECKING:
     from clusterkit.runtime.process.tasks.run import Run
     from clusterkit.sagas.durable_tasks import DurableTasks
     from clusterkit.sagas.task_record import TaskRecord
+    from clusterkit.store.clock_guard import ClockGuard
+
+Change: TypeAlias = "Callable[[Turn], None]"
 
 SLOW_CHECK: Final = 1.0
 """Seconds after which the answer to a check of the revision may be outdated."""
@@ -30,6 +37,10 @@ class StepCommits:
         tasks: The tasks of its entity.
         record: The record of its task, which has the stored steps.
         run: The run of that task.
+        runtime: That of its node.
+        clock: Has the time of its store.
+        is_secret: Whether the task's values and errors stay out of logs.
+        loop: Stands for trio or asyncio, whichever runs the task's code.
         new_event: Makes an event for `begin_turn`, which the task's own loop can await.
         ask: Runs a function of trio for the task, whatever its loop.
         ends_if_asked: Whether the run is that of the method of a saga with `undo=True`.
@@ -40,11 +51,14 @@ class StepCommits:
         self.tasks = tasks
         self.record = record
         self.run = run
-        self._runtime = tasks.activation.runtime
-        self._loop = tasks.server._clusterkit_runner  # noqa: SLF001
-        self.new_event: Callable[[], Event] = self._loop.new_event
-        self.ask = partial(self._loop.ask, tasks.server)
-        self.ends_if_asked = self.is_stopped = False
+        self.runtime = tasks.activation.runtime
+        self.clock: ClockGuard = tasks.activation.durables.tables.clock
+        self.is_secret = is_secret(type(tasks.server), run.name)
+        self.loop = tasks.server._clusterkit_runner  # noqa: SLF001
+        self.new_event: Callable[[], Event] = self.loop.new_event
+        self.ask = partial(self.loop.ask, tasks.server)
+        self.ends_if_asked = record.undoes and not record.is_undoing
+        self.is_stopped = False
         self._commits: dict[Event, None] = {}
         self._is_refused = False  # whether `begin_turn` has found the task ended
         self._confirmed_at = -inf  # when the last confirmed turn began
@@ -81,18 +95,15 @@ class StepCommits:
         if self.is_stopped and not outlasts_stop:
             settled.set()
             return None
-        turn, began = self.tasks.begin_turn(self.run.name), self._runtime.now()
+        turn, began = self.tasks.begin_turn(self.run.name), self.runtime.now()
         turn.observe(settle)
         return turn
 
     def queue(
-        self,
-        change: Callable[[Turn], None],
-        settled: Event,
-        *,
-        outlasts_stop: bool = False,
+        self, change: Change, event: Event | None = None, *, outlasts_stop: bool = False
     ) -> None:
-        """Call a function in a turn, and set an event after its commit."""
+        """Call a function in a turn, and set any event after its commit."""
+        settled = trio.Event() if event is None else event
 
         async def run_turn() -> None:
             turn = self.begin_turn(settled, outlasts_stop=outlasts_stop)
@@ -102,9 +113,7 @@ class StepCommits:
 
         self.tasks.activation.queue_callback(run_turn, self.run.name)
 
-    async def commit(
-        self, change: Callable[[Turn], None], *, outlasts_stop: bool = False
-    ) -> None:
+    async def commit(self, change: Change, *, outlasts_stop: bool = False) -> None:
         """Call a function in a turn, and wait for its commit. A cancellation leaves it queued."""
         if not (outlasts_stop and self.is_alive):
             self.require_alive()
@@ -121,10 +130,10 @@ class StepCommits:
         """
         activation = self.tasks.activation
         return (
-            self._runtime.now() <= self._current_until
+            self.runtime.now() <= self._current_until
             and self.is_alive
             and not self.is_stopped
-            and not self._loop.is_cancelling()  # an ending loop does not tell the run
+            and not self.loop.is_cancelling()  # an ending loop does not tell the run
             and activation.state == "running"
             and activation.turn is None
             and activation.is_settled
@@ -137,9 +146,9 @@ class StepCommits:
         That host may have finished the step.
         """
         for _ in range(2):
-            began = self._runtime.now()
+            began = self.runtime.now()
             await self.commit(lambda _: None)
-            if self._runtime.now() - began <= SLOW_CHECK:
+            if self.runtime.now() - began <= SLOW_CHECK:
                 break
 
     async def wait_for(self, settled: Event) -> None:
@@ -155,7 +164,15 @@ class StepCommits:
     def note_current(self) -> None:
         """Note that the task has just waited for a turn that the store has confirmed."""
         outdated = self._confirmed_at + SLOW_CHECK
-        self._current_until = min(self._runtime.now() + AT_ONCE, outdated)
+        self._current_until = min(self.runtime.now() + AT_ONCE, outdated)
+
+    def noting(self, *names: str, **notes: Any) -> Change:
+        """Return a change of the notes of stored steps; see `Step.noted`."""
+        return partial(self.tasks.steps.note, self.record, names, **notes)
+
+    def report(self, event: str, name: str, **fields: object) -> None:
+        """Log an event about a step of the run."""
+        self.tasks.report_task(event, self.record, step=name, **fields)
 
     def refuse(self) -> None:
         """End the waits for commits, since the run is over."""

@@ -7,41 +7,32 @@ has diverged gets the note `diverged`. All nodes compare it, until a run repeats
 So does a step that a bug has led to, as under `finally`. Otherwise an order could be refunded
 for a bad deploy, and shipped after its rollback.
 
-The steps of other nodes are compared only for *moved work*: a step's function and arguments
-have gone to another step, as when a new process iterates over a set in another order.
+The steps of other nodes are compared only for moved work; see `moved_work.py`.
 """
 
 from __future__ import annotations
 
 import os
 import sys
-from functools import partial
 from itertools import pairwise
 from typing import TYPE_CHECKING, Any, Final, NoReturn, TypeAlias
 
-import trio
-
-from clusterkit.actors.secrecy import is_secret
 from clusterkit.entities.failures import makes_stuck
 from clusterkit.errors import ConfigError
 from clusterkit.runtime.crash_barrier import leaves
 from clusterkit.runtime.sure_bugs import is_sure_bug
 from clusterkit.sagas.concurrency.cancelled_steps import OVERDUE_AFTER
 from clusterkit.sagas.steps.arguments import digest
-from clusterkit.sagas.steps.function import function_name
-from clusterkit.sagas.steps.numbered_steps import NumberedSteps
+from clusterkit.sagas.steps.moved_work import MovedWork
 from clusterkit.store.tasks.step_rows import CANCELLED, FAILED, REJECTED
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Iterable, Sequence
+    from collections.abc import Awaitable, Callable, Sequence
 
     from clusterkit.durable.turn import Turn
     from clusterkit.sagas.durable_tasks import DurableTasks
-    from clusterkit.sagas.steps.cancel_request import CancelRequest
     from clusterkit.sagas.steps.commits import StepCommits
-    from clusterkit.sagas.steps.simulated_restarts import (
-        SimulatedRestarts,
-    )
+    from clusterkit.sagas.steps.simulated_restarts import SimulatedRestarts
     from clusterkit.sagas.task_record import TaskRecord
     from clusterkit.sagas.waits.step_waits import StepWaits
     from clusterkit.store.tasks.step_rows import Step
@@ -71,22 +62,14 @@ class DivergenceCheck:
     ) -> None:
         self.stuck_by: BaseException | None = None
         self._commits, self._waits, self._restarts = commits, waits, restarts
-        tasks, record, self._run = commits.tasks, commits.record, commits.run
-        self._tasks, self._record = tasks, record
-        self._is_secret = is_secret(type(tasks.server), commits.run.name)
+        self._record = record = commits.record
         self._method_task: object = None  # of trio or asyncio; others are branches
-        self._node = tasks.recovery.node_id
-        self._current_task = tasks.server._clusterkit_runner.current_task  # noqa: SLF001
         self._origins: dict[str, tuple[object, int, str]] = {}  # of unfinished steps
-        self._digests: dict[str, str] = {}
+        self._digests = own = dict[str, str]()  # of the steps that it compares
         self._expected: dict[str, Step] = {}  # the method's own steps, until reached
         self._of_branches: list[Step] = []  # the finished ones that they have reached
         self._required: dict[str, None] = {}  # the diverged ones, until reached
-        self._foreign: dict[str, str] = {}  # the digests of other nodes, until reached
-        # By function and digest: the step that no longer has that work, and that gets it.
-        self._vacated: dict[tuple[str, str], str] = {}
-        self._claimed: dict[tuple[str, str], str] = {}
-        self._numbered: NumberedSteps | None = None
+        foreign: dict[str, str] = {}
         self._handled: list[tuple[str, Exception]] = []  # steps under an error
         self._outer_error: BaseException | None = None  # if run in an `except`
         is_unwinding = record.undoes and not commits.ends_if_asked  # it is no replay
@@ -94,12 +77,15 @@ class DivergenceCheck:
             if "diverged" in step.notes and record.spec.is_saga:
                 self._required[name] = None
             node, is_own, arguments = step.notes.get("origin", (None, 0, ""))
-            if node == self._node or "diverged" in step.notes:
+            if node == commits.tasks.recovery.node_id or "diverged" in step.notes:
                 self._digests[name] = arguments
                 if is_own and step.status != CANCELLED:
                     self._expected[name] = step
             elif arguments and record.acted(name):
-                self._foreign[name] = arguments
+                foreign[name] = arguments
+        # The digests of a secret task differ in each process.
+        is_compared = foreign and not commits.is_secret
+        self._moved = MovedWork(commits, foreign, own) if is_compared else None
         is_replay = record.spec.is_saga and not is_unwinding
         self.failures = self._past_failures() if is_replay else {}
 
@@ -147,7 +133,7 @@ class DivergenceCheck:
         name = next(filter(self._digests.__contains__, self.failures), None)
         if name is None and self._waits.volatile.has_queued_branch():
             name = next(iter(self.failures), None)
-        waited = self._tasks.activation.runtime.now() - began
+        waited = self._commits.runtime.now() - began
         if name and waited >= OVERDUE_AFTER and not self._waits.volatile.has_timer():
             self._diverge(
                 [name],
@@ -159,15 +145,14 @@ class DivergenceCheck:
     @property
     def is_in_method(self) -> bool:
         """Whether the calling code is the method itself, and no branch."""
-        return self._current_task() is self._method_task
+        return self._commits.loop.current_task() is self._method_task
 
-    async def follow(
-        self, start: _Start, admit: _Start, request: CancelRequest | None
-    ) -> Any:
+    async def follow(self, start: _Start, admit: _Start) -> Any:
         """Await the method of the task once it is admitted, and compare its end."""
         await admit()
         method = start()
-        self._method_task, self._outer_error = self._current_task(), sys.exception()
+        self._method_task = self._commits.loop.current_task()
+        self._outer_error = sys.exception()
         try:
             result = await method
         except Exception as error:
@@ -176,25 +161,21 @@ class DivergenceCheck:
                 id(one) for bug in bugs for one in (bug, *_bugs_in(bug.__context__))
             }
             if names := [n for n, one in self._handled if id(one) in causes]:
-                self._mark(names, diverged="bug")
-            await self._waits.defer_end()
+                self._mark(*names, diverged="bug")
+            await self._waits.deferral.defer_end()
             if not bugs:
                 self._check_end()
-            if request and request.ends_as_cancelled(error):
-                raise self._run.no_turn() from None
-            if request and request.has_caused(error):
-                self._run.has_compensated = True
             raise
         finally:
             self._method_task, self._handled = None, []
-        await self._waits.defer_end()
+        await self._waits.deferral.defer_end()
         self._check_end()
         return result
 
     def enter(self, name: str, function: object, args: Sequence[Any]) -> None:
         """Compare a step that the run has come to; see `report`."""
-        record, is_own = self._record, self.is_in_method
-        arguments = digest(function, args, _SECRET_KEY if self._is_secret else b"")
+        commits, record, is_own = self._commits, self._record, self.is_in_method
+        arguments = digest(function, args, _SECRET_KEY if commits.is_secret else b"")
         self._expected.pop(name, None)
         self._required.pop(name, None)
         if self.failures:
@@ -205,56 +186,27 @@ class DivergenceCheck:
             name, record.steps.get(name), [function, *args]
         )
         if (step := record.acted(name)) is None:
-            self._origins[name] = self._node, int(is_own), arguments
+            self._origins[name] = commits.tasks.recovery.node_id, int(is_own), arguments
             step = record.open_steps.get(name)
         elif self._digests.get(name, arguments) != arguments or not is_same:
             self._diverge([name], "gets other arguments than when it ran")
             return
         elif not is_own:
             self._of_branches.append(step)
-        if self._foreign or self._vacated:
-            self._check_moved(name, function, args, arguments)
+        if self._moved and (moved := self._moved.find(name, function, args, arguments)):
+            self._report_moved(*moved)
         if step is None:
             if is_own and self._expected:
                 self._check_skipped(f"begins the new step {name!r}")
         elif "diverged" in step.notes:
-            self._mark([name], diverged=None)
-
-    def _check_moved(
-        self, name: str, function: object, args: Sequence[Any], arguments: str
-    ) -> None:
-        """Notice work that has moved. A deploy may change arguments in any other way."""
-        former = self._foreign.pop(name, "")
-        if self._is_secret or arguments == (former or self._digests.get(name)):
-            return  # the digests of a secret task differ in each process
-        called = "" if function is None else function_name(function, self._tasks.server)
-        works = [(called, arguments)]
-        self._claimed[works[0]] = name
-        if former:
-            # A child's digest includes its task, and a local function has no note.
-            noted = called and self._record.notes_of(name).get("function", called)
-            works.append((noted, former))
-            self._vacated[works[1]] = name
-        for work in works:
-            if work in self._claimed and work in self._vacated:
-                self._moved(self._vacated.pop(work), self._claimed[work])
-                return
-        numbered = self._numbered = self._numbered or NumberedSteps()
-        moved = None
-        if former:
-            moved = numbered.add_changed(name, *works[1])
-        elif not self._record.acted(name):
-            moved = numbered.add_unfinished(name, called, function, args)
-        if not self._foreign:
-            numbered.forget_unfinished()
-        if moved:
-            self._moved(*moved)
+            self._mark(name, diverged=None)
 
     def _enter_handler(self, name: str) -> None:
         """Note a step under `except` or `finally`. For a sure bug, none begins."""
+        run = self._commits.run
         for error in _bugs_in(sys.exception()):
             self._handled.append((name, error))
-            if is_sure_bug(error, type(self._tasks.server), type(self._run)):
+            if is_sure_bug(error, type(run.tasks.server), type(run)):
                 self.make_stuck(error)
 
     def check_required(self) -> None:
@@ -288,7 +240,7 @@ class DivergenceCheck:
         if not any(one.began < end < one.began + one.took for one in self._of_branches):
             self._diverge(names, f"is stored, but this start skips it and {then}")
 
-    def _moved(self, finished: str, other: str) -> None:
+    def _report_moved(self, finished: str, other: str) -> None:
         what = (
             f"has run with the arguments that {other!r} now gets; "
             "name each step by its item, and not by its place"
@@ -307,12 +259,11 @@ class DivergenceCheck:
                 "`tasks retry` or `tasks cancel`"
             )
         elif self._record.spec.is_saga:
-            self._mark(names, diverged=True)
+            self._mark(*names, diverged=True)
         self.report(names[0], what, remedy)
 
-    def _mark(self, names: Iterable[str], **notes: Any) -> None:
-        change = partial(self._tasks.steps.note, self._record, names, **notes)
-        self._commits.queue(change, trio.Event())
+    def _mark(self, *names: str, diverged: bool | str | None) -> None:
+        self._commits.queue(self._commits.noting(*names, diverged=diverged))
 
     def report(self, name: str, what: str, remedy: str = REMEDY) -> None:
         """Make a saga stuck, and raise `NoTurn`. A plain task logs `task_diverged`, and goes on.
@@ -322,11 +273,9 @@ class DivergenceCheck:
             what: Completes "the step 'a' of the task b ...". It quotes no value.
             remedy: What the author of the task should change.
         """
-        record = self._record
-        if self._is_secret or not record.spec.is_saga:  # secrets hide an error's text
-            self._tasks.report_task(
-                "task_diverged", record, step=name, reason=f"it {what}", remedy=remedy
-            )
+        commits, record = self._commits, self._record
+        if commits.is_secret or not record.spec.is_saga:  # secrets hide an error's text
+            commits.report("task_diverged", name, reason=f"it {what}", remedy=remedy)
         if record.spec.is_saga:
             self.make_stuck(ConfigError(f"{record.label_of(name)} {what}; {remedy}"))
 
@@ -334,8 +283,8 @@ class DivergenceCheck:
         """Cancel the run, and let it end as stuck, whatever the task catches or returns."""
         if self.stuck_by is None:
             self.stuck_by = error
-        self._run.cancel()
-        raise self._run.no_turn()
+        self._commits.run.cancel()
+        raise self._commits.run.no_turn()
 
     def noted(self, name: str, step: Step) -> Step:
         """Return a step that is about to be stored, with its origin."""

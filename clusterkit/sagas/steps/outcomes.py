@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING, Any, TypeAlias
 
 from clusterkit.actors.durable import state_codec
 from clusterkit.actors.logs import entry_codec, logs_of
-from clusterkit.actors.secrecy import is_secret
 from clusterkit.durable.encoded_answer import encode_error, error_in
 from clusterkit.entities.failures import Cause, Tally, after_step, cause_of
 from clusterkit.errors import (
@@ -21,10 +20,7 @@ from clusterkit.errors import (
 from clusterkit.runtime.crash_barrier import leaves
 from clusterkit.runtime.faults import ungrouped
 from clusterkit.sagas.steps.quota import refusal_of
-from clusterkit.sagas.steps.telemetry import (
-    report_changes,
-    report_step,
-)
+from clusterkit.sagas.steps.telemetry import report_changes, report_step
 from clusterkit.sagas.steps.time_arguments import requested_retry
 from clusterkit.sagas.task_result import stored_error, stored_line
 from clusterkit.store.tasks.step_rows import (
@@ -44,14 +40,10 @@ from clusterkit.wire.state.result import ResultCodec, result_codec
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
+    from clusterkit.actors.tasks.run import StepCall
     from clusterkit.durable.turn import Turn
-    from clusterkit.sagas.concurrency.delayed_steps import DelayedSteps
-    from clusterkit.sagas.concurrency.expired_timers import (
-        ExpiredTimers,
-    )
-    from clusterkit.sagas.concurrency.step_order import StepOrder
+    from clusterkit.sagas.concurrency.precedence import Precedence
     from clusterkit.sagas.steps.commits import StepCommits
-    from clusterkit.sagas.steps.divergence import DivergenceCheck
 
 
 Codec: TypeAlias = ResultCodec | ConditionCodec
@@ -60,35 +52,20 @@ Codec: TypeAlias = ResultCodec | ConditionCodec
 class StepOutcomes:
     """Writes and reads the steps of one run.
 
-    `save` adds the notes by which a later run repeats this one. It gets them from `order`,
-    `delayed`, `expired` and `divergence`.
-
     Attributes:
-        is_secret: Whether the task's values and errors stay out of logs.
         holds: The errors that hold a step for an operator and are not stored yet, by step.
     """
 
-    def __init__(
-        self,
-        commits: StepCommits,
-        order: StepOrder,
-        delayed: DelayedSteps,
-        expired: ExpiredTimers,
-        divergence: DivergenceCheck,
-    ) -> None:
+    def __init__(self, commits: StepCommits, precedence: Precedence) -> None:
         self._tasks, self._record = commits.tasks, commits.record
-        self._commits, self._order, self._delayed = commits, order, delayed
-        self._expired, self._divergence = expired, divergence
-        self._runtime = self._tasks.activation.runtime
-        self._clock = self._tasks.activation.durables.tables.clock
-        self.is_secret = is_secret(type(self._tasks.server), commits.run.name)
+        self._commits, self._precedence = commits, precedence
+        self._runtime, self._clock = commits.runtime, commits.clock
+        self._cls, self._is_secret = type(commits.tasks.server), commits.is_secret
         self.holds: dict[str, Exception] = {}
 
     def codec_for(self, verb: str, function: Callable[..., Any]) -> Codec:
         """Return `codec_in` for the class of its entity."""
-        return codec_in(
-            type(self._tasks.server), verb, function, is_secret=self.is_secret
-        )
+        return codec_in(self._cls, verb, function, is_secret=self._is_secret)
 
     def encode(self, name: str, codec: Codec, value: Any) -> bytes:
         """Encode the result of a step. If that fails, a saga waits, since the step has acted."""
@@ -103,6 +80,10 @@ class StepOutcomes:
         """`save` a step in a turn of its own, and wait for the commit."""
         return self._commits.commit(partial(self.save, name, step, **fields))
 
+    def end_sleep(self, name: str, step: Step) -> Awaitable[None]:
+        """Store that the deadline of a sleep has passed, and wait for the commit."""
+        return self._commits.commit(partial(self.conclude, name, step, b"null"))
+
     def conclude(
         self,
         name: str,
@@ -111,21 +92,16 @@ class StepOutcomes:
         turn: Turn,
         *,
         is_last_try: bool = False,
-        tries: int | None = None,
-        fails_on: Any = None,
+        call: StepCall | None = None,
     ) -> None:
-        """Store the result or the error of a try; see `TaskRun.step` for the last options."""
-        if name in self.holds:
-            self._hold(name, step, self.holds.pop(name), turn)
+        """Store the result or the error of a try; `call` has the options of a `run.step`."""
+        result = outcome if isinstance(outcome, bytes) and step.verb == "step" else b""
+        refusal = refusal_of(self._record, result)
+        hold = self.holds.pop(name, refusal if self._record.spec.is_saga else None)
+        if hold is not None:  # for an operator; the task does not see the error
+            self.save(name, self.with_error(step, hold, Cause.UNSAFE), turn, hold)
             return
-        if (
-            step.verb == "step"
-            and isinstance(outcome, bytes)
-            and (refusal := refusal_of(self._record, outcome))
-        ):
-            if self._record.spec.is_saga:
-                self._hold(name, step, refusal, turn)
-                return
+        if refusal:
             step, outcome = step.noted(full=True), refusal
         if isinstance(outcome, bytes):
             step = step.noted(no_try=None) if "no_try" in step.notes else step
@@ -137,12 +113,13 @@ class StepOutcomes:
             retry = requested_retry(errors, self._clock.now())
         except ConfigError as mistake:
             retry, error = 0, mistake.with_traceback(error.__traceback__)
-        cause = cause_of(error, type(self._tasks.server), type(self._commits.run))
-        named = (isinstance(one, fails_on) for one in errors)
-        is_named = None if fails_on is None else any(named)
+        cause = cause_of(error, self._cls, type(self._commits.run))
+        tries, is_named = call.tries if call else None, None
+        if call and call.fails_on is not None:
+            is_named = any(isinstance(one, call.fails_on) for one in errors)
         step = self.with_error(step, error, cause, tries, is_named=is_named)
         if isinstance(error, Rejected) and cause is Cause.REFUSED:
-            if self.is_secret:
+            if self._is_secret:
                 error = rebuilt(type(error), (), {"code": error.code})
             fault = encode_error(self._runtime, self._runtime.here, error)
             copy = error_in(self._runtime, fault)
@@ -153,10 +130,6 @@ class StepOutcomes:
         elif retry and step.is_open:
             step = step._replace(retry=retry)
         self.save(name, step, turn, error)
-
-    def _hold(self, name: str, step: Step, error: BaseException, turn: Turn) -> None:
-        """Store that a step waits for an operator. Its task does not see the error."""
-        self.save(name, self.with_error(step, error, Cause.UNSAFE), turn, error)
 
     def with_error(
         self,
@@ -182,7 +155,7 @@ class StepOutcomes:
             spared=spared if any(spared) and pause is not None else None,
             no_try=(tally.used == used and pause is not None) or None,
         )
-        error_type, message = stored_error(error, is_secret=self.is_secret)
+        error_type, message = stored_error(error, is_secret=self._is_secret)
         step = step._replace(
             tries=tally.failed, error_type=error_type, error_message=message
         )
@@ -201,13 +174,7 @@ class StepOutcomes:
         """Let a turn store a step with new `fields`; `error` is that of the try before it."""
         if not self._record.has_ended:  # or this turn has deleted the entity
             step = step._replace(took=max(self._clock.now() - step.began, 0), **fields)
-            rows = self._tasks.steps.count_unwritten(self._record)
-            step = self._order.noted(name, step, rows)
-            if name in self._delayed.after:
-                step = step.noted(after=self._delayed.after[name])
-            if name in self._expired.notes:
-                step = step.noted(expired=self._expired.notes[name])
-            step = self._divergence.noted(name, step)
+            step = self._precedence.noted(name, step)
             self._tasks.steps.save(turn, self._record, name, step)
             turn.after_commit(partial(report_step, self._commits, name, step, error))
 
@@ -253,19 +220,6 @@ def codec_in(
         return codec
     logs = ((name, entry_codec(cls, name)) for name in logs_of(cls))
     return ConditionCodec(codec, (("state", state_codec(cls)), *logs))
-
-
-def check_tries(tries: object, fails_on: object) -> None:
-    """Raise `ConfigError` unless these options of a step are valid."""
-    if tries is not None and (type(tries) is not int or tries < 1):
-        raise ConfigError(f"tries must be 1 or more, or None, not {tries!r:.100}")
-    classes = fails_on if isinstance(fails_on, tuple) else (fails_on,)
-    if fails_on is not None and not all(
-        isinstance(one, type) and issubclass(one, Exception) for one in classes
-    ):
-        raise ConfigError(
-            f"fails_on must be a class of errors or a tuple of them, not {fails_on!r:.100}"
-        )
 
 
 def has_mistake(error: BaseException) -> bool:

@@ -86,7 +86,7 @@ class SimulatedRestarts:
         """Note that a verb returns; return whether it is new, and a restart would lose nothing."""
         if (before := self._saved_before.pop(name, None)) is None:
             return False
-        run, now = commits.run, commits.tasks.activation.runtime.now()
+        run, now = commits.run, commits.runtime.now()
         self._saved = max(self._saved, before + now - waits.open[name])
         stored = self.timeouts & commits.record.open_steps.keys()
         return (
@@ -95,7 +95,7 @@ class SimulatedRestarts:
             and now - run.began - self._saved <= MAX_REPEATED
             and self.last not in replay.unreached  # or it may never get further
             and commits.is_alive
-            and not (run.turns or waits.is_entity_leaving)
+            and not (run.turns or waits.deferral.is_entity_leaving)
             and waits.volatile.loss() is None
         )
 

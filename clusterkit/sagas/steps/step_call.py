@@ -1,21 +1,40 @@
-"""`StepCall`: the arguments of `TaskRun.step`, once they are checked."""
+"""Checks the arguments of `TaskRun.step`."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, NamedTuple
+from math import inf
+from typing import TYPE_CHECKING
+
+from clusterkit.actors.limits import Limit, marking_errors
+from clusterkit.actors.ref import with_answer_type
+from clusterkit.errors import ConfigError
+from clusterkit.names import check_seconds
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-
-    from clusterkit.actors.limits import Limit
+    from clusterkit.actors.tasks.run import StepCall
 
 
-class StepCall(NamedTuple):
-    """What each try of a step needs. `seconds` is its timeout, or `inf`."""
-
-    function: Callable[..., Any]
-    args: Sequence[Any]
-    tries: int | None
-    fails_on: object
-    seconds: float
-    limit: Limit | None
+def checked(call: StepCall) -> StepCall:
+    """Return a call as its tries need it; raise `ConfigError` if an option is not valid."""
+    tries, fails_on = call.tries, call.fails_on
+    if tries is not None and (type(tries) is not int or tries < 1):
+        raise ConfigError(f"tries must be 1 or more, or None, not {tries!r:.100}")
+    if fails_on is not None and not all(
+        isinstance(one, type) and issubclass(one, Exception)
+        for one in (fails_on if isinstance(fails_on, tuple) else (fails_on,))
+    ):
+        raise ConfigError(
+            f"fails_on must be a class of errors or a tuple of them, not {fails_on!r:.100}"
+        )
+    limit: object = call.limit
+    if limit is not None and not isinstance(limit, Limit):
+        with marking_errors():
+            raise ConfigError(
+                f"limit must be a Limit or None, not {limit!r:.100}; write "
+                'Limit("name", concurrency=5)'
+            )
+    if call.timeout is not None:
+        seconds = check_seconds(call.timeout, "timeout")
+        call = call._replace(timeout=seconds if seconds < inf else None)
+    function = with_answer_type(call.function, call.args)
+    return call if function is call.function else call._replace(function=function)

@@ -54,7 +54,7 @@ class StepTry:
         self.verb = step.verb
         self.number = step.tries + 1
         self.step_began = step.began
-        self.started = runner.runtime.now()
+        self.started = runner.commits.runtime.now()
         self.since = min(step.began, runner.replay.reached_at[name])
         self.is_open = False
         self.once_ids: set[str] | None = None
@@ -66,7 +66,7 @@ class StepTry:
 
     def __enter__(self) -> Self:
         self.is_open = True
-        self.runner.open_tries[self.name] = self
+        self.runner.tries.open[self.name] = self
         _current.set(self)
         begin_work()
         if self.verb != "until":
@@ -83,7 +83,7 @@ class StepTry:
         traceback: TracebackType | None,
     ) -> None:
         self.is_open = False
-        self.runner.open_tries.pop(self.name, None)
+        self.runner.tries.open.pop(self.name, None)
         _current.set(None)
         while self._ends:
             with self._logging_errors():

@@ -43,16 +43,17 @@ def may_park(runner: StepRunner) -> bool:
         runner.record.is_running
         and not _is_amid_batch(runner)
         and runner.waits.is_at_rest
-        and not runner.waits.would_lose()
+        and not runner.waits.rest.would_lose(runner.waits.volatile)
     )
 
 
 def _is_amid_batch(runner: StepRunner) -> bool:
     """Return whether a large task has got an outcome or a slot within a day, and awaits more."""
-    record, names = runner.record, (*runner.waits.open, *runner.cancelled.children)
+    record = runner.record
+    names = *runner.waits.open, *runner.precedence.cancelled.children
     return (
         len(names) + len(record.steps) > LARGE_BATCH
-        and runner.clock.now() - record.last_progress < DAY
+        and runner.commits.clock.now() - record.last_progress < DAY
         and any("waits_for" in record.notes_of(name) for name in names)
     )
 

@@ -22,11 +22,13 @@ from clusterkit.sagas import (
 )
 from clusterkit.sagas.children import inbox, outbox
 from clusterkit.sagas.concurrency import cancelled_steps
+from clusterkit.sagas.concurrency.precedence import Precedence
 from clusterkit.sagas.lifecycle import State
 from clusterkit.sagas.limits import broker, offers, step_slot
 from clusterkit.sagas.limits.slot import Slot
 from clusterkit.sagas.limits.step_slot import StepSlot
 from clusterkit.sagas.steps.runner import StepRunner
+from clusterkit.sagas.steps.tries import StepTries
 from clusterkit.sagas.waits import parking
 from clusterkit.store.limits import rule
 from clusterkit.store.limits.ledger import Ledger
@@ -112,7 +114,7 @@ def expire_no_delivered_offer(has_expired, wait, times):
 
 
 def keep_an_unused_offer(patch):
-    returns(StepRunner, "_withdraw_skipped")(patch)
+    returns(Precedence, "_withdraw_skipped")(patch)
     expire_no_delivered_offer(patch)
 
 
@@ -121,10 +123,11 @@ def keep_rows_without_tasks(patch):
     wraps(repairs, "answer_offer")(lambda answer, *args: answer(*args) or None)(patch)
 
 
-@wraps(StepRunner, "_within")
-def count_the_wait(within, runner, name, seconds, *work):
-    waited = runner.runtime.now() - min(runner.waits.open.values())
-    return within(runner, name, max(seconds - waited, 0.001), *work)
+@wraps(StepTries, "_within")
+def count_the_wait(within, tries, seconds):
+    runner = tries._runner
+    waited = runner.commits.runtime.now() - min(runner.waits.open.values())
+    return within(tries, seconds and max(seconds - waited, 0.001))
 
 
 def overlook(table):

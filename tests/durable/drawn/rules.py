@@ -25,7 +25,6 @@ from clusterkit.sagas.concurrency.passed_deadlines import (
 from clusterkit.sagas.concurrency.step_order import StepOrder
 from clusterkit.sagas.concurrency.taking_waits import TakingWaits
 from clusterkit.sagas.steps import step_try
-from clusterkit.sagas.steps.runner import StepRunner
 from clusterkit.sagas.task_record import TaskRecord
 from clusterkit.sagas.undo import (
     declaration,
@@ -33,9 +32,10 @@ from clusterkit.sagas.undo import (
     forward,
     requests,
     unwinding,
+    verbs,
 )
 from clusterkit.sagas.undo.final_steps import FinalSteps
-from clusterkit.sagas.undo.forward import ForwardRun
+from clusterkit.sagas.undo.forward import UndoPolicy
 from clusterkit.store.tasks.step_rows import DONE, END, FAILED, REJECTED, UNDO
 from tests.core.casts.world import say
 from tests.durable.rules import around, replaces, returns, returns_later
@@ -107,19 +107,24 @@ def start_children_as_plain(child, store, *args):
     store(child, *args)
 
 
+def give_tries_no_time(patch):
+    for module in forward, verbs:
+        patch.setattr(module, "LAST_TRY", 0)
+
+
 def declare_with_the_outcome(patch):
-    async def declare_only_finals(self, name):
-        if name not in self.undeclared:
-            await declare_now(self, name)
+    async def declare_only_finals(tries):
+        if tries.name not in tries._policy.undeclared:
+            await declare(tries)
 
-    async def store_and_declare(runner, name, *args):
-        if runner.forward and name in runner.forward.undeclared:
-            await declare_now(runner.forward, name)
-        await store(runner, name, *args)
+    async def store_and_declare(tries, *args):
+        if tries.name in tries._policy.undeclared:
+            await declare(tries)
+        await store(tries, *args)
 
-    declare_now, store = ForwardRun.declare_now, StepRunner._store
-    patch.setattr(ForwardRun, "declare_now", declare_only_finals)
-    patch.setattr(StepRunner, "_store", store_and_declare)
+    declare, store = verbs.UndoTries._declare, verbs.UndoTries._store
+    patch.setattr(verbs.UndoTries, "_declare", declare_only_finals)
+    patch.setattr(verbs.UndoTries, "_store", store_and_declare)
 
 
 @wraps(declaration, "arguments_of")
@@ -179,7 +184,7 @@ def undo_beside_final_steps(record):
     return record.undoes and (bool(record.status.asked) or END in record.steps)
 
 
-@around(ForwardRun, "_hurry")
+@around(UndoPolicy, "_hurry")
 def cut_final_steps(run, hurry, name, seconds, ended, shield):
     hurry(run, name, 0 if name in run.finals.open else seconds, ended, shield)
 
@@ -314,15 +319,13 @@ RULES = {
         returns(requests, "cancel"), "cancel_stops", 1
     ),
     "a bug undoes nothing": Rule(returns(forward, "makes_stuck", False), "outcomes", 2),
-    "a running try with an undo finishes": Rule(
-        replaces(forward, "LAST_TRY", 0), "tries_finish", 1
-    ),
+    "a running try with an undo finishes": Rule(give_tries_no_time, "tries_finish", 1),
     "an undo gets the result": Rule(withhold_the_result, "undo_arguments", 1),
     "an undo has its own id": Rule(share_the_id_of_the_step, "message_ids", 1),
     "a first refusal spares the undo": Rule(refusal(True), "spared", 5),
     "a later refusal spares no undo": Rule(refusal(False), "all_undone", 19),
     "a returning saga undoes what it never got": Rule(
-        returns(ForwardRun, "_dropped", []), "all_undone", 10
+        returns(UndoPolicy, "_dropped", []), "all_undone", 10
     ),
     "undos run newest first": Rule(undo_the_oldest_first, "undo_order", 2),
     "undos wait for the children": Rule(forget_the_children, "undos_come_last", 20),
@@ -360,7 +363,7 @@ RULES = {
         leave_without_a_rank, "same_outcome", HANGING_LOSER
     ),
     "a replay knows that a cancellation was waiting": Rule(
-        returns(ForwardRun, "_store_wait"), "all_undone", CUT_LOSER
+        returns(UndoPolicy, "_store_wait"), "all_undone", CUT_LOSER
     ),
     "a replay notes a loser that has finished": Rule(
         returns(FinalSteps, "add_loser"), "all_undone", FINISHED_LOSER

@@ -14,7 +14,7 @@ import uvloop
 from starlette.concurrency import run_in_threadpool
 
 from clusterkit import Config, Limit, RetryAfter, StepFailed, aio, create_cluster
-from clusterkit.sagas.steps.runner import StepRunner
+from clusterkit.sagas.steps.thread_waits import ThreadWaits
 from tests.durable.tasks.sagas import Saga
 from tests.promises import Promise
 
@@ -54,7 +54,7 @@ def test_the_next_step_waits_for_the_job(run_loop, pool, tmp_path):
         return flag.exists()
 
     async def script(entity, run):
-        slots[entity.key] = run.steps.slots
+        slots[entity.key] = run.steps.tries.slots
         return await run.step("s", act, entity.key, limit=ONE)
 
     def next_one_waits():
@@ -119,7 +119,7 @@ def test_a_job_that_nothing_has_cancelled_keeps_the_slot(leave, tmp_path):
     async def script(_, run):
         with pytest.raises(StepFailed):
             await run.step("first", act, limit=ONE, tries=1)
-        slots.append(run.steps.slots)
+        slots.append(run.steps.tries.slots)
         return await run.step("next", overlaps, limit=ONE)
 
     async def main():
@@ -155,7 +155,7 @@ def test_the_thread_of_any_library_keeps_the_slot(library, in_thread, tmp_path):
         return flag.exists()
 
     async def script(entity, run):
-        slots[entity.key] = run.steps.slots
+        slots[entity.key] = run.steps.tries.slots
         return await run.step("s", act, entity.key, limit=ONE)
 
     async def reach(condition):
@@ -257,9 +257,7 @@ def test_a_retry_waits_for_the_thread_of_the_last_try(
             await reach(lambda: saga.ends)
 
     saga, flag, runs = Saga(script, library, is_saga=True), tmp_path / "flag", []
-    waits, wait = [], StepRunner._wait_for_threads
-    monkeypatch.setattr(
-        StepRunner, "_wait_for_threads", lambda *a: waits.append(a) or wait(*a)
-    )
+    waits, wait = [], ThreadWaits.wait
+    monkeypatch.setattr(ThreadWaits, "wait", lambda *a: waits.append(a) or wait(*a))
     anyio.run(main, backend=library)
     assert [run.result for run in saga.ends] == [False]

@@ -504,7 +504,7 @@ async def leave_thread(sim):
 
     async def script(_, run):
         async def act() -> None:
-            run.steps.slots["s"].futures.add(work)
+            run.steps.tries.slots["s"].futures.add(work)
 
         await run.step("s", act, limit=ONE)
         await run.step("next", jobs.act, "k")
@@ -627,7 +627,7 @@ async def test_a_retry_waits_a_minute_for_a_thread(sim, caplog, limit, lasts, re
         async def act() -> None:
             times.append(sim.now)
             if run.try_number == 1:
-                run.steps.threads["s"].add(work)
+                run.steps.threads.work["s"].add(work)
                 await trio.sleep_forever()
 
         await run.step("s", act, timeout=1, limit=limit)
@@ -652,7 +652,7 @@ async def test_a_compensation_and_the_next_host_wait_for_a_thread(sim, limit, ca
         async def act() -> None:
             is_over.append(work.done())
             if len(is_over) == 1:
-                run.steps.threads["s"].add(work)
+                run.steps.threads.work["s"].add(work)
                 await trio.sleep_forever()
 
         tries = 1 if cause == "tries" else None

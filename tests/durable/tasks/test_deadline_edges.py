@@ -7,7 +7,6 @@ from functools import partial
 import pytest
 import trio
 
-from clusterkit.sagas.waits import step_waits
 from clusterkit.store.tasks.step_rows import parse_id, parse_step
 from tests.durable.tasks.sagas import Saga, once
 from tests.promises import Promise
@@ -104,7 +103,7 @@ async def test_a_try_begins_only_until_the_deadline_of_its_block(
 @pytest.mark.long
 async def test_no_deadline_passes_early_on_postgres(postgres_url, monkeypatch):
     """The parked tasks get near deadlines by SQL, and wake before them."""
-    monkeypatch.setattr(step_waits, "SETTLED", 0.01)
+    monkeypatch.setattr("clusterkit.sagas.waits.rest.SETTLED", 0.01)
     slack, deadlines, ends = SECOND // 20, {}, {}
 
     async def now():

@@ -37,7 +37,7 @@ async def result_on(node, saga):
 
 def test_a_timer_is_pending_until_it_has_run_or_is_cancelled(run_loop, tmp_path):
     async def script(order, run):
-        loop, state = asyncio.get_running_loop(), run.steps.volatile
+        loop, state = asyncio.get_running_loop(), run.steps.waits.volatile
         for method in partial(loop.call_at, when=0), partial(loop.call_later, delay=0):
             method(callback=(ran := asyncio.Event()).set)
             assert state.has_timer()
@@ -62,7 +62,7 @@ def test_a_timer_is_pending_until_it_has_run_or_is_cancelled(run_loop, tmp_path)
 def test_the_last_node_on_a_loop_takes_the_wrappers_off(run_loop, tmp_path):
     async def script(_, run):
         async with asyncio.timeout(100):  # noqa: ASYNC100
-            return run.steps.volatile.has_timer()
+            return run.steps.waits.volatile.has_timer()
 
     async def main():
         loop = asyncio.get_running_loop()
@@ -137,7 +137,7 @@ def test_a_timer_belongs_to_its_context_and_an_endless_one_to_none(run_loop, tmp
         loop, found = asyncio.get_running_loop(), []
         for delay, context in (100, Context()), (inf, None), (100, copy_context()):
             timer = loop.call_later(delay, print, context=context)
-            found.append(run.steps.volatile.has_timer())
+            found.append(run.steps.waits.volatile.has_timer())
             timer.cancel()
         return found
 

@@ -149,7 +149,7 @@ async def test_a_rejection_leaves_a_turn_without_its_exception_group(sim):
 async def test_a_try_warns_at_intervals_while_its_job_keeps_the_slot(sim, caplog):
     async def script(_, run):
         async def leave_job() -> None:
-            run.steps.slots["s"].futures.add(job)
+            run.steps.tries.slots["s"].futures.add(job)
 
         await run.step("s", leave_job, limit=Limit("one", concurrency=1))
 

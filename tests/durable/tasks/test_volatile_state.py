@@ -118,7 +118,7 @@ async def test_a_lock_is_kept_through_a_skip(sim, loop, kind, caplog):
     async def script(order, run):
         async with lock(order.node):
             await run.sleep("drain", DAY)
-            return run.steps.volatile.has_timer()
+            return run.steps.waits.volatile.has_timer()
 
     saga = Saga(script, loop)
     await saga.start(sim)
@@ -200,7 +200,7 @@ async def test_cancelled_timers_neither_pile_up_nor_hide_a_pending_one(sim, capl
         with anyio.move_on_after(2 * IDLE):
             for _ in range(100):
                 asyncio.get_running_loop().call_later(DAY, int).cancel()
-            saga.calls.append(len(run.steps.volatile.timers))
+            saga.calls.append(len(run.steps.waits.volatile.timers))
             await item(order, run)
 
     saga = Saga(script, "asyncio")

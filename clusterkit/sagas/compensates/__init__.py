@@ -1,0 +1,12 @@
+"""The deprecated `@saga(compensates=True)`, whose method reverses its own steps under `except`.
+
+A cancel does not cut such a saga. It is a *request*, which makes one of its verbs fail.
+The failure is stored in the step's row like any other. So a later start needs no timing to
+repeat it, and the saga takes a path that a failed step could have led it to anyway.
+
+    debit ── credit ──────────────────►   asked during `credit`: its try ends, and stands
+    debit ─┬ credit: Cancelled ─ refund   asked during `debit`: `credit` never begins
+
+Two places choose this package: `sagas/launch.py` for a run, and `DurableTasks.cancel_record`
+for a cancel.
+"""

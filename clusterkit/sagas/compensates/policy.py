@@ -1,0 +1,179 @@
+"""`RequestPolicy`: says which verbs of a run fail, once its saga is asked to end."""
+
+from __future__ import annotations
+
+import sys
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
+
+from clusterkit.errors import Rejected, StepFailed
+from clusterkit.runtime.process.tasks.run import failures_in
+from clusterkit.sagas.children import last_wait
+from clusterkit.sagas.compensates.verbs import RequestChild, RequestTries
+from clusterkit.sagas.lifecycle import HURRY, State
+from clusterkit.sagas.limits.step_slot import leave_former_limit
+from clusterkit.sagas.steps.end_policy import EndPolicy
+from clusterkit.store.tasks.step_rows import FAILED, Step
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable
+
+    from clusterkit.actors.tasks.run import StepCall
+    from clusterkit.durable.turn import Turn
+    from clusterkit.sagas.children.child_step import ChildStep
+    from clusterkit.sagas.durable_tasks import DurableTasks
+    from clusterkit.sagas.steps.runner import StepRunner
+    from clusterkit.sagas.steps.tries import StepTries
+    from clusterkit.sagas.task_record import TaskRecord
+
+_WAITS: Final = "sleep", "until"
+
+
+class RequestPolicy(EndPolicy):
+    """Follows the verbs of one run of a saga that compensates."""
+
+    def __init__(self, runner: StepRunner) -> None:
+        super().__init__(runner)
+        self._waits, self._threads = runner.waits, runner.threads
+        self._attempt = runner.run.attempt
+        self._exposed: set[str] = set()  # the open verbs that a request may end
+        self._in_doubt: set[str] = set()  # the steps that may have had a cut try
+        self._raised: set[str] = set()  # the verbs that it has ended
+        self._has_failed = self._has_gone_on = False
+
+    def __repr__(self) -> str:
+        return f"<RequestPolicy level={self._record.asked} raised={len(self._raised)}>"
+
+    async def follow(self, method: Awaitable[Any]) -> Any:
+        """Await the method. If the request ends it and no verb has followed, it is cancelled."""
+        try:
+            return await method
+        except Exception as error:
+            if self._has_caused(error):
+                if not self._has_gone_on:
+                    raise self._commits.run.no_turn() from None
+                self._commits.run.fails_on_request = True
+            raise
+
+    def step(self, runner: StepRunner, name: str, call: StepCall) -> StepTries:
+        """Return tries that a request may prevent."""
+        return RequestTries(self, runner, name, call)
+
+    def child(self, runner: StepRunner, *call: Any) -> ChildStep:
+        """Return a step that passes a request on to its child."""
+        return RequestChild(runner, *call)
+
+    def enter(self, name: str, verb: str, *, is_stop: bool) -> None:
+        """Note that a verb begins. After a failure, a step or child may be a compensation."""
+        self._has_failed |= _is_under_rejection()
+        if is_stop:  # it fails even if the saga has caught an earlier cancel
+            self._exposed.add(name)
+            return
+        self._has_gone_on |= bool(self._raised)
+        if verb in _WAITS and not self._raised:
+            self._exposed.add(name)
+        elif verb in ("step", "child") and not self._has_failed:
+            self._exposed.add(name)
+            # A try that was cut has left no row. It can only be that of a step which this
+            # attempt reaches before its first new outcome.
+            is_sure = self._attempt in (1, self._record.progress_attempt)
+            is_sure |= "unbegun" in self._record.notes_of(name)
+            if verb == "step" and not is_sure:
+                self._in_doubt.add(name)
+        elif verb in ("step", "child") and self._record.asked and not self._raised:
+            self._report_passed(name)
+
+    def _report_passed(self, name: str) -> None:
+        if self._record.acted(name) is None:
+            remedy = (
+                "after a failure any step may be a compensation, so only a wait ends the "
+                "saga; add `await run.sleep(name, 0)` where it may stop"
+            )
+            self._commits.report("cancel_waits", name, remedy=remedy)
+
+    def is_unbegun(self, name: str) -> bool:
+        """Return whether a request may end a step, and no try of it can have been cut."""
+        return name in self._exposed and name not in self._in_doubt
+
+    def leave(self, name: str, *, is_new: bool, is_cancelled: bool) -> None:
+        """Note that a verb has ended. A compensation waits for the threads of a cancelled one."""
+        work = is_cancelled and is_new and self._threads.work.get(name)
+        if work and self._commits.is_alive:
+            self._threads.add_barrier(name, work)
+        self._exposed.discard(name)
+        self._in_doubt.discard(name)
+        if is_new and name in self._record.steps:
+            self._record.progress_attempt = self._attempt
+
+    def begin_try(self, name: str) -> bool:
+        """Return whether a try may begin. Its outcome then ends any doubt."""
+        if self.interrupts(name):
+            return False
+        self._in_doubt.discard(name)
+        return True
+
+    def note_outcome(self, name: str, *, has_failed: bool) -> None:
+        """Note a failure, after which a compensation may follow."""
+        if has_failed:
+            self._has_failed = True
+            if self._record.asked and "asked" in self._record.steps[name].notes:
+                self._raised.add(name)
+
+    def interrupts(self, name: str) -> bool:
+        """Return whether an open verb, which is in no try, has to fail now."""
+        record = self._record
+        if not record.asked or name not in self._exposed or name in record.steps:
+            return False
+        step = record.open_steps.get(name)
+        if not (step and _has_tried(step)):
+            return name not in self._in_doubt
+        # A hurry takes the tries that are left. So what uses no try cannot end the step,
+        # and neither can a try that may have been cut since its last error.
+        if record.asked != HURRY or step.is_held or "no_try" in step.notes:
+            return False
+        return name not in self._in_doubt or step.retry > self._commits.clock.now()
+
+    async def interrupt(self, name: str, verb: str) -> bool:
+        """Store the failure of a verb if the request ends it; return whether it does."""
+        if not self.interrupts(name):
+            return False
+        await leave_former_limit(self._commits, name, None)
+        await self._commits.commit(partial(self._store_failure, name, verb))
+        return True
+
+    def _store_failure(self, name: str, verb: str, turn: Turn) -> None:
+        step = self._waits.current(name, verb).noted(asked=self._record.asked)
+        if not _has_tried(step):  # or else it may have acted, and keeps its error
+            step = step._replace(error_type="Cancelled", error_message="")
+        if step.verb == "sleep":  # release 0.4.0 would take it for done
+            self._record.bars_old_hosts = True
+            self._commits.tasks.rewrite(turn, self._record)
+        self._outcomes.save(name, step, turn, status=FAILED, retry=0)
+
+    def _has_caused(self, error: BaseException) -> bool:
+        """Return whether an error only has the failures of verbs that the request has ended."""
+        errors = failures_in(error)
+        return bool(errors) and all(
+            isinstance(e, StepFailed) and e.step in self._raised for e in errors
+        )
+
+
+def ask_to_end(tasks: DurableTasks, turn: Turn, record: TaskRecord, level: int) -> None:
+    """Let a turn store a request, or raise its level."""
+    if level > (status := record.status).asked:
+        tasks.set_status(turn, record, status.with_level(level))
+        if status.state is State.PARKED:
+            tasks.parking.unpark(turn, record)
+        turn.after_commit(partial(last_wait.wake_asked, record))
+
+
+def _is_under_rejection() -> bool:
+    """Return whether the calling code handles a `Rejected`, which no verb need have raised."""
+    error = sys.exception()
+    return error is not None and any(
+        isinstance(e, Rejected) for e in failures_in(error)
+    )
+
+
+def _has_tried(step: Step) -> bool:
+    return step.verb == "step" and bool(step.tries or "no_try" in step.notes)

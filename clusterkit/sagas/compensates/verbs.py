@@ -1,0 +1,58 @@
+"""What a request to end changes in a `run.step` and a `run.child`."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from clusterkit.sagas.children.child_step import ChildStep
+from clusterkit.sagas.children.outbox import cancel_child, sent_level
+from clusterkit.sagas.steps.tries import StepTries
+
+if TYPE_CHECKING:
+    from clusterkit.sagas.compensates.policy import RequestPolicy
+    from clusterkit.store.tasks.step_rows import Step
+
+
+class RequestTries(StepTries):
+    """Looks for a request after each wait before a try. A try that has begun goes on."""
+
+    _watches_threads = True
+
+    def __init__(self, policy: RequestPolicy, *step: Any) -> None:
+        super().__init__(*step)
+        self._policy = policy
+
+    async def _reserve(self, *, is_unbegun: bool = False) -> bool:
+        """Wait for a slot, and then take the note `unbegun` from the step."""
+        runner, policy, name = self._runner, self._policy, self.name
+        if await policy.interrupt(name, "step"):
+            return False
+        await super()._reserve(is_unbegun=policy.is_unbegun(name))
+        if "unbegun" in runner.record.notes_of(name):
+            if await policy.interrupt(name, "step"):
+                return False
+            await runner.commits.commit(runner.commits.noting(name, unbegun=None))
+        return True
+
+    async def _confirm(self) -> Step | None:
+        step = await super()._confirm()
+        return step if step and self._policy.begin_try(self.name) else None
+
+    async def _after_failure(self) -> None:
+        if self.name in self._runner.threads.work:  # a compensation may follow
+            await self._runner.threads.wait(self.name)
+
+
+class RequestChild(ChildStep):
+    """Passes a request on to its child, and still waits for the outcome."""
+
+    async def _wait_for_change(self, name: str) -> None:
+        runner, record = self._runner, self._runner.record
+        is_asked = runner.policy.interrupts(name)
+        if is_asked and sent_level(record, record.open_steps[name]) < record.asked:
+            await self._await_admission()
+            ask = partial(cancel_child, record=record, name=name, level=record.asked)
+            await runner.commits.commit(ask)
+        else:
+            await super()._wait_for_change(name)

@@ -1,0 +1,214 @@
+"""The tries of a `step` and of a `sleep`, which happen beside the turns of their entity.
+
+    pause ─ slot ─ lane ─ check of the revision ─ the function ─ commit of its outcome
+
+Each wait may outdate what came before it: the entity begins to move, the slot is lost, or a
+deadline passes. The try then gives back what it holds, and its step *waits anew*. That is no
+failed try. `turn.py` has the tries of an `update` and an `until`.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Any, TypeAlias
+
+import trio
+
+from clusterkit.actors.callables import result_of
+from clusterkit.errors import ConfigError
+from clusterkit.sagas.limits.step_slot import StepSlot
+from clusterkit.sagas.steps.arguments import copies_of
+from clusterkit.sagas.steps.function import with_function
+from clusterkit.sagas.steps.outcomes import has_mistake
+from clusterkit.sagas.steps.step_try import StepTry
+from clusterkit.store.tasks.step_rows import CANCELLED, OPEN, Step
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable
+
+    from clusterkit.actors.tasks.run import StepCall
+    from clusterkit.entities.admission.lane import Lane
+    from clusterkit.sagas.steps.outcomes import Codec
+    from clusterkit.sagas.steps.runner import StepRunner
+    from clusterkit.sagas.steps.time_arguments import Expiry
+
+
+Tried: TypeAlias = tuple[Step, bytes | BaseException, bool]
+"""A step, the encoded result or the error of its try, and whether no try may follow."""
+
+
+class StepTries:
+    """One call of `TaskRun.step`. An `EndPolicy` may extend each phase of its tries.
+
+    Attributes:
+        name: The name of the step.
+        call: Its checked arguments.
+    """
+
+    _watches_threads = False  # even without a timeout
+
+    def __init__(self, runner: StepRunner, name: str, call: StepCall) -> None:
+        self._runner, self.name, self.call = runner, name, call
+
+    async def outcome(self) -> Any:
+        """Finish the step; return or raise what is stored."""
+        if self.call.undo is not None or self.call.final:
+            step = self._runner.record.label_of(self.name)
+            raise ConfigError(f"{step} has undo= or final=; write @saga(undo=True)")
+        codec = await self._runner.finish_step(self)
+        return await self._runner.result(self.name, "step", self.call.function, codec)
+
+    async def try_and_store(self, codec: Codec) -> None:
+        """Make one try, and commit it after the deadlines that have passed before it."""
+        runner, tried = self._runner, await self._try(codec)
+        try:
+            if tried is not None:
+                await runner.waits.deadlines.wait(self.name)
+                step = with_function(tried[0], self.call.function, runner.tasks.server)
+                await self._store(step, tried)
+                if self.call.limit is not None:
+                    runner.precedence.queued.discard(self.name)
+        finally:
+            del tried  # an error's traceback may hold this frame
+
+    async def _try(self, codec: Codec) -> Tried | None:
+        """Call the function once; return None if the step must wait anew."""
+        runner, name, lane = self._runner, self.name, None
+        try:
+            if await self._reserve():
+                # Before the check of the revision, which a long wait would outdate.
+                lane = await enter_lane(runner, name, self.call.function)
+            if lane is None or (step := await self._confirm()) is None:
+                return None
+            runner.tries.branches[name] = runner.commits.loop.current_task()
+            if name in runner.tries.slots:
+                step = runner.tries.slots[name].start(step)
+            has_acted, seconds = False, self.call.timeout
+            if seconds and "undoes" in step.notes:
+                seconds *= step.tries + 1  # an undo may need longer than its step
+            try:
+                with StepTry(runner, name, step):
+                    value = await self._within(seconds)
+                    has_acted = True  # a second try would repeat its effect
+                    return step, runner.outcomes.encode(name, codec, value), True
+            except BaseException as error:  # a failed try, or a cancellation
+                if not runner.run.is_failure(error):
+                    raise
+                await self._after_failure()
+                is_plain = not runner.run.spec.is_saga
+                return step, error, has_acted or (is_plain and has_mistake(error))
+        finally:
+            runner.tries.branches.pop(name, None)
+            if lane is not None:
+                lane.finish()
+            if name in runner.tries.slots:
+                runner.tries.slots.pop(name).close()
+
+    async def _reserve(self, *, is_unbegun: bool = False) -> bool:
+        """Wait for a slot if the step has a limit; return whether the try goes on."""
+        runner, name = self._runner, self.name
+        if self.call.limit is not None:
+            runner.commits.require_alive()
+            runner.tries.discard(name)
+            runner.commits.loop.watch_executors(runner.tasks.server)
+            slot = runner.tries.slots[name] = StepSlot(runner, name, self.call.limit)
+            await slot.wait(is_unbegun=is_unbegun)
+        runner.tries.add(name)
+        return True
+
+    async def _confirm(self) -> Step | None:
+        """Check the revision, and return the step; None if its function may not begin now."""
+        runner, name = self._runner, self.name
+        if not runner.commits.is_current:
+            await runner.commits.check()
+        elif trio.lowlevel.in_trio_task():
+            await trio.lowlevel.checkpoint_if_cancelled()
+        if (
+            runner.waits.deferral.is_entity_leaving
+            or (name in runner.tries.slots and not runner.tries.slots[name].is_valid)
+            or (runner.passed.is_used and runner.passed.is_late(name))
+        ):
+            return None
+        return runner.waits.current(name, "step")
+
+    def _within(self, seconds: float | None) -> Awaitable[Any]:
+        """Call the function. A timeout cannot cancel its threads, so they are noted."""
+        runner, call = self._runner, self.call
+        # A later start would miss the changes that a try makes to its arguments.
+        args = copies_of(call.args) if runner.run.spec.is_saga else call.args
+        if seconds is not None or self._watches_threads:
+            runner.threads.watch(self.name)
+        work = result_of(call.function(*args))
+        if seconds is None:
+            return work
+        late = f"the try has taken more than timeout={seconds:g} s"
+        return runner.commits.loop.await_within(seconds, work, late)
+
+    async def _after_failure(self) -> None:
+        """Hold the error of a try back. The try still has its slot."""
+
+    def _store(self, step: Step, tried: Tried, **options: bool) -> Awaitable[None]:
+        """Commit the outcome of a try in the row `step`, with options of `StepCommits.commit`."""
+        _, outcome, is_last_try = tried
+        conclude = partial(self._runner.outcomes.conclude, self.name, step, outcome)
+        change = partial(conclude, call=self.call, is_last_try=is_last_try)
+        return self._runner.commits.commit(change, **options)
+
+
+async def pause(runner: StepRunner, name: str) -> None:
+    """Wait until the next try of a step is due."""
+    if name in runner.threads.work and name not in runner.record.steps:
+        await runner.threads.wait(name)
+    while (
+        (step := runner.record.open_steps.get(name))
+        and runner.waits.pause_left(name) > 0
+        and not runner.policy.interrupts(name)
+    ):
+        runner.tries.discard(name)
+        if step.status == CANCELLED:
+            await runner.outcomes.commit(name, step, status=OPEN)
+        else:
+            await runner.waits.wait(name)
+    if runner.waits.deferral.is_entity_leaving:
+        runner.tries.discard(name)
+        await runner.waits.deferral.defer(name)
+    runner.waits.rest.resume(name)
+
+
+async def enter_lane(runner: StepRunner, name: str, function: object) -> Lane | None:
+    """Wait until the host admits a try; return its lane, or None if it must wait anew.
+
+    The deadlines that have passed by then come first. They need admission, too.
+    """
+    while type(function) is partial:  # the name of a step may contain data
+        function = function.func
+    key = runner.run.name, getattr(function, "__name__", ""), "step"
+    lane, host = runner.tasks.activation.kind.lane(key), runner.tasks.activation.host
+    has_waited = False
+    while host.admission.take(lane) or await runner.waits.wait_in_lane(name, lane):
+        if not runner.passed.is_used or has_waited or not runner.passed.precede(name):
+            return lane
+        lane.finish()
+        await runner.passed.wait(name)
+        has_waited = True
+    runner.commits.require_alive()
+    return None
+
+
+async def try_sleep(
+    runner: StepRunner, name: str, expiry: Expiry, *, is_timer: bool
+) -> None:
+    """Store a deadline, wait for it, or store that it has passed."""
+    step = runner.waits.current(name, "sleep", expiry)
+    runner.passed.add(name, step, is_timer=is_timer)
+    if not runner.commits.clock.is_steady and step.deadline != step.began:
+        await runner.waits.wait(name)
+    elif not runner.waits.has_passed(name, step):
+        if step != runner.record.open_steps.get(name):
+            await runner.outcomes.commit(name, step)
+        else:
+            await runner.waits.wait(name)
+    elif is_timer:
+        await runner.policy.expire(name, step)
+    else:
+        await runner.outcomes.end_sleep(name, step)

@@ -1,0 +1,81 @@
+"""`Deferral`: leaves the next verbs of a run to the next host, once its entity is leaving."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import trio
+
+from clusterkit.sagas import attempts
+
+if TYPE_CHECKING:
+    from clusterkit.sagas.steps.commits import StepCommits
+    from clusterkit.sagas.waits.rest import Rest
+
+
+class Deferral:
+    """Blocks verbs until their run is cut, or the move is called off.
+
+    Attributes:
+        has_deferred: Whether a verb is left to the next host.
+    """
+
+    def __init__(self, commits: StepCommits, rest: Rest) -> None:
+        self._commits, self._rest, self._runtime = commits, rest, commits.runtime
+        self.has_deferred = False
+        self._woken: trio.Event | None = None
+
+    @property
+    def is_entity_leaving(self) -> bool:
+        """Whether a move or a shutdown has begun, so that no try may begin."""
+        activation = self._commits.tasks.activation
+        return activation.host.holds.is_leaving(activation)
+
+    async def defer(self, name: str) -> None:
+        """Leave a verb to the next host. This returns only if the entity stays after all.
+
+        Cancellation:
+            Only the end of the run ends the wait. Otherwise a deploy would make a timeout
+            around the step expire.
+        """
+        self._rest.waiting[name] = None
+        self._rest.note_change()
+        self.has_deferred = True
+        try:
+            await self._outlast_move()
+        finally:
+            self.has_deferred = self.is_entity_leaving
+        self._rest.resume(name)
+
+    async def defer_end(self) -> None:
+        """Leave the method's end to the next host, if a timer may have beaten a deferred verb."""
+        if self.has_deferred:
+            await self._outlast_move()
+
+    async def _outlast_move(self) -> None:
+        while self.is_entity_leaving:
+            await self._commits.ask(self._block_shielded)
+            self._commits.require_alive()
+
+    async def _block_shielded(self) -> None:
+        if self._commits.is_alive and self._runtime.nursery is not None:
+            if self._woken is None or self._woken.is_set():
+                self._woken = trio.Event()
+                self._runtime.spawn(self._watch_move, self._woken)
+            with trio.CancelScope(shield=True):
+                await self._woken.wait()
+        await trio.lowlevel.checkpoint()
+
+    async def _watch_move(self, over: trio.Event) -> None:
+        """Set an event when the move is called off, or the node ends."""
+        try:
+            while self.is_entity_leaving and not over.is_set():
+                with trio.move_on_after(attempts.MOVE_CHECK):
+                    await over.wait()
+        finally:
+            over.set()
+
+    def wake(self) -> None:
+        """Let the deferred verbs look at their run again."""
+        if self._woken is not None:
+            self._woken.set()
