@@ -157,7 +157,7 @@ class InitDeaths:
             return None
         version = max(loaded.version, 0)
         first = Step(OPEN, "init", now).noted(version=version)
-        last = next((one for one in stored if one.notes["version"] == version), first)
+        last = next((one for one in stored if one.notes.version == version), first)
         left = self._began + full_pause(last.tries, LONGEST_PAUSE) - runtime.now()
         is_early = last.tries > 1 and left > 0
         # A call may have come meanwhile.

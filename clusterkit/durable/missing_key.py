@@ -73,7 +73,7 @@ def _may_create(cls: Any, row: Loaded, waiting: set[int]) -> bool:
     entity exists.
     """
     steps = {row_id: parse_step(data) for row_id, data in row.rows.get(STEPS, ())}
-    is_deleted = row.is_deleted or any("deleted" in s.notes for s in steps.values())
+    is_deleted = row.is_deleted or any(s.notes.deleted for s in steps.values())
     creators = set()
     for start, name, _, state, *_ in row.rows.get(TASK_RECORDS, ()):
         if abs(row.now - start) < NEW_TASK:

@@ -79,14 +79,14 @@ def wake_moved(tasks: DurableTasks, turn: Turn) -> None:
             step
             and step.is_failing
             and not step.is_held
-            and step.notes.get("node") != tasks.recovery.node_id
+            and step.notes.node != tasks.recovery.node_id
         ):
             tasks.parking.unpark(turn, record)
 
 
 def _has_diverged(record: TaskRecord) -> bool:
     steps = record.open_steps | record.steps if record.is_running else {}
-    return any("diverged" in s.notes or "overdue" in s.notes for s in steps.values())
+    return any(s.notes.diverged or s.notes.overdue for s in steps.values())
 
 
 def stick(
@@ -114,7 +114,7 @@ def hold(tasks: DurableTasks, turn: Turn, record: TaskRecord) -> None:
     """Let a turn make a saga stuck that may be what kills its hosts."""
     now, last = tasks.activation.durables.tables.now(), record.stuck
     steps = len(record.steps)  # after progress, its pauses begin anew
-    if last is None or last.notes.get("steps") != steps:
+    if last is None or last.notes.steps != steps:
         last = Step(OPEN, "task", now)
     pause = hold_pause((now - last.began) / SECOND, tasks.activation.runtime.kernel.rng)
     step = Step(OPEN, "task", last.began, tries=last.tries + 1, retry=NEVER)
@@ -128,8 +128,8 @@ def put_off(tasks: DurableTasks, turn: Turn, record: TaskRecord) -> None:
     step, now = record.stuck, tasks.activation.durables.tables.now()
     if (
         step
-        and "next_try" in step.notes
-        and step.notes["steps"] == len(record.steps)
+        and step.notes.next_try is not None
+        and step.notes.steps == len(record.steps)
         and not attempts.admit_held_try(tasks.activation.durables)
     ):
         next_try = max(step.next_try, time_after(now, STUCK_PAUSE))
@@ -170,7 +170,7 @@ def _store(
     if record.run is not None:
         record.run.is_cut = True  # its outcome does not count
     retry = retry_hint(activation.name)
-    if "diverged" in step.notes:
+    if step.notes.diverged:
         retry += ", which accepts its new path, so a step may act again"
     report = partial(
         tasks.report_task,

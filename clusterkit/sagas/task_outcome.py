@@ -172,7 +172,7 @@ def _last_steps(record: TaskRecord) -> list[list[object]]:
     # The row `END` may have the error of a child, which its erasure would miss here.
     steps = (s for s in reversed((record.steps | left).items()) if s[1].verb != "end")
     last = nlargest(
-        LAST_STEPS, steps, key=lambda s: ("skipped" in s[1].notes, s[1].began)
+        LAST_STEPS, steps, key=lambda s: (bool(s[1].notes.skipped), s[1].began)
     )
     last.sort(key=lambda item: item[1].began, reverse=True)
     return [[name, *_shown(step)] for name, step in reversed(last)]
@@ -181,5 +181,6 @@ def _last_steps(record: TaskRecord) -> list[list[object]]:
 def _shown(step: Step) -> list[object]:
     """Leave the text of a child's error to the child's outcome, which its erasure removes."""
     step = step._replace(error_message="") if step.verb == "child" else step
-    notes = {n: step.notes[n] for n in _NOTES if n in step.notes}
+    stored = step.notes.__dict__
+    notes = {n: stored[n] for n in _NOTES if n in stored}
     return [*step.header, notes] if notes else [*step.header]

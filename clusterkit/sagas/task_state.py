@@ -61,7 +61,7 @@ class SeenStep(NamedTuple):
             if self.header.is_held:
                 return "held"
             return "retrying" if self.header.is_retried else "waiting"
-        is_skipped = "skipped" in self.header.notes and self.header.status == rows.DONE
+        is_skipped = self.header.notes.skipped and self.header.status == rows.DONE
         return "skipped" if is_skipped else self.header.status.replace(" ", "_")
 
     @property
@@ -128,5 +128,5 @@ def seen_steps(
 def _is_awaited(step: rows.Step, *, undoes: bool) -> bool:
     """Return whether a parent waits for the end of the child that it has given up."""
     if undoes:
-        return "child" in step.notes
-    return "compensates" in step.notes and step.notes.get("asked") in (ASK, HURRY)
+        return bool(step.notes.child)
+    return bool(step.notes.compensates) and step.notes.asked in (ASK, HURRY)

@@ -217,7 +217,7 @@ class MemoryStore:
                     )
                     parts = (
                         what,
-                        step.notes.get("at"),
+                        step.notes.at,
                         step.error_type,
                         step.error_message,
                     )

@@ -40,7 +40,14 @@ def test_a_step_is_a_line_without_its_empty_end_and_then_the_result(step, data):
 @pytest.mark.parametrize(("rest", "notes"), [(b'{"a":1},7', {"a": 1}), (b"7,{}", {})])
 def test_the_items_of_a_later_release_are_ignored(rest, notes):
     step = parse_step(b'["done","step",5,0,0,0,0,"","",%s]\n' % rest)
-    assert step == Step("done", "step", 5, notes=notes)
+    assert step == Step("done", "step", 5).noted(**notes)
+
+
+def test_the_notes_of_a_later_release_keep_their_values_and_places():
+    row = b'["done","step",5,0,0,0,0,"","",{"z":null,"order":%d,"self":false%s}]\n'
+    step = parse_step(row % (0, b""))
+    assert (step.notes.order, step.notes.at) == (0, None)
+    assert step.noted(at="a", order=1).encode() == row % (1, b',"at":"a"')
 
 
 def test_any_other_line_is_damaged():

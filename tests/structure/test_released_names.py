@@ -106,7 +106,7 @@ def test_names_and_arguments_stay_and_the_changelog_has_each_new_default(
 @Promise("Stored data of every release opens")
 def test_the_row_of_an_undo_names_no_module_of_ours():
     row = Step("open", "step", 0).noted(undoes="room")
-    assert with_function(row, unwinding._undo, object()).notes == {"undoes": "room"}
+    assert with_function(row, unwinding._undo, object()) == row
 
 
 @Promise("Programs keep working. Documented names")

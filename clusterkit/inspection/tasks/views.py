@@ -104,8 +104,8 @@ def shown_step(stored: SeenStep, show_error: ShowError) -> dict[str, Any]:
     step, state = stored.header or rows.Step("", "", 0), stored.state
     message = step.error_message and show_error(step.error_message)
     name = stored.name.rstrip() if stored.name == rows.STUCK else stored.name
-    waits_for = step.notes.get("waits_for") if stored.is_open else None
-    error, child = error_line(step.error_type, message) or None, step.notes.get("child")
+    waits_for = step.notes.waits_for if stored.is_open else None
+    error, child = error_line(step.error_type, message) or None, step.notes.child
     shown = {
         "name": without_passwords(name),
         "verb": step.verb or None,
@@ -118,8 +118,8 @@ def shown_step(stored: SeenStep, show_error: ShowError) -> dict[str, Any]:
         "age": None,
         "error": None if state == "waiting" else error,
         "earlier_error": error if state in ("waiting", "done", "timed_out") else None,
-        "at": step.notes.get("at"),
-        "diverged": "diverged" in step.notes,
+        "at": step.notes.at,
+        "diverged": step.notes.diverged is not None,
         "waits_for": waits_for and without_passwords(waits_for),
         "child": child and {"entity": without_passwords(child[0]), "name": child[1]},
     }
@@ -133,7 +133,7 @@ def timed_step(stored: SeenStep, show_error: ShowError) -> dict[str, Any]:
     return shown_step(stored, show_error) | {
         "start": start or None,
         "end": None if stored.is_open else (start + step.took / SECOND) or None,
-        "failed_at": [start + ms / 1000 for ms in step.notes.get("failed", ())],
+        "failed_at": [start + ms / 1000 for ms in step.notes.failed],
     }
 
 
@@ -168,9 +168,7 @@ def _undo(
         message = end.error_message and show_error(end.error_message)
         outcome = "done" if end.status == rows.DONE else outcome
         error = error_line(end.error_type, message) or None
-    finals = (
-        s.name for s in steps if s.is_open and s.header and "final" in s.header.notes
-    )
+    finals = (s.name for s in steps if s.is_open and s.header and s.header.notes.final)
     final = next(map(without_passwords, finals), None)
     return {"outcome": outcome, "error": error, "final": final}
 

@@ -31,7 +31,7 @@ def begin(tasks: DurableTasks, run: Run) -> bool:
     awaited = {
         name
         for name, step in record.open_steps.items()
-        if "compensates" in step.notes and outbox.sent_level(record, step) < CUT
+        if step.notes.compensates and outbox.sent_level(record, step) < CUT
     }
     if not awaited or tasks.gets_stuck(run):  # a bug cancels no child
         return False

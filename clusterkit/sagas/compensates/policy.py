@@ -77,7 +77,7 @@ class RequestPolicy(EndPolicy):
             # A try that was cut has left no row. It can only be that of a step which this
             # attempt reaches before its first new outcome.
             is_sure = self._attempt in (1, self._record.progress_attempt)
-            is_sure |= "unbegun" in self._record.notes_of(name)
+            is_sure |= bool(self._record.notes_of(name).unbegun)
             if verb == "step" and not is_sure:
                 self._in_doubt.add(name)
         elif verb in ("step", "child") and self._record.asked and not self._raised:
@@ -116,7 +116,7 @@ class RequestPolicy(EndPolicy):
         """Note a failure, after which a compensation may follow."""
         if has_failed:
             self._has_failed = True
-            if self._record.asked and "asked" in self._record.steps[name].notes:
+            if self._record.asked and self._record.steps[name].notes.asked:
                 self._raised.add(name)
 
     def interrupts(self, name: str) -> bool:
@@ -129,7 +129,7 @@ class RequestPolicy(EndPolicy):
             return name not in self._in_doubt
         # A hurry takes the tries that are left. So what uses no try cannot end the step,
         # and neither can a try that may have been cut since its last error.
-        if record.asked != HURRY or step.is_held or "no_try" in step.notes:
+        if record.asked != HURRY or step.is_held or step.notes.no_try:
             return False
         return name not in self._in_doubt or step.retry > self._commits.clock.now()
 
@@ -176,4 +176,4 @@ def _is_under_rejection() -> bool:
 
 
 def _has_tried(step: Step) -> bool:
-    return step.verb == "step" and bool(step.tries or "no_try" in step.notes)
+    return step.verb == "step" and bool(step.tries or step.notes.no_try)

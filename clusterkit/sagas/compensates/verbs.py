@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 from clusterkit.sagas.children.child_step import ChildStep
 from clusterkit.sagas.children.outbox import cancel_child, sent_level
 from clusterkit.sagas.steps.tries import StepTries
+from clusterkit.store.tasks.step_notes import Notes
 
 if TYPE_CHECKING:
     from clusterkit.sagas.compensates.policy import RequestPolicy
@@ -25,14 +26,14 @@ class RequestTries(StepTries):
 
     async def _reserve(self, *, is_unbegun: bool = False) -> bool:
         """Wait for a slot, and then take the note `unbegun` from the step."""
-        runner, policy, name = self._runner, self._policy, self.name
+        commits, policy, name = self._runner.commits, self._policy, self.name
         if await policy.interrupt(name, "step"):
             return False
         await super()._reserve(is_unbegun=policy.is_unbegun(name))
-        if "unbegun" in runner.record.notes_of(name):
+        if commits.record.notes_of(name).unbegun:
             if await policy.interrupt(name, "step"):
                 return False
-            await runner.commits.commit(runner.commits.noting(name, unbegun=None))
+            await commits.commit(commits.noting(Notes(unbegun=None), name))
         return True
 
     async def _confirm(self) -> Step | None:

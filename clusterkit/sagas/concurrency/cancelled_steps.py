@@ -20,6 +20,7 @@ from clusterkit.clock import SECOND
 from clusterkit.sagas.children.outbox import cancel_child, is_given_up
 from clusterkit.sagas.lifecycle import ASK, HURRY
 from clusterkit.sagas.waits.rest import SETTLED
+from clusterkit.store.tasks.step_notes import Notes
 from clusterkit.store.tasks.step_rows import CANCELLED, Step
 
 if TYPE_CHECKING:
@@ -118,8 +119,8 @@ class CancelledSteps:
             self.unstored -= len(taken)
             for name, (new, level) in taken.items():
                 cancel_child(turn, self._record, name, level)
-                step = (self._record.step(name) or new).noted(**new.notes)
-                if step.is_open and "compensates" in step.notes:
+                step = (self._record.step(name) or new).noted(**vars(new.notes))
+                if step.is_open and step.notes.compensates:
                     self.children.add(name)
                 self._tasks.steps.save(turn, self._record, name, step)
 
@@ -148,24 +149,24 @@ class CancelledSteps:
         noting, began = self._commits.noting, now()
         self._waiting[name] = None
         try:
-            while "cancelled" in (notes := record.notes_of(name)):
+            while (age := record.notes_of(name).cancelled) is not None:
                 due = max(began, self._last_timer()) + OVERDUE_AFTER
-                latest = began + notes["cancelled"] + MAX_DELAY
+                latest = began + age + MAX_DELAY
                 if order.queued or now() < min(due, latest):
                     await self._waits.stay(name, trio.Event(), OVERDUE_AFTER / 4)
                     continue
                 if record.spec.is_saga:
-                    self._commits.queue(noting(*self._waiting, overdue=True))
+                    self._commits.queue(noting(Notes(overdue=True), *self._waiting))
                 check.report(
                     name,
                     "was cancelled at an earlier start, but is not now",
                     "keep the timeout or race around it until such tasks have ended",
                 )
-                await self._commits.commit(noting(name, cancelled=None))
+                await self._commits.commit(noting(Notes(cancelled=None), name))
         finally:
             del self._waiting[name]
-            if self._commits.is_alive and "overdue" in record.notes_of(name):
-                self._commits.queue(noting(name, overdue=None))
+            if self._commits.is_alive and record.notes_of(name).overdue:
+                self._commits.queue(noting(Notes(overdue=None), name))
 
     def _last_timer(self) -> float:
         """Return when the task last had a pending timer. It checks at most once a second."""
@@ -179,6 +180,6 @@ class CancelledSteps:
 def reopen_overdue(tasks: DurableTasks, turn: Turn, record: TaskRecord) -> bool:
     """Let the steps run whose cancellation has not come; return whether there is one."""
     steps = record.all_steps() if record.is_running else {}
-    names = [name for name, step in steps.items() if "overdue" in step.notes]
-    tasks.steps.note(record, names, turn, cancelled=None, overdue=None)
+    names = [name for name, step in steps.items() if step.notes.overdue]
+    tasks.steps.note(record, names, turn, Notes(cancelled=None, overdue=None))
     return bool(names)

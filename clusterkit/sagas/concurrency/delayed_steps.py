@@ -51,7 +51,7 @@ class DelayedSteps:
         self.after: dict[str, int] = {}
         self.last_event = inf
         steps = self._record.all_steps().items()
-        stored = ((s.notes["after"], name) for name, s in steps if "after" in s.notes)
+        stored = ((s.notes.after, n) for n, s in steps if s.notes.after is not None)
         # The stored delayed steps that the run has not reached. The next one is last.
         self._expected = sorted(stored, reverse=True)
         self._reached: trio.Event | None = None  # set when the run reaches the next one
@@ -80,37 +80,32 @@ class DelayedSteps:
         That timer fires so much later, counted from this step, than it did in the first run.
         """
         if (step := self._record.steps.get(name)) is not None:
-            earlier, self._timers = (
-                self._timers,
-                set(self._waits.volatile.pending_timers()),
-            )
+            earlier = self._timers
+            self._timers = set(self._waits.volatile.pending_timers())
             offset = self.last_event - step.began / SECOND
             if not (self._timers and self._timers <= earlier):
                 self._offset = offset
             self._saved = {name: max(self._offset - offset, 0)}
 
-    async def wait(self, name: str) -> None:
+    async def wait(self, name: str, order: int) -> None:
         """Hold an outcome back until the run reaches the delayed steps that began before it.
 
         It waits only if a timer is pending. It waits no longer than its step once took, plus the
         seconds of `_count_saved`. So a timeout that the step has once met does not expire now.
         """
-        step = self._record.steps[name]
-        took = step.took / SECOND + self._saved.get(name, 0)
-        while self._expected and self._expected[-1][0] <= step.notes.get("order", -1):
+        took = self._record.steps[name].took / SECOND + self._saved.get(name, 0)
+        has_timer = self._waits.volatile.has_timer
+        while self._expected and self._expected[-1][0] <= order:
             waited = self._now() - self._waits.open[name]
             left = min(took, LONGEST_WAIT) - waited
             is_ahead = left > DELAY and self._expected[-1][1] in self._replay.unreached
-            if not (
-                is_ahead
-                and (self._reached is not None or self._waits.volatile.has_timer())
-            ):
-                self._pop()
-            else:
+            if is_ahead and (self._reached is not None or has_timer()):
                 if self._reached is None or self._reached.is_set():
                     self._reached = trio.Event()
                 self._order.release(name)
                 await self._waits.stay(name, self._reached, left)
+            else:
+                self._pop()
             self._order.release(name)
             await self._order.wait(name)
 

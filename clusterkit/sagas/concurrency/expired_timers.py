@@ -55,9 +55,7 @@ class ExpiredTimers:
         self.notes: dict[str, list[int]] = {}
         self._scopes: set[trio.CancelScope] = set()  # on trio, those that span a step
         steps = record.all_steps().items()
-        self._expected = {
-            n: s.notes["expired"] for n, s in steps if "expired" in s.notes
-        }
+        self._expected = {n: s.notes.expired for n, s in steps if s.notes.expired}
         self.is_used = bool(self._expected)
 
     def __repr__(self) -> str:

@@ -56,7 +56,7 @@ class Precedence:
         """
         self.delayed.enter(name)
         step = self._record.step(name)
-        if step and "cancelled" in step.notes:
+        if step and step.notes.cancelled is not None:
             await self.cancelled.wait(name, self.order, self._divergence)
         if step and self._record.acted(name):
             await self.order.enter(name, is_stored=True)
@@ -149,10 +149,10 @@ class Precedence:
 
     async def wait_to_return(self, name: str) -> None:
         """Wait until a finished step may return its outcome."""
-        if "order" in self._record.steps[name].notes:
+        if (order := self._record.steps[name].notes.order) is not None:
             await self.order.wait(name)
             self._waits.volatile.release_timers(name)  # a delayed step may need one
-            await self.delayed.wait(name)
+            await self.delayed.wait(name, order)
             self._commits.require_alive()
         if not self._replay.unreached:
             await self.admit_code(name)

@@ -71,6 +71,6 @@ class TakingWaits:
         """Return a verb that is about to return its outcome."""
         for name in filter(self._record.steps.__contains__, self._waits.open):
             is_unreadable = name in self._record.open_steps
-            if not (is_unreadable or "cancelled" in self._record.steps[name].notes):
+            if not is_unreadable and self._record.steps[name].notes.cancelled is None:
                 return name
         return None

@@ -22,14 +22,14 @@ NOTE_PREFIX: Final = "limit "
 def waiter_of(
     activation: DurableActivation, task: int, step: str, limit: str
 ) -> Waiter:
-    """Return how the store names a step in the line of a limit."""
+    """Return how the store names a step in the queue of a limit."""
     return Waiter(activation.kind.name, activation.key, task, step, limit)
 
 
 def awaited_limit(record: TaskRecord, name: str) -> str | None:
     """Return the name of the limit for which a stored step waits."""
     step = record.open_steps.get(name)
-    note: str = step.notes.get("waits_for", "") if step and step.status == OPEN else ""
+    note = (step.notes.waits_for or "") if step and step.status == OPEN else ""
     return note.removeprefix(NOTE_PREFIX) if note.startswith(NOTE_PREFIX) else None
 
 
@@ -60,7 +60,7 @@ def withdraw_all(
     record: TaskRecord,
     only: Container[str] | None = None,
 ) -> None:
-    """Take a task's steps out of their lines. An unused offer would idle a slot for a lease.
+    """Take a task's steps out of their queues. An unused offer would idle a slot for a lease.
 
     `only` has the steps that a deploy has removed, if the task goes on.
     """

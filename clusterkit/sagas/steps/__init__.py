@@ -59,5 +59,5 @@ The payment service sees `charge` twice, with the same `message_id`, and can dro
 
 A simulation starts a saga again after its steps, so that an ordinary test shows code that
 cannot be replayed. `runner.py` has the path of one verb, and `store/tasks/step_rows.py` the
-format of a row.
+format of a row, with the notes of `store/tasks/step_notes.py`.
 """

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 from math import inf
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Final, TypeAlias
 
 import trio
 
@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from clusterkit.sagas.durable_tasks import DurableTasks
     from clusterkit.sagas.task_record import TaskRecord
     from clusterkit.store.clock_guard import ClockGuard
+    from clusterkit.store.tasks.step_notes import Notes
 
 Change: TypeAlias = "Callable[[Turn], None]"
 
@@ -166,9 +167,9 @@ class StepCommits:
         outdated = self._confirmed_at + SLOW_CHECK
         self._current_until = min(self.runtime.now() + AT_ONCE, outdated)
 
-    def noting(self, *names: str, **notes: Any) -> Change:
+    def noting(self, notes: Notes, *names: str) -> Change:
         """Return a change of the notes of stored steps; see `Step.noted`."""
-        return partial(self.tasks.steps.note, self.record, names, **notes)
+        return partial(self.tasks.steps.note, self.record, names, notes=notes)
 
     def report(self, event: str, name: str, **fields: object) -> None:
         """Log an event about a step of the run."""

@@ -24,6 +24,7 @@ from clusterkit.runtime.sure_bugs import is_sure_bug
 from clusterkit.sagas.concurrency.cancelled_steps import OVERDUE_AFTER
 from clusterkit.sagas.steps.arguments import digest
 from clusterkit.sagas.steps.moved_work import MovedWork
+from clusterkit.store.tasks.step_notes import Notes
 from clusterkit.store.tasks.step_rows import CANCELLED, FAILED, REJECTED
 
 if TYPE_CHECKING:
@@ -74,10 +75,10 @@ class DivergenceCheck:
         self._outer_error: BaseException | None = None  # if run in an `except`
         is_unwinding = record.undoes and not commits.ends_if_asked  # it is no replay
         for name, step in () if is_unwinding else record.all_steps().items():
-            if "diverged" in step.notes and record.spec.is_saga:
+            if step.notes.diverged and record.spec.is_saga:
                 self._required[name] = None
-            node, is_own, arguments = step.notes.get("origin", (None, 0, ""))
-            if node == commits.tasks.recovery.node_id or "diverged" in step.notes:
+            node, is_own, arguments = step.notes.origin or (None, 0, "")
+            if node == commits.tasks.recovery.node_id or step.notes.diverged:
                 self._digests[name] = arguments
                 if is_own and step.status != CANCELLED:
                     self._expected[name] = step
@@ -105,7 +106,7 @@ class DivergenceCheck:
         }
         steps = self._record.all_steps() if failed else {}
         gone_on = max((s.began for s in steps.values() if _is_own(s)), default=0)
-        cut = {n for n, s in steps.items() if "cancelled" in s.notes}
+        cut = {n for n, s in steps.items() if s.notes.cancelled is not None}
         has_cut = any(steps[n].verb != "sleep" for n in cut)
         ends = sorted((s.began + s.took, n) for n, s in steps.items() if n not in cut)
         last = {n for (_, n), (_, then) in pairwise(ends) if _is_own(steps[then])}
@@ -198,7 +199,7 @@ class DivergenceCheck:
         if step is None:
             if is_own and self._expected:
                 self._check_skipped(f"begins the new step {name!r}")
-        elif "diverged" in step.notes:
+        elif step.notes.diverged:
             self._mark(name, diverged=None)
 
     def _enter_handler(self, name: str) -> None:
@@ -253,7 +254,7 @@ class DivergenceCheck:
             remedy += (
                 "; a timer of the loop begins anew, so use run.sleep() or timeout="
             )
-        if self._record.notes_of(names[0]).get("diverged") == "bug":
+        if self._record.notes_of(names[0]).diverged == "bug":
             remedy = (
                 "it ran under `except` or `finally` for a bug; check its effect, then "
                 "`tasks retry` or `tasks cancel`"
@@ -263,7 +264,7 @@ class DivergenceCheck:
         self.report(names[0], what, remedy)
 
     def _mark(self, *names: str, diverged: bool | str | None) -> None:
-        self._commits.queue(self._commits.noting(*names, diverged=diverged))
+        self._commits.queue(self._commits.noting(Notes(diverged=diverged), *names))
 
     def report(self, name: str, what: str, remedy: str = REMEDY) -> None:
         """Make a saga stuck, and raise `NoTurn`. A plain task logs `task_diverged`, and goes on.
@@ -297,16 +298,16 @@ class DivergenceCheck:
 def accept(tasks: DurableTasks, turn: Turn, record: TaskRecord) -> None:
     """Let a saga that has diverged take its new path, since an operator has asked for it."""
     steps = record.all_steps()
-    if any("diverged" in step.notes for step in steps.values()):
-        names = [name for name, step in steps.items() if "origin" in step.notes]
-        tasks.steps.note(record, names, turn, origin=None, diverged=None)
+    if any(step.notes.diverged for step in steps.values()):
+        names = [name for name, step in steps.items() if step.notes.origin]
+        tasks.steps.note(record, names, turn, Notes(origin=None, diverged=None))
         if restarts := tasks.recovery.restarts_of(tasks.activation.name, record):
             restarts.left = 0
 
 
 def _is_own(step: Step) -> bool | None:
     """Return whether the method itself has run a step, and no branch; None if that is unknown."""
-    return bool(step.notes["origin"][1]) if "origin" in step.notes else None
+    return bool(step.notes.origin[1]) if step.notes.origin else None
 
 
 def _bugs_in(error: BaseException | None) -> list[Exception]:

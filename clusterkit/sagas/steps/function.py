@@ -29,8 +29,7 @@ def with_function(step: Step, function: Any, entity: object) -> Step:
     """
     name = function_name(function, entity)
     is_named = "<" not in name and len(name.encode()) <= MAX_NAME
-    is_undo = "undoes" in step.notes
-    return step.noted(function=name if is_named and not is_undo else None)
+    return step.noted(function=name if is_named and step.notes.undoes is None else None)
 
 
 def function_name(function: Any, entity: object) -> str:

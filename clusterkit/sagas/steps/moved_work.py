@@ -64,7 +64,7 @@ class MovedWork:
         self._claimed[called, now] = name
         if former:
             # A child's digest includes its task, and a local function has no note.
-            called = called and self._record.notes_of(name).get("function", called)
+            called = called and (self._record.notes_of(name).function or called)
             works.append((called, former))
             self._vacated[called, former] = name
         for work in works:

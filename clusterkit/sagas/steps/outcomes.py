@@ -104,7 +104,7 @@ class StepOutcomes:
         if refusal:
             step, outcome = step.noted(full=True), refusal
         if isinstance(outcome, bytes):
-            step = step.noted(no_try=None) if "no_try" in step.notes else step
+            step = step.noted(no_try=None) if step.notes.no_try else step
             self.save(name, step, turn, status=DONE, retry=0, result=outcome)
             return
         errors = leaves(outcome)
@@ -142,13 +142,13 @@ class StepOutcomes:
     ) -> Step:
         """Return a step after one more failed try, as `after_step` decides."""
         # The note has differences, since release 0.4.0 only raises `tries`.
-        unused, quiet, losses = step.notes.get("spared", (0, 0, 0))
+        unused, quiet, losses = step.notes.spared or (0, 0, 0)
         tally = Tally(step.tries, step.tries - unused, step.tries - quiet, losses)
         now, rng = self._clock.now(), self._runtime.kernel.rng
         used = tally.used
         tally, pause = after_step(cause, tally, rng, tries, is_named=is_named)
         spared = [tally.failed - tally.used, tally.failed - tally.errors, tally.losses]
-        failed = [*step.notes.get("failed", ()), max(now - step.began, 0) // 1000]
+        failed = [*step.notes.failed, max(now - step.began, 0) // 1000]
         step = step.noted(
             at=stored_line(error),
             failed=failed[-LAST_FAILURES:],
@@ -188,7 +188,7 @@ class StepOutcomes:
                 "the child is done, but its result was too large or could not be stored"
             )
         if step.status == DONE:
-            if "secret" in step.notes:  # the class of its child has secrets
+            if step.notes.secret:  # the class of its child has secrets
                 codec = result_codec(function, is_secret=True)
             return (codec or self.codec_for(verb, function)).decode(step.result), None
         if step.status == FAILED:

@@ -39,7 +39,7 @@ class StepQuota:
     def __init__(self, record: TaskRecord, ask: Callable[..., Any]) -> None:
         self._record = record
         self._ask = ask
-        steps = [s for s in record.all_steps().values() if "undoes" not in s.notes]
+        steps = [s for s in record.all_steps().values() if s.notes.undoes is None]
         children = sum(step.verb == "child" for step in steps)
         self._counts = [len(steps) - children, children]
         self.was_refused = False

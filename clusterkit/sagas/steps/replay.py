@@ -36,11 +36,10 @@ class Replay:
         Raises:
             ConfigError: It has used this name before.
         """
-        record = self._record
         if name in self._names:
             raise ConfigError(
-                f"{record.label_of(name)} is used twice; give each step a name of its own. In a loop, put "
-                "the item into the name"
+                f"{self._record.label_of(name)} is used twice; give each step a name of its "
+                "own. In a loop, put the item into the name"
             )
         self._names[name] = None
         self.unreached.pop(name, None)

@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
 
+import trio
+
 from clusterkit.sagas.steps.arguments import Snapshot
 
 if TYPE_CHECKING:
-    from clusterkit.sagas.steps.commits import StepCommits
-    from clusterkit.sagas.steps.replay import Replay
-    from clusterkit.sagas.waits.step_waits import StepWaits
+    from clusterkit.sagas.steps.runner import StepRunner
     from clusterkit.store.tasks.step_rows import Step
 
 MAX_RESTARTS: Final = 100
@@ -74,31 +74,31 @@ class SimulatedRestarts:
             self._arguments[name] = self._snapshot, arguments
         elif name in self._arguments:
             now, (then, earlier) = self._snapshot, self._arguments[name]
-            is_compared = self._is_restart or "diverged" in step.notes
+            is_compared = self._is_restart or step.notes.diverged
             if is_compared and now.texts(arguments, then) != then.texts(earlier, now):
                 return False
             del self._arguments[name]
         return True
 
-    def is_next(
-        self, name: str, commits: StepCommits, waits: StepWaits, replay: Replay
-    ) -> bool:
-        """Note that a verb returns; return whether it is new, and a restart would lose nothing."""
+    async def restart_after(self, runner: StepRunner, name: str) -> None:
+        """End the run as a verb returns, if that verb is new and a restart would lose nothing."""
         if (before := self._saved_before.pop(name, None)) is None:
-            return False
-        run, now = commits.run, commits.runtime.now()
+            return
+        run, commits, waits = runner.run, runner.commits, runner.waits
+        now = commits.runtime.now()
         self._saved = max(self._saved, before + now - waits.open[name])
         stored = self.timeouts & commits.record.open_steps.keys()
-        return (
+        if (
             self.left > 0
             and waits.open.keys() - stored == {name}
             and now - run.began - self._saved <= MAX_REPEATED
-            and self.last not in replay.unreached  # or it may never get further
+            and self.last not in runner.replay.unreached  # or it may never advance
             and commits.is_alive
             and not (run.turns or waits.deferral.is_entity_leaving)
             and waits.volatile.loss() is None
-        )
-
-    def count(self, name: str) -> None:
-        """Note that the run is cut after this step."""
-        self.left, self.last, self.is_due = self.left - 1, name, True
+            and not runner.precedence.cancelled.unstored
+        ):
+            self.left, self.last, self.is_due = self.left - 1, name, True
+            run.cut()
+            await commits.ask(trio.sleep, MOMENT)
+            raise run.no_turn()

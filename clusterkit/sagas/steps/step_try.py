@@ -70,7 +70,7 @@ class StepTry:
         _current.set(self)
         begin_work()
         if self.verb != "until":
-            for middleware in self.runner.tasks.activation.runtime.middleware.installed:
+            for middleware in self.runner.commits.runtime.middleware.installed:
                 if begin := getattr(middleware, "_clusterkit_begin_try", None):
                     with self._logging_errors():
                         self._ends.append(begin(self))

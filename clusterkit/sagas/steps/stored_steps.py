@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     from clusterkit.sagas.task_record import TaskRecord
     from clusterkit.store.engine import Row
     from clusterkit.store.statements import CommitStatement
+    from clusterkit.store.tasks.step_notes import Notes
 
 
 class StoredSteps:
@@ -61,16 +62,16 @@ class StoredSteps:
                 record.stuck = step
                 continue
             (record.open_steps if is_open else record.steps)[name] = step
-            if is_open and "final" in step.notes:
+            if is_open and step.notes.final:
                 record.finals[name] = None
             record.result_bytes += len(step.result)
-            record.trace = step.notes.get("trace", record.trace)
+            record.trace = step.notes.trace or record.trace
 
     def save(self, turn: Turn, record: TaskRecord, name: str, step: Step) -> None:
         """Let the commit of a turn write a step. The turn must end next, without an undo."""
         tasks = tasks_of(turn.activation)
         is_deleted = turn.activation.gate.is_deleted and turn.activation.is_missing()
-        if is_deleted or "deleted" in record.notes_of(name):
+        if is_deleted or record.notes_of(name).deleted:
             step = step.noted(deleted=True)  # `_store_state` replaces the tombstone
         rows, is_open = self._unwritten.setdefault(record, {}), step.is_open
         rows[step_id(record.id, name, is_open=is_open)] = step
@@ -81,7 +82,7 @@ class StoredSteps:
             self._store_state(turn)
         if is_open:
             record.open_steps[name] = step
-            if "final" in step.notes:
+            if step.notes.final:
                 record.finals[name] = None
         else:
             record.finals.pop(name, None)
@@ -93,12 +94,12 @@ class StoredSteps:
             attempts.note_progress(tasks, turn, record)
 
     def note(
-        self, record: TaskRecord, names: Iterable[str], turn: Turn, **notes: object
+        self, record: TaskRecord, names: Iterable[str], turn: Turn, notes: Notes
     ) -> None:
         """Let a turn change the notes of stored steps; see `Step.noted`."""
         for name in names:
-            if (step := record.step(name)) and (changed := step.noted(**notes)) != step:
-                self.save(turn, record, name, changed)
+            if (old := record.step(name)) and (new := old.noted(**vars(notes))) != old:
+                self.save(turn, record, name, new)
 
     def count_unwritten(self, record: TaskRecord) -> int:
         """Return how many rows of a task's steps await the next commit."""

@@ -81,10 +81,10 @@ class StepTries:
             if lane is None or (step := await self._confirm()) is None:
                 return None
             runner.tries.branches[name] = runner.commits.loop.current_task()
-            if name in runner.tries.slots:
+            if self.call.limit is not None:
                 step = runner.tries.slots[name].start(step)
             has_acted, seconds = False, self.call.timeout
-            if seconds and "undoes" in step.notes:
+            if seconds and step.notes.undoes is not None:
                 seconds *= step.tries + 1  # an undo may need longer than its step
             try:
                 with StepTry(runner, name, step):
@@ -125,7 +125,7 @@ class StepTries:
             await trio.lowlevel.checkpoint_if_cancelled()
         if (
             runner.waits.deferral.is_entity_leaving
-            or (name in runner.tries.slots and not runner.tries.slots[name].is_valid)
+            or (self.call.limit and not runner.tries.slots[name].is_valid)
             or (runner.passed.is_used and runner.passed.is_late(name))
         ):
             return None
@@ -149,9 +149,9 @@ class StepTries:
 
     def _store(self, step: Step, tried: Tried, **options: bool) -> Awaitable[None]:
         """Commit the outcome of a try in the row `step`, with options of `StepCommits.commit`."""
-        _, outcome, is_last_try = tried
-        conclude = partial(self._runner.outcomes.conclude, self.name, step, outcome)
-        change = partial(conclude, call=self.call, is_last_try=is_last_try)
+        _, outcome, is_last = tried
+        conclude, name, call = self._runner.outcomes.conclude, self.name, self.call
+        change = partial(conclude, name, step, outcome, call=call, is_last_try=is_last)
         return self._runner.commits.commit(change, **options)
 
 

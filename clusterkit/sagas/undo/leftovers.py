@@ -1,6 +1,6 @@
-"""Logs what an operator has to finish by hand, one line for each step.
+"""Logs what an operator has to finish by hand, one event for each step.
 
-The store keeps no trace of these steps, so no line is throttled. They are errors, since a
+The store keeps no trace of these steps, so no event is throttled. They are errors, since a
 program that has not configured logging shows no warning.
 """
 
@@ -30,28 +30,28 @@ logger = logging.getLogger("clusterkit.entities")
 def leftover(
     event: str, entity: str, record: TaskRecord, name: str | None, remedy: str = ""
 ) -> Leftover:
-    """Return a line about a step or an undo, with the id by which a service knows the effect."""
+    """Return an event about a step or an undo, with the id by which a service knows the effect."""
     fields = {"entity": entity, "task": record.label, "step": name}
     if name is not None:
-        acted = record.notes_of(name).get("undoes", name)
-        if "child" not in record.notes_of(acted):  # its steps have their own ids
+        acted = name if (of := record.notes_of(name).undoes) is None else of
+        if not record.notes_of(acted).child:  # its steps have their own ids
             fields["message_id"] = message_id("step", entity, record.id_source, acted)
     return event, fields | {"remedy": remedy or None}
 
 
 def unknown_finals(entity: str, record: TaskRecord) -> list[Leftover]:
-    """Return a line for each final step that may have acted, and is not done."""
+    """Return an event for each final step that may have acted, and is not done."""
     remedy = "the steps before it stay; ask its service, and finish or reverse the rest"
     return [
         leftover("final_step_unknown", entity, record, name, remedy)
         for name, step in record.all_steps().items()
-        if "final" in step.notes and step.status != DONE
+        if step.notes.final and step.status != DONE
         if record.undoes and may_have_acted(record, name)
     ]
 
 
 def dropped(entity: str, record: TaskRecord, advice: str) -> list[Leftover]:
-    """Return the lines about a saga that is cut. If no undo is due, one line has no step."""
+    """Return the events about a saga that is cut. If no undo is due, one event has no step."""
     if not (record.undoes and record.has_steps):
         return []
     names: Sequence[str | None] = due_undos(record)
@@ -61,15 +61,15 @@ def dropped(entity: str, record: TaskRecord, advice: str) -> list[Leftover]:
     ]
 
 
-def log_all(lines: Sequence[Leftover], **more: object) -> None:
-    """Log the lines, with further fields."""
-    for event, fields in lines:
+def log_all(events: Sequence[Leftover], **more: object) -> None:
+    """Log the events, with further fields."""
+    for event, fields in events:
         log(logger, logging.ERROR, event, **fields, **more)
 
 
-def log_after(turn: Turn, lines: Sequence[Leftover]) -> None:
-    """Log the lines if a turn is committed, or may have been."""
-    pending = [*lines]
+def log_after(turn: Turn, events: Sequence[Leftover]) -> None:
+    """Log the events if a turn is committed, or may have been."""
+    pending = [*events]
 
     def observe(error: NotSaved | None) -> None:
         is_refused = isinstance(turn.activation.gate.failure, StoreFull | StoreReadOnly)

@@ -34,7 +34,7 @@ class UndoTries(StepTries):
     async def outcome(self) -> Any:
         """Finish the step. One that neither has an undo nor is final gets plain tries."""
         runner, policy, name, call = self._runner, self._policy, self.name, self.call
-        await policy.check_undo(name, call.undo, call.args, {}, call)
+        await policy.check_undo(name, call)
         final = policy.is_final(name, call.undo, call.final)
         step = self if final or call.undo is not None else StepTries(runner, name, call)
         finish = partial(runner.finish_step, step)
@@ -85,7 +85,7 @@ class UndoChild(ChildStep):
 
     def __init__(self, policy: UndoPolicy, *child: Any) -> None:
         super().__init__(*child)
-        self._policy, self._undo = policy, self.kwargs.pop("undo", None)
+        self._policy, self.undo = policy, self.kwargs.pop("undo", None)
 
     def _pop_final(self) -> object:
         return self.kwargs.pop("final")
@@ -93,8 +93,8 @@ class UndoChild(ChildStep):
     async def outcome(self, name: str) -> Any:
         """Finish the step, in a shield if it is final."""
         policy, option = self._policy, False if self.final is None else self.final
-        await policy.check_undo(name, self._undo, self.args, self.kwargs)
-        final = self._is_final = policy.is_final(name, self._undo, option)
+        await policy.check_undo(name, self)
+        final = self._is_final = policy.is_final(name, self.undo, option)
         finish, task = partial(self._finish, name), self.spec.function
         return await policy.outcome(name, "child", task, finish, is_final=final)
 

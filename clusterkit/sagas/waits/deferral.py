@@ -22,14 +22,14 @@ class Deferral:
 
     def __init__(self, commits: StepCommits, rest: Rest) -> None:
         self._commits, self._rest, self._runtime = commits, rest, commits.runtime
+        self._activation = commits.tasks.activation
         self.has_deferred = False
         self._woken: trio.Event | None = None
 
     @property
     def is_entity_leaving(self) -> bool:
         """Whether a move or a shutdown has begun, so that no try may begin."""
-        activation = self._commits.tasks.activation
-        return activation.host.holds.is_leaving(activation)
+        return self._activation.host.holds.is_leaving(self._activation)
 
     async def defer(self, name: str) -> None:
         """Leave a verb to the next host. This returns only if the entity stays after all.

@@ -54,7 +54,7 @@ def _is_amid_batch(runner: StepRunner) -> bool:
     return (
         len(names) + len(record.steps) > LARGE_BATCH
         and runner.commits.clock.now() - record.last_progress < DAY
-        and any("waits_for" in record.notes_of(name) for name in names)
+        and any(record.notes_of(name).waits_for for name in names)
     )
 
 

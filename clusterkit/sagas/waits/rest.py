@@ -58,9 +58,8 @@ class Rest:
     @property
     def is_settled(self) -> bool:
         """Whether it has only waited for `SETTLED`."""
-        return (
-            self.is_waiting and abs(self._now() - self._changed_at) >= SETTLED * SECOND
-        )
+        waited = abs(self._now() - self._changed_at)
+        return self.is_waiting and waited >= SETTLED * SECOND
 
     def are_all(self, names: Collection[str]) -> bool:
         """Return whether no other verb is open, except behind an unreadable result."""

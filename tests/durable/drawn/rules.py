@@ -333,7 +333,7 @@ RULES = {
         child_that(lambda _: True, True), "spared", 8
     ),
     "a plain child that has failed is undone": Rule(
-        child_that(lambda step: "compensates" not in step.notes, False),
+        child_that(lambda step: step.notes.compensates is None, False),
         "all_undone",
         40,
     ),
@@ -379,7 +379,7 @@ RULES = {
         returns(hook_turn, "final_outcome"), "finals_end", 1
     ),
     "a child with a final step is undone by its parent": Rule(
-        child_that(lambda step: "has_final" in step.notes, False), "all_undone", 2
+        child_that(lambda step: step.notes.has_final, False), "all_undone", 2
     ),
     "an until takes only a fact that it returns": Rule(
         returns_later(TakingWaits, "may_keep", True), "facts", 56

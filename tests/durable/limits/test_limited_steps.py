@@ -31,7 +31,7 @@ parked_or_not = pytest.mark.parametrize("parked", [False, True])
 async def test_steps_run_once_each_in_their_order(sim, loop, parked):
     jobs = Jobs(loop)
     await jobs.line_up(sim, "cab", parked=parked)
-    notes = [step.notes["waits_for"] for step in jobs.steps().values()]
+    notes = [step.notes.waits_for for step in jobs.steps().values()]
     assert notes == (["limit one"] if parked else [])
     assert await jobs.drain() == "kcab"
     assert jobs.most == 1
@@ -79,7 +79,7 @@ async def test_a_running_try_does_not_seem_to_wait(sim):
     jobs.held = {"a"}
     await trio.sleep(3)
     assert jobs.calls == ["k", "a"]
-    assert "waits_for" not in jobs.steps()["s"].notes
+    assert jobs.steps()["s"].notes.waits_for is None
 
 
 @Promise("A Limit caps tries and undos across all hosts of a store")
@@ -350,7 +350,7 @@ async def test_a_step_without_a_row_neither_parks_nor_fails(sim, monkeypatch, er
         await jobs.start(sim)
         await trio.sleep(IDLE * 6)
         assert (jobs.calls, jobs.parked_keys()) == ([], [])
-        assert jobs.steps()["s"].notes["waits_for"] == "limit one"
+        assert jobs.steps()["s"].notes.waits_for == "limit one"
     assert await jobs.drain(12) == "k"
 
 
@@ -472,7 +472,7 @@ async def test_the_store_gets_only_the_given_caps_and_no_key(sim, caps, row):
 async def test_only_a_wait_or_a_try_of_over_a_second_costs_a_commit(sim):
     async def notes_after(seconds):
         await trio.sleep(seconds)
-        return [(s.retry, s.notes.get("waits_for")) for s in jobs.steps().values()]
+        return [(s.retry, s.notes.waits_for) for s in jobs.steps().values()]
 
     jobs = Jobs()
     await jobs.line_up(sim, "a")
@@ -494,7 +494,7 @@ async def test_a_refused_step_asks_again_every_ten_seconds(sim, monkeypatch):
     monkeypatch.setattr(broker, "prepare_addition", refuse)
     await jobs.start(sim)
     await trio.sleep(0.5)
-    assert jobs.steps()["s"].notes["waits_for"] == "limit one"
+    assert jobs.steps()["s"].notes.waits_for == "limit one"
     await trio.sleep(21)
     assert [round(time - times[0]) for time in times] == [0, 10, 20]
 

@@ -61,7 +61,7 @@ async def test_a_step_that_succeeds_drops_the_note_of_its_bug(sim):
         [(data,)] = scene.store.execute(
             "select data from ck_answer where id like '%buggy'"
         )
-        return parse_step(data).notes
+        return vars(parse_step(data).notes)
 
     await (scene := Scene(sim)).begin(script)
     await trio.sleep(1)

@@ -10,7 +10,8 @@ from tests.durable.tasks.sagas import Saga
 
 
 def noted(saga, note):
-    return {n: s.notes[note] for n, s in saga.steps().items() if note in s.notes}
+    stored = {name: vars(step.notes) for name, step in saga.steps().items()}
+    return {name: notes[note] for name, notes in stored.items() if note in notes}
 
 
 async def act(saga, name, seconds=0) -> str:

@@ -476,7 +476,7 @@ async def test_a_secret_argument_cannot_be_guessed_from_the_store(sim, caplog):
     await trio.sleep(1)
     assert "pin-1" not in caplog.text
     assert "from a step" in events(caplog, "task_diverged")[0].getMessage()
-    assert digest(nothing, ["pin-1"], b"") not in saga.steps()["hold"].notes["origin"]
+    assert digest(nothing, ["pin-1"], b"") not in saga.steps()["hold"].notes.origin
     await stuck_message(saga, caplog)
 
 
@@ -582,7 +582,7 @@ async def test_all_skipped_steps_are_marked_and_the_first_is_named(sim, caplog):
         "'b' of the task work is stored, but this start skips it and begins" in message
     )
     assert "run.sleep()" not in message
-    marks = [saga.steps()[name].notes.get("diverged") for name in "cba"]
+    marks = [saga.steps()[name].notes.diverged for name in "cba"]
     assert marks == [None, True, True]
 
 
@@ -597,7 +597,7 @@ async def test_a_bug_before_a_stored_step_is_no_divergence(sim, caplog):
     saga = Saga(script, is_saga=True)
     await saga.start(sim)
     assert "KeyError" in await stuck_message(saga, caplog)
-    assert "diverged" not in saga.steps()["a"].notes
+    assert saga.steps()["a"].notes.diverged is None
 
 
 @pytest.mark.parametrize("is_saga", [False, True])
@@ -668,7 +668,7 @@ async def test_only_the_steps_under_the_error_of_a_stuck_saga_are_marked(sim):
     await saga.start(sim)
     await trio.sleep(0.3)
     names = "handled", "between", "refund", "mail"
-    marks = [saga.steps()[name].notes.get("diverged") for name in names]
+    marks = [saga.steps()[name].notes.diverged for name in names]
     assert marks == [None, None, "bug", "bug"]
 
 

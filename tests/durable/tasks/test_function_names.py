@@ -52,7 +52,7 @@ def test_a_name_says_where_its_function_is():
 
     def name_of(function):
         step = with_function(Step(OPEN, "step", 1), function, entity)
-        return step.notes.get("function")
+        return step.notes.function
 
     entity = Charge()
     assert name_of(entity.__call__) == "self.__call__"

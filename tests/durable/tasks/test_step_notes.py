@@ -84,8 +84,8 @@ async def test_a_step_has_the_milliseconds_of_its_last_ten_failures(sim):
             await run.step("a", fail, RetryAfter(0.3), tries=12)
 
     step = (await stored(sim, script, 5)).steps()["a"]
-    assert step.notes["failed"] == pytest.approx(range(600, 3301, 300), rel=0.2)
-    assert step.notes["failed"][-1] == step.took // 1000
+    assert step.notes.failed == pytest.approx(range(600, 3301, 300), rel=0.2)
+    assert step.notes.failed[-1] == step.took // 1000
 
 
 @once
@@ -96,7 +96,7 @@ async def test_a_clock_that_is_behind_makes_no_negative_times(sim):
     await saga.call("begin")
     await trio.sleep(0.2)
     step = saga.steps()["a"]
-    assert (step.took, step.notes["failed"]) == (0, [0])
+    assert (step.took, step.notes.failed) == (0, [0])
 
 
 @once

@@ -465,7 +465,7 @@ async def test_a_step_notes_that_it_follows_the_one_before_it_in_its_branch(sim)
     saga = Saga(script, is_saga=True)
     await saga.start(sim)
     await trio.sleep(1)
-    assert all("follows" in saga.steps()[name].notes for name in "bc")
+    assert all(saga.steps()[name].notes.follows for name in "bc")
 
 
 @pytest.mark.long_cases
