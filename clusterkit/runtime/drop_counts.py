@@ -3,7 +3,7 @@
 Each message that reaches no handler is counted once, by the node that dropped or
 refused it. Counts are gathered by reason, peer and actor, and published at most once
 per interval. So a flood of messages makes one event and one log line, and so does a
-single message.
+single message. Only the debug event `cast_fate` has each cast, with a finer reason.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from __future__ import annotations
 import logging
 from collections import Counter
 from logging import WARNING
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, Literal
 
 import trio
 
@@ -27,6 +27,19 @@ if TYPE_CHECKING:
     from clusterkit.runtime.process.process import Process
 
 logger = logging.getLogger("clusterkit.actors")
+fates = logging.getLogger("clusterkit.casts")
+
+Cause = Literal["stopped", "out_of_time", "cut", "crash_loop", "door_full", "order"]
+"""Why a cast was dropped or returned, where a `DropReason` says too little.
+
+- `stopped`: its receiver had been stopped.
+- `out_of_time`: it still waited when the time of a shutdown was up.
+- `cut`: its handler was cancelled.
+- `crash_loop`: its receiver has crashed too often in a row, or cannot start.
+- `door_full`: an ending node held so many casts of its sender that this had to wait.
+- `order`: it must not overtake the casts that have gone back before it.
+"""
+Why = Cause | DropReason | Literal["undelivered"]
 
 SILENCE: Final = 10.0
 """Seconds between two log lines with the same reason, peer and actor. Events are
@@ -61,6 +74,7 @@ class DropCounts:
     """Counts what a node drops or refuses.
 
     Args:
+        node: Its name.
         spawn: Starts a task.
         notify: Publishes an event.
         interval: Seconds for which counts are gathered before they are published.
@@ -72,13 +86,14 @@ class DropCounts:
 
     def __init__(
         self,
+        node: str,
         spawn: Callable[[Callable[[], Awaitable[None]]], None],
         notify: Callable[[Event], None],
         interval: float,
     ) -> None:
         self.dropped: Counter[str] = Counter()
         self.busy: Counter[str] = Counter()
-        self._spawn = spawn
+        self._node, self._spawn = node, spawn
         self._notify = notify
         self._interval = interval
         self._is_finished = False
@@ -102,8 +117,20 @@ class DropCounts:
             n: How many. 0 publishes nothing.
         """
         if n:
-            self.dropped[reason] += n
             self._note((Dropped, reason, peer, _cut(actor)), n)
+            if reason not in _HARMLESS and reason not in ("overrun", "no_room"):
+                self.explain("dropped", reason, actor, n)
+
+    def drop_with(self, actor: str, n: int, why: Why) -> None:
+        """Count casts that are lost with an actor or its instance."""
+        if n:
+            self._note((Dropped, "actor_ended", "", _cut(actor)), n)
+            self.explain("dropped", why, actor, n)
+
+    def explain(self, fate: str, why: Why, actor: str, n: int = 1) -> None:
+        """Log at once, and without a limit, why casts were `dropped` or `returned`."""
+        fields = {"node": self._node, "actor": actor or None, "n": n}
+        log(fates, logging.DEBUG, "cast_fate", fate=fate, reason=why, **fields)
 
     def drop_waiting(self, process: Process) -> None:
         """Remove and count the casts that still wait for an actor when its node ends."""
@@ -114,12 +141,12 @@ class DropCounts:
         n, ended[:] = len(ended) - len(others), others
         while process.mailbox.drop_oldest_cast() is not None:
             n += 1
-        process.count_lost(n)
+        process.count_lost(n, "out_of_time")
 
     def drop_cut(self, process: Process, n: int = 1) -> None:
         """Count casts whose handlers were cancelled, unless `finish` has done so."""
         if not self._is_finished and not process.name.startswith("_"):
-            process.count_lost(n)
+            process.count_lost(n, "cut")
 
     def finish(self, actors: Iterable[Process]) -> None:
         """Count and publish all casts that end with the node, while it has listeners."""
@@ -140,7 +167,6 @@ class DropCounts:
             peer: The node that sent it, or that it was for.
             actor: The actor that it was for.
         """
-        self.busy[reason] += 1
         self._note((Busy, reason, peer, _cut(actor)), 1)
 
     def log_cast(
@@ -163,10 +189,12 @@ class DropCounts:
             log(logger, level, "cast_dropped", **fields, **due)
 
     def _note(self, kind: _Kind, n: int) -> None:
-        """Add to the counts that are published next.
+        """Add to the totals, and to the counts that are published next.
 
         Peers choose the names in them, so beyond `MAX_KINDS` only the reason is kept.
         """
+        totals = self.dropped if kind[0] is Dropped else self.busy
+        totals[kind[1]] += n
         unpublished = self._unpublished
         if not unpublished:
             self._spawn(self._publish_later)

@@ -90,7 +90,8 @@ def pause_after(loop: Loop, crash: BaseException | None) -> float | None:
         pause = window.crashed_by_kept(loop.handled)
     if pause is not None or not is_spared:
         return pause
-    loop.count_lost(len(loop.mailbox.take(lambda item: type(item[0]) is Kept)))
+    kept = loop.mailbox.take(lambda item: type(item[0]) is Kept)
+    loop.count_lost(len(kept), "crash_loop")
     loop.release_senders()
     return 0.0
 

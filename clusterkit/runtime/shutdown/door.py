@@ -36,6 +36,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from clusterkit.net.peer import Peer
+    from clusterkit.runtime.drop_counts import Why
     from clusterkit.runtime.process.mailbox import Item
     from clusterkit.runtime.process.process import Process
     from clusterkit.runtime.runtime import Runtime
@@ -109,8 +110,10 @@ class Door:
         sort: Sort = "peer's cast" if is_cast else "peer's call"
         receiver = self.needs.of_peer(process, peer, record)
         verdict = fate(runtime.shutdown.phase, sort, receiver, earlier)
-        if verdict == "return" and not runtime.restart_casts.send_back(peer, record):
-            verdict = "hold" if earlier == "return" else "admit"  # it cannot go back
+        if verdict == "return":
+            why: Why = "order" if earlier == "return" else "stopped"
+            if not runtime.restart_casts.send_back(peer, record, why):
+                verdict = "hold" if earlier == "return" else "admit"
         if verdict == "refuse":
             runtime.inbound_calls.refuse(peer, record, NodeEnds(runtime.name))
         elif verdict == "hold":

@@ -19,6 +19,7 @@ from clusterkit.wire import messages as m
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
+    from clusterkit.runtime.drop_counts import Why
     from clusterkit.runtime.process.process import Process
     from clusterkit.runtime.runtime import Runtime
     from clusterkit.wire.messages import Record
@@ -68,7 +69,7 @@ class Quiescence:
     def relieve(self, process: Process) -> None:
         """Return the casts that the door holds for an actor, so their senders need not wait."""
         if self._runtime.restart_casts.stays or not self._has_work(process):
-            self._return_backlog(process, is_last=True)
+            self._return_backlog(process, "door_full", is_last=True)
 
     async def _until_idle(self) -> None:
         runtime, times = self._runtime, self._runtime.shutdown.times
@@ -77,7 +78,7 @@ class Quiescence:
             now, quiet_by = runtime.now(), runtime.shutdown.times.quiet_by
             self.is_over = now >= quiet_by
             for process in busy if self.is_over or now >= times.returns_at else ():
-                self._return_backlog(process, is_last=self.is_over)
+                self._return_backlog(process, "out_of_time", is_last=self.is_over)
             if self.is_over:
                 return
             if now >= self._looks_at:
@@ -120,7 +121,7 @@ class Quiescence:
         door.busy = dict.fromkeys(filter(self._has_work, others))
         return list(door.busy)
 
-    def _return_backlog(self, process: Process, *, is_last: bool) -> None:
+    def _return_backlog(self, process: Process, why: Why, *, is_last: bool) -> None:
         """Return the casts that wait for an actor, unless it may still need or take them."""
         runtime, handlers = self._runtime, process.running_concurrently
         is_moving = runtime.router.owner(process.name) not in (None, runtime.name)
@@ -131,7 +132,7 @@ class Quiescence:
         elif runtime.door.needs.awaits_message(process) and not is_last:
             return
         runtime.door.admit_peers(process)
-        runtime.restart_casts.return_backlog(process)
+        runtime.restart_casts.return_backlog(process, why)
 
     def _has_work(self, process: Process) -> bool:
         """Return whether an actor has work. An `Own` cast may belong to an endless loop."""

@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from collections.abc import Collection
 
     from clusterkit.net.peer import Peer
+    from clusterkit.runtime.drop_counts import Why
     from clusterkit.runtime.process.mailbox import Item
     from clusterkit.runtime.process.process import Process
     from clusterkit.runtime.runtime import Runtime
@@ -64,7 +65,7 @@ class RestartCasts:
         """Keep or return a cast that has no actor; False if it has to be dropped."""
         runtime, actor = self._runtime, record[m.ACTOR]
         if not self._is_keeping:
-            return self.send_back(peer, record)
+            return self.send_back(peer, record, "no_actor")
         has_run = runtime.registry.had(actor) and actor not in self.kept.items
         if has_run or not is_named_actor(actor):
             return False
@@ -95,7 +96,7 @@ class RestartCasts:
         self._is_keeping = False
         for actor in list(self.kept.items):
             for record, peer, *_ in self.kept.take(actor):
-                if not self.send_back(peer, record):
+                if not self.send_back(peer, record, "no_actor"):
                     self._runtime.inbound.drop_unknown(record, peer.name)
 
     def begin_returning(self, *, stays: bool) -> None:
@@ -114,7 +115,7 @@ class RestartCasts:
         """Return whether a peer shuts down, so that it can hold no casts."""
         return peer.ending is not None or peer.name in self._runtime.absent
 
-    def return_backlog(self, process: Process) -> None:
+    def return_backlog(self, process: Process, why: Why) -> None:
         """Return the queued casts of a running actor, and refuse the calls behind them."""
         runtime, actor = self._runtime, process.name
 
@@ -127,12 +128,12 @@ class RestartCasts:
                     peer.wake()
                 return has_returned
             may_go = has_returned or not self.ends_too(peer)
-            return may_go and self.send_back(peer, record)
+            return may_go and self.send_back(peer, record, why)
 
         process.mailbox.take(lambda item: is_of_peer(item) and goes_back(item))
         process.release_senders()
 
-    def return_queued(self, process: Process) -> None:
+    def return_queued(self, process: Process, why: Why = "stopped") -> None:
         """Return the casts that still wait for an instance that ends in a shutdown.
 
         If its start has failed, keep them for another start, or return them later.
@@ -145,17 +146,17 @@ class RestartCasts:
         elif not (process.stop_request or process.startup):  # it has crashed or exited
             ended = process.ended or []
             if count([item for item in ended if type(item[0]) is not Own])[0]:
-                process.ended = self._save_all(ended)
+                process.ended = self._save_all(ended, "actor_ended")
                 runtime.door.admit_peers(process)
-                self.return_backlog(process)
+                self.return_backlog(process, "actor_ended")
             elif process.crash and runtime.router.owner(process.name) == runtime.name:
-                self.return_backlog(process)  # each cast might crash the entity again
+                self.return_backlog(process, "actor_ended")  # each might crash it again
             return
         process.put_back_backlog()
         runtime.door.admit(process)
         if process.ended:
-            process.ended = self._save_all(process.ended)
-        for item in self._save_all(process.mailbox.take_from_oldest_cast()):
+            process.ended = self._save_all(process.ended, why)
+        for item in self._save_all(process.mailbox.take_from_oldest_cast(), why):
             process.mailbox.put(item)
 
     def finish(self, leaves: Collection[str]) -> list[Process]:
@@ -171,7 +172,7 @@ class RestartCasts:
         cut = [p for p in runtime.registry if is_named_actor(p.name)]
         for process in cut:
             process.request_stop()
-            self.return_queued(process)
+            self.return_queued(process, "out_of_time")
             runtime.drop_counts.drop_waiting(process)
             runtime.registry.release(process)  # later casts must not overtake those
         for peer in runtime.kernel.all_peers():
@@ -227,7 +228,7 @@ class RestartCasts:
             return inf
         return self._runtime.now() - peer.connection.session.last_received
 
-    def _save_all(self, items: list[Item]) -> list[Item]:
+    def _save_all(self, items: list[Item], why: Why) -> list[Item]:
         """Keep or send back the casts of peers; return the items that are left."""
         left = []
         for item in items:
@@ -235,11 +236,11 @@ class RestartCasts:
             is_cast = record[m.KIND] == m.CAST
             if is_cast and self._is_keeping and not isinstance(sender, LocalPeer):
                 self.kept.items.setdefault(record[m.ACTOR], []).append(item)
-            elif not (is_cast and self.send_back(sender, record)):
+            elif not (is_cast and self.send_back(sender, record, why)):
                 left.append(item)
         return left
 
-    def send_back(self, peer: Any, record: Record) -> bool:
+    def send_back(self, peer: Any, record: Record, why: Why) -> bool:
         """Send a cast back to its sender; return whether that is possible."""
         runtime, actor = self._runtime, record[m.ACTOR]
         if not self._is_returning or actor.startswith("_"):
@@ -261,6 +262,7 @@ class RestartCasts:
             piece = [m.REFUSED, actor, int(is_last), data[start : start + step]]
             about = actor if is_last else None
             peer.outbox.append_control(runtime.encode(piece), m.REFUSED, about)
+        runtime.drop_counts.explain("returned", why, actor)
         self._returned.add((actor, peer))
         peer.holds_casts = True
         peer.wake()

@@ -18,7 +18,7 @@ class Bench:
     def __init__(self, nursery):
         self.published = []
         self.started = 0
-        self.drop_counts = DropCounts(self.spawn, self.published.append, 1.0)
+        self.drop_counts = DropCounts("a", self.spawn, self.published.append, 1.0)
         self._nursery = nursery
 
     def spawn(self, task):

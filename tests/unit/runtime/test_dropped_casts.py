@@ -114,7 +114,7 @@ async def test_abcast_drops_what_an_unknown_actor_would_get_on_every_node():
 
 
 def counts():
-    return DropCounts(None, None, 1.0)
+    return DropCounts("a", None, None, 1.0)
 
 
 @virtual
