@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections import defaultdict
+from itertools import combinations
 from math import inf
 from typing import NamedTuple
 
 from clusterkit import Config
-from tests.core.casts.excuses import MAX_POISON, excuse_for, has_crashed
+from tests.core.casts.excuses import MAX_POISON, excuses
 from tests.core.casts.history import DRAIN, UNDER_WAY, History
 from tests.core.casts.programs import ECHO
 from tests.core.casts.refusals import (
@@ -51,43 +52,34 @@ def begun_at_most_once(ledger, _history):
 
 def begun_in_order(ledger, history):
     """Delivery: casts begin in their sender's order. Entities: while the owner stays."""
-    for first, second in _overtaken(ledger, history):
+    for first, second in _overtaken(ledger):
         if not history.has_moved(first.to, first.tried, first.begun):
             yield f"#{second.number} overtook {first}"
 
 
 def returned_casts_keep_their_order(ledger, history):
     """Shutdown: casts that hosts return as they end together reach the next owner in order."""
-    for first, second in _overtaken(ledger, history):
+    for first, second in _overtaken(ledger):
         if any(
             second.accepted < since - UNDER_WAY and run.ended < first.begun
             for since, _, run in history.absences(first.to)
-            if not history.may_have_moved_with(first, run)
+            if not history.has_moved_with(first, run)
         ):
             yield f"#{second.number} overtook {first}"
 
 
-def _overtaken(ledger, history):
+def _overtaken(ledger):
     """Yield each cast with a later one of its sender that began before it."""
-    lines = defaultdict(list)
-    for cast in ledger.casts.values():
-        if cast.times:
-            lines[history.line_of(cast)].append(cast)
-    for line in lines.values():
-        spec = ledger.program.actor(line[0].to)
-        # Concurrent handlers that start together take their first steps in any order.
-        is_loose = spec.concurrent if spec else line[0].event == "bounce"
-        if is_loose and not ledger.is_simulated:
-            continue
-        for n, first in enumerate(line):
-            for second in line[n + 1 :]:
-                if (
-                    second.begun_step > first.begun_step
-                    or second.step < first.accepted_step
-                ):
-                    continue
-                if is_loose and second.begun == first.begun:
-                    continue
+    flows = defaultdict(list)
+    for cast in (cast for cast in ledger.casts.values() if cast.times):
+        by, to = cast.sender, (cast.to, cast.life.copy, cast.event)
+        flows[by.name, by.life and by.life.copy, by.run, to].append(cast)
+    for first, second in (p for flow in flows.values() for p in combinations(flow, 2)):
+        if first.accepted_step < second.step and second.begun_step < first.begun_step:
+            spec = ledger.program.actor(first.to)
+            # Concurrent handlers that start together take their first steps in any order.
+            is_loose = spec.concurrent if spec else first.event == "bounce"
+            if not is_loose or (ledger.is_simulated and second.begun < first.begun):
                 yield first, second
 
 
@@ -124,34 +116,45 @@ def calls_are_answered(ledger, history):
 
 def moves_wait_for_calls(ledger, history):
     """Shutdown: a move cuts no concurrent call whose timeout fits into its time."""
-    excuses = is_long_poll_in_a_move, has_timed_out_in_a_pause, may_fail
+    allowed = is_long_poll_in_a_move, has_timed_out_in_a_pause, may_fail
     for call in ledger.calls:
-        if call.error and call.waits and not any(e(history, call) for e in excuses):
+        if call.error and call.waits and not any(e(history, call) for e in allowed):
             waited = call.ended - call.began
             yield f"a call to {call.to} got {call.error} after {waited:.2f} of {call.timeout} s"
 
 
 def handled_to_its_end(ledger, history):
-    """Delivery: an accepted cast is handled to its end, but for the law's exceptions."""
-    lost = [
-        c for c in ledger.casts.values() if c.is_lost and not excuse_for(history, c)
-    ]
-    if lost:
-        fate = lost[0].outcome or ("stuck" if lost[0].times else "never begun")
-        yield f"{len(lost)} lost without an excuse; {lost[0]} was {fate}"
+    """Delivery: each lost cast has raised, or a node has dropped it as the law allows."""
+    lost = [c for c in history.casts if c.is_lost and c.outcome != "raised"]
+    drops = [report for report in ledger.reports if report.fate == "dropped"]
+    for to in sorted({cast.to for cast in lost}):
+        casts = [cast for cast in lost if cast.to == to]
+        given = [report for report in drops if report.to == to.partition("@")[0]]
+        for cast in casts:
+            if not any(excuses(history, report, cast) for report in given):
+                yield f"{cast} was lost; no excuse: {sorted({r.reason for r in given})}"
+        n = sum(r.n for r in given if any(excuses(history, r, c) for c in casts))
+        if n < len(casts):
+            yield f"{len(casts)} casts to {to} were lost, and {n} have an excuse"
+
+
+def returns_are_needed(ledger, history):
+    """Shutdown: a node returns casts for lack of time only if its work does not fit."""
+    for report in ledger.reports:
+        is_claimed = (report.fate, report.reason) == ("returned", "out_of_time")
+        if is_claimed and not history.overran(report.run, report.at):
+            yield f"{report}, after {report.at - report.run.ending:.2f} s"
 
 
 def losses_are_counted(ledger, history):
-    """Delivery: each loss is counted, or logged as a crash."""
+    """Delivery: each loss is counted, or logged as a crash that the program has asked for."""
     crashed = {f.get("actor") for event, f in ledger.logged if event == "actor_crashed"}
-    lost = 0
-    for cast in ledger.casts.values():
-        if not has_crashed(history, cast):
-            lost += cast.is_lost
-        elif cast.to not in crashed:
-            yield f"no log line has the crash of {cast}"
-    counted = sum(run.counted for run in ledger.runs)
-    if counted < lost:
+    crashed &= {a.name for a in ledger.program.actors if a.poison or a.outage}
+    for cast in history.casts:
+        if cast.outcome == "raised" and cast.to not in crashed:
+            yield f"the crash of {cast} is not in the log, or not in the program"
+    lost = sum(cast.is_lost and cast.outcome != "raised" for cast in history.casts)
+    if (counted := sum(run.counted for run in ledger.runs)) < lost:
         yield f"{lost} casts were lost, and {counted} counted"
 
 
@@ -167,8 +170,8 @@ def poison_is_limited(ledger, history):
     """Delivery: after 20 crashes in a row, the other kept casts are dropped."""
     for spec in ledger.program.actors:
         # The first crash is not by a kept cast.
-        if (crashes := history.crashes_in_a_row(spec.name)) > MAX_POISON + 1:
-            yield f"{spec.name} crashed {crashes} times in a row"
+        if spec.poison and (n := history.crashes_in_a_row(spec.name)) > MAX_POISON + 1:
+            yield f"{spec.name} crashed {n} times in a row"
 
 
 def terminate_finishes(_ledger, history):
@@ -188,7 +191,7 @@ def quick_terminate_is_in_time(ledger, history):
             is_quick = sum(other.copies * other.closing for other in here) <= QUICK
             is_quick = is_quick and all(other.farewell != ECHO for other in here)
             is_idle = not any(cast.to == spec.name for cast in history.casts)
-            if is_quick and is_idle and (STRICT or not history.waits_for_work(life)):
+            if is_quick and is_idle and (STRICT or not history.has_too_much(run)):
                 yield f"terminate of {life.actor} ended at {life.closed - run.ending:.2f} s"
 
 
@@ -268,6 +271,7 @@ CHECKS = {
         "keep waiting casts through a crash, except an actor's own loop of casts"
     ),
     poison_is_limited: None,  # the count is tuning
+    returns_are_needed: FITTING_WORK,
     terminate_finishes: FITTING_WORK,
     quick_terminate_is_in_time: Promise(
         "a terminate that needs little time runs within drain_timeout. A handler that was already hanging when the shutdown began does not prevent that"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import re
 from collections import Counter
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -10,6 +11,8 @@ from itertools import count
 from math import inf
 
 from clusterkit.errors import ClusterError
+
+FATES = logging.getLogger("clusterkit.casts")
 
 LOSSES = ("actor_ended", "no_actor", "mailbox_full")
 """The reasons under which a node counts a lost cast."""
@@ -113,6 +116,21 @@ class Cast:
 
 
 @dataclass(eq=False)
+class Report:
+    """A node's word that it has dropped or returned casts. Old releases give none."""
+
+    run: Run
+    at: float
+    to: str
+    fate: str
+    reason: str
+    n: int
+
+    def __str__(self):
+        return f"{self.run.node} has {self.fate} {self.n} for {self.to}: {self.reason}"
+
+
+@dataclass(eq=False)
 class Ledger:
     program: object
     now: object
@@ -127,6 +145,7 @@ class Ledger:
     lives: list = field(default_factory=list)
     story: list = field(default_factory=list)
     logged: list = field(default_factory=list)
+    reports: list = field(default_factory=list)
     stuck: list = field(default_factory=list)
     values: dict = field(default_factory=dict)  # at the end, by entity and copy
     silent: list = field(default_factory=list)  # the entities whose timer has stopped
@@ -219,11 +238,12 @@ class Ledger:
 
     @contextmanager
     def reading_log(self):
-        """Collect the warnings of all nodes, instead of printing them."""
+        """Collect the warnings of all nodes and the fates of casts, instead of printing them."""
         logger, handler = logging.getLogger("clusterkit"), logging.Handler()
         handler.emit = self._note
         level, propagate = logger.level, logger.propagate
         logger.setLevel(logging.WARNING)
+        FATES.setLevel(logging.DEBUG)
         logger.addHandler(handler)
         logger.propagate = False
         try:
@@ -231,13 +251,24 @@ class Ledger:
         finally:
             logger.removeHandler(handler)
             logger.setLevel(level)
+            FATES.setLevel(logging.NOTSET)
             logger.propagate = propagate
 
+    def _report(self, node, actor="", **fields):
+        run = self.run_of(node.partition(".")[0])  # a client's name has a suffix
+        to = re.split("[-/]", actor)[0]  # without its copy or key
+        self.reports.append(Report(run, self.now(), to, **fields))
+
     def _note(self, record):
+        if record.name == FATES.name:
+            self._report(**record.fields)
+            return
         fields = {key: str(it) for key, it in getattr(record, "fields", {}).items()}
         self.logged.append((getattr(record, "event", ""), fields))
         self.tell("log:", record.getMessage()[:200])
 
     def text(self):
-        lines = (f"{at:8.3f} {' '.join(map(str, words))}" for at, words in self.story)
+        reports = [(report.at, [report]) for report in self.reports]
+        story = sorted(self.story + reports, key=lambda entry: entry[0])
+        lines = (f"{at:8.3f} {' '.join(map(str, words))}" for at, words in story)
         return "\n".join(lines)

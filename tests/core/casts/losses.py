@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from math import inf
 
+from tests.core.casts.arrival import had_arrived
 from tests.core.casts.history import UNDER_WAY, History
 from tests.core.casts.refusals import has_timed_out_in_a_pause, is_long_poll_in_a_move
 
@@ -33,14 +34,11 @@ def cast_for_a_node_that_is_ending_or_away(history, cast):
     0.5.0 made a handler wait. Raising crashes handlers at each restart, waiting freezes
     them, and a node that lets work in is never done.
     """
-    made_in = cast.sender.run
+    closed = cast.sender.run.ended + UNDER_WAY
     return not cast.times and any(
-        made_in is not run
-        and since - UNDER_WAY <= cast.accepted
-        and cast.tried < until
-        and (until == inf or made_in.ended <= until)
-        and not history.was_left_with(cast, run)
-        for since, until, run in history.absences(cast.to)
+        not (history.was_at_work(run, cast) and had_arrived(history, cast, closed))
+        for run in history.ends_that_strand(cast)
+        if run.ending - UNDER_WAY <= cast.accepted
     )
 
 
@@ -49,7 +47,7 @@ def cast_that_a_full_mailbox_has_kept_at_its_sender(history, cast):
     spec = history.program.actor(cast.to)
     is_choked = spec and spec.node not in ("", cast.sender.run.node) and not cast.times
     return is_choked and any(
-        until == inf and not history.had_arrived(cast, since)
+        until == inf and not had_arrived(history, cast, since)
         for since, until, _ in history.absences(cast.to)
     )
 
@@ -59,7 +57,7 @@ def cast_by_new_work_within_an_ending_node(history, cast):
 
     The casts of `terminate` do count.
     """
-    origin, _ = history.origin(cast)
+    origin = history.origin(cast).sender
     is_local = cast.sender.run in history.runs_of(cast.to)
     return is_local and origin.code != "terminate" and history.is_new(cast)
 

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from tests.core.casts.arrival import had_arrived
 from tests.core.casts.history import History
-from tests.core.casts.programs import CLIENT, Actor, Program, Source
+from tests.core.casts.judge import judge
+from tests.core.casts.programs import CLIENT, Actor, Event, Program, Source
 from tests.core.casts.rules import RULES
 from tests.core.casts.simulated import play
 from tests.core.casts.world import breaches_of
@@ -42,4 +44,23 @@ def test_a_cast_counts_as_arrived_unless_its_sender_is_choked(
     casts = [cast for cast in history.casts if cast.sender.name == "source0"]
     at = casts[handled].begun + 0.05
     assert at < casts[-1].begun
-    assert history.had_arrived(casts[-1], at) == has_arrived
+    assert had_arrived(history, casts[-1], at) == has_arrived
+
+
+@pytest.mark.parametrize(
+    ("via", "field", "value", "check"),
+    [
+        ("a", "reason", "mailbox_full", "handled_to_its_end"),
+        ("a", "reason", "crash_loop", "handled_to_its_end"),
+        ("a", "n", 1, "handled_to_its_end"),
+        ("a", "to", "other", "handled_to_its_end"),
+        ("b", "at", 3.0, "returns_are_needed"),
+    ],
+)
+def test_the_judge_believes_no_report_without_a_cause(via, field, value, check):
+    actors, sources = (Actor("w", "a", seconds=4),), (Source(via, "w", 8),)
+    ledger = play(Program(0, ("a", "b"), actors, sources, (Event("restart", "a", 1),)))
+    assert not judge(ledger)
+    for report in ledger.reports:
+        setattr(report, field, value)
+    assert [breach.promise for breach in judge(ledger)] == [check]

@@ -8,7 +8,7 @@ from math import ceil
 from tests.core.casts.programs import DESK, ECHO, ECHO_TIME, SPIN
 
 FITS = 7.0
-"""Seconds of work that a shutdown must finish. At 7.5 s it returns the casts of peers."""
+"""Seconds of work that a shutdown must finish. It has "most of `drain_timeout`"."""
 
 TICKING = 15.0
 """Seconds for which the casts of a timer may pile up: as long as a shutdown can last."""
