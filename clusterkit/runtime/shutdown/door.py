@@ -120,7 +120,7 @@ class Door:
             self._barred.setdefault(actor, set()).add(peer)
             if not self._of_peers.add(peer, record, size):
                 runtime.backpressure.refuse(process, peer, record)
-            elif self._of_peers.has_choked(actor):
+            elif actor in self._of_peers.choked:
                 runtime.shutdown.quiescence.relieve(process)
         elif verdict == "admit" and receiver != "working":  # a new call is not awaited
             self.busy[process] = None

@@ -23,13 +23,14 @@ class HeldCasts:
 
     Attributes:
         items: The casts by actor, oldest first.
+        choked: The senders that have to wait, by actor.
     """
 
     def __init__(self, runtime: Runtime) -> None:
         self._runtime = runtime
         self.items: dict[str, list[Item]] = {}
         self._excess: dict[Peer, Excess] = {}
-        self._choked: dict[str, dict[Peer, Excess]] = {}
+        self.choked: dict[str, dict[Peer, Excess]] = {}
         self._total = 0, 0  # casts and bytes of all peers
 
     def add(self, peer: Peer, record: Record, size: int) -> bool:
@@ -42,8 +43,8 @@ class HeldCasts:
         self.items.setdefault(actor, []).append((record, peer, size, inf))
         config = runtime.config
         if excess.casts >= config.window_records or excess.bytes >= config.window_bytes:
-            if (choked := self._choked.get(actor)) is None:
-                choked = self._choked[actor] = {}
+            if (choked := self.choked.get(actor)) is None:
+                choked = self.choked[actor] = {}
                 runtime.spawn(self._repeat_chokes, actor, choked)
             runtime.backpressure.choke(choked, peer, actor, "wait")
         return True
@@ -52,24 +53,20 @@ class HeldCasts:
         """Keep the senders waiting. The start or the end of the node limits that."""
         while True:
             await trio.sleep(self._runtime.room_waits.interval)
-            if self._choked.get(actor) is not choked:
+            if self.choked.get(actor) is not choked:
                 return
             self._runtime.room_waits.repeat_choke(actor, choked, [])
-
-    def has_choked(self, actor: str) -> bool:
-        """Return whether a sender of casts for an actor has to wait."""
-        return actor in self._choked
 
     def deliver_to(self, process: Process) -> None:
         """Queue the casts for an actor. Its mailbox ends their senders' Chokes."""
         for item in self.items.pop(process.name, ()):
             process.mailbox.put(item)
-        if choked := self._choked.pop(process.name, None):
+        if choked := self.choked.pop(process.name, None):
             process.mailbox.chokes().update(choked)
             self._runtime.backpressure.watch(process)
 
     def take(self, actor: str) -> list[Item]:
         """Remove and return the casts for an actor, and end their senders' Chokes."""
-        for peer in self._choked.pop(actor, ()):
+        for peer in self.choked.pop(actor, ()):
             self._runtime.post_control(peer, [m.UNCHOKE, actor])
         return self.items.pop(actor, [])

@@ -3,7 +3,8 @@
     SERVING → FINISHING → CLOSING → QUIETING ⇄ STOPPING → LEAVING
                                         ↘ STALLED ↗
 
-A shutdown that was cancelled begins again, but a door that has closed stays closed.
+A shutdown that was cancelled begins again, but a door that has closed stays closed. The
+public `node.phase` is coarser, and says only whether the node should get work.
 """
 
 from __future__ import annotations
