@@ -59,7 +59,7 @@ class Children:
         # A plain dict would step over its deleted entries to find the latest child.
         self.members: OrderedDict[SupervisedProcess, int] = OrderedDict()
         self.are_ending = False
-        self.have_ended = False  # until `end` has returned
+        self._have_ended = False
         self._notices: trio.Event | None = None  # set when `hurry` has asked all
         self._ends_at = inf
         self._numbers = count()
@@ -75,6 +75,10 @@ class Children:
     def __repr__(self) -> str:
         names = " ".join(child.name for child in self.members)
         return f"<Children {names or '(none)'}>"
+
+    def have_ended(self) -> bool:
+        """Return whether all have ended, and no more can be added."""
+        return self._have_ended
 
     async def settled(self) -> None:
         """Wait until a new child may begin.
@@ -195,7 +199,7 @@ class Children:
                     child.limit(trio.current_time() + self._time_to_end)
             for child in group:
                 await child.request_stop().done.wait()
-        self.have_ended = True
+        self._have_ended = True
 
     async def hurry(self, until: float) -> None:
         """Ask all children to stop by a time, however long `end` waits for one of them.

@@ -97,7 +97,7 @@ class SupervisedProcess(Process):
     @property
     def takes_calls(self) -> bool:
         """Whether it would answer a call; a supervisor does while its children end."""
-        has_children = self.children is not None and not self.children.have_ended
+        has_children = self.children is not None and not self.children.have_ended()
         return has_children or super().takes_calls
 
     def has_in_tree(self, task: trio.lowlevel.Task | None) -> bool:
@@ -168,7 +168,7 @@ class SupervisedProcess(Process):
 
     def _limit_children(self, until: float) -> None:
         """Cancel the children at a time, and ask all of them to stop well before it."""
-        if self.children is not None and not self.children.have_ended:
+        if self.children is not None and not self.children.have_ended():
             self.children.limit(until)
             self.runtime.spawn(self.children.hurry, _share_of(until), name=self.name)
 
@@ -245,19 +245,19 @@ class SupervisedProcess(Process):
     async def _end_children(self, reason: str) -> None:
         """End all children. Meanwhile answer calls, unless the actor has crashed."""
         children = self.children
-        if children is None or children.have_ended:
+        if children is None or children.have_ended():
             return
         self.runtime.spawn(self._run_end_of, children, name=self.name)
         while self.crash is None and not self.drain_aborted:
             self.exit_reason = None
             await self.handle_messages()
-            if children.have_ended:
+            if children.have_ended():
                 return
         self.end_run()
         self.runtime.restart_casts.return_queued(self)
         self._lose(count(self.ended or ()), self._reason(reason))
         self.ended = []
-        await self._wait(lambda: 0.0 if children.have_ended else inf)
+        await self._wait(lambda: 0.0 if children.have_ended() else inf)
 
     def _reason(self, reason: str) -> str:
         """Return why the run ends, given why it would have ended without a crash."""

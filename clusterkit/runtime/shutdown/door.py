@@ -69,12 +69,11 @@ class Door:
 
     def close(self) -> None:
         """Close the door."""
-        runtime = self._runtime
         self.is_closed = True
         self.needs.note_promises()
-        runtime.inbound.end_shortcuts()
-        if runtime.quick_casts is not None:
-            runtime.quick_casts.end_local_casts()
+        self._runtime.inbound.end_shortcuts()
+        if self._runtime.quick_casts is not None:
+            self._runtime.quick_casts.end_local_casts()
 
     def end_notice(self, process: Process) -> bool:
         """Clear what delays an actor that has outlasted its notice; return if it gets another.
@@ -113,7 +112,7 @@ class Door:
         if verdict == "return":
             why: Why = "order" if earlier == "return" else "stopped"
             if not runtime.restart_casts.send_back(peer, record, why):
-                verdict = "hold" if earlier == "return" else "admit"
+                verdict = "hold" if earlier == "return" else "admit"  # it cannot go
         if verdict == "refuse":
             runtime.inbound_calls.refuse(peer, record, NodeEnds(runtime.name))
         elif verdict == "hold":

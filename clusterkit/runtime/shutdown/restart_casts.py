@@ -185,11 +185,10 @@ class RestartCasts:
         The link's drain waits for the acknowledgement. Only casts that a broken connection
         had lost can follow that. A client that is paused would only delay the drain.
         """
-        runtime = self._runtime
+        runtime, is_client = self._runtime, peer.role != "member"
         if not self._is_returning or peer.connection is None:
             return
-        is_silent = self._silence_of(peer) >= runtime.config.dead_after
-        if is_silent and peer.role != "member":
+        if is_client and self._silence_of(peer) >= runtime.config.dead_after:
             return
         if self._leaves is None:
             runtime.post_control(peer, [m.REFUSED, ALL, 0, b""])
