@@ -55,6 +55,7 @@ LOGGERS = {
     "clusterkit",
     "clusterkit.actors",
     "clusterkit.bridge",
+    "clusterkit.casts",
     "clusterkit.cli",
     "clusterkit.client",
     "clusterkit.cluster",
