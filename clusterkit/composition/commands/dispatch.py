@@ -29,10 +29,8 @@ async def run(name: str, server: GenServer, values: dict[str, Any]) -> Any:
     if type(user := values.get("user")) is str:
         tool.metadata[USER] = user[:_MAX_USER]
     if name == "show":
-        (actor, at), timeout = (
-            parse_target(node.kernel, values["target"]),
-            values["timeout"],
-        )
+        actor, at = parse_target(node.kernel, values["target"])
+        timeout = values["timeout"]
         return await ask(runtime, name, actor, requester=tool, node=at, timeout=timeout)
     module = import_module(f"clusterkit.composition.commands.{name}")  # each is large
     if name == "entity":

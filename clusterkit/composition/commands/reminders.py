@@ -43,7 +43,6 @@ class RemindersCommand(ListingCommand):
 
     def __init__(self, *args: Any) -> None:
         super().__init__(*args)
-        self._directory = self.node._features.directory  # noqa: SLF001
         kind, key = entities_in(self.values, "of")
         self._which = ReminderFilter(kind, key, self.values.get("failed") is True)
         self._dropped = 0
@@ -78,7 +77,7 @@ class RemindersCommand(ListingCommand):
         keys, refused = await self.sift(place[:2] for place in found)
         if last is not None and last.kind in {r["kind"] for r in refused} - keys.keys():
             last = FullName(f"{last.kind} ", "", "")  # before all later kinds
-        hosted = {kind for kind in keys if self._directory.possible_holders(kind)}
+        hosted = {kind for kind in keys if self.directory.possible_holders(kind)}
         shown = [
             _shown(place, kept, now, has_host=place.kind in hosted)
             for place, kept in found.items()
@@ -125,7 +124,7 @@ class RemindersCommand(ListingCommand):
             while step := await self.read(repairs.ids_after, self._which, last, STEP):
                 if row_kind == kind:
                     await self.require(kind, {key for key, _ in step})
-                _require_no_host(kind, self._directory.possible_holders(kind))
+                _require_no_host(kind, self.directory.possible_holders(kind))
                 last = FullName(row_kind, *step[-1])
                 await self.database.transact(partial(repairs.drop, step[0], last))
                 self._dropped += len(step) if row_kind == kind else 0

@@ -107,7 +107,7 @@ class Holds:
     async def _wait(
         self, activation: Activation, hold: _Hold, tasks: Tasks, since: float
     ) -> None:
-        await tasks.wait_for_grace(since)
+        await tasks.wait_for_work(lambda run: since + run.spec.grace)
         if self._is_current(activation, hold):
             self._queue_decision(activation, hold)
 

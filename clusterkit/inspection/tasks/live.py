@@ -14,7 +14,7 @@ from clusterkit.sagas.steps.runner import runner_of
 from clusterkit.sagas.task_state import LiveRun
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Mapping, Sequence
+    from collections.abc import Mapping, Sequence
 
     from clusterkit.cluster.services.host_directory import HostDirectory
     from clusterkit.inspection.request import InspectionRequest
@@ -41,11 +41,15 @@ async def ask_hosts(
     runtime: Runtime,
     directory: HostDirectory,
     requester: Requester,
-    keys: Mapping[str, Collection[str]],
+    tasks: Sequence[Mapping[str, Any]],
     timeout: float,
     action: str = "tasks",
 ) -> LiveTasks:
-    """Ask all hosts about some keys of each kind, since a former owner may still run one."""
+    """Ask all hosts about the active tasks, since a former owner may still run one."""
+    keys: dict[str, set[str]] = {}
+    for task in tasks:
+        if not task.get("parked", True):  # an outcome has no such field
+            keys.setdefault(task["kind"], set()).add(task["key"])
     runs, unanswered = {}, set()
 
     async def ask_host(kind: str, host: str) -> None:
@@ -65,7 +69,7 @@ async def ask_hosts(
             unanswered.add(host)
 
     async with trio.open_nursery() as nursery:
-        for kind in filter(keys.get, keys):
+        for kind in keys:
             for host in directory.possible_holders(kind):
                 nursery.start_soon(ask_host, kind, host)
     return LiveTasks(runs, sorted(unanswered))
@@ -77,9 +81,8 @@ async def with_live(
     """Return listed tasks of a request's kind with what their hosts say."""
     if request.host is None:
         return list(tasks)
-    keys = {request.kind_name: {t["key"] for t in tasks if not t.get("parked", True)}}
     who = request.runtime, request.host.directory, request.requester
-    live = await ask_hosts(*who, keys, HOST_TIMEOUT, request.event.partition(":")[2])
+    live = await ask_hosts(*who, tasks, HOST_TIMEOUT, request.event.partition(":")[2])
     return [*map(live.apply, tasks)]
 
 

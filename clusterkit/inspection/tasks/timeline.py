@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from clusterkit.clock import SECOND
@@ -17,8 +16,6 @@ from clusterkit.text.passwords import HIDDEN
 
 if TYPE_CHECKING:
     from clusterkit.inspection.request import InspectionRequest
-    from clusterkit.inspection.tasks.views import ShowError
-    from clusterkit.sagas.task_state import LiveRun
     from clusterkit.store.engine import Transaction
 
 
@@ -45,23 +42,15 @@ async def timeline(
             which = which._replace(parent=shown.key.partition(HIDDEN)[0])
         case _:
             raise BadArguments("the id of a task or its parent is needed")
-    database, runs = request.store.database(), runs_of(request, request.key)
-    past = database.sweep_clock.surely_past()
-    work = partial(_read, past, which, shown, runs, request.show_error)
-    if found := await database.read_in_background(work):
+    past = request.store.database().sweep_clock.surely_past()
+    runs, show_error = runs_of(request, request.key), request.show_error
+
+    def read(transaction: Transaction) -> dict[str, Any] | None:
+        task = timeline_of(which, shown, runs, show_error, transaction)
+        task = task or ended_timeline(past, which, shown, show_error, transaction)
+        [(now,)] = transaction.execute("select {wall}")
+        return task and task | {"now": now / SECOND}
+
+    if found := await request.read_store(read):
         await add_values(request, found, found.pop("names", []), last)
     return found
-
-
-def _read(
-    past: int,
-    which: TaskFilter,
-    parent: Parent | None,
-    runs: dict[int, LiveRun],
-    show_error: ShowError,
-    transaction: Transaction,
-) -> dict[str, Any] | None:
-    task = timeline_of(which, parent, runs, show_error, transaction)
-    task = task or ended_timeline(past, which, parent, show_error, transaction)
-    [(now,)] = transaction.execute("select {wall}")
-    return task and task | {"now": now / SECOND}
