@@ -36,10 +36,12 @@ Cause = Literal["stopped", "out_of_time", "cut", "crash_loop", "door_full", "ord
 - `out_of_time`: it still waited when the time of a shutdown was up.
 - `cut`: its handler was cancelled.
 - `crash_loop`: its receiver has crashed too often in a row, or cannot start.
-- `door_full`: an ending node held so many casts of its sender that this had to wait.
+- `door_full`: an ending node held so many casts of its sender that the sender would wait.
 - `order`: it must not overtake the casts that have gone back before it.
 """
+
 Why = Cause | DropReason | Literal["undelivered"]
+"""The `reason` of the log event `cast_fate`."""
 
 SILENCE: Final = 10.0
 """Seconds between two log lines with the same reason, peer and actor. Events are
@@ -61,6 +63,9 @@ cast."""
 
 _HARMLESS: Final = frozenset({"expired", "abandoned", "late_reply", "late_chunk"})
 """Reasons that are no loss, since no caller waits for the message any more."""
+
+_NEVER_OF_CASTS: Final = _HARMLESS | {"overrun", "no_room"}
+"""Reasons that apply only to calls, answers and streams. A large cast always gets room."""
 
 _OVERLOAD_HINT: Final = (
     "calls arrive faster than they are handled; make the handler or the store faster, "
@@ -118,7 +123,7 @@ class DropCounts:
         """
         if n:
             self._note((Dropped, reason, peer, _cut(actor)), n)
-            if reason not in _HARMLESS and reason not in ("overrun", "no_room"):
+            if reason not in _NEVER_OF_CASTS:
                 self.explain("dropped", reason, actor, n)
 
     def drop_with(self, actor: str, n: int, why: Why) -> None:

@@ -18,9 +18,7 @@ from clusterkit.store.tasks.indexes import (
     NOT_PARKED,
 )
 from clusterkit.store.tasks.line_rows import NEXT_RUNS, RECORD_ID
-from clusterkit.store.tasks.record_rows import (
-    UNDOES,
-)
+from clusterkit.store.tasks.record_rows import UNDOES
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -5,8 +5,8 @@ message, or an `Own` cast. What handlers send to each other passes. So does what
 of an actor send to others while it has work, since its handlers may wait for these tasks.
 Peers reach the entities that the node keeps until these stop.
 
-`phases.fate` decides about each message, and `needs` knows for which ones the work inside may
-wait. The door carries that out, and keeps what is held.
+`phases.fate` decides about each message, and `needs` tells it whether a handler may be
+waiting for that message. The door carries the decision out, and keeps what is held.
 
 A peer's cast can go back, and a *local* cast, from this node, cannot. So an actor that makes or
 gets local casts *defers* the queued casts of peers: it begins them one at a time, and only

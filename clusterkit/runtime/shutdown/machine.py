@@ -29,11 +29,13 @@ if TYPE_CHECKING:
 
 
 class Machine:
-    """Takes a node's actors through the phases. `node/shutdown.py` calls it in this order.
+    """Takes a node's actors through the phases, as `node/shutdown.py` directs.
 
     Attributes:
         times: The deadlines.
         urgent_at: When handlers stop waiting for the restart of another node.
+        quiescence: Waits until no handler is queued or at work.
+        overdue: Finds the handlers that hang.
     """
 
     def __init__(self, runtime: Runtime) -> None:
@@ -45,7 +47,7 @@ class Machine:
 
     @property
     def phase(self) -> Phase:
-        """That of the wait for quiescence while there is one, else the one it has reached."""
+        """The current phase. During a wait for quiescence, `QUIETING` or `STALLED`."""
         return self._wait or self._reached
 
     def begin(self, began: float, timeout: float | None) -> None:
@@ -78,7 +80,7 @@ class Machine:
         self.times.note_wait(began, self._runtime.now())
 
     def stall(self) -> None:
-        """Be `STALLED` for the rest of that wait."""
+        """Enter `STALLED` for the rest of the current wait for quiescence."""
         self._wait = Phase.STALLED
 
     async def stop_actors(self) -> None:
@@ -136,7 +138,7 @@ class Machine:
                     await done.wait()
 
     def leave(self, members: Collection[str]) -> list[Process]:
-        """Enter `LEAVING`; see `RestartCasts.finish`."""
+        """Enter `LEAVING`; return the actors that were cut. See `RestartCasts.finish`."""
         self._reached = Phase.LEAVING
         return self._runtime.restart_casts.finish(members)
 

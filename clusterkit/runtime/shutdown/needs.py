@@ -1,4 +1,4 @@
-"""For which new work the work inside of an ending node may wait.
+"""Finds the new messages that the handlers of an ending node may be waiting for.
 
 Nothing shows what a handler awaits. So the door opens:
 
@@ -29,11 +29,11 @@ if TYPE_CHECKING:
 
 
 class Needs:
-    """Tells how a receiver stands to a message at the door.
+    """Classifies the receiver of a message at the door, for `phases.fate`.
 
     Attributes:
         entities: How far the entities that the node keeps have come. While they are
-            stopping, nodes that end, too, may need them for their last work.
+            stopping, only peers that shut down too still reach them, to finish their work.
         terminating: The actors whose `terminate` runs.
         senders: The actors that have cast to other actors of this node.
         late: The actors that have outlasted their notice.
@@ -50,7 +50,7 @@ class Needs:
         self._polled: set[Process] = set()
 
     def of_peer(self, process: Process, peer: Peer, record: Record) -> Receiver:
-        """Return how an actor or entity stands to a peer's message."""
+        """Classify an actor or entity as the receiver of a peer's message."""
         runtime, stage = self._runtime, self.entities
         if not is_named_actor(process.name):
             ends_too = runtime.restart_casts.ends_too(peer)
@@ -62,7 +62,7 @@ class Needs:
         return "open" if self.takes(process, peer, record) else "working"
 
     def of_own(self, process: Process, event: str) -> Receiver:
-        """Return how an actor or entity stands to the node's own new work."""
+        """Classify an actor or entity as the receiver of the node's own new work."""
         if process.name.startswith("_") or self.awaits_message(process, event):
             return "open"
         if self.is_cut_off(process):

@@ -33,7 +33,7 @@ class Overdue:
                 above = self._runtime.registry.get(above.supervisor)
 
     def is_decided_before(self, time: float) -> bool:
-        """Return whether work becomes overdue by then, as an `init` may during a notice."""
+        """Return whether `finished_by`, when work becomes overdue, is between now and a time."""
         return self._runtime.now() < self._runtime.shutdown.times.finished_by < time
 
     def has(self, process: Process) -> bool:

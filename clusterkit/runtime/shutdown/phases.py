@@ -41,9 +41,10 @@ timer's message, an `Own` cast, or a cast from code that is no handler. Calls wi
 and the casts of its handlers always enter."""
 
 Receiver = Literal["open", "working", "stopping", "stopped"]
-"""How the receiver stands to a message; `Needs` finds that out.
+"""The state of a receiver with regard to one message; `Needs` finds it out.
 
-- open: Work inside may wait for it, or its sender ends, too. To peers, so is an entity.
+- open: A handler may be waiting for the message, or its sender shuts down too and could not
+  keep it. An entity is open to peers until it is stopped.
 - working: It can finish without the message.
 - stopping: For a call, it was asked to stop. For own work, it has outlasted its notice.
 - stopped: It is an entity that the message would start again after its stop.
@@ -53,13 +54,14 @@ Receiver = Literal["open", "working", "stopping", "stopped"]
 def fate(phase: Phase, sort: Sort, receiver: Receiver, earlier: Fate = "admit") -> Fate:
     """Return what becomes of a message for an actor or entity that exists.
 
-    A peer's cast that is held enters if its receiver opens. It goes back if that still has
-    work at `returns_at`, or has stopped, or if the door holds a whole window of the peer's.
+    A peer's cast that is held enters if its receiver opens. It goes back if the receiver
+    still has work at `returns_at` or has stopped, or if the door holds a whole window of that
+    peer's casts.
 
     Args:
         phase: That of the node.
         sort: What it is.
-        receiver: How its receiver stands to it.
+        receiver: The state of its receiver.
         earlier: The fate of the peer's earlier casts to that receiver. It must not
             overtake them.
     """

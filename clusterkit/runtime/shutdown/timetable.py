@@ -19,7 +19,8 @@ RING_SHARE: Final = 0.25
 """Share of a shutdown's `seconds` for meetings and hooks, and again for leaving the ring."""
 
 MOST: Final = 0.8
-"""Share of the time left that a step of the stop gets if the later steps are short."""
+"""Share of the time left that the actors get to stop, and then the last entities. Concurrent
+handlers get the same share of the actors' time; the rest is for `terminate`."""
 
 
 def halfway(now: float, until: float) -> float:
@@ -46,10 +47,11 @@ class Timetable:
         watches_at: What is at work from now until `finished_by` is overdue.
         returns_at: Jobs are cancelled, and the backlogs from peers go back. Others can do
             that work, and what has begun needs the rest of the time.
-        finished_by: The actors stop, even with work. So a quick `terminate` runs within
-            `drain_timeout` beside a handler that hangs, but not behind a backlog.
+        finished_by: The actors begin to stop, even with work. So if one actor's handler hangs,
+            the others can still run a quick `terminate` within `drain_timeout`.
         quiet_by: The waits for quiescence end.
-        due_at: Only the node's own work keeps it longer than this.
+        due_at: `seconds` have passed. A node that has stopped its actors early waits only
+            until then for peers that are away.
         stopped_by: The links close at the latest.
         hurries_at: Actors give up concurrent handlers and promises, to run `terminate`.
         cuts_at: The actors that still run are cut.
@@ -133,14 +135,14 @@ class Timetable:
             self.delay = min(self.delay + seconds, self._spare)
 
     def extend_for_terminate(self, now: float, ends: float) -> float:
-        """Return the new end of a notice: a `terminate` has as long as a backlog has."""
+        """Return a notice's new end: `terminate` has until `returns_at`, if time is spare."""
         if not (self._spare and now < self.returns_at):
             return ends
         self.delay = self._spare
         return max(ends, self.returns_at)
 
     def end_stop(self, now: float) -> float:
-        """Fix the end, since the actors have stopped; return when the last entities have."""
+        """Add the final `delay` to the end; return the deadline of the last entities."""
         self._ends_at += self.delay
         return now + left(now, self._ends_at) * MOST
 
