@@ -222,7 +222,7 @@ def _read(
     # The stored entries may be much larger than those of the file, so their bytes are limited.
     room = 4 * sum(len(row) + 100 for *_, row in entries) + 2**21
     if entries:
-        stored = read_range(*log, entries[0][0], entries[-1][0], room, transaction)
+        stored = read_range(log, entries[0][0], entries[-1][0], room, transaction)
     return (head.first, head.last), stored
 
 

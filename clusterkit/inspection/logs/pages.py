@@ -155,10 +155,7 @@ async def rewrite_entries(
 
 
 def read_range(
-    kind: str,
-    key: str,
-    name: str,
-    generation: int,
+    log: tuple[str, str, str, int],
     first: int,
     last: int,
     budget: int,
@@ -168,8 +165,8 @@ def read_range(
 
     It reads the sizes first, so that a page of large entries is never in memory.
     """
-    log = {"kind": kind, "key": key, "name": name, "generation": generation}
-    read = partial(transaction.execute_by_index, **log, first=first)
+    where = dict(zip(("kind", "key", "name", "generation"), log, strict=True))
+    read = partial(transaction.execute_by_index, **where, first=first)
     sizes = read(f"select length(data) {_RANGE}", last=last)
     totals = accumulate(size + ENTRY_BYTES for (size,) in sizes)
     count = max(sum(total <= budget for total in totals), 1)
@@ -217,7 +214,7 @@ def _read_part(
     kind, key, name, generation = log
     while first <= last:
         end = min(last, first + most - 1)
-        rows = read_range(*log, first, end, budget, transaction)
+        rows = read_range(log, first, end, budget, transaction)
         if entries := [row for n, row in enumerate(rows, first) if row[0] == n]:
             return {"entries": entries, "first": first, "next": first + len(entries)}
         head = read_heads(kind, key, transaction).get(name)
