@@ -242,6 +242,7 @@ class _CastOnCredit(BridgeRequest):
         runtime, node, actor = self._runtime, self._seen, self._message[0]
         if not self._begun:  # refused: no trio task runs this, and nobody gets events
             runtime.inbound.undelivered[node] += 1
+            runtime.drop_counts.explain("dropped", "undelivered", actor)
             log(logger, logging.WARNING, "undelivered", peer=node, actor=actor, n=1)
         elif isinstance(error, MailboxFull):  # an entity has ended, and cannot start
             runtime.drop_counts.drop("mailbox_full", peer=node, actor=actor)

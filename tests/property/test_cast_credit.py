@@ -287,6 +287,7 @@ async def test_a_loop_of_casts_waits_at_times(keeps_up):
 async def test_casts_that_the_node_does_not_live_to_take_are_counted(
     target, is_taken, is_cut, caplog
 ):
+    caplog.set_level("DEBUG", "clusterkit.casts")
     notes = []
     async with nodes(target, notes, lambda: 0, {}) as (a, _):
         async with front_of(a) as front:
@@ -298,4 +299,6 @@ async def test_casts_that_the_node_does_not_live_to_take_are_counted(
         front.thread.take()
     front.thread._stop_taking()
     assert (notes, counted(a)) == ([], 3)
-    assert "undelivered" in caplog.text
+    assert "undelivered peer=" in caplog.text
+    fates = [r.fields for r in caplog.records if r.name == "clusterkit.casts"]
+    assert sum(fate["n"] for fate in fates) == 3
