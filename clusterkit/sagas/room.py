@@ -272,9 +272,7 @@ class TaskRoom:
         if not self._queue:
             self._reset_bounds()
             return
-        if (
-            len(self._heap) > 2 * self.queued.total()
-        ):  # most were cancelled, or have moved
+        if len(self._heap) > 2 * self.queued.total():  # most were cancelled or moved
             self._heap = sorted((t, n) for n, ids in self._queue.items() for t in ids)
         oldest = self._oldest()
         if bound := self._reached_bound(oldest[0]) if oldest else "quarantine":

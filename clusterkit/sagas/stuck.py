@@ -85,7 +85,7 @@ def wake_moved(tasks: DurableTasks, turn: Turn) -> None:
 
 
 def _has_diverged(record: TaskRecord) -> bool:
-    steps = record.open_steps | record.steps if record.is_running else {}
+    steps = record.all_steps() if record.is_running else {}
     return any(s.notes.diverged or s.notes.overdue for s in steps.values())
 
 

@@ -37,9 +37,8 @@ def begin(tasks: DurableTasks, run: Run) -> bool:
         return False
     turn, level = tasks.begin_turn(run.name), level_at_end(record)
     if record.is_running and (runner := runner_of(run)):
-        runner.precedence.cancelled.take()(
-            turn
-        )  # so a later start ends in the same way
+        # With its cancellations stored, a later start ends in the same way.
+        runner.precedence.cancelled.take()(turn)
     for name in [*record.open_steps]:
         outbox.cancel_child(turn, record, name, level)
     if record.status.is_open:  # as a suspect, it would bar the tries of its children

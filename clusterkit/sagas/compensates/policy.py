@@ -18,7 +18,6 @@ from clusterkit.store.tasks.step_rows import FAILED, Step
 if TYPE_CHECKING:
     from collections.abc import Awaitable
 
-    from clusterkit.actors.tasks.run import StepCall
     from clusterkit.durable.turn import Turn
     from clusterkit.sagas.children.child_step import ChildStep
     from clusterkit.sagas.durable_tasks import DurableTasks
@@ -31,6 +30,9 @@ _WAITS: Final = "sleep", "until"
 
 class RequestPolicy(EndPolicy):
     """Follows the verbs of one run of a saga that compensates."""
+
+    step_class: type[StepTries] = RequestTries
+    child_class: type[ChildStep] = RequestChild
 
     def __init__(self, runner: StepRunner) -> None:
         super().__init__(runner)
@@ -55,14 +57,6 @@ class RequestPolicy(EndPolicy):
                 self._commits.run.fails_on_request = True
             raise
 
-    def step(self, runner: StepRunner, name: str, call: StepCall) -> StepTries:
-        """Return tries that a request may prevent."""
-        return RequestTries(self, runner, name, call)
-
-    def child(self, runner: StepRunner, *call: Any) -> ChildStep:
-        """Return a step that passes a request on to its child."""
-        return RequestChild(runner, *call)
-
     def enter(self, name: str, verb: str, *, is_stop: bool) -> None:
         """Note that a verb begins. After a failure, a step or child may be a compensation."""
         self._has_failed |= _is_under_rejection()
@@ -84,6 +78,7 @@ class RequestPolicy(EndPolicy):
             self._report_passed(name)
 
     def _report_passed(self, name: str) -> None:
+        """Log that a new step begins although the saga is asked to end."""
         if self._record.acted(name) is None:
             remedy = (
                 "after a failure any step may be a compensation, so only a wait ends the "

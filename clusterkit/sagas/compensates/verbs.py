@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, cast
 
 from clusterkit.sagas.children.child_step import ChildStep
 from clusterkit.sagas.children.outbox import cancel_child, sent_level
@@ -20,9 +20,9 @@ class RequestTries(StepTries):
 
     _watches_threads = True
 
-    def __init__(self, policy: RequestPolicy, *step: Any) -> None:
-        super().__init__(*step)
-        self._policy = policy
+    @property
+    def _policy(self) -> RequestPolicy:
+        return cast("RequestPolicy", self._runner.policy)
 
     async def _reserve(self, *, is_unbegun: bool = False) -> bool:
         """Wait for a slot, and then take the note `unbegun` from the step."""

@@ -31,7 +31,7 @@ CANCEL_PASSES: Final = 4
 
 
 class Precedence:
-    """Holds the verbs of one run back. Its public attributes are the rules."""
+    """Holds the verbs of one run back. Each public attribute applies one rule."""
 
     def __init__(self, runner: StepRunner, order: StepOrder) -> None:
         commits, waits = runner.commits, runner.waits

@@ -87,11 +87,7 @@ async def _release_rest(
 async def _release_committed(durables: DurableHost, every: list[DurableTasks]) -> None:
     """Release the attempts that the last commits of these tasks have left open."""
     running = [
-        (
-            (tasks.activation.kind.name, tasks.activation.key, record.id),
-            record,
-            status,
-        )
+        ((tasks.activation.kind.name, tasks.activation.key, record.id), record, status)
         for tasks in every
         for record in tasks.records
         if record.spec.durable

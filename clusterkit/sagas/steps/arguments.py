@@ -63,11 +63,13 @@ def digest(
     while level:
         nested: list[Any] = []
         for value in level:
-            if type(value) in _CONTAINERS:
+            if to_text := compared.get(type(value)):
+                texts.append(to_text(value))
+            elif type(value) in _CONTAINERS:
                 nested.append(value)
-            for part in _fixed_parts(value):
-                if to_text := compared.get(type(part)):
-                    texts.append(to_text(part))  # noqa: PERF401 - there is mostly one
+            else:
+                parts = _fixed_parts(value)
+                texts += [compared[type(p)](p) for p in parts if type(p) in compared]
         if not nested or (room := room - sum(map(len, nested))) < 0:
             break
         nested += [v.values() for v in nested if type(v) in _DICTS]
@@ -87,13 +89,11 @@ def renumbered(function: Any, args: Sequence[Any], old: int, new: int) -> str:
 
 
 def _fixed_parts(value: Any) -> Sequence[Any]:
-    """Return the fields of a partial, named tuple or frozen dataclass, or a plain value.
+    """Return the fields of a partial, named tuple or frozen dataclass; none for other values.
 
     Containers in those are not copied, so a try may change them.
     """
     cls = type(value)
-    if cls in _COMPARED or cls in _CONTAINERS:
-        return (value,)
     if cls is partial:
         return *value.args, *value.keywords.values()
     if is_dataclass(cls) and cls.__hash__ not in (None, object.__hash__):
@@ -144,7 +144,7 @@ def _parts(value: Any) -> list[Any] | None:
     if is_dataclass(cls):
         names = [f.name for f in fields(cls) if f.compare]
     elif not (names := getattr(cls, "model_fields", [])):
-        return None if cls in _COMPARED else [*_fixed_parts(value)] or None
+        return [*_fixed_parts(value)] or None
     # Not `getattr`: an ORM would load a relation.
     known = getattr(value, "__dict__", None)
     return [known.get(name) if known else getattr(value, name, None) for name in names]

@@ -1,8 +1,8 @@
 """`EndPolicy`: how a task ends when it fails or is cancelled, and what that asks of its verbs.
 
 `launch.py` chooses one policy for each run. This class is the interface, and the plain way to
-end: a cancel cuts the run where it is, and its steps stay. A policy makes the object for each
-step and child, so one that changes their tries returns a subclass.
+end: a cancel cuts the run where it is, and its steps stay. The others are `undo/forward.py`
+and `compensates/policy.py`.
 """
 
 from __future__ import annotations
@@ -15,13 +15,20 @@ from clusterkit.sagas.steps.tries import StepTries
 if TYPE_CHECKING:
     from collections.abc import Awaitable
 
-    from clusterkit.actors.tasks.run import StepCall
     from clusterkit.sagas.steps.runner import StepRunner
     from clusterkit.store.tasks.step_rows import Step
 
 
 class EndPolicy:
-    """The plain policy. Its methods are in the order in which a run comes to them."""
+    """The plain policy. Its methods are in the order in which a run comes to them.
+
+    Attributes:
+        step_class: Carries out one `run.step`.
+        child_class: Carries out one `run.child`.
+    """
+
+    step_class: type[StepTries] = StepTries
+    child_class: type[ChildStep] = ChildStep
 
     def __init__(self, runner: StepRunner) -> None:
         self._commits, self._record = runner.commits, runner.record
@@ -31,16 +38,8 @@ class EndPolicy:
         """Await the task's method, and decide how the run ends."""
         return method
 
-    def step(self, runner: StepRunner, name: str, call: StepCall) -> StepTries:
-        """Return what carries out a `run.step`."""
-        return StepTries(runner, name, call)
-
-    def child(self, runner: StepRunner, *call: Any) -> ChildStep:
-        """Return what carries out a `run.child`."""
-        return ChildStep(runner, *call)
-
     def enter(self, name: str, verb: str, *, is_stop: bool) -> None:
-        """Note that a verb begins. A `sleep` of 0 seconds `is_stop`."""
+        """Note that a verb begins. `is_stop` is true for a `sleep` of 0 seconds."""
 
     def admit_wait(self) -> None:
         """Raise if no unfinished `sleep` or `until` may begin."""
@@ -50,7 +49,7 @@ class EndPolicy:
         return False
 
     async def interrupt(self, name: str, verb: str) -> bool:
-        """Store the failure of a verb if it `interrupts` that; return whether it does."""
+        """Store the failure of a verb if `interrupts` is true for it; return that value."""
         return False
 
     def expire(self, name: str, step: Step) -> Awaitable[None]:

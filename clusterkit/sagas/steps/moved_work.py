@@ -31,7 +31,7 @@ class MovedWork:
     """Compares the steps of one run with those that other nodes have finished.
 
     Args:
-        foreign: The digest of each such step. It is removed when the run comes to that.
+        foreign: The digest of each such step, until the run comes to that step.
         own: The digests that this node has stored.
     """
 
@@ -50,18 +50,18 @@ class MovedWork:
         return f"<MovedWork left={self._left}>"
 
     def find(
-        self, name: str, function: Any, args: Sequence[Any], now: str
+        self, name: str, function: Any, args: Sequence[Any], digest: str
     ) -> tuple[str, str] | None:
         """Note a step; return a finished one and the one that gets its work, if there is one.
 
-        `now` is the digest of its arguments.
+        `digest` is that of the arguments which it has in this run.
         """
         former, own = self._foreign.pop(name, ""), self._own.get(name)
-        if not (former or self._foreign or self._vacated) or now == (former or own):
+        if not (former or self._foreign or self._vacated) or digest == (former or own):
             return None
         called = "" if function is None else function_name(function, self._server)
-        works = [(called, now)]
-        self._claimed[called, now] = name
+        works = [(called, digest)]
+        self._claimed[called, digest] = name
         if former:
             # A child's digest includes its task, and a local function has no note.
             called = called and (self._record.notes_of(name).function or called)

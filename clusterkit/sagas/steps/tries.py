@@ -45,7 +45,7 @@ class StepTries:
         call: Its checked arguments.
     """
 
-    _watches_threads = False  # even without a timeout
+    _watches_threads = False  # whether it notes them even for a try without a timeout
 
     def __init__(self, runner: StepRunner, name: str, call: StepCall) -> None:
         self._runner, self.name, self.call = runner, name, call
@@ -73,12 +73,12 @@ class StepTries:
 
     async def _try(self, codec: Codec) -> Tried | None:
         """Call the function once; return None if the step must wait anew."""
-        runner, name, lane = self._runner, self.name, None
+        runner, name, ticket = self._runner, self.name, None
         try:
             if await self._reserve():
                 # Before the check of the revision, which a long wait would outdate.
-                lane = await enter_lane(runner, name, self.call.function)
-            if lane is None or (step := await self._confirm()) is None:
+                ticket = await enter_lane(runner, name, self.call.function)
+            if ticket is None or (step := await self._confirm()) is None:
                 return None
             runner.tries.branches[name] = runner.commits.loop.current_task()
             if self.call.limit is not None:
@@ -99,8 +99,8 @@ class StepTries:
                 return step, error, has_acted or (is_plain and has_mistake(error))
         finally:
             runner.tries.branches.pop(name, None)
-            if lane is not None:
-                lane.finish()
+            if ticket is not None:
+                ticket.finish()
             if name in runner.tries.slots:
                 runner.tries.slots.pop(name).close()
 
@@ -145,7 +145,7 @@ class StepTries:
         return runner.commits.loop.await_within(seconds, work, late)
 
     async def _after_failure(self) -> None:
-        """Hold the error of a try back. The try still has its slot."""
+        """Let a subclass wait before a failure is stored. The try still has its slot."""
 
     def _store(self, step: Step, tried: Tried, **options: bool) -> Awaitable[None]:
         """Commit the outcome of a try in the row `step`, with options of `StepCommits.commit`."""
@@ -176,7 +176,7 @@ async def pause(runner: StepRunner, name: str) -> None:
 
 
 async def enter_lane(runner: StepRunner, name: str, function: object) -> Lane | None:
-    """Wait until the host admits a try; return its lane, or None if it must wait anew.
+    """Wait until the host admits a try; return its ticket, or None if it must wait anew.
 
     The deadlines that have passed by then come first. They need admission, too.
     """

@@ -4,15 +4,17 @@ from __future__ import annotations
 
 from functools import partial
 from math import inf
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, cast
 
 from clusterkit.sagas.children.child_step import ChildStep
 from clusterkit.sagas.steps.tries import StepTries, Tried
 from clusterkit.store.tasks.step_rows import UNDO, Step
 
 if TYPE_CHECKING:
+    from clusterkit.actors.tasks.run import StepCall
     from clusterkit.durable.turn import Turn
     from clusterkit.sagas.steps.outcomes import Codec
+    from clusterkit.sagas.steps.runner import StepRunner
     from clusterkit.sagas.undo.forward import UndoPolicy
 
 
@@ -26,9 +28,9 @@ class UndoTries(StepTries):
 
     _watches_threads = True
 
-    def __init__(self, policy: UndoPolicy, *step: Any) -> None:
-        super().__init__(*step)
-        self._policy = policy
+    def __init__(self, runner: StepRunner, name: str, call: StepCall) -> None:
+        super().__init__(runner, name, call)
+        self._policy = cast("UndoPolicy", runner.policy)
         self._is_untried = False  # whether this run has just declared or marked it
 
     async def outcome(self) -> Any:
@@ -83,9 +85,10 @@ class UndoTries(StepTries):
 class UndoChild(ChildStep):
     """Declares the undo or marks the step in the commit that starts the child."""
 
-    def __init__(self, policy: UndoPolicy, *child: Any) -> None:
-        super().__init__(*child)
-        self._policy, self.undo = policy, self.kwargs.pop("undo", None)
+    def __init__(self, runner: StepRunner, *call: Any) -> None:
+        super().__init__(runner, *call)
+        self._policy = cast("UndoPolicy", runner.policy)
+        self.undo = self.kwargs.pop("undo", None)
 
     def _pop_final(self) -> object:
         return self.kwargs.pop("final")

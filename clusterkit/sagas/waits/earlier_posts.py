@@ -27,8 +27,7 @@ from clusterkit.store.tasks.step_rows import NEVER
 if TYPE_CHECKING:
     from collections.abc import Callable, Container
 
-    from clusterkit.sagas.durable_tasks import DurableTasks
-    from clusterkit.sagas.task_record import TaskRecord
+    from clusterkit.sagas.steps.commits import StepCommits
     from clusterkit.store.tasks.step_rows import Step
 
 SHORTEST_PAUSE: Final = 0.25
@@ -57,12 +56,9 @@ class EarlierPosts:
         is_used: Whether the run has come to an `until` or a child.
     """
 
-    def __init__(
-        self, tasks: DurableTasks, record: TaskRecord, waiting: Container[str]
-    ) -> None:
+    def __init__(self, commits: StepCommits, waiting: Container[str]) -> None:
         self.is_used = False
-        self._tasks = tasks
-        self._record = record
+        self._tasks, self._record = commits.tasks, commits.record
         self._waiting = waiting
         self._receivers: set[str] = set()  # the open verbs that a post can end
         self._postponed: dict[str, tuple[int, Callable[[], None]]] = {}

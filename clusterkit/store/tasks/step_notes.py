@@ -25,13 +25,13 @@ class Notes(_Namespace):
 
     # Of any step.
     function: str | None = None  # its name; see `sagas/steps/function.py`
-    origin: Sequence[Any] | None = None  # node, 0 in a branch, digest of the arguments
-    diverged: bool | str | None = None  # each node compares it; "bug" if one led to it
+    origin: Sequence[Any] | None = None  # node, 1 unless in a branch, argument digest
+    diverged: bool | str | None = None  # all nodes compare it; "bug" if a bug led here
     absolute: bool | None = None  # its deadline was given as a time
     full: bool | None = None  # its task had no room for its result
     deleted: bool | None = None  # it was stored while its entity was deleted
     waits_for: str | None = None  # a limit or a child, as operators see it
-    numbers: Sequence[int] | None = None  # since when it asks, and its limit
+    numbers: Sequence[int] | None = None  # when it first asked, and those of its limit
     unbegun: bool | None = None  # it waits for a slot, and no try can have been cut
     asked: int | None = None  # the level of the cancel that it or its child has got
 
@@ -69,7 +69,7 @@ class Notes(_Namespace):
 
     # Of an undo.
     undoes: str | None = None  # the name of its step
-    undo: str = ""  # that of its function
+    undo: str = ""  # the name of its function
     names: Sequence[str] | None = None  # the parameters of its stored arguments
     number: int | None = None  # its place in the order of undos and final steps
     limit: Sequence[Any] = ()  # the name, key and numbers of its step's limit
@@ -84,7 +84,7 @@ class Notes(_Namespace):
     finished: int | None = None  # how many steps had finished when it started again
     next_try: int | None = None  # the time of its next attempt, if held for its deaths
     steps: int | None = None  # how many had finished when it was held
-    deaths: Sequence[int] | None = None  # those and its steps before a wait for a slot
+    deaths: Sequence[int] | None = None  # its deaths and steps when it awaited a slot
 
     # Of the row that counts the deaths in an entity's `init`.
     version: int | None = None  # that of the loaded state

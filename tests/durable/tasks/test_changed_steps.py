@@ -3,6 +3,8 @@
 import pytest
 import trio
 
+from clusterkit import Undo
+
 from .sagas import DAY, Saga, events, once
 
 
@@ -75,3 +77,26 @@ async def test_a_step_whose_open_row_is_damaged_begins_anew(sim):
     saga.store.execute("update ck_answer set data = x'c1' where id like 's%'")
     await saga.kill()
     assert (await saga.end()).outcome == "done"
+
+
+def release(_: Undo[int]) -> None:
+    pass
+
+
+@once
+async def test_a_damaged_undo_makes_its_saga_stuck(sim, caplog):
+    """If it were declared anew, it would run before the undos of later steps."""
+
+    async def script(_, run):
+        await run.step("a", int, undo=release)
+        await run.step("b", int, undo=release)
+        await run.sleep("rest", DAY)
+
+    saga = Saga(script, is_saga=True, undo=True)
+    await saga.start(sim)
+    await trio.sleep(0.5)
+    saga.store.execute("update ck_answer set data = x'c1' where id like 's%(undo) a'")
+    await saga.kill()
+    await trio.sleep(10)
+    assert "task_stuck" in caplog.text
+    assert "KeyError" in caplog.text
