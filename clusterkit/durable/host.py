@@ -170,7 +170,7 @@ class DurableHost:
             runtime.spawn(recovery.run)
         for kind in self.host.kinds.values():
             if kind.is_durable:
-                kind.loads.bound = self._load_places
+                kind.loads.limit_by(self._load_places)
                 runtime.spawn(revalidate, self.host, kind, end_stale)
                 runtime.spawn(unknown_tasks.report_unknown_tasks, self.host, kind)
 

@@ -43,7 +43,7 @@ class Starter:
         self._report = report
         self._starting: set[str] = set()  # also those that wait for admission
         self._lane = WakeUpLane(host.admission)
-        self._lane.bound = lambda: MAX_STARTING - len(self._starting) + self.queued
+        self._lane.limit_by(lambda: MAX_STARTING - len(self._starting) + self.queued)
         self._backoffs: dict[str, tuple[float, float]] = {}  # until when, and how long
 
     def __repr__(self) -> str:

@@ -459,7 +459,7 @@ def play(program, off=""):
         # Without jitter, what is written in one instant arrives in one read.
         patch.object(Route, "travel_time", lambda route: route.delay),
         # A shortcut admits a burst as one piece, so a small batch would pace only the other run.
-        patch("clusterkit.entities.admission.lane.FIRST_SIZE", 1000),
+        patch("clusterkit.entities.admission.pace.FIRST_SIZE", 1000),
         scheduled_by(Scheduler(InOrder())),
     ):
         virtual(player.run)()

@@ -126,7 +126,7 @@ async def test_a_batch_that_has_timed_out_comes_again_smaller(
 
     monkeypatch.setattr(node.store.database(), "request", slow_link)
     monkeypatch.setattr(batch, "BATCH", 100)
-    monkeypatch.setattr("clusterkit.entities.admission.lane.FIRST_SIZE", 200)
+    monkeypatch.setattr("clusterkit.entities.admission.pace.FIRST_SIZE", 200)
     assert await together(*(save(str(n)) for n in range(100))) == [1] * 100
     first = next(n for n, size in enumerate(sizes) if size > 50)
     assert max(sizes[first + 1 : first + 2]) <= sizes[first] // 4

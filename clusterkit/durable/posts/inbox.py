@@ -149,12 +149,10 @@ class Inbox:
             known = event if event in activation.declared_handlers else ""
             lane, group = activation.kind.lane(("post", known)), activation.gate.waiting
             admission = activation.host.admission
-            waiter = self._waiter = Waiter(lane, self._resume)
-            waiter.is_admitted = admission.take(lane, group.own_rows if group else None)
-            if not waiter.is_admitted:
+            self._waiter = Waiter(lane, self._resume)
+            if not admission.request(self._waiter, group.own_rows if group else None):
                 self._posts.appendleft(post)
                 self._deferred_turns = 1
-                admission.add(waiter)
         return self._waiter.is_admitted
 
     def _end_admission(self) -> None:

@@ -13,7 +13,8 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from clusterkit.entities.admission.lane import BUDGET, Lane, Waiter
+from clusterkit.entities.admission.lane import Lane, Waiter
+from clusterkit.entities.admission.pace import BUDGET
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -29,7 +30,7 @@ FOR_EACH_CALL: Final = 4
 
 
 class WakeUpLane(Lane):
-    """A lane of wake-ups. The last round sets its `size`."""
+    """A lane of wake-ups. The last round sets the size of its batch."""
 
     def __init__(self, admission: Admission) -> None:
         super().__init__(needs_place=True)
@@ -40,12 +41,12 @@ class WakeUpLane(Lane):
     def room(self) -> int:
         """Return how many more wake-ups may begin."""
         admission, now = self._admission, trio.current_time()
-        self.size = WAKE_UPS + FOR_EACH_CALL * admission.calls
+        self.pace = self.pace._replace(size=WAKE_UPS + FOR_EACH_CALL * admission.calls)
         is_behind = admission.store.backlog >= WAKE_UPS + admission.calls
         if is_behind and now < self._served_at + BUDGET:
             return 0
         self._served_at = now if self.waiters else -inf
-        return self.size - self.used
+        return self.pace.size - self.used
 
     def submit(self, function: Callable[..., object], *args: object) -> None:
         """Call a wake-up now or later, unless the same call waits already. It must not raise."""

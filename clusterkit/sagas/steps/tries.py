@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable
 
     from clusterkit.actors.tasks.run import StepCall
-    from clusterkit.entities.admission.lane import Lane
+    from clusterkit.runtime.process.loop import Ticket
     from clusterkit.sagas.steps.outcomes import Codec
     from clusterkit.sagas.steps.runner import StepRunner
     from clusterkit.sagas.steps.time_arguments import Expiry
@@ -175,7 +175,7 @@ async def pause(runner: StepRunner, name: str) -> None:
     runner.waits.rest.resume(name)
 
 
-async def enter_lane(runner: StepRunner, name: str, function: object) -> Lane | None:
+async def enter_lane(runner: StepRunner, name: str, function: object) -> Ticket | None:
     """Wait until the host admits a try; return its ticket, or None if it must wait anew.
 
     The deadlines that have passed by then come first. They need admission, too.

@@ -8,7 +8,7 @@ import trio
 
 from clusterkit import Entity, RetryAfter, call, cast
 from clusterkit.durable.posts import sending
-from clusterkit.entities.admission import admission, lane, wake_ups
+from clusterkit.entities.admission import admission, pace, wake_ups
 from clusterkit.sagas import durable_tasks
 from clusterkit.sagas.children import child_step
 from tests.durable.tasks.families import Family
@@ -25,7 +25,7 @@ def small_and_slow_batches(monkeypatch):
     for module in (wake_ups, durable_tasks, child_step):
         monkeypatch.setattr(module, "WAKE_UPS", BATCH)
     monkeypatch.setattr(sending, "SLICE", BATCH)
-    monkeypatch.setattr(lane, "FIRST_SIZE", 100)  # only wake-ups shall wait
+    monkeypatch.setattr(pace, "FIRST_SIZE", 100)  # only wake-ups shall wait
     tick(monkeypatch, TICK / 2)
 
 

@@ -229,5 +229,5 @@ def play(load):
 
 
 def play_without_admission(load, player=play):
-    with patch(TAKE, lambda *_, **__: True):
+    with patch(TAKE, lambda _, lane, rows=None: lane):
         return player(load)
