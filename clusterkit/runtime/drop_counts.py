@@ -126,7 +126,7 @@ class DropCounts:
             if reason not in _NEVER_OF_CASTS:
                 self.explain("dropped", reason, actor, n)
 
-    def drop_with(self, actor: str, n: int, why: Why) -> None:
+    def drop_with_actor(self, actor: str, n: int, why: Why) -> None:
         """Count casts that are lost with an actor or its instance."""
         if n:
             self._note((Dropped, "actor_ended", "", _cut(actor)), n)

@@ -15,13 +15,13 @@ pytestmark = [
 CHANGES = {
     "a changed share": (
         "casts",
-        "MOST: Final = 0.8\n",
-        "MOST: Final = 0.79\n",
+        "MAIN_SHARE: Final = 0.8\n",
+        "MAIN_SHARE: Final = 0.79\n",
     ),
     "a swapped order": (
         "sagas",
-        "            await self._pause(name)\n            await try_step(name, call, codec)\n",
-        "            await try_step(name, call, codec)\n            await self._pause(name)\n",
+        "            await pause(self, name)\n            await step.try_and_store(codec)\n",
+        "            await step.try_and_store(codec)\n            await pause(self, name)\n",
     ),
 }
 

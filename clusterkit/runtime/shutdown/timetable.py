@@ -18,7 +18,7 @@ LAST_WRITES: Final = 0.25
 RING_SHARE: Final = 0.25
 """Share of a shutdown's `seconds` for meetings and hooks, and again for leaving the ring."""
 
-MOST: Final = 0.8
+MAIN_SHARE: Final = 0.8
 """Share of the time left that the actors get to stop, and then the last entities. Concurrent
 handlers get the same share of the actors' time; the rest is for `terminate`."""
 
@@ -103,8 +103,8 @@ class Timetable:
     def begin_stop(self, now: float) -> None:
         """Set the deadlines of the actors. Waits for quiescence get half of their time."""
         self._ends_at = end = min(self.stopped_by, now + self.seconds)  # 15 s
-        self.cuts_at = now + left(now, end) * MOST  # 13.8 s
-        self.hurries_at = now + left(now, self.cuts_at) * MOST  # 12.84 s
+        self.cuts_at = now + left(now, end) * MAIN_SHARE  # 13.8 s
+        self.hurries_at = now + left(now, self.cuts_at) * MAIN_SHARE  # 12.84 s
         self.quiet_by = min(self.quiet_by, halfway(now, self.cuts_at))
         self._spare = self.stopped_by - end if self.stopped_by > end else 0.0
 
@@ -144,7 +144,7 @@ class Timetable:
     def end_stop(self, now: float) -> float:
         """Add the final `delay` to the end; return the deadline of the last entities."""
         self._ends_at += self.delay
-        return now + left(now, self._ends_at) * MOST
+        return now + left(now, self._ends_at) * MAIN_SHARE
 
     # LEAVING
 

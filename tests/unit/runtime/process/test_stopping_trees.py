@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from clusterkit import GenServer, Supervisor, cast
-from clusterkit.runtime.shutdown.timetable import MOST
+from clusterkit.runtime.shutdown.timetable import MAIN_SHARE
 from tests.promises import Promise
 from tests.unit.nodes import alone, virtual
 from tests.waiting import until
@@ -114,7 +114,7 @@ async def test_a_busy_actor_leaves_time_for_the_others(busy, is_stopping):
 async def test_a_child_is_not_cancelled_early_if_no_terminate_waits_for_it():
     class Plain(Supervisor):
         async def init(self):
-            await self.start_child("slow", Writer, ended, 10 * MOST - 0.1)
+            await self.start_child("slow", Writer, ended, 10 * MAIN_SHARE - 0.1)
 
     ended = []
     async with alone(actors={"top": Plain}):
