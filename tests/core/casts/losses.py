@@ -90,8 +90,10 @@ def call_that_times_out_in_the_pause_of_a_move(history, call):
 
 def long_poll_on_a_host_that_is_removed(history, call):
     """Its entity moves, which may cut it. 0.5.0 left the entity running outside of the ring."""
-    removes = any(event.kind == "remove" for event in history.program.events)
-    return removes and is_long_poll_in_a_move(history, call)
+    if not is_long_poll_in_a_move(history, call):
+        return False
+    host, events = call.life.run, history.program.events
+    return host.offline <= call.ended and any(e.removed == host.node for e in events)
 
 
 MEANT_FOR_CASTS = (
