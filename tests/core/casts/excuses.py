@@ -42,9 +42,9 @@ def nobody_was_left(history, report, cast):
     If its work fits, a node has to handle what it had before its shutdown, and what a
     client has left with it while it was at work.
     """
-    spec, program = history.program.actor(cast.to), history.program
+    spec = history.program.actor(cast.to)
     load = [other.size for other in history.casts if other.to == cast.to]
-    may_be_slowed = program.config or any(load) or (spec and len(load) > spec.mailbox)
+    may_be_slowed = any(load) or (spec and len(load) > spec.mailbox)
     for run in history.ends_that_strand(cast):
         had_it = cast.accepted < run.ending - UNDER_WAY and not may_be_slowed
         was_left = run is report.run and history.was_at_work(run, cast)
