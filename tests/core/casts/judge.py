@@ -242,6 +242,14 @@ def mailboxes_are_bounded(ledger, _history):
             yield f"{spec.name} had {ledger.longest[spec.name]} messages, not {most}"
 
 
+def healthy_members_live(ledger, _history):
+    """Members: if neither of two nodes was cut off, one is dead to the other only after a stop."""
+    for at, observer, name in ledger.deaths:
+        faults = (min(r.cut_off, r.ending) for r in ledger.runs if r.node == name)
+        if at < min(observer.cut_off, *faults):
+            yield f"{observer.node} took {name} for dead at {at:.2f} s"
+
+
 LAW = Promise(
     "An accepted cast is begun at most once, in its sender's order, and handled to its end"
 )
@@ -280,6 +288,7 @@ CHECKS = {
     timers_go_on: Promise("An entity with a timer starts on its next host"),
     shutdowns_end_in_time: None,  # the manual allows twice `drain_timeout`
     mailboxes_are_bounded: None,  # its bound is below that of the manual
+    healthy_members_live: None,  # the manual promises only that nodes come to agree
 }
 
 PROMISES = {check.__name__: promise for check, promise in CHECKS.items()}

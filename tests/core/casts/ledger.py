@@ -27,6 +27,7 @@ class Run:
     stays: bool = True
     known: float = inf  # when all members had learnt of it
     offline: float = inf  # when an operator took it offline, or began to remove it
+    cut_off: float = inf  # when its first partition began
     ending: float = inf
     ended: float = inf
     counted: int = 0  # the casts that it has reported as lost
@@ -146,6 +147,7 @@ class Ledger:
     story: list = field(default_factory=list)
     logged: list = field(default_factory=list)
     reports: list = field(default_factory=list)
+    deaths: list = field(default_factory=list)  # when which run took whom for dead
     stuck: list = field(default_factory=list)
     values: dict = field(default_factory=dict)  # at the end, by entity and copy
     silent: list = field(default_factory=list)  # the entities whose timer has stopped

@@ -94,7 +94,8 @@ class Source(Data):
 class Event(Data):
     """What happens to a node, `after` seconds after the event before it has ended."""
 
-    kind: str  # `restart`, `leave` (for good), `join`, `cut`, `offline` or `remove`
+    # `restart`, `leave` (for good), `join`, `cut`, `partition`, `offline` or `remove`
+    kind: str
     node: str
     after: float = 0.0
     seconds: float = 0.0  # how long the node is away or cut off
@@ -102,6 +103,8 @@ class Event(Data):
     gone: tuple[str, ...] = ()  # those that do not come back from a restart
     removed: str = ""  # the first node removes this one meanwhile, which then ends
     lag: float = 0.0  # seconds until it does so
+    runs_on: float = 3.0  # seconds for which the removed node still runs
+    rejoins: bool = False  # whether it starts again after its end
 
     @property
     def ending(self):
@@ -111,6 +114,7 @@ class Event(Data):
     def returning(self):
         """The nodes that start at its end."""
         nodes = {"restart": self.ending, "join": (self.node,)}.get(self.kind, ())
+        nodes += (self.removed,) if self.removed and self.rejoins else ()
         return [node for node in nodes if node not in self.gone]
 
     @property
@@ -133,6 +137,7 @@ class Program(Data):
     config: tuple[tuple[str, int], ...] = ()
     only_hosts: tuple[str, ...] = ()  # by default all nodes host the entities
     store: bool = False
+    watches_members: bool = False  # each node notes whom it takes for dead
 
     @property
     def hosts(self):

@@ -1,6 +1,6 @@
 """Checks the law of casts on random programs.
 
-    python -m tests.core.casts.world FIRST COUNT [--keep | --endings | --deploys]
+    python -m tests.core.casts.world FIRST COUNT [--keep | --endings | --deploys | --rings]
 
 This prints a line for each seed that fails. With a single seed it prints the program and
 its story, after it has shrunk a program that fails.
@@ -16,6 +16,7 @@ from tests.core.casts.deploys import draw_deploy
 from tests.core.casts.draw import draw
 from tests.core.casts.endings import draw_ending
 from tests.core.casts.judge import Breach, judge
+from tests.core.casts.rings import draw_ring
 from tests.core.casts.shrink import shrink
 from tests.core.casts.simulated import play
 
@@ -63,8 +64,12 @@ def main():
     family.add_argument(
         "--deploys", action="store_true", help="add clients, services and operators"
     )
+    family.add_argument(
+        "--rings", action="store_true", help="add a partial mesh, and removed hosts"
+    )
     given, failed = parser.parse_args(), 0
     other = draw_deploy if given.deploys else draw_ending if given.endings else None
+    other = draw_ring if given.rings else other
     for seed in range(given.first, given.first + given.count):
         program = other(seed) if other else draw(seed, keep=given.keep)
         if breaches := breaches_of(program):
