@@ -23,7 +23,8 @@ from clusterkit.events import (
 )
 from tests.promises import OVERTIME, STRICT, Promise
 from tests.property.promise_judge import AGREEMENT
-from tests.sim.rings import PORT, at, form, until
+from tests.sim.partial_mesh import DOZEN, PARTIAL, PARTITIONS, DeathJudge, until_partial
+from tests.sim.rings import PORT, at, form, form_at_once, until
 
 KINDS = {
     MemberUp: ("alive", {None, "left"}),
@@ -98,15 +99,11 @@ class MemberWorld:
         self.count = self.wipes = 0
 
     async def run(self):
-        small = self.rng.random() < 0.5
-        config = Config(full_mesh=5, idle_close=3.0) if small else Config()
         async with trio.open_nursery() as self.nursery:
-            await form(self.sim, self.names, config=config, disk=True)
+            await self._form()
             for name in self.names:
                 await self._read(name)
-            for _ in range(STEPS):
-                await self._step()
-                await trio.sleep(self.rng.choice((0.05, 0.5, 4.0)))
+            await self._play()
             self._remove_faults()
             with AGREEMENT, ALIVE:
                 await until(self._settled, 60 + OVERTIME)
@@ -114,6 +111,16 @@ class MemberWorld:
             for name in self.sim.nodes if STRICT else ():
                 self.subscribers[name].judge()
             self.nursery.cancel_scope.cancel()
+
+    async def _form(self):
+        small = self.rng.random() < 0.5
+        config = Config(full_mesh=5, idle_close=3.0) if small else Config()
+        await form(self.sim, self.names, config=config, disk=True)
+
+    async def _play(self):
+        for _ in range(STEPS):
+            await self._step()
+            await trio.sleep(self.rng.choice((0.05, 0.5, 4.0)))
 
     async def _step(self):
         name, other = self.rng.sample(self.names, 2)
@@ -235,3 +242,57 @@ class MemberWorld:
 
     def _keys(self, node, name):
         return {key: node.state.value(name, key) for key in node.state.keys(name)}
+
+
+class PartialMemberWorld(MemberWorld):
+    """A partial mesh in which faults hit a few members, and the others must stay alive."""
+
+    def __init__(self, sim):
+        super().__init__(sim, DOZEN)
+        self.exposed = self.rng.sample(self.names, 4)
+        self.spared = [name for name in self.names if name not in self.exposed]
+        self.deaths = DeathJudge(sim, self.names)
+
+    async def run(self):
+        await super().run()
+        self.deaths.judge()
+
+    async def _form(self):
+        self.sim.network.everywhere(delay=self.rng.choice((0.001, 0.02)), spread=0.002)
+        await form_at_once(self.sim, self.names, config=PARTIAL, disk=True, rfactor=8)
+        await self.deaths.watch(self.nursery)
+        await until_partial(self.sim)
+
+    async def _play(self):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(super()._play)
+            for _ in range(2):
+                await trio.sleep(self.rng.uniform(0, 12))
+                side = self.rng.sample(self.exposed, self.rng.choice((1, 1, 2, 4)))
+                self.deaths.healthy -= set(side)
+                self.sim.partition(side)
+                await trio.sleep(self.rng.choice(PARTITIONS))
+                self.sim.heal()
+
+    async def _step(self):
+        name, other = self.rng.choice(self.exposed), self.rng.choice(self.spared)
+        kind = self.rng.choices(("write", "remove", "fault"), (6, 1, 1))[0]
+        if name not in self.sim.nodes:
+            await self._restart(name)
+        elif name not in self.sim.nodes[other].ring:
+            await self._return(name, other)
+        elif kind == "write":
+            await self._write(self.rng.choice((name, other)), None)
+        elif kind == "remove":
+            force = self.rng.random() < 0.5
+            await self._command(self.sim.nodes[other].gossip.remove(name, force=force))
+        else:
+            self.deaths.healthy.discard(name)
+            await self.rng.choice((self._crash, self._stop, self._cut))(name, other)
+
+    async def _return(self, name, other):
+        """Let a removed node meet the ring again, perhaps after a restart."""
+        if self.rng.random() < 0.5:
+            self.deaths.healthy.discard(name)
+            await self._restart(name)
+        await self._meet(name, other)

@@ -7,7 +7,7 @@ import pytest
 from clusterkit.testing.sim import simulate
 
 from .ring_judges import AgreementJudge, WriteJudge
-from .ring_world import World
+from .ring_world import PartialWorld, World
 
 
 @pytest.mark.full
@@ -28,3 +28,12 @@ def test_random_commands_and_faults_lose_no_write_and_no_link(number):
         assert not world.missing_links()
 
     simulate(main, seed=number)
+
+
+@pytest.mark.full
+@pytest.mark.release
+def test_a_partial_mesh_agrees_and_its_healthy_members_stay_alive(sim_seed):
+    async def main(sim):
+        await PartialWorld(sim, AgreementJudge).run()
+
+    simulate(main, seed=sim_seed)
