@@ -21,15 +21,10 @@ from .promise_judge import (
     PromiseJudge,
 )
 from .promise_rules import RULES
-from .promise_world import all_histories, assert_faultless
+from .promise_world import World, all_histories, assert_faultless
 
-HISTORIES = {Meetings: 100, Storm: 400, Split: 400}
+HISTORIES = {History: 400, Meetings: 100, Storm: 400, Split: 400}
 """How many of each family one `sim_seed` has."""
-
-OPEN = {296}
-"""Seeds of `History` that break a promise: the last member of a ring leaves, and a meeting
-that an earlier member has begun brings it back. `History` can take `sim_seed` once the
-protocol prevents that, or the limits allow it."""
 
 
 @pytest.mark.full
@@ -49,23 +44,8 @@ def test_three_nodes_keep_the_promises_for_any_two_commands_and_one_step():
 
 @pytest.mark.full
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("part", range(2))
-def test_random_histories_keep_the_promises(part):
-    for seed in range(part, 1_000, 2):
-        if seed not in OPEN:
-            assert_faultless(History(seed).play())
-
-
-@pytest.mark.xfail(raises=AssertionError, reason="an open fault; see `OPEN`")
-@pytest.mark.parametrize("seed", sorted(OPEN))
-def test_the_last_member_of_a_ring_stays_out_after_its_leave(seed):
-    assert_faultless(History(seed).play())
-
-
-@pytest.mark.full
-@pytest.mark.timeout(600)
 @pytest.mark.parametrize("family", HISTORIES)
-def test_meetings_storms_and_splits_keep_the_promises(family, sim_seed):
+def test_random_histories_keep_the_promises(family, sim_seed):
     for seed in schedule_seeds(sim_seed, HISTORIES[family]):
         assert_faultless(family(seed).play())
 
@@ -115,3 +95,28 @@ def test_the_judge_names_the_broken_promise(promise, commands, lists):
         overlap=len(commands) > 1,
     )
     assert fault.startswith(str(promise))
+
+
+@pytest.mark.parametrize("departure", ["a.leave() a>b", "b.remove(a)"])
+def test_a_former_members_meeting_may_bring_the_last_member_back(departure):
+    """docs/explanation/ring.md names this limit, and its remedy."""
+    world = World(["ab", "c"]).play(f"a.find(c) {departure} b.leave() settle()")
+    assert_faultless(world, "a bc")
+    assert_faultless(world.play("b.leave() settle()"), "a b c")
+
+
+@pytest.mark.parametrize(
+    "history",
+    ["a.find(c) a.leave() b.leave()", "d.find(c) a.leave() a>b b.leave()"],
+    ids=["it still listed a member", "only strangers have met"],
+)
+def test_that_limit_excuses_no_other_return(history):
+    world = World(["ab", "c", "d"]).play(history)
+    lists = dict(zip("abcd", map(set, ["a", "bc", "bc", "d"]), strict=True))
+    [fault, *_] = world.judge.judge(world.commands, lists, overlap=True)
+    assert "b left or was removed" in fault
+
+
+def test_the_last_member_remembers_its_removals_after_its_leave():
+    world = World(["abc"], wild=True).play("b.stop() c.stop() a.remove(bc) a.leave()")
+    assert_faultless(world.play("b.start() c.start() settle()"), "a b c")
