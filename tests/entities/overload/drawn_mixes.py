@@ -26,16 +26,18 @@ LEARNING = 3
 
 
 class Hop(NamedTuple):
-    """A handler. It awaits `wait`, computes for `cost`, and then calls the next hop."""
+    """A handler. It awaits `wait`, computes for `cost`, awaits `upload`, and calls the next hop."""
 
     name: str
     kind: Kind
     cost: float = 0
     wait: float = 0
     is_concurrent: bool = False
+    upload: float = 0
 
     def __str__(self):
         mark = " concurrent" * self.is_concurrent + " after a wait" * bool(self.wait)
+        mark += " before an upload" * bool(self.upload)
         return f"{self.kind}{mark} {self.cost:.2g} s"
 
 
@@ -185,6 +187,19 @@ def draw_mix(seed):
     if mix.costly.width and not any(chore.way == "timer" for chore in mix.chores):
         kind = draw_kind(rng, "timer", is_durable=False)  # these cost a test little
         mix.chores.append(Chore("timer", kind, "timer", rng.choice((30, 60)), 1))
+    return mix
+
+
+def draw_uploads(seed):
+    """Draw a mild flood of a handler that computes and then awaits, beside many cheap calls."""
+    rng = random.Random(f"uploads {seed}")
+    page, user = (draw_kind(rng, name, rng.random() < 0.3) for name in ("page", "user"))
+    render = Hop("render", page, rng.uniform(0.04, 0.07), upload=rng.uniform(0.05, 0.2))
+    mix = Mix(seed, 1, MEMBER, Flow("costly", (render,), rng.choice((2, 3))))
+    add_rate(rng, mix, rng.choice((1.3, 1.3, 1.6)))
+    look_up = Hop("look_up", user, wait=rng.uniform(0.01, 0.03))
+    dues = arrivals(rng, rng.uniform(12, 20), mix.end)
+    mix.beside.append(Flow("cheap", (look_up,), mix.costly.timeout, dues=dues))
     return mix
 
 

@@ -212,20 +212,13 @@ def measures_of_spike(load, record):
                 held[load.jobs[number].work == spike] += seconds / window
         measures["share of calls"] = held[True], CALLS_SHARE
         measures["share of backlog"] = held[False], BACKLOG_SHARE
-        done = [
-            n in record.ended for n, job in enumerate(load.jobs) if job.work != spike
-        ]
-        measures["backlog done"] = sum(done) / len(done), 1
+    # As with the other figures, more is better: 2 means half of the pause that is allowed.
+    measures["pause"] = LONGEST_PAUSE / record.longest_pause, 1
     return {"goodput": (goodput / window, least)} | measures
 
 
 def breaches_of_spike(load, record):
-    """Check that the host goes on answering, shares its time, and recovers."""
-    breaches = breaches_of_any(load, record) + [
-        f"{law}: {figure:.2f}, under {least:.2f}"
-        for law, (figure, least) in measures_of_spike(load, record).items()
-        if figure < least
-    ]
-    if record.longest_pause > LONGEST_PAUSE:
-        breaches.append(f"pause: the loop stood still for {record.longest_pause:.2f} s")
-    return breaches
+    """Check what must hold for each seed: safety, and that only calls fail."""
+    works = (load.jobs[n].work for n in record.failed if n not in record.ended)
+    lost = Counter(work.name for work in works if work.way not in CALLS)
+    return breaches_of_any(load, record) + [f"backlog lost: {dict(lost)}"] * bool(lost)

@@ -10,6 +10,7 @@ from statistics import median
 
 from tests.entities.overload.drawn_mixes import WINDOW
 from tests.entities.overload.load_laws import GOODPUT, PLAIN_GOODPUT, QUIET
+from tests.entities.overload.medians import shortfalls_of
 
 BESIDE = 0.8
 """The share of the other calls that are answered, and of the due background work that runs."""
@@ -94,6 +95,7 @@ def measures_of_mix(mix, record):
 
 
 def breaches_of_mix(mix, record):
+    """Check what must hold for each seed: safety, and below the capacity also the figures."""
     found = {
         "ran twice": [c.flow for c in record.calls if c.ran.total() > len(c.ran)]
         + [piece[0] for piece, times in record.pieces.items() if len(times) > 1],
@@ -105,28 +107,22 @@ def breaches_of_mix(mix, record):
         "failed": [c.outcome for c in record.calls if c.outcome not in OUTCOMES],
         "member_down": ["by load alone"] * record.members_down,
     }
-    return [f"{law}: {dict(Counter(of))}" for law, of in found.items() if of] + [
-        f"{law}: {figure:.2f}, under {least:.2f}"
-        for law, (figure, least) in measures_of_mix(mix, record).items()
-        if figure < least
-    ]
+    breaches = [f"{law}: {dict(Counter(of))}" for law, of in found.items() if of]
+    return breaches + shortfalls_of(measures_of_mix(mix, record)) * mix.is_calm
 
 
-def is_markedly_worse(ours, theirs):
-    return ours < MARKEDLY * theirs - CHANCE
+def measures_against(release, mix, record, old=None):
+    """Return each figure, and the least that is not markedly worse than in a release's record.
 
-
-def can_be_worse(mix, record):
-    """Return whether any run could be markedly better than this one."""
-    figures = (figure for figure, _ in measures_of_mix(mix, record).values())
-    return any(is_markedly_worse(figure, 1) for figure in figures)
-
-
-def regressions_of_mix(mix, record, old, release):
-    theirs = measures_of_mix(mix, old)
+    Without the record `old`, the release counts as perfect.
+    """
+    theirs = old and measures_of_mix(mix, old)
     exempt = ("goodput", "whole chains") if is_exempt(mix) else ()
-    return [
-        f"{law} against {release}: {ours:.2f}, and {theirs[law][0]:.2f} there"
+    return {
+        f"{law} against {release}": (
+            ours,
+            MARKEDLY * (theirs[law][0] if old else 1) - CHANCE,
+        )
         for law, (ours, _) in measures_of_mix(mix, record).items()
-        if law not in exempt and is_markedly_worse(ours, theirs[law][0])
-    ]
+        if law not in exempt
+    }

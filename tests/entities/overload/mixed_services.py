@@ -4,18 +4,18 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter, defaultdict
+from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from itertools import count
-from types import new_class
 
 import trio
 
 import clusterkit
-from clusterkit import TaskRun, aio, call, cast, saga
+from clusterkit import TaskRun, call, cast, saga
 from clusterkit.errors import CallTimeout, ClusterError
 from tests.entities.overload.busy_hosts import hold
 from tests.entities.overload.drawn_mixes import HOSTS, OTHER_HOST
-from tests.entities.overload.services import PATIENCE, members_down_in, named
+from tests.entities.overload.services import PATIENCE, class_of, members_down_in, named
 
 PREPARATION = 2
 """Seconds in which the background work is planned, before the mix begins."""
@@ -79,6 +79,19 @@ class Core:
             self.sim.resume(self.name)
 
 
+@asynccontextmanager
+async def running(cores):
+    """Let cores compute during the block. Yield a nursery, which is cancelled at its end."""
+    async with trio.open_nursery() as nursery:
+        for core in cores:
+            nursery.start_soon(core.run)
+        yield nursery
+        nursery.cancel_scope.cancel()
+    for core in cores:
+        core.compute = lambda _: None
+        core.sim.resume(core.name)
+
+
 async def on_trio(function, width):
     async with trio.open_nursery() as nursery:
         for _ in range(width):
@@ -126,15 +139,7 @@ class Service:
             if message + 1 < len(self.dues):
                 self.send_after(service.until(self.dues[message + 1]), message + 1)
 
-        def ping(self) -> None:
-            pass
-
-        body = body | {"handle_info": handle_info, "ping": call(ping)}
-        module = aio if kind.loop == "asyncio" else clusterkit
-        base = module.DurableEntity[int] if kind.is_durable else module.Entity
-        return new_class(
-            kind.name, (base,), {"kind": kind.name}, lambda n: n.update(body)
-        )
+        return class_of(kind, body | {"handle_info": handle_info})
 
     def _handler_of(service, hop, following):  # noqa: N805
         sleep = SLEEP[hop.kind.loop]
@@ -150,6 +155,8 @@ class Service:
                 await sleep(0)
             elif hop.cost:
                 hold(hop.cost)
+            if hop.upload:
+                await sleep(hop.upload)
             try:
                 return not following or await service.call(
                     self.node, following, f"behind {self.key}", number
@@ -298,9 +305,7 @@ class Service:
         mix, (senders, web) = self.mix, await self.start_nodes(sim)
         self.clock = trio.lowlevel.current_clock()
         self.zero = trio.current_time() + PREPARATION
-        async with trio.open_nursery() as nursery:
-            for core in self.cores.values():
-                nursery.start_soon(core.run)
+        async with running(self.cores.values()) as nursery:
             for chore in mix.chores:
                 for key in range(chore.keys):
                     if chore.way == "post":
@@ -319,10 +324,6 @@ class Service:
             with trio.move_on_after(PATIENCE):
                 while not self.is_over() or any(c.free_at for c in self.cores.values()):
                     await trio.sleep(0.5)
-            nursery.cancel_scope.cancel()
-        for core in self.cores.values():
-            core.compute = lambda _: None
-            sim.resume(core.name)
 
 
 def play_mix(mix):

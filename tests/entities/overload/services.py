@@ -48,6 +48,18 @@ def named(function, name):
     return function
 
 
+def class_of(kind, methods):
+    """Return the class of a kind, with these methods and a call `ping` that does nothing."""
+
+    def ping(self) -> None:
+        pass
+
+    body = methods | {"ping": call(ping)}
+    module = aio if kind.loop == "asyncio" else clusterkit
+    base = module.DurableEntity[int] if kind.is_durable else module.Entity
+    return new_class(kind.name, (base,), {"kind": kind.name}, lambda n: n.update(body))
+
+
 class Service:
     def __init__(self, load):
         self.load, self.record, self.zero = load, Record(), 0.0
@@ -86,20 +98,13 @@ class Service:
         async def handle_reminder(self, reminder):
             await service.turn(self, int(reminder.name))
 
-        def ping(self) -> None:
-            pass
-
-        body = {"handle_info": handle_info, "ping": call(ping)}
+        body = {"handle_info": handle_info}
         for work in service.load.works:
             if work.kind == kind:
                 body |= service._methods_of(work)
                 if work.way == "reminder":
                     body["handle_reminder"] = handle_reminder
-        module = aio if kind.loop == "asyncio" else clusterkit
-        base = module.DurableEntity[int] if kind.is_durable else module.Entity
-        return new_class(
-            kind.name, (base,), {"kind": kind.name}, lambda n: n.update(body)
-        )
+        return class_of(kind, body)
 
     def _methods_of(service, work):  # noqa: N805
         """Return the handler that has the work's name, and the methods behind it."""

@@ -1,19 +1,31 @@
-"""Drawn loads keep the laws of admission. `load_laws.py` and `mix_laws.py` have them."""
+"""Drawn loads keep the laws of admission, which the modules `*_laws.py` have.
+
+Each seed must be safe, and below the capacity it must do as well as without admission.
+The figures under overload count in the median, and for the seeds that once found a fault.
+"""
 
 import pytest
 
 from tests.entities.overload.drawn_loads import draw_calm, draw_spike
-from tests.entities.overload.drawn_mixes import draw_mix
-from tests.entities.overload.load_laws import breaches_of_calm, breaches_of_spike
+from tests.entities.overload.drawn_mixes import draw_mix, draw_uploads
+from tests.entities.overload.drawn_scenes import draw_program
+from tests.entities.overload.load_laws import (
+    breaches_of_calm,
+    breaches_of_spike,
+    measures_of_spike,
+)
+from tests.entities.overload.medians import SEEDS, shortfalls_in_median, shortfalls_of
 from tests.entities.overload.mix_laws import breaches_of_mix, measures_of_mix
 from tests.entities.overload.mixed_services import play_mix
+from tests.entities.overload.scene_laws import breaches_of_program
+from tests.entities.overload.scene_services import play_program
 from tests.entities.overload.services import play, play_without_admission
 from tests.marks import FULL, schedule_seeds
 from tests.promises import STRICT, Promise
 
 COMMAND = "python -m tests.entities.overload.comparison"
 
-CALM_LOADS, SPIKES, MIXES = (6, 2, 2) if FULL else (3, 1, 1)
+PROGRAMS, CALM_LOADS, SPIKES, MIXES = (3, 2, 2, 2) if FULL else (1, 1, 1, 1)
 """For each seed of the test run."""
 
 
@@ -28,8 +40,7 @@ PROMISED = (
     "member_down",
     "failed",
     "costly calls",
-    "goodput",
-    "recovery",
+    "backlog lost",
 )
 """The other laws have bounds on times and shares, which the manual leaves open."""
 
@@ -50,22 +61,37 @@ def check_calm(seed):
     )
 
 
+def check_program(seed):
+    def runs_of(program):
+        return play_program(program), play_without_admission(program, play_program)
+
+    require(NO_WAIT, breaches_of_program(draw_program(seed), runs_of), seed, "scenes")
+
+
 def check_spike(seed):
-    load = draw_spike(seed)
-    require(GOES_ON, breaches_of_spike(load, play(load)), seed, "spike")
+    """Check what each seed must keep, and return the measures."""
+    record = play(load := draw_spike(seed))
+    require(GOES_ON, breaches_of_spike(load, record), seed, "spike")
+    return measures_of_spike(load, record)
 
 
-def check_mix(seed):
-    mix = draw_mix(seed)
+def check_mix(seed, draw=draw_mix, family="mix"):
+    """Check what each seed must keep, and return the measures if it is overloaded."""
+    record = play_mix(mix := draw(seed))
     promise = NO_WAIT if mix.is_calm else GOES_ON
-    require(promise, breaches_of_mix(mix, play_mix(mix)), seed, "mix")
+    require(promise, breaches_of_mix(mix, record), seed, family)
+    return {} if mix.is_calm else measures_of_mix(mix, record)
+
+
+def check_uploads(seed):
+    return check_mix(seed, draw_uploads, "uploads")
 
 
 @Promise("A host with room begins work at once")
 @pytest.mark.long
 def test_one_calm_load_and_one_spike():
     check_calm(92)
-    check_spike(1)
+    assert shortfalls_of(check_spike(1)) == []
 
 
 @pytest.mark.long
@@ -79,14 +105,12 @@ def test_other_work_does_not_delay_a_burst_on_a_free_loop(seed):
 @pytest.mark.long
 @pytest.mark.parametrize("seed", [1500021, 1500224])
 def test_a_first_batch_that_computes_after_a_wait_is_measured(seed):
-    load = draw_spike(seed)
-    assert breaches_of_spike(load, play(load)) == []
+    assert shortfalls_of(check_spike(seed)) == []
 
 
 @pytest.mark.long
 def test_the_loads_of_cheap_calls_do_not_pay_for_a_spike():
-    load = draw_spike(920047)
-    assert breaches_of_spike(load, play(load)) == []
+    assert shortfalls_of(check_spike(920047)) == []
 
 
 @pytest.mark.long
@@ -97,26 +121,67 @@ def test_a_full_batch_of_a_calm_round_grows_only_by_work_that_has_ended():
 @pytest.mark.long
 def test_a_spike_breaks_the_laws_without_admission():
     load = draw_spike(1)
-    breaches = breaches_of_spike(load, play_without_admission(load))
+    breaches = shortfalls_of(measures_of_spike(load, play_without_admission(load)))
     assert {"goodput", "pause"} <= {text.partition(":")[0] for text in breaches}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("number", range(PROGRAMS))
+def test_a_program_does_as_well_as_without_admission(number, sim_seed):
+    check_program(schedule_seeds(sim_seed, PROGRAMS)[number])
+
+
+@pytest.mark.long
+@pytest.mark.release_cases
+@pytest.mark.parametrize("seed", [45, 27, 32, 44])
+def test_programs_in_which_an_idle_host_hung_a_fan_out(seed):
+    check_program(seed)
+
+
+@pytest.mark.long
+def test_a_program_breaks_the_law_if_batches_are_small_and_rare(monkeypatch):
+    monkeypatch.setattr("clusterkit.entities.admission.pace.GROWTH", 0)
+    monkeypatch.setattr("clusterkit.entities.admission.admission.TICK", 0.5)
+    with pytest.raises(AssertionError, match=r"failed: scene|late: scene"):
+        check_program(45)
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("number", range(CALM_LOADS))
 def test_a_host_that_has_room_makes_nothing_wait(number, sim_seed):
+    """Unlike the programs, these loads have slow stores, hooks, reads and sagas of many steps."""
     check_calm(schedule_seeds(sim_seed, CALM_LOADS)[number])
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("number", range(SPIKES))
-def test_a_host_answers_through_a_spike_and_recovers(number, sim_seed):
+def test_a_spike_loses_and_repeats_no_work(number, sim_seed):
     check_spike(schedule_seeds(sim_seed, SPIKES)[number])
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("number", range(MIXES))
-def test_a_host_shares_its_loop_in_a_mix(number, sim_seed):
+def test_a_mix_loses_and_repeats_no_work(number, sim_seed):
     check_mix(schedule_seeds(sim_seed, MIXES)[number])
+
+
+@pytest.mark.full
+def test_a_flood_of_uploads_loses_and_repeats_no_work(sim_seed):
+    check_uploads(sim_seed)
+
+
+@pytest.mark.full
+@pytest.mark.release
+@pytest.mark.parametrize("check", [check_spike, check_mix, check_uploads])
+def test_an_overloaded_host_answers_and_shares_its_loop_in_the_median(check):
+    with GOES_ON:
+        assert shortfalls_in_median(map(check, range(SEEDS))) == []
+
+
+@pytest.mark.parametrize(("low", "holds"), [(4, True), (5, False)])
+def test_the_median_excuses_only_a_minority_of_the_seeds_with_a_demand(low, holds):
+    pairs = [(0.1, 0.6)] * low + [(0.9, 0.8)] * (9 - low) + [(1, 0)] * 9
+    assert (not shortfalls_in_median({"goodput": pair} for pair in pairs)) == holds
 
 
 FOUND = {
@@ -142,7 +207,7 @@ FOUND = {
 @pytest.mark.release_cases
 @pytest.mark.parametrize("seed", FOUND.values(), ids=list(FOUND))
 def test_mixes_that_have_found_a_fault(seed):
-    check_mix(seed)
+    assert shortfalls_of(check_mix(seed)) == []
 
 
 @pytest.mark.long
