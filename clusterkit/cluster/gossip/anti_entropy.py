@@ -1,7 +1,7 @@
 """Anti-entropy: each round, compare hashes with one member and repair what differs.
 
 A round starts once per `gossip_interval` with one member (`Neighbourhood.partner`), and
-with each member whose link has just come up. If all hashes are equal, the round is a
+with each neighbour whose link has just come up. If all hashes are equal, the round is a
 single call. Otherwise the `Sync` of each kind of data that differs repairs it: the
 ring, `node.state`, or the claims of the failure detector.
 
@@ -115,8 +115,23 @@ class AntiEntropy:
         ):
             nursery.start_soon(self._poll)
             async for event in events:
-                if isinstance(event, LinkUp):  # polls make up for lost events
+                # Polls make up for lost events.
+                if isinstance(event, LinkUp) and self._needs_round(event.peer):
                     self._start_round(event.peer)
+
+    def _needs_round(self, peer: str) -> bool:
+        """Return whether a link that has just come up starts a round.
+
+        A host that joins a large ring dials every member, and a repair on each of those
+        links would bring it the same data. So with members that it has not chosen as
+        neighbours, a node starts a round only if it has dialled, and one at a time.
+        """
+        is_chosen = self._neighbourhood.keeps_link_to
+        if self._neighbourhood.is_mesh or is_chosen(peer):
+            return True
+        link = self._runtime.kernel.peers.get(peer)
+        partners = (*self._polled, *(name for name, _ in self._repairs))
+        return link is not None and link.dialled_by_us and all(map(is_chosen, partners))
 
     def _follow_ring(self) -> None:
         """Start a round with each neighbour that has just become a member.
