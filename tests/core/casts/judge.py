@@ -288,7 +288,9 @@ CHECKS = {
     timers_go_on: Promise("An entity with a timer starts on its next host"),
     shutdowns_end_in_time: None,  # the manual allows twice `drain_timeout`
     mailboxes_are_bounded: None,  # its bound is below that of the manual
-    healthy_members_live: None,  # the manual promises only that nodes come to agree
+    healthy_members_live: Promise(
+        "A node that returns from a partition does not make healthy members dead"
+    ),
 }
 
 PROMISES = {check.__name__: promise for check, promise in CHECKS.items()}

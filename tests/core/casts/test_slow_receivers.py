@@ -25,7 +25,7 @@ FORMS = {
     "local": {"via": "host"},
     "client": {"via": "client"},
     "distant": {"delay": 0.1},
-    "concurrent": {"concurrent": True},
+    "concurrent": {"concurrent": 2},
     "entity": {"base": Entity},
     "asyncio": {"base": aio.GenServer},
     "entity_on_asyncio": {"base": aio.Entity, "via": "client"},
@@ -48,7 +48,7 @@ async def refusals(
     sleep = trio.sleep if base in (GenServer, Entity) else asyncio.sleep
 
     class Worker(base):
-        mailbox = 1 if concurrent else 2
+        mailbox = 2
 
         @cast(concurrent=concurrent)
         async def put(self, n):
@@ -91,6 +91,7 @@ async def test_a_handler_just_below_busy_wait_refuses_no_cast(sim, form, busy_wa
 
 
 @pytest.mark.long_cases
+@pytest.mark.release_cases
 @EDGES
 @once
 async def test_a_handler_just_above_busy_wait_is_a_standstill(sim, form, busy_wait):
