@@ -9,9 +9,11 @@ from clusterkit import call
 from clusterkit.errors import NodeDown
 from clusterkit.testing import simulated
 from tests.durable.tills import Till, cluster
+from tests.promises import Promise
 from tests.waiting import until
 
 
+@Promise("An orderly restart that interrupts the handler counts like a crash")
 @pytest.mark.long
 @pytest.mark.parametrize("restarts", [3, 4])
 @simulated(seeds=[0])
