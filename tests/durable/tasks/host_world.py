@@ -70,16 +70,16 @@ class HostWorld:
 
     async def run(self):
         await self._form()
-        try:
-            async with trio.open_nursery() as nursery:
-                await self.deaths.watch(nursery)
+        async with trio.open_nursery() as nursery:
+            await self.deaths.watch(nursery)
+            try:
                 for number in range(ROUNDS):
                     await self._round([f"{number}.{n}" for n in range(TASKS)])
-                nursery.cancel_scope.cancel()
-            self.deaths.judge()
-        except Exception as error:
-            error.add_note("\n".join(self.story))
-            raise
+                self.deaths.judge()
+            except Exception as error:
+                error.add_note("\n".join(self.story))
+                raise
+            nursery.cancel_scope.cancel()
 
     async def _form(self):
         self.sim.network.everywhere(delay=self.rng.choice((0.001, 0.02)), spread=0.002)
