@@ -58,6 +58,11 @@ class Reachability:
             return None
         return not found.start <= trio.current_time() < found.end
 
+    def may_answer(self, name: str) -> bool:
+        """Return whether a member is on this side, or has just come back."""
+        found = self._known.get(name)
+        return found is not None and (found.state == ALIVE or bool(self.reaches(name)))
+
     def states(self) -> list[str]:
         """Return the states of the members that were heard of and have not stopped."""
         return [STATES[found.state] for found in self._known.values()]

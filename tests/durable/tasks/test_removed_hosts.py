@@ -64,6 +64,13 @@ async def remove(by, node, **options):
     await eventually(lambda: node.ring.number_nodes() == 1)
 
 
+async def begin_reports(node):
+    runs.clear()
+    for key in range(12):
+        await node.entity(Report, key).call(Report.begin)
+    await eventually(lambda: len(runs) == 12)
+
+
 async def where(node, kind):
     return await node.entity(kind, "key").call(kind.where)
 
@@ -73,11 +80,8 @@ async def where(node, kind):
 @pytest.mark.parametrize("force", [False, True])
 def test_a_removed_host_leaves_the_tasks_of_the_others_alone(sim_seed, force, then):
     async def main(sim):
-        runs.clear()
         a, _, c = await ring(sim, **dict.fromkeys("abc", host_of(Report)))
-        for key in range(12):
-            await a.entity(Report, key).call(Report.begin)
-        await eventually(lambda: len(runs) == 12)
+        await begin_reports(a)
         of_others = [key for key, hosts in runs.items() if hosts != ["c"]]
         assert 0 < len(of_others) < 12
         await remove(a, c, force=force)
@@ -88,6 +92,25 @@ def test_a_removed_host_leaves_the_tasks_of_the_others_alone(sim_seed, force, th
         await trio.sleep(2 * SECONDS)
         assert {len(runs[key]) for key in of_others} == {1}
         for key in of_others if force else runs:
+            assert await a.entity(Report, key).call(Report.outcome) == "done"
+
+    simulate(main, seed=sim_seed)
+
+
+@Promise("Only crashes and lost hosts use up attempts")
+def test_a_host_hands_over_if_it_is_removed_just_after_a_partition(sim_seed):
+    async def main(sim):
+        a, _, c = await ring(sim, **dict.fromkeys("abc", host_of(Report)))
+        sim.partition({"a", "b"}, {"c"})
+        await eventually(lambda: a.members.state("c") == "dead")
+        sim.heal()
+        await eventually(lambda: a.members.state("c") == "alive")
+        await trio.sleep(2)
+        await begin_reports(a)
+        assert ["c"] in runs.values()
+        await remove(a, c)
+        await trio.sleep(2 * SECONDS)
+        for key in runs:
             assert await a.entity(Report, key).call(Report.outcome) == "done"
 
     simulate(main, seed=sim_seed)
