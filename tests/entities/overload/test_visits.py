@@ -33,6 +33,16 @@ async def at_once(function, count):
             nursery.start_soon(function, key)
 
 
+async def offer(node, cls, dues, failed):
+    async def get(key):
+        try:
+            await node.entity(cls, key).call(cls.get)
+        except CallTimeout:
+            failed[cls] += 1
+
+    await at_times(get, dues)
+
+
 async def at_times(function, dues):
     async def one(key):
         await trio.sleep(dues[key])
@@ -140,20 +150,46 @@ async def test_cheap_calls_pass_a_flood_that_computes_and_then_awaits(sim):
         async def get(self) -> None:
             await trio.sleep(0.02)
 
-    async def offer(cls, dues):
-        async def get(key):
-            try:
-                await web.entity(cls, key).call(cls.get)
-            except CallTimeout:
-                failed[cls] += 1
-
-        await at_times(get, dues)
-
     web = await start(sim, Page, User)
     async with running([core]), trio.open_nursery() as nursery:
-        nursery.start_soon(offer, Page, arrivals(rng, 1.3 / 0.05, 20))
-        nursery.start_soon(offer, User, arrivals(rng, 15, 20))
+        nursery.start_soon(offer, web, Page, arrivals(rng, 1.3 / 0.05, 20), failed)
+        nursery.start_soon(offer, web, User, arrivals(rng, 15, 20), failed)
     assert failed.keys() == {Page}
+
+
+@pytest.mark.full
+def test_serving_the_oldest_work_costs_slow_queries_nothing_in_a_flood(monkeypatch):
+    """The loop is often free while the queries wait. That must not let more of the flood in."""
+
+    async def main(sim, seed, failed):
+        core, rng = Core(sim, "host"), random.Random(seed)
+
+        class Page(Entity, kind="page"):
+            @call
+            async def get(self) -> None:
+                await trio.sleep(0.03)
+                core.compute(0.15)
+                await trio.sleep(0.01)
+
+        class User(Entity, kind="user"):
+            @call
+            async def get(self) -> None:
+                await trio.sleep(0.2)
+
+        web = await start(sim, Page, User)
+        async with running([core]), trio.open_nursery() as nursery:
+            nursery.start_soon(offer, web, Page, arrivals(rng, 10, 10), Counter())
+            nursery.start_soon(offer, web, User, arrivals(rng, 15, 10), failed)
+
+    def failed_queries():
+        failed = Counter()
+        for seed in range(8):
+            simulate(partial(main, seed=seed, failed=failed), seed=seed)
+        return failed.total()
+
+    as_it_is = failed_queries()
+    monkeypatch.setattr(admission, "MAX_WASTED", inf)
+    assert as_it_is <= 1.1 * failed_queries()
 
 
 async def orders_beside_an_import(sim, dues, seconds):
