@@ -17,6 +17,8 @@ from clusterkit.testing import simulated
 from clusterkit.testing.host import MemoryTransport
 from clusterkit.testing.stream import MemoryListener
 from tests.marks import FULL
+from tests.sim.partial_mesh import DOZEN, PARTIAL
+from tests.waiting import until
 
 KIND = "closed_ports_tally"
 
@@ -193,3 +195,20 @@ async def test_with_a_raised_timeout_a_host_outlasts_its_sidecar(
         await trio.sleep(1.5)
         await cluster.settle()
         assert await cluster.pause_at_kill(client, "h1") < 15
+
+
+@pytest.mark.full
+@simulated(seeds=[1])
+async def test_a_large_ring_finds_a_killed_host_at_once_just_after_a_heal(sim):
+    """The members doubt each other's verdicts then, unless they see the closed port."""
+    options = {"entities": [Tally], "store": "db", "config": PARTIAL, "rfactor": 8}
+    sim.network.everywhere(delay=0.001)
+    *hosts, last = [await sim.start(name, **options) for name in DOZEN]
+    await last.gossip.minsert([host.address for host in hosts])
+    await trio.sleep(10)
+    sim.partition(set(DOZEN[:6]), set(DOZEN[6:]))
+    await trio.sleep(6)
+    sim.heal()
+    await trio.sleep(2)
+    await sim.crash(last.name)
+    await until(lambda: {h.members.state(last.name) for h in hosts} == {"dead"}, 1)
