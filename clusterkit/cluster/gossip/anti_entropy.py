@@ -1,7 +1,7 @@
 """Anti-entropy: each round, compare hashes with one member and repair what differs.
 
 A round starts once per `gossip_interval` with one member (`Neighbourhood.partner`), and
-with each neighbour whose link has just come up. If all hashes are equal, the round is a
+when a link to a member comes up (`_needs_round`). If all hashes are equal, the round is a
 single call. Otherwise the `Sync` of each kind of data that differs repairs it: the
 ring, `node.state`, or the claims of the failure detector.
 
@@ -131,7 +131,8 @@ class AntiEntropy:
             return True
         link = self._runtime.kernel.peers.get(peer)
         partners = (*self._polled, *(name for name, _ in self._repairs))
-        return link is not None and link.dialled_by_us and all(map(is_chosen, partners))
+        has_other_partner = not all(map(is_chosen, partners))
+        return link is not None and link.dialled_by_us and not has_other_partner
 
     def _follow_ring(self) -> None:
         """Start a round with each neighbour that has just become a member.
