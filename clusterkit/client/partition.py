@@ -62,12 +62,7 @@ async def choose_side(
 
     async def rank_other(node: NodeInfo) -> None:
         side = await ask(node)
-        # A node that counts `name` as alive sees no partition, so it is on no other side.
-        if (
-            side is None
-            or side.is_alone
-            or (name in side.present and not seen.is_alone)
-        ):
+        if side is None or not _is_other_side(side, name, seen):
             return
         if await rank(node.id, side) and side.has_majority:
             scope.deadline = min(scope.deadline, trio.current_time() + LATE_ANSWER_WAIT)
@@ -87,6 +82,14 @@ async def choose_side(
         return Choice(max(better, key=lambda node: ranks[node.id]))
     lacks_store = bool(seen.hosts) and not own[0]
     return Choice(is_cut_off=lacks_store and not (seen.has_majority or seen.is_alone))
+
+
+def _is_other_side(side: MemberSnapshot, name: str, seen: MemberSnapshot) -> bool:
+    """Return whether a client that follows the node `name` may turn to `side`."""
+    if side.is_alone:  # it can replace only a lone node without keys, as after `remove`
+        return bool(side.hosts) and seen.is_alone and not seen.hosts
+    # A node that counts `name` as alive sees no partition, so it is on no other side.
+    return seen.is_alone or name not in side.present
 
 
 async def _lacks_store(runtime: Runtime, node: str) -> bool:

@@ -87,7 +87,7 @@ class ClientRuntime(Runtime):
             envelope.node = self._connected_now()
         return None
 
-    def _why_no_view(self) -> str | None:
+    def _why_no_view(self, _kind: str) -> str | None:
         return str(self.contact.error()) if self.contact.node is None else None
 
     def _knows(self, node: str) -> bool:

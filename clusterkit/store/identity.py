@@ -11,6 +11,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from clusterkit.cluster.services.host_directory import STORE
 from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
@@ -19,10 +20,8 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger("clusterkit.store")
 
-KEY: Final = "_store"
-
 FILE: Final = "_file"
-"""Follows `KEY` in the second announcement, which 0.4.0 ignores."""
+"""Follows `STORE` in the second announcement, which 0.4.0 ignores."""
 
 MAX_REPORTED: Final = 100
 """Number of other stores that a node reports."""
@@ -50,10 +49,10 @@ def announce_store(announcements: Announcements, database: Database) -> None:
                 "store and no copy of it, on several machines PostgreSQL",
             )
 
-    announcements.announce(KEY, database.id)
+    announcements.announce(STORE, database.id)
     if file:
-        announcements.announce(KEY + FILE, file)
-    announcements.follow(KEY, compare)
+        announcements.announce(STORE + FILE, file)
+    announcements.follow(STORE, compare)
 
 
 def _file_id(database: Database) -> str:

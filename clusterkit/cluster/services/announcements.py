@@ -63,7 +63,7 @@ class Announcements:
     ) -> None:
         self._store = store
         self._liveness = liveness
-        self._listeners: dict[str, Changed] = {}
+        self._listeners: dict[tuple[str, Changed], None] = {}
         self._announced: dict[str, dict[str, bytes]] = {}
         self._runtime = runtime
         self._hidden: dict[str, tuple[int, trio.CancelScope]] = {}
@@ -81,7 +81,7 @@ class Announcements:
             changed: Called with the node, the rest of the key, and the value or `GONE`.
                 It must not wait or raise.
         """
-        self._listeners[prefix] = changed
+        self._listeners[prefix, changed] = None
         for node, keys in list(self._announced.items()):
             for key in list(keys):
                 if key.startswith(prefix):
@@ -209,7 +209,7 @@ class Announcements:
         if not announced:
             self._announced.pop(node, None)
         value = GONE if data is None else self._value(node, key)
-        for prefix, changed in self._listeners.items():
+        for prefix, changed in self._listeners:
             if key.startswith(prefix):
                 changed(node, key[len(prefix) :], value)
 

@@ -5,10 +5,11 @@ from collections import defaultdict
 import pytest
 import trio
 
-from clusterkit import DurableEntity, Entity, TaskRun, call, task
+from clusterkit import Config, DurableEntity, Entity, TaskRun, call, task
 from clusterkit.errors import ClusterError
 from clusterkit.testing import simulate
 from clusterkit.web.health import why_not_ready
+from tests.core.clients.counters import client_of
 from tests.promises import Promise
 from tests.waiting import eventually
 
@@ -116,6 +117,38 @@ def test_a_host_hands_over_if_it_is_removed_just_after_a_partition(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("Only crashes and lost hosts use up attempts")
+def test_a_host_that_was_removed_as_dead_takes_no_task_while_it_rejoins(sim_seed):
+    async def main(sim):
+        options = host_of(Report) | {"config": Config(remove_after=5)}
+        a, _, c = await ring(sim, **dict.fromkeys("abc", options))
+        sim.network.everywhere(delay=0.02)  # so the store answers before the members do
+        await begin_reports(a)
+        of_others = [key for key, hosts in runs.items() if hosts != ["c"]]
+        sim.pause("c")
+        await eventually(lambda: a.ring.get("c") is None)
+        await trio.sleep(25)
+        sim.resume("c")
+        await trio.sleep(2 * SECONDS)
+        assert c.ring == a.ring
+        for key in of_others:
+            assert await a.entity(Report, key).call(Report.outcome) == "done"
+
+    simulate(main, seed=sim_seed)
+
+
+def test_a_client_of_a_removed_host_turns_to_the_only_other_host():
+    async def main(sim):
+        hosts = await ring(sim, a=host_of(Report), b=host_of(Report))
+        async with client_of(sim, "ab") as web:
+            await where(web, Report)
+            kept, removed = sorted(hosts, key=lambda h: h.name == web.connected_to)
+            await remove(kept, removed)
+            assert await where(web, Report) == kept.name
+
+    simulate(main)
+
+
 @pytest.mark.parametrize("kind", [Report, Note])
 def test_a_removed_host_is_not_ready_and_says_why_until_it_meets_again(kind):
     async def main(sim):
@@ -151,6 +184,7 @@ def test_a_removed_host_leaves_the_keys_to_a_member_that_is_restarting():
     [
         pytest.param({}, host_of(Report), id="only host"),
         pytest.param(host_of(Report, store="other"), host_of(Report), id="own store"),
+        pytest.param(host_of(Note, store="other"), host_of(Note), id="own plain store"),
         pytest.param(host_of(Note), host_of(Report), id="own kind"),
         pytest.param({"entities": [Note]}, {"entities": [Note]}, id="no store"),
     ],

@@ -54,6 +54,7 @@ INTERNAL = {
         "announced_name",
         "end",
         "seeks_company",
+        "is_rejoining",
         "meet_found",
         "remove_dead",
     },
