@@ -22,6 +22,7 @@ UNSAFE: Final = ""
 USE_LATER: Final = "use it only from the next deploy on"
 UNUSED: Final = "the running release must not use it"
 MIGRATED: Final = "it is migrated"
+NEW_VERSION: Final = "raise the version, and migrate it"
 TWICE: Final = "no order is safe, and it takes two deploys or more"
 
 

@@ -1,6 +1,9 @@
-"""What `entity check` passes is safe to deploy: checks that on drawn pairs of releases.
+"""Searches drawn pairs of releases for harmful changes that `entity check` passes.
 
-    python -m tests.durable.changes.drawn.law FIRST COUNT [--alarms]
+    python -m tests.durable.changes.drawn.law FIRST COUNT [--tuples] [--alarms]
+
+The law holds only for the changes that are drawn here: if the check passes a pair, its deploy
+does no harm. The manual gives no such guarantee, because real code changes in many more ways.
 
 This prints a line for each pair that breaks the law, and a summary. With a single seed it
 prints both releases. `--alarms` also deploys the pairs that the check has refused or cannot
@@ -15,7 +18,7 @@ import sys
 from collections import Counter
 
 from tests.core.casts.world import say
-from tests.durable.changes.drawn.pairs import draw_pair
+from tests.durable.changes.drawn.pairs import STYLES, TUPLES, draw_pair
 from tests.durable.changes.drawn.world import (
     HEAD,
     HOSTS,
@@ -46,15 +49,18 @@ def is_harmless(pair):
 
 
 def main():
-    parser = argparse.ArgumentParser(description="Check the law of `entity check`.")
+    parser = argparse.ArgumentParser(description="Search for gaps in `entity check`.")
     parser.add_argument("first", type=int, help="the first seed")
     parser.add_argument("count", type=int, help="the number of seeds")
     parser.add_argument("--alarms", action="store_true", help="count the false alarms")
+    parser.add_argument(
+        "--tuples", action="store_true", help="draw named tuples and attrs classes"
+    )
     given, counts = parser.parse_args(), Counter()
     if given.count > 1:
         logging.disable(logging.CRITICAL)
     for seed in range(given.first, given.first + given.count):
-        pair = draw_pair(seed)
+        pair = draw_pair(seed, TUPLES if given.tuples else STYLES)
         if given.count == 1:
             say(
                 "\n".join(

@@ -23,6 +23,8 @@ from tests.durable.changes.drawn.shapes import (
 SENT = ("argument", "post", "queued", "task")
 USES = (*SENT, "answer", "state", "log", "result", "undo")
 STYLES = ("dataclass", "dataclass", "dataclass", *MODELS, "model", "typed", "struct")
+TUPLES = ("tuple", "attrs", "dataclass")
+"""The styles of a second family of pairs. It has no models, which cannot hold attrs classes."""
 
 
 @dataclass(frozen=True)
@@ -59,7 +61,8 @@ class Pair:
 
 
 class Drawer:
-    def __init__(self, rng):
+    def __init__(self, rng, styles):
+        self.styles = styles
         self.rng, self.numbers, self.registers = rng, count(), False
 
     def name(self, word):
@@ -108,7 +111,7 @@ class Drawer:
         if style == "struct":
             return style
         return self.rng.choice(
-            [one for one in STYLES if one not in ("struct", "typed")]
+            [one for one in self.styles if one not in ("struct", "typed")]
         )
 
     def tagged(self, style):
@@ -139,7 +142,10 @@ class Drawer:
         changes += ["reorder"] * (len(members) > 1) + ["alias"] * is_model
         changes += ["add a validator"] * (is_model and isinstance(one.shape, Number))
         changes += ["rename the class"] * (record.style != "parameters")
-        changes += ["restyle"] * (record.style in ("dataclass", *MODELS))
+        if self.styles == TUPLES:
+            changes += ["restyle"] * 8 * (record.style in TUPLES)
+        else:
+            changes += ["restyle"] * (record.style in ("dataclass", *MODELS))
         match name := rng.choice(changes):
             case "add a field" | "add a required field":
                 members.append(self.member(1, record.style, "required" not in name))
@@ -162,7 +168,8 @@ class Drawer:
             case "rename the class":
                 record = replace(record, name=self.name("Thing"))
             case "restyle":
-                record = replace(record, style=rng.choice(MODELS))
+                styles = TUPLES if self.styles == TUPLES else MODELS
+                record = replace(record, style=rng.choice(styles))
         if record.style == "parameters":
             members.sort(key=lambda one: bool(one.default))
         return name, replace(record, members=tuple(members))
@@ -276,15 +283,18 @@ def changed(drawer, release):
         )
         return name, replace(release, extras=extras)
     found = [one for one in places(release.shape) if not isinstance(one[0], Nothing)]
-    shape, style, path = rng.choice(found + found[:1])
+    shape, style, path = rng.choice(
+        found + found[:1] * (4 if drawer.styles == TUPLES else 1)
+    )
     change = getattr(drawer, f"change_of_{type(shape).__name__.lower()}")
     name, shape = change(shape, style)
     return name, replace(release, shape=put(release.shape, path, shape))
 
 
-def draw_pair(seed):
+def draw_pair(seed, styles=STYLES):
     rng = random.Random(f"pair {seed}")
-    drawer, style = Drawer(rng), rng.choice((*STYLES, "parameters", "parameters"))
+    drawer = Drawer(rng, styles)
+    style = rng.choice(styles + ("parameters",) * 2 * (styles == STYLES))
     choices = SENT if style == "parameters" else USES
     uses = rng.sample(choices, rng.choice((1, 1, 1, 2, 3)))
     if style != "parameters" and rng.random() < 0.25:

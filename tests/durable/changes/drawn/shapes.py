@@ -286,6 +286,8 @@ class Record(Shape):
     def definition(self):
         head = {
             "dataclass": "@dataclass(kw_only=True)\nclass {}:",
+            "attrs": "@attrs.define(kw_only=True)\nclass {}:",
+            "tuple": "class {}(NamedTuple):",
             "typed": "class {}(TypedDict):",
             "struct": "@by_msgspec\nclass {}(msgspec.Struct, kw_only=True):",
             "model": "class {}(BaseModel):",
@@ -299,6 +301,8 @@ class Record(Shape):
             "touched: " + ("NotRequired[int]" if self.style == "typed" else "int = 0")
         ]
         lines += [self._declaration(one) for one in self.members]
+        if self.style == "tuple":  # its fields with defaults must come last
+            lines.sort(key=lambda line: " = " in line)
         for one in self.members:
             if one.validator and self.style in MODELS:
                 lines += [
@@ -313,6 +317,10 @@ class Record(Shape):
         if self.style == "typed":
             shape = f"NotRequired[{one.shape}]" if one.default else one.shape
             return f"{one.name}: {shape}"
+        if self.style in ("tuple", "attrs"):
+            form = " = {}" if self.style == "tuple" else " = attrs.Factory(lambda: {})"
+            default = "".join(form.format(one.shape.source(d)) for d in one.default)
+            return f"{one.name}: {one.shape}{default}"
         options = [
             f"default_factory=lambda: {one.shape.source(d)}" for d in one.default
         ]

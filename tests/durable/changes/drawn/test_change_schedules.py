@@ -1,9 +1,9 @@
-"""Drawn pairs of releases keep the law of `entity check`; `law.py` plays any number of them."""
+"""Drawn pairs of releases that `entity check` passes do no harm; `law.py` plays more of them."""
 
 import pytest
 
 from tests.durable.changes.drawn.law import judge
-from tests.durable.changes.drawn.pairs import draw_pair
+from tests.durable.changes.drawn.pairs import STYLES, TUPLES, draw_pair
 from tests.durable.changes.drawn.world import HOSTS, SEPARATE, play
 from tests.marks import FULL, schedule_seeds
 
@@ -21,9 +21,10 @@ FOUND = {
 """0.6.0 passes these pairs, and their deploys fail."""
 
 
-def check(seed):
-    _, breaches = judge(draw_pair(seed))
-    assert not breaches, f"python -m tests.durable.changes.drawn.law {seed} 1"
+def check(seed, styles=STYLES):
+    _, breaches = judge(draw_pair(seed, styles))
+    flag = " --tuples" * (styles == TUPLES)
+    assert not breaches, f"python -m tests.durable.changes.drawn.law {seed} 1{flag}"
 
 
 @pytest.mark.long
@@ -34,8 +35,20 @@ def test_a_pair_that_has_found_a_fault(seed):
 
 @pytest.mark.long
 @pytest.mark.parametrize("number", range(PAIRS))
-def test_what_the_check_passes_is_safe_to_deploy(number, sim_seed):
+def test_a_drawn_change_that_the_check_passes_does_no_harm(number, sim_seed):
     check(schedule_seeds(sim_seed, PAIRS)[number])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", [2, 13], ids=["from attrs", "to a named tuple"])
+def test_a_class_that_changes_its_form_in_messages(seed):
+    check(seed, TUPLES)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("number", range(PAIRS // 2))
+def test_a_drawn_change_of_named_tuples_and_attrs_classes(number, sim_seed):
+    check(schedule_seeds(sim_seed, PAIRS // 2)[number], TUPLES)
 
 
 @pytest.mark.long

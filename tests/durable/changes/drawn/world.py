@@ -33,7 +33,8 @@ PHASE = 20
 HEAD = """
 from dataclasses import dataclass, field
 from enum import Enum, IntEnum, StrEnum, auto
-from typing import Annotated, Literal, NewType, NotRequired, Union
+from typing import Annotated, Literal, NamedTuple, NewType, NotRequired, Union
+import attrs
 import msgspec
 from pydantic import BaseModel, Field, field_validator
 from typing_extensions import TypeAliasType, TypedDict
@@ -55,6 +56,8 @@ METHODS = {
         see(n, self.state)
         if isinstance(self.state, dict):
             self.state["touched"] = self.state.get("touched", 0) + 1
+        elif isinstance(self.state, tuple):
+            self.state = self.state._replace(touched=self.state.touched + 1)
         else:
             self.state.touched += 1
 """,
