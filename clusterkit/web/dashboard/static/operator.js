@@ -22,7 +22,7 @@ export function offerActions(onChange) {
   });
   onSubmit($("confirm"), async () => {
     const { title } = order;
-    const act = order.limit ? changeLimit : order.group ? repairGroup : order.task ? repairTask : actOnNode;
+    const act = "limit" in order ? changeLimit : order.group ? repairGroup : order.task ? repairTask : actOnNode;
     const result = await act(order);
     $("done").replaceChildren(Object.assign(document.createElement("p"), { textContent: `${title}: ${result}` }));
     onChange();
@@ -33,6 +33,7 @@ export function offerActions(onChange) {
     const { action, kind, explanation = action } = button.dataset;
     order = { ...button.dataset, title: button.getAttribute("aria-label") };
     $("progress").hidden = true;
+    $("limit-name").hidden = $("limit-name").disabled = order.limit !== "";
     $("limit-key").hidden = $("limit-key").disabled = !order.limit || "limitKey" in order;
     $("confirm").querySelector("[type=button]").textContent = kind ? "Close" : "Cancel";
     $("question").textContent = `${order.title}?`;
@@ -57,7 +58,8 @@ async function actOnNode({ action, node, actor }) {
 
 async function changeLimit({ action, limit, limitKey }) {
   const key = limitKey === undefined ? $("limit-key").value : decodeURIComponent(limitKey);
-  const done = await post("ui/limits", { action, name: decodeURIComponent(limit), key });
+  const name = decodeURIComponent(limit) || $("limit-name").value;
+  const done = await post("ui/limits", { action, name, key });
   if (!done.changed) throw new Error(action === "pause" ? "it was paused already" : "it was not paused");
   return "done";
 }

@@ -526,6 +526,7 @@ def test_an_operator_pauses_and_resumes_on_a_node_without_a_store(
     def choose(label, key=None):
         page.get_by_role("button", name=label).click()
         expect(page.locator("#limit-key")).to_be_visible(visible=key is not None)
+        expect(page.locator("#limit-name")).to_be_hidden()
         if key is not None:
             page.click("#yes")  # without a key, this must not pause the whole limit
             page.fill("#limit-key", key)
@@ -544,3 +545,12 @@ def test_an_operator_pauses_and_resumes_on_a_node_without_a_store(
         for what in f"key {MARKUP}", "limit smtp", "limit idle%2F":
             choose(f"Resume the {what}")
         expect(pills).to_have_count(0, timeout=60_000)
+        choose("Pause the limit idle%2F")
+        page.get_by_role("button", name="Pause a limit by name").click()
+        expect(page.locator("#limit-key")).to_be_hidden()
+        page.fill("#limit-name", "unused%2F")
+        page.click("#yes")
+        expect(pills).to_have_count(2, timeout=60_000)
+        choose("Resume the limit unused%2F")
+        expect(pills).to_have_count(1, timeout=60_000)
+        assert fits(page, 400)

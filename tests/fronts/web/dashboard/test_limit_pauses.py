@@ -6,11 +6,11 @@ import re
 import pytest
 import trio
 
-from clusterkit import Config
+from clusterkit import Config, Limit
 from clusterkit.node.overview.serialization import from_plain
 from clusterkit.node.overview.snapshot import LimitRow
 from clusterkit.web.dashboard.renderer import compiled_templates
-from tests.durable.tasks.sagas import events, once
+from tests.durable.tasks.sagas import Saga, events, once
 from tests.fronts.web.dashboard.clusters import OPERATOR
 from tests.fronts.web.dashboard.pages import Page
 from tests.operation.cli.busy_limit import SMTP, TENANTS, busy
@@ -63,6 +63,29 @@ async def test_all_see_a_pause_and_only_operators_its_key(sim, hidden_by):
     )
     html = await page.html(entities="")
     assert ("bolt" in html, "hunter2" in html) == (hidden_by is None, False)
+
+
+@pytest.mark.long
+@once
+async def test_a_limit_stays_on_an_operators_page_when_it_becomes_idle(sim):
+    async def script(self, run):
+        await run.step("send", trio.sleep, 20, limit=Limit("smtp", concurrency=1))
+
+    compiled_templates()
+    await (saga := Saga(script, is_saga=True)).start(sim)
+    await trio.sleep(10)
+    page = Page(saga.node)
+    assert "smtp 1 of 1" in (await page.cards(entities=""))["limits"]
+    await saga.end()
+    await trio.sleep(120)
+    assert "smtp no steps reported" in (await page.cards(entities=""))["limits"]
+    assert 'aria-label="Pause the limit smtp"' in await page.html(entities="")
+    assert "limits" not in await page.cards(headers={}, entities="")
+    assert "Pause by name" in (await Page(saga.node).cards(entities=""))["limits"]
+    await saga.node.pause_limit(Limit("smtp"))
+    await trio.sleep(3)
+    card = (await page.cards(entities=""))["limits"]
+    assert re.findall(r"smtp \w+", card) == ["smtp paused"]
 
 
 def test_a_limit_in_a_snapshot_of_0_6_0_has_no_pause():
