@@ -47,7 +47,9 @@ async def test_a_task_runs_beside_the_handlers_and_reports_to_its_hook():
     async with worker() as (node, ref, log):
         await ref.call(Worker.begin, second)
         assert await ref.call(Worker.do, running)
-        with pytest.raises(TaskRunning, match="the task work is running already"):
+        with pytest.raises(
+            TaskRunning, match=r"task work is running already.* its end$"
+        ):
             await ref.call(Worker.begin, second)
         await trio.sleep(0.5)
         assert node._runtime.local("w").tasks.statistics() == [("work", "", 1, 0.5)]

@@ -1,12 +1,18 @@
 """`limits pause` and `limits resume`."""
 
 import logging
+from dataclasses import replace
 
 import pytest
 import trio
 
 from clusterkit import Config, Rejected
-from clusterkit.errors import ClusterError
+from clusterkit.cli.commands.execution import perform_once
+from clusterkit.cli.destination import destination
+from clusterkit.cli.output.printer import Output
+from clusterkit.cli.parsing.parser import parse
+from clusterkit.errors import ClusterError, WrongCookie
+from clusterkit.names import Address
 from clusterkit.store.limits.rows import digest
 from tests.durable.inspection.listing import shown, start, typed
 from tests.durable.tasks.sagas import events, once
@@ -38,6 +44,32 @@ async def test_each_change_says_what_it_has_done_and_what_is_paused(sim):
         assert row.endswith(f"|{paused}")
     assert "bolt|0 s ago" in cells(await shown(sim, "limits show smtp"))
     assert "idle|0|0|-|-|-|all" in cells(await shown(sim, "limits"))
+
+
+@once
+async def test_a_key_behind_the_option_for_the_cookie_gets_the_right_spelling(sim):
+    async def shell(line):
+        request = parse(line.split())
+        to = replace(
+            destination(request.options, print),
+            address=Address(node.host, node.port),
+            transport=sim.network.host("tool"),
+        )
+        await perform_once(request, to, Output())
+
+    node = await busy(sim)
+    for line, text in {
+        "pause smtp": "write `limits pause smtp KEY`. --key gives the cookie",
+        "resume smtp": "write `limits resume smtp KEY`",
+        "show smtp": "write `limits show smtp --prefix KEY`",
+        "pause smtp bolt": "^[^`]*cookie[^`]*$",
+    }.items():
+        with pytest.raises(WrongCookie, match=text) as caught:
+            await shell(f"limits {line} --key acme")
+        assert "acme" not in str(caught.value)
+    assert await pauses(sim) == (False, 0)
+    await shell("limits pause smtp --key simulated")
+    assert await pauses(sim) == (True, 0)
 
 
 @once
