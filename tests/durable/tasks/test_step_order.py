@@ -278,6 +278,37 @@ async def test_a_compensation_waits_for_running_tries(sim, verb, is_killed):
     assert saga.calls == ["hotel", "undo"]
 
 
+@Promise("New steps wait until a cancelled try has ended")
+@pytest.mark.long_cases
+@pytest.mark.parametrize("form", ["awaited", "not awaited", "group"])
+@once
+async def test_on_asyncio_a_step_waits_for_a_cancelled_branch_that_is_awaited(
+    sim, form
+):
+    async def email() -> None:
+        try:
+            await asyncio.sleep(60)
+        finally:
+            await asyncio.sleep(3)
+            saga.calls.append("email")
+
+    async def script(order, run):
+        async with asyncio.TaskGroup() as group:
+            create_task = (group if form == "group" else asyncio).create_task
+            loser = create_task(run.step("email", email))
+            await take(saga, run, "step", "sms", 1)
+            loser.cancel()
+        if form == "awaited":
+            await asyncio.wait([loser])
+        await take(saga, run, "step", "next", 0)
+
+    saga = Saga(script, "asyncio", is_saga=True)
+    await saga.start(sim)
+    assert (await saga.end()).outcome == "done"
+    rest = ["next", "email"] if form == "not awaited" else ["email", "next"]
+    assert saga.calls == ["sms", *rest]
+
+
 @once
 async def test_a_compensation_does_not_wait_for_a_step_that_pauses(sim):
     async def down() -> None:
