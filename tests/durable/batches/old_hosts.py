@@ -42,6 +42,9 @@ def _old_broker():
         def ask(self, *args, priority, **options):
             return super().ask(*args, **options)
 
+        def withdraw(self, waiter, *, is_stuck=False):
+            super().withdraw(waiter)
+
     return OldBroker
 
 

@@ -6,7 +6,7 @@ import pytest
 
 from clusterkit.store.limits import rule, usage
 from clusterkit.store.limits.pauses import PauseChange, change
-from clusterkit.store.limits.rows import Numbers, digest
+from clusterkit.store.limits.rows import Numbers, Request, digest
 from clusterkit.store.migrations import QUEUES
 from tests.store.limits.queues import (
     SECOND,
@@ -18,6 +18,7 @@ from tests.store.limits.queues import (
     steps,
     transaction_of,
 )
+from tests.store.nodes import node_with
 
 
 def set_paused(queue, *keys, is_paused=True):
@@ -145,3 +146,40 @@ def test_an_old_step_brings_no_cap_back_to_a_limit_without_numbers():
         assert queue.send(queue.new(), after=1)
         queue.send(request("renew", held, numbers=Numbers(1)), after=1)
         assert queue.limit.numbers == Numbers()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("paused", "left"), [("", [1, 3]), ("a", [1]), ("b", [])])
+async def test_a_stuck_step_stays_only_if_it_is_paused_and_has_no_offer(
+    store_url, paused, left
+):
+    def play(transaction):
+        queue = Queue(transaction, Numbers(1))
+        asks = [queue.new(key) for key in "abc"]
+        queue.send(*asks)
+        [offer] = queue.send(*(request("park", ask) for ask in asks))
+        assert (steps([offer]), offer.state) == ([2], "offered")
+        set_paused(queue, paused)
+        queue.send(*(Request("stuck", ask.waiter) for ask in asks))
+        assert (steps(queue.rows()), queue.recounts) == (left, 0)
+
+    async with node_with(store_url) as node:
+        await node.store.database().transact(play)
+
+
+@pytest.mark.long
+async def test_a_missed_offer_goes_to_the_next_step_unless_it_is_outdated(store_url):
+    def play(transaction):
+        def miss(offer):
+            return queue.send(request("missed", offer, offer=offer.expires), after=2)
+
+        queue = Queue(transaction, Numbers(1))
+        [held] = queue.send(queue.new(), queue.new())
+        [first] = queue.send(request("park", held))
+        [second] = queue.send(after=16)
+        assert (steps([first, second]), miss(first)) == ([1, 1], [])
+        assert steps(miss(second)) == [2]
+        assert (steps(queue.rows()), queue.recounts) == ([2, 1], 0)
+
+    async with node_with(store_url) as node:
+        await node.store.database().transact(play)
