@@ -290,3 +290,36 @@ async def test_0_6_0_runs_through_a_migration_and_starts_after_it(
         assert await number(node) == 1
         assert (await node.limit_usage(SMTP["di"])).paused
         assert await send(node, "ed") == "sent"
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_split", [False, True])
+def test_new_tables_join_those_of_limits_whatever_the_search_path(old, is_split):
+    """In a split store, the tables of limits have another schema than the earlier ones."""
+    own, sql = f"{old.name}_own", script(Dialect("postgresql", "p_"))
+    with old.postgres.connect() as admin:
+        admin.execute(f"create schema {own}; set search_path = {own}, {old.name}")
+        if is_split:
+            admin.execute(f"alter table p_state set schema {own}")
+        admin.execute(sql[sql.index("-- Migration") :])
+        for table in QUEUES.tables:
+            assert not admin.execute(f"table {old.name}.p_{table}").fetchall()
+        assert admin.execute(NUMBER.replace("ck_", "p_")).fetchall() == [(1,)]
+        assert admin.execute("select current_schema").fetchall() == [(own,)]
+
+
+@pytest.mark.full
+async def test_a_first_pause_succeeds_if_another_has_migrated_meanwhile(
+    old, monkeypatch
+):
+    async def come_second(work):
+        await run_alone(work)
+        with old.postgres.connect() as third:
+            third.execute(f"begin; lock {old.name}.p_limit in exclusive mode")
+            await run_alone(work)
+
+    async with node_with(old.url) as node:
+        run_alone = node.store.database().run_alone
+        monkeypatch.setattr(node.store.database(), "run_alone", come_second)
+        await node.pause_limit(SMTP)
+        assert (await node.limit_usage(SMTP)).paused
