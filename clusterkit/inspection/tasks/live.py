@@ -6,10 +6,12 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import trio
 
+from clusterkit.entities.host import EntityHost
 from clusterkit.errors import ClusterError
 from clusterkit.inspection.request import admit
 from clusterkit.inspection.sender import ask
 from clusterkit.inspection.tasks.views import with_run
+from clusterkit.runtime.redaction import redact
 from clusterkit.sagas.steps.runner import runner_of
 from clusterkit.sagas.task_state import LiveRun
 
@@ -26,15 +28,23 @@ HOST_TIMEOUT: Final = 1.5
 
 
 class LiveTasks(NamedTuple):
-    """The `runs` by kind, key and id, and the hosts that have left the question `unanswered`."""
+    """The `runs` by kind, key and id, and the hosts that have left the question `unanswered`.
+
+    `start_errors` says why entities have failed to start on this node, by `kind/key`.
+    """
 
     runs: dict[tuple[str, str, int], LiveRun]
     unanswered: list[str]
+    start_errors: dict[str, str]
 
     def apply(self, task: dict[str, Any]) -> dict[str, Any]:
         """Return a listed task with what its host has said."""
+        if "step" not in task:  # an outcome
+            return task
+        if error := self.start_errors.get(f"{task['kind']}/{task['key']}"):
+            task = task | {"start_error": error}
         run = self.runs.get((task["kind"], task["key"], task["id"]))
-        return with_run(task, run) if run and "step" in task else task
+        return with_run(task, run) if run else task
 
 
 async def ask_hosts(
@@ -72,7 +82,20 @@ async def ask_hosts(
         for kind in keys:
             for host in directory.possible_holders(kind):
                 nursery.start_soon(ask_host, kind, host)
-    return LiveTasks(runs, sorted(unanswered))
+    return LiveTasks(runs, sorted(unanswered), _start_errors(runtime, tasks))
+
+
+def _start_errors(
+    runtime: Runtime, tasks: Sequence[Mapping[str, Any]]
+) -> dict[str, str]:
+    host = runtime.entities
+    if not isinstance(host, EntityHost) or host.durables is None:
+        return {}
+    return {
+        name: redact(runtime, error)
+        for name in {f"{task['kind']}/{task['key']}" for task in tasks}
+        if (error := host.durables.start_errors.get(name))
+    }
 
 
 async def with_live(

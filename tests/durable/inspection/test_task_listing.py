@@ -362,7 +362,8 @@ def test_the_fields_of_an_outcome(store):
     step |= {"start": 1, "end": 3, "failed_at": []}
     found = outcomes.ended_timeline(1, ENTITY, None, str.upper, store)
     assert found == outcome | {"steps": [step], "more": False}
-    assert LiveTasks({("order", "k", 1): trying("pay")}, []).apply(outcome) == outcome
+    live = LiveTasks({("order", "k", 1): trying("pay")}, [], {"order/k": "KeyError"})
+    assert live.apply(outcome) == outcome
 
 
 def test_an_entity_shows_failed_outcomes_and_then_the_latest(store):
