@@ -40,7 +40,7 @@ def test_a_drawn_change_that_the_check_passes_does_no_harm(number, sim_seed):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", [2, 13], ids=["from attrs", "to a named tuple"])
+@pytest.mark.parametrize("seed", [124, 62], ids=["from attrs", "to a named tuple"])
 def test_a_class_that_changes_its_form_in_messages(seed):
     check(seed, TUPLES)
 

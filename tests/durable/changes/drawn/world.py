@@ -31,6 +31,7 @@ PHASE = 20
 """Seconds of the store's clock between two restarts."""
 
 HEAD = """
+from copy import deepcopy
 from dataclasses import dataclass, field
 from enum import Enum, IntEnum, StrEnum, auto
 from typing import Annotated, Literal, NamedTuple, NewType, NotRequired, Union
@@ -49,7 +50,7 @@ METHODS = {
     "state": """
     @call
     def put(self, n: int) -> None:
-        self.state = make(n)
+        self.state = deepcopy(make(n))  # a state must not share the default of a named tuple
 
     @call
     def touch(self, n: int) -> None:
