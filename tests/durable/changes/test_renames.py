@@ -118,6 +118,7 @@ async def test_a_renamed_undo_refunds_the_price_that_was_charged(sim, new, caplo
     assert not events(caplog, "argument_renamed")
 
 
+@Promise("that function gets the values of the replay")
 @pytest.mark.parametrize("new", [Retyped, InEuros, OtherProvider])
 @once
 async def test_an_undo_that_takes_other_values_gets_those_of_the_replay(sim, new):

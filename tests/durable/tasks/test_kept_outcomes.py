@@ -13,6 +13,7 @@ from tests.durable.inspection.listing import show
 from tests.durable.tasks.sagas import DAY, STORE, on_both_loops, once
 from tests.fronts.web.dashboard.pages import Page, follow
 from tests.operation.cli.listings import Guard, eventually
+from tests.promises import Promise
 from tests.store.nodes import node_with
 
 WEEK = 7 * DAY
@@ -110,6 +111,7 @@ async def check_both_edges(node, cls, seconds, skip):
     assert await left_by_sweep(node) == []
 
 
+@Promise("The outcome and result of a task that is done stay for its keep")
 @pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("loop", "keep", "days"),
@@ -126,6 +128,7 @@ async def test_each_form_of_run_stays_for_its_keep(sim, loop, keep, days):
     await check_both_edges(node, cls, days * DAY, lambda seconds: later(sim, seconds))
 
 
+@Promise("The outcome and result of a task that is done stay for its keep")
 @pytest.mark.long
 async def test_each_form_of_run_stays_for_its_keep_in_a_real_store(store_url):
     async def skip(seconds):

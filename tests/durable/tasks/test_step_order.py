@@ -278,6 +278,7 @@ async def test_a_compensation_waits_for_running_tries(sim, verb, is_killed):
     assert saga.calls == ["hotel", "undo"]
 
 
+@Promise("provided that the saga has awaited the cancelled branch")
 @Promise("New steps wait until a cancelled try has ended")
 @pytest.mark.long_cases
 @pytest.mark.parametrize("form", ["awaited", "not awaited", "group"])
