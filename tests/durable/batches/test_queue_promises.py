@@ -111,6 +111,7 @@ async def test_only_a_turn_that_returns_pauses_or_resumes(store_url):
             assert await state_and_pause() == (pauses, pauses)
 
 
+@Promise("A key has one turn for all its priorities")
 @Promise("A free slot goes to the highest priority that may run")
 @Promise("are served first in, first out, within each priority")
 async def test_urgent_steps_pass_long_lines_unless_they_are_paused(store_url):

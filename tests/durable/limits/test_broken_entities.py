@@ -97,6 +97,7 @@ async def test_entities_that_cannot_start_pass_their_slots_on(sim, error):
     assert sorted(mails.sent) == [*"ab"]
 
 
+@Promise("A step loses its place if its entity cannot start for 30 s")
 @Promise("are served first in, first out, within each priority")
 @pytest.mark.parametrize(
     ("is_store_down", "seconds", "order"),
