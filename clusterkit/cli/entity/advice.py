@@ -1,23 +1,17 @@
 """`Difference`: a change between two releases, and how to deploy it.
 
-In a rolling deploy each release reads what the other has sent or stored. One rule holds for
-handlers, parameters, fields and values: the reader learns a name first, and forgets it last.
-Between web processes and hosts, an order of the deploy achieves that. Between hosts, and
-through the store, both releases are readers, so it takes a deploy more.
+During a rolling deploy, each release reads what the other has sent or stored. So a reader must
+know a handler, parameter, field or value before any sender uses it, and must keep it until no
+sender does. If web processes send and hosts read, or the reverse, it is enough to deploy one
+side first. Between hosts, and through the store, both releases are readers, so the change
+needs a further deploy.
 """
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, NamedTuple
-
-if TYPE_CHECKING:
-    from collections.abc import Collection, Iterator
-
-HOSTS: Final = "hosts"
-CALLERS: Final = "web processes"
-EITHER: Final = "either"
-UNKNOWN: Final = "unknown"
-UNSAFE: Final = ""
+from collections.abc import Collection, Iterator
+from enum import Enum
+from typing import Final, NamedTuple, TypeAlias
 
 USE_LATER: Final = "use it only from the next deploy on"
 UNUSED: Final = "the running release must not use it"
@@ -26,46 +20,76 @@ NEW_VERSION: Final = "raise the version, and migrate it"
 TWICE: Final = "no order is safe, and it takes two deploys or more"
 
 
+class DeployOrder(Enum):
+    """Which processes must get the new release first. The values appear in the JSON output.
+
+    The reader of an addition goes first, so the first three members also name who reads a value.
+    """
+
+    HOSTS = "hosts"
+    CALLERS = "web processes"
+    EITHER = "either"
+    UNKNOWN = "unknown"
+    """The check cannot judge the change."""
+    UNSAFE = ""
+    """No order is safe."""
+
+
+HOSTS, CALLERS, EITHER, UNKNOWN, UNSAFE = DeployOrder
+
+
 class Difference(NamedTuple):
-    """What one release may not understand of the other.
+    """A change that may keep one release from understanding the other.
 
     Attributes:
-        place: The handler, task, state or log, and the way to the value in it.
+        place: The handler, task, state or log, and the path to the value in it.
         text: What has changed.
-        first: Which processes have to get the new release first: `HOSTS`, `CALLERS` or
-            `EITHER`; `UNSAFE` if no order is safe; `UNKNOWN` if the check cannot judge it.
-        advice: What else to do. Beside an order, it holds where both releases read the value.
+        first: Which processes must get the new release first.
+        advice: What else to do. If `first` names a side, the advice applies only where both
+            releases read the value.
     """
 
     place: str
     text: str
-    first: str = UNSAFE
+    first: DeployOrder = UNSAFE
     advice: str = ""
+
+    @property
+    def is_unsafe(self) -> bool:
+        """Whether no order is safe."""
+        return self.first is UNSAFE
+
+    def softened(self, reason: str) -> Difference:
+        """Turn an unsafe change into one that cannot be judged, since it depends on the code."""
+        unknown = Difference(self.place, f"{self.text}, {reason}", UNKNOWN)
+        return unknown if self.is_unsafe else self
 
     def as_data(self) -> dict[str, str]:
         """Return its members for JSON."""
-        return {
-            key: one for key, one in self._asdict().items() if one or key == "first"
-        }
+        data = {"place": self.place, "text": self.text, "first": self.first.value}
+        return data | {"advice": self.advice} if self.advice else data
 
     def __str__(self) -> str:
         advice = self.advice
         if self.first in (HOSTS, CALLERS):
             stored = "" if advice == TWICE else ", or it is stored"
             advice = (
-                f"deploy the {self.first} first; if each web process is a host, or hosts "
+                f"deploy the {self.first.value} first; if each web process is a host, or hosts "
                 f"send it to each other{stored}: {advice}"
             )
-        elif self.first == UNKNOWN:
+        elif self.first is UNKNOWN:
             advice = "the check cannot judge that"
-        elif self.first == UNSAFE:
+        elif self.is_unsafe:
             advice = f"no order is safe: {advice}" if advice else "no order is safe"
         return f"{self.place} {self.text}; {advice}"
 
 
+Differences: TypeAlias = Iterator[Difference]
+
+
 def of_names(
-    place: str, old: Collection[str], new: Collection[str], reader: str
-) -> Iterator[Difference]:
+    place: str, old: Collection[str], new: Collection[str], reader: DeployOrder
+) -> Differences:
     """Compare what a sender may use. To replace one name by another takes two deploys."""
     gone = ", ".join(name for name in old if name not in new)
     added = ", ".join(name for name in new if name not in old)
@@ -77,6 +101,6 @@ def of_names(
         yield Difference(place, f"loses {gone}", sender_to(reader), UNUSED)
 
 
-def sender_to(reader: str) -> str:
-    """Return the other side."""
+def sender_to(reader: DeployOrder) -> DeployOrder:
+    """Return the side that sends what `reader` receives."""
     return {HOSTS: CALLERS, CALLERS: HOSTS}.get(reader, reader)
