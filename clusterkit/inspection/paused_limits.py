@@ -31,7 +31,7 @@ async def paused_limits(request: InspectionRequest) -> dict[str, Any]:
     return limits
 
 
-async def _hides_a_step(request: InspectionRequest, found: usage.Details) -> bool:
+async def _hides_a_step(request: InspectionRequest, found: usage.LimitDetails) -> bool:
     """Return whether middleware refuses an entity, whose key may be a key of the limit."""
     steps = [*found.holders, *(row["first"] for row in found.keys if row["first"])]
     for kind in sorted({step["kind"] for step in steps}):
