@@ -1,15 +1,24 @@
-"""Fills a `Ledger` with the rows that the rule needs. Like the rule, it only yields its searches.
+"""Reads the rows that `rule.py` needs into a `Ledger`. Like the rule, it only yields searches.
 
-A search reads one page. Its *horizon* is the rank up to which that page has all rows; the rule
-serves nothing beyond it. A step or line with a priority above 0 is *urgent*. Those have indexes
-and pages of their own, which are empty for a limit without priorities.
+A limit may have a large backlog, so a search for its next lines or steps reads only one page.
+If that page is full, more rows may follow. The rank of its last row is then its *horizon*.
+The rule serves nothing beyond a horizon, because an unread row might come first.
+
+A step or line with a priority above 0 is *urgent*. The usual indexes ignore priorities, so
+urgent rows need a second search, on an index of their own. This module merges both pages and
+keeps the lower horizon. The rule gets one `Shortlist`.
+
+Pauses are read together with the other rows, so they cost no statement. They must not be read
+by the statement that locks the limit. On PostgreSQL, that statement takes its snapshot before
+it waits for the lock, so it would miss a pause that the lock's previous holder has committed.
 """
 
 from __future__ import annotations
 
 from collections import Counter, defaultdict
 from math import inf
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from operator import attrgetter
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias, TypeVar
 
 from clusterkit.store.limits.rows import digest
 
@@ -18,108 +27,154 @@ if TYPE_CHECKING:
 
     from clusterkit.store.engine import Row
     from clusterkit.store.limits.ledger import Ledger
-    from clusterkit.store.limits.rows import Rank, Search, Wait
+    from clusterkit.store.limits.rows import Line, Rank, Search, Wait
 
-Wanted: TypeAlias = "list[tuple[Search, Row]]"
-Pages: TypeAlias = list[list[Any]]
-Searches: TypeAlias = "Generator[Wanted, Pages, None]"
+T = TypeVar("T")
 
-Fronts: TypeAlias = "dict[tuple[str, str], list[Wait]]"
-"""The first steps of lines, by key and host. The next step is the last of its list."""
+Reads: TypeAlias = "Generator[list[tuple[Search, Row]], list[list[Any]], T]"
+"""Yields the searches for one statement at a time, is sent their rows, and returns a `T`."""
+
+Searches: TypeAlias = "Reads[None]"
+
+Wanted: TypeAlias = "dict[tuple[Search, Any], Row]"
+"""The arguments of each search, by its name and its subject: a step, key, host or line."""
+
+Pages: TypeAlias = "dict[tuple[Search, Any], list[Any]]"
+"""The rows that each search has found. A search that has not run has an empty page."""
+
+Fronts: TypeAlias = "dict[Line, list[Wait]]"
+"""The first steps of each line, in reverse order: the next step is the last of its list."""
 
 NO_HORIZON: Final[Rank] = 0, inf
 """The horizon of a page that has all rows."""
 
 
+class Shortlist(NamedTuple):
+    """The steps that may get the next slots of a limit.
+
+    Attributes:
+        fronts: The first steps of the lines that come next.
+        horizons: For each host that may be served, the rank up to which its lines are known.
+        heads: For each host, the turn up to which its lines of all priorities are known.
+    """
+
+    fronts: Fronts
+    horizons: dict[str, Rank]
+    heads: dict[str, float]
+
+
 def read_steps(ledger: Ledger, waiters: Collection[Row], keys: list[str]) -> Searches:
-    """Read the rows of some steps, and the lines of some keys."""
-    wanted: Wanted = [("step", waiter) for waiter in waiters]
+    """Read the rows of some steps, and the lines and pauses of some keys."""
+    wanted: Wanted = {("step", waiter): waiter for waiter in waiters}
     for key in keys:
         if key not in ledger.keys:
             ledger.keys[key] = {}
-            wanted.append(("key", (ledger.limit.name, key)))
-    pages = yield from _with_pauses(ledger, wanted, keys)
-    for (search, _), rows in zip(wanted, pages, strict=True):
-        (ledger.load_waits if search == "step" else ledger.load_lines)(rows)
+            wanted["key", key] = ledger.limit.name, key
+    yield from _read(ledger, wanted, keys)
 
 
-def read_turns(
-    ledger: Ledger, hosts: list[str], room: int
-) -> Generator[Wanted, Pages, tuple[dict[str, Rank], dict[str, float]]]:
-    """Read the keys that come next.
+def read_shortlist(ledger: Ledger, hosts: list[str], room: int) -> Reads[Shortlist]:
+    """Read the next lines of some hosts, and then about `room` of their first steps.
 
-    Returns:
-        For each host its horizon, and the turn up to which the lines of all priorities are known.
+    If the limit turns out to be paused or miscounted, the shortlist has nothing to serve.
+    A transaction without requests may learn of a pause only here.
     """
-    limit, known = ledger.limit, Counter[str]()
-    horizons, heads = dict.fromkeys(hosts, NO_HORIZON), dict.fromkeys(hosts, inf)
+    size, horizons, heads = room + 1, {}, {}
+    pages = yield from _read(ledger, _searches_for_lines(ledger, hosts, size), [])
+    for host in hosts:  # a page also has the lines of its keys on other hosts
+        turns = [line.turn for line in pages["turns", host] if line.host == host]
+        ranks = [line.rank for line in pages["urgent_turns", host] if line.host == host]
+        heads[host] = max(turns) if len(turns) >= size else inf
+        horizons[host] = _horizon(heads[host], ranks, size)
+    ledger.update_all_turns()  # `per_key` may have changed
+    fronts = yield from _read_fronts(ledger, hosts, room)
+    if ledger.is_miscounted or ledger.is_paused(""):
+        return Shortlist({}, {}, heads)
+    return Shortlist(fronts, horizons, heads)
+
+
+def _searches_for_lines(ledger: Ledger, hosts: list[str], size: int) -> Wanted:
+    """Return the searches for the next lines of each host that has unread lines."""
+    name, counts, known = ledger.limit.name, ledger.limit.hosts, Counter[str]()
     for line in ledger.lines():
         known[line.host] += line.waiting
-    hosts = [host for host in hosts if known[host] < limit.hosts[host].waiting]
-    name, size = limit.name, room + 1
-    wanted: Wanted = [("turns", (name, h, limit.hosts[h].head, size)) for h in hosts]
-    if ledger.is_migrated:  # these come last, since their horizons are lower
-        wanted += [("urgent_turns", (name, host, size)) for host in hosts]
-    for (search, (_, host, *_)), rows in zip(wanted, (yield wanted), strict=True):
-        lines = [line for line in ledger.load_lines(rows) if line.host == host]
-        if len(lines) >= size and search == "turns":
-            heads[host] = max(line.turn for line in lines)
-            horizons[host] = 0, heads[host]
-        elif len(lines) >= size:
-            horizons[host] = max(line.rank for line in lines)
-    for key in ledger.keys:  # `per_key` may have changed
-        ledger.update_turns(key)
-    return horizons, heads
+    unread = [host for host in hosts if known[host] < counts[host].waiting]
+    wanted: Wanted = {("turns", h): (name, h, counts[h].head, size) for h in unread}
+    if ledger.is_migrated:
+        wanted |= {("urgent_turns", host): (name, host, size) for host in unread}
+    return wanted
 
 
-def read_fronts(
-    ledger: Ledger, hosts: list[str], room: int
-) -> Generator[Wanted, Pages, Fronts]:
-    """Return the first steps of the lines that may be served, up to their horizons."""
+def _read_fronts(ledger: Ledger, hosts: list[str], room: int) -> Reads[Fronts]:
+    """Return the first steps of the lines that may be served, up to their horizons.
+
+    Keys take turns, so each reads its share of `room`. An urgent line shares `room` only with
+    the other lines of its priority.
+    """
     lines = [line for line in ledger.lines() if line.turn and line.host in hosts]
-    size = room // (len({line.limit_key for line in lines}) or 1) + 1
-    fronts, name = _waiting(ledger), ledger.limit.name
-    keys = [(line.limit_key, line.host) for line in lines]
-    lines = [n for n in lines if len(fronts[n.limit_key, n.host]) != n.waiting]
-    rivals = Counter(line.priority for line in lines)
-    wanted: Wanted = []
-    for line in lines:
-        place = name, line.limit_key, line.host
-        wanted.append(("line", (*place, line.head, size)))
+    keys = [line.limit_key for line in lines]
+    size = room // (len(set(keys)) or 1) + 1
+    known = _known(ledger, lines)
+    unread = [line for line in lines if len(known[line]) != line.waiting]
+    rivals = Counter(line.priority for line in unread)
+    shares = {priority: room // count + 1 for priority, count in rivals.items()}
+    wanted: Wanted = {}
+    for line in unread:
+        place = ledger.limit.name, line.limit_key, line.host
+        wanted["line", line] = *place, line.head, size
         if line.priority:
-            wanted.append(("urgent_line", (*place, room // rivals[line.priority] + 1)))
-    pages = yield from _with_pauses(ledger, wanted, [key for key, _ in keys])
-    stored = [*map(ledger.load_waits, pages)]
-    fronts = _waiting(ledger)
-    for (search, (_, key, host, *_, most)), page in zip(wanted, stored, strict=True):
-        front, line = fronts[key, host], ledger.keys[key][host]
-        if search == "line" and line.priority and page:
-            # Serving an urgent step does not move the head.
+            wanted["urgent_line", line] = *place, shares[line.priority]
+    pages = yield from _read(ledger, wanted, keys)
+    fronts = _known(ledger, lines) if unread else known
+    for line in unread:
+        front, page = fronts[line], pages["line", line]
+        if line.priority and page:  # serving an urgent step has not moved the head
             line.head = min(wait.ticket for wait in page + front)
-        if len(page) >= most:
-            horizon = max((0, w.ticket) if search == "line" else w.rank for w in page)
-            front[:] = [wait for wait in front if wait.rank <= horizon]
-        elif search == "line":
-            ledger.is_miscounted |= len(front) != line.waiting
-    return {key: fronts[key] for key in keys}
+        ledger.is_miscounted |= len(page) < size and len(front) != line.waiting
+        last = max(wait.ticket for wait in page) if len(page) >= size else inf
+        ranks = [wait.rank for wait in pages["urgent_line", line]]
+        horizon = _horizon(last, ranks, shares[line.priority])
+        while front and front[0].rank > horizon:
+            del front[0]
+    return fronts
 
 
-def _with_pauses(
-    ledger: Ledger, wanted: Wanted, keys: list[str]
-) -> Generator[Wanted, Pages, Pages]:
-    """Return the pages of searches. Their statement also reads whether some keys are paused."""
-    if not (keys and ledger.is_migrated):
-        return (yield wanted)
-    name = ledger.limit.name
-    new = [key for key in dict.fromkeys(("", *keys)) if key not in ledger.pauses]
-    pages = yield [*wanted, *(("pause", (name, k, digest(name, k))) for k in new)]
-    ledger.pauses.update(zip(new, pages[len(wanted) :], strict=True))
-    return pages[: len(wanted)]
+def _horizon(last: float, urgent: list[Rank], size: int) -> Rank:
+    """Return the horizon of two merged pages. If the urgent page is full, it ends first.
+
+    Args:
+        last: The ticket or turn up to which the usual page has all rows.
+        urgent: The ranks on the urgent page.
+        size: The size of the urgent page.
+    """
+    return max(urgent) if len(urgent) >= size else (0, last)
 
 
-def _waiting(ledger: Ledger) -> Fronts:
-    lines = defaultdict(list)
-    for wait in sorted(ledger.all_waits(), key=lambda wait: wait.rank, reverse=True):
-        if wait.state == "waiting":
-            lines[wait.limit_key, wait.host].append(wait)
-    return lines
+def _read(ledger: Ledger, wanted: Wanted, keys: list[str]) -> Reads[Pages]:
+    """Run searches in one statement, and add their rows to the ledger.
+
+    If there are `keys`, the statement also reads their pauses and that of the whole limit.
+    """
+    if keys and ledger.is_migrated:
+        name = ledger.limit.name
+        new = [key for key in dict.fromkeys(("", *keys)) if key not in ledger.pauses]
+        wanted = wanted | {("pause", k): (name, k, digest(name, k)) for k in new}
+    found = yield [(search, arguments) for (search, _), arguments in wanted.items()]
+    pages: Pages = defaultdict(list)
+    for (search, subject), rows in zip(wanted, found, strict=True):
+        if search == "pause":
+            ledger.pauses[subject] = rows
+        elif search in ("step", "line", "urgent_line"):
+            pages[search, subject] = ledger.load_waits(rows)
+        else:
+            pages[search, subject] = ledger.load_lines(rows)
+    return pages
+
+
+def _known(ledger: Ledger, lines: list[Line]) -> Fronts:
+    """Return those waiting steps of some lines that the ledger already has."""
+    steps = defaultdict(list)
+    waiting = [wait for wait in ledger.all_waits() if wait.state == "waiting"]
+    for wait in sorted(waiting, key=attrgetter("rank"), reverse=True):
+        steps[wait.limit_key, wait.host].append(wait)
+    return {line: steps[line.limit_key, line.host] for line in lines}
