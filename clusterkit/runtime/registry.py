@@ -73,6 +73,12 @@ class Registry:
     def __iter__(self) -> Iterator[Process]:
         return iter([p for name, p in self._named.items() if name == p.name])
 
+    def active(self) -> Iterator[Process]:
+        """Yield the actors and entities that are not idle."""
+        for p in list(self.table.values()):
+            if p.current or p.mailbox.load or p.mailbox.queue or p.is_in_init:
+                yield p
+
     def claim(
         self, name: str | None, process: Process, *, reserved: bool = False
     ) -> str:

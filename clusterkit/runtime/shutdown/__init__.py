@@ -60,6 +60,7 @@ remaining steps, as a crash would.
   next one begins again, so each step must be safe to repeat.
 
 Read `phases.py` and `timetable.py` first: they decide, without a clock or I/O. `machine.py`
-has the phase, and `door.py` the messages that are held. `node/shutdown.py` takes the eight
+has the phase, waits for quiescence and stops the actors. `door.py` holds messages back, and
+keeps a record of each actor, which is in `ending_actor.py`. `node/shutdown.py` takes the eight
 steps, since it knows the parts above the runtime. The handover is in `entities/handover/`.
 """

@@ -1,39 +1,41 @@
-"""The door of an ending node: it keeps new work out, so that the work inside can finish.
+"""The door keeps new work out of a node that shuts down, so that its handlers can finish.
 
-*New work* is a cast from another process, a cast from code that is no handler, a timer's
-message, or an `Own` cast. What handlers send to each other passes. So does what the tasks
-of an actor send to others while it has work, since its handlers may wait for these tasks.
-Peers reach the entities that the node keeps until these stop.
+*New work* is a cast from another process, a cast from code outside of any handler, a timer's
+message, or an `Own` cast, which an actor sends to itself. Messages between handlers always
+enter. While an actor is busy, the casts of its tasks to other actors also enter, because its
+handlers may be waiting for those tasks. Entities that were not handed over accept messages
+from other nodes until they are stopped.
 
-`phases.fate` decides about each message, and `needs` tells it whether a handler may be
-waiting for that message. The door carries the decision out, and keeps what is held.
+The door keeps one `EndingActor` for each actor, which says whether a handler may be waiting
+for a message. From that, `phases.fate` decides what becomes of the message, and the door
+carries the decision out.
 
-A peer's cast can go back, and a *local* cast, from this node, cannot. So an actor that makes or
-gets local casts *defers* the queued casts of peers: it begins them one at a time, and only
-while no local cast waits.
+If time runs out, a peer's cast can go back to its sender, but a *local* cast, from this node,
+is lost. Local casts therefore run first. When an actor sends or receives one, the door
+*defers* the peers' casts in its mailbox: it takes them out, and puts them back one at a time
+while no local cast is queued.
 """
 
 from __future__ import annotations
 
 from contextlib import contextmanager
-from functools import cache
+from functools import cache, partial
 from itertools import chain
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any, Literal
 
 import trio
 
-from clusterkit.actors.server import Down
 from clusterkit.runtime.faults import NodeEnds
 from clusterkit.runtime.process.handler_code import owning_actor, running_handler
 from clusterkit.runtime.process.mailbox import Own, is_of_peer
+from clusterkit.runtime.shutdown.ending_actor import EndingActor
 from clusterkit.runtime.shutdown.held_casts import HeldCasts
-from clusterkit.runtime.shutdown.needs import Needs
-from clusterkit.runtime.shutdown.phases import Fate, Sort, fate
+from clusterkit.runtime.shutdown.phases import Fate, Receiver, Sort, fate
 from clusterkit.wire import messages as m
 from clusterkit.wire.peer_ending import is_named_actor
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Collection, Iterator
 
     from clusterkit.net.peer import Peer
     from clusterkit.runtime.drop_counts import Why
@@ -41,110 +43,166 @@ if TYPE_CHECKING:
     from clusterkit.runtime.process.process import Process
     from clusterkit.runtime.runtime import Runtime
     from clusterkit.runtime.send.envelope import Envelope, Wait
+    from clusterkit.runtime.shutdown.restart_casts import RestartCasts
     from clusterkit.wire.messages import Record
+
+HeldWork = Literal["own", "local", "peers", "all"]
+"""A part of what is held for an actor: its timer messages and `Own` casts; these and the casts
+of waiting senders on this node; the casts of peers; or everything."""
 
 
 class Door:
-    """Keeps new work out of an ending node.
+    """Keeps new work out of a node that shuts down, and knows which work is left inside.
 
     Attributes:
         is_closed: Whether the node has reached `CLOSING`. Each message reads this.
-        needs: Knows for which messages it opens.
-        busy: The actors that may have work.
-        deferred: How many of the casts held for an actor were queued before.
+        terminating: The actors whose `terminate` is running; only to be read.
     """
 
-    def __init__(self, runtime: Runtime) -> None:
-        self._runtime = runtime
+    def __init__(self, runtime: Runtime, restart_casts: RestartCasts) -> None:
+        self._runtime, self._restart_casts = runtime, restart_casts
         self.is_closed = False
-        self.needs = Needs(runtime)
-        self.busy: dict[Process, None] = {}
-        self.deferred: dict[Process, int] = {}
+        self.terminating: set[Process] = set()
+        self._entities: Literal["running", "stopping", "stopped"] = "running"
+        self._calls: dict[int, Record] = {}  # from before the door has closed
+        # Returns the record of an actor, and creates it at the first use.
+        self._actor = cache(partial(EndingActor, terminating=self.terminating))
+        # These ordered sets spare a host with many entities a search of all records.
+        self._busy: dict[Process, None] = {}
         self._with_local_casts: dict[Process, None] = {}  # or that had some
-        # What it holds. A waiting sender is listed under its receiver and its own actor.
+        self._with_own: dict[Process, None] = {}
+        self._with_senders: dict[Process, None] = {}
+        # Peers address a name, so their held casts are listed by name.
         self._of_peers = HeldCasts(runtime)
-        self._barred: dict[str, set[Peer]] = {}  # by actor: the senders of those casts
-        self._own: dict[Process, list[tuple[object, Item]]] = {}  # with the instance
-        self._waiting: dict[Process, list[tuple[trio.Event, Process, str]]] = {}
+        self._barred: dict[str, set[Peer]] = {}  # the senders of those casts
 
     def close(self) -> None:
-        """Close the door."""
-        self.is_closed = True
-        self.needs.note_promises()
-        self._runtime.inbound.end_shortcuts()
-        if self._runtime.quick_casts is not None:
-            self._runtime.quick_casts.end_local_casts()
+        """Close the door, and note the promised answers and the work that are inside."""
+        runtime, self.is_closed = self._runtime, True
+        for name, calls in runtime.inbound_calls.by_actor().items():
+            if is_named_actor(name) and (callee := runtime.registry.get(name)):
+                items = [*callee.mailbox.queue, *filter(None, [callee.current])]
+                ids = {id(item[0]) for item in items}
+                self._actor(callee).promises = [c for c in calls if id(c[0]) not in ids]
+        runtime.inbound.end_shortcuts()
+        if runtime.quick_casts is not None:
+            runtime.quick_casts.end_local_casts()
+        for process in runtime.registry.active():
+            if process.server._lingers:  # noqa: SLF001
+                self._calls |= {id(r): r for r in process.work() if r[m.KIND] == m.CALL}
+            if self.has_work(process):
+                self.note_work(process)
+                if self._actor(process).has_local_cast():
+                    self._with_local_casts[process] = None
+                    self._defer(process)
+                process.resume()  # as its stop would
 
     def end_notice(self, process: Process) -> bool:
         """Clear what delays an actor that has outlasted its notice; return if it gets another.
 
-        It does if it may then end soon, since it may need the actors after it.
+        It gets another if it may now end soon, since it may need the actors after it.
         """
         if not self.is_closed:
             return False
-        self.needs.late.add(process)
+        self._actor(process).is_late = True
         if any(item[0][m.KIND] == m.CALL for item in process.mailbox.queue):
             process.refuse_calls(NodeEnds(self._runtime.name))
             return True
-        if process.draining and not self.needs.has_open_work(process):  # only streams
+        if process.draining and not self._actor(process).has_open_work():
             if has_terminate := process.has_own_terminate():
-                process.abort_drain()
+                process.abort_drain()  # only streams are left
             return has_terminate
-        awaited = [*filter(self.needs.serves_terminate, self._with_held_work())]
+        awaited = [a for a in self._with_held_work() if a.serves_terminate()]
         for other in awaited:
-            self.admit(other)
+            self.release(other.process, "all")
         return bool(awaited or process.casts_at_work())
 
-    # Hold new work.
+    # Messages from peers.
 
     def holds(self, process: Process, peer: Peer, record: Record, size: int) -> bool:
         """Carry out the fate of a peer's message; return whether it stays outside."""
-        runtime, actor, is_cast = self._runtime, process.name, record[m.KIND] == m.CAST
-        earlier: Fate = "hold" if peer in self._barred.get(actor, ()) else "admit"
-        if runtime.restart_casts.has_returned(actor, peer):
+        runtime, name, is_cast = self._runtime, process.name, record[m.KIND] == m.CAST
+        earlier: Fate = "hold" if peer in self._barred.get(name, ()) else "admit"
+        if self._restart_casts.has_returned(name, peer):
             earlier = "return"
-        elif earlier == "hold" and not is_cast and self._may_pass(process, peer):
-            self.admit_peers(process)
+        elif earlier == "hold" and not is_cast and self._call_releases(process, peer):
+            self.release(process, "peers")
             earlier = "admit"
         sort: Sort = "peer's cast" if is_cast else "peer's call"
-        receiver = self.needs.of_peer(process, peer, record)
-        verdict = fate(runtime.shutdown.phase, sort, receiver, earlier)
-        if verdict == "return":
-            why: Why = "order" if earlier == "return" else "stopped"
-            if not runtime.restart_casts.send_back(peer, record, why):
-                verdict = "hold" if earlier == "return" else "admit"  # it cannot go
+        state = self._state_of(process, peer, record)
+        verdict = fate(runtime.shutdown.phase, sort, state, earlier)
+        why: Why = "order" if earlier == "return" else "stopped"
+        # Only the attempt shows whether a cast can go back, since it has to be encoded.
+        if verdict == "return" and not self._restart_casts.send_back(peer, record, why):
+            verdict = fate(runtime.shutdown.phase, "stranded cast", state, earlier)
         if verdict == "refuse":
             runtime.inbound_calls.refuse(peer, record, NodeEnds(runtime.name))
         elif verdict == "hold":
-            self._barred.setdefault(actor, set()).add(peer)
-            if not self._of_peers.add(peer, record, size):
-                runtime.backpressure.refuse(process, peer, record)
-            elif actor in self._of_peers.choked:
-                runtime.shutdown.quiescence.relieve(process)
-        elif verdict == "admit" and receiver != "working":  # a new call is not awaited
-            self.busy[process] = None
+            self._hold(process, peer, record, size)
+        elif verdict == "admit" and state != "working":  # a new call is not awaited
+            self.note_work(process)
         return verdict != "admit"
 
-    def _may_pass(self, process: Process, peer: Peer) -> bool:
-        """Return whether a call takes the held casts in: they are old, or it is awaited."""
-        held = self._of_peers.items.get(process.name, ())
-        are_old = len(held) == self.deferred.get(process)
-        return are_old or self.needs.answers_awaited(peer) > 0
+    def _state_of(self, process: Process, peer: Peer, record: Record) -> Receiver:
+        """Classify an actor or entity as the receiver of a peer's message."""
+        runtime, stage = self._runtime, self._entities
+        if not is_named_actor(process.name):
+            ends_too = self._restart_casts.ends_too(peer)
+            is_open = stage == "running" or (stage == "stopping" and ends_too)
+            is_open = is_open or runtime.router.owner(process.name) != runtime.name
+            return "open" if is_open else "stopped"
+        if record[m.KIND] != m.CAST:
+            return "working" if process.takes_calls else "stopping"
+        return "open" if self._actor(process).takes(record, peer) else "working"
+
+    def note_entities(self, stage: Literal["stopping", "stopped"]) -> None:
+        """Note how far the entities that were not handed over have come.
+
+        While they are stopping, only peers that also shut down reach them, to finish their work.
+        """
+        self._entities = stage
+
+    def _hold(self, process: Process, peer: Peer, cast: Record, size: int) -> None:
+        """Hold a peer's cast. If its sender would have to wait, try to return the backlog."""
+        name, stays = process.name, self._restart_casts.stays
+        self._barred.setdefault(name, set()).add(peer)
+        if not self._of_peers.add(peer, cast, size):
+            self._runtime.backpressure.refuse(process, peer, cast)
+        elif name in self._of_peers.choked and (stays or not self.has_work(process)):
+            self.return_backlog(process, "door_full", is_last=True)
+
+    def _call_releases(self, process: Process, peer: Peer) -> bool:
+        """Return whether a call takes the held casts in: all are deferred, or it is awaited."""
+        held = len(self._of_peers.queue(process.name))
+        return held == self._actor(process).deferred or self._answers_awaited(peer) > 0
+
+    def _answers_awaited(self, peer: Peer) -> int:
+        """Return for how many answers of a peer the handlers of busy actors wait.
+
+        The peer may need to call back, or to cast, before it can answer.
+        """
+        calls = self._runtime.calls.pending.values() if peer.dependents else ()
+        callers = (call.caller for call in calls if call.peer is peer)
+        handlers = (running_handler(self._runtime, task) for task in callers if task)
+        return sum(h.process in self._busy for h in handlers if h)
+
+    # Messages from this node.
 
     def wait_for(self, process: Process, cast: Envelope) -> Wait | None:
         """Return what a cast from this node has to wait for; None if it may enter."""
         handler = running_handler(self._runtime)
         sender = handler.process if handler else owning_actor(self._runtime)
         if sender is not None and sender is not process:
-            self.needs.senders.add(sender)
-        is_inside = handler or (sender is not process and sender in self.busy)
+            self._actor(sender).has_cast = True
+        is_inside = handler or (sender is not process and sender in self._busy)
         may_be_held = cast.may_wait and not cast.is_admitted and not is_inside
-        if not (may_be_held and self._holds_for(process, cast.event)):
-            self.busy[process] = None
+        if not (may_be_held and self._actor(process).holds_local(cast.event)):
+            self.note_work(process)
             return None
         permit = trio.Event()
-        for actor in {process, sender or process}:
-            self._waiting.setdefault(actor, []).append((permit, process, cast.event))
+        for end in {process, sender or process}:  # either may come to need the cast
+            self._actor(end).senders[permit] = cast.event if end is process else ""
+            self._with_senders[end] = None
 
         async def wait() -> None:
             await permit.wait()
@@ -154,161 +212,168 @@ class Door:
 
     def holds_own(self, process: Process, item: Item) -> bool:
         """Return whether a timer's message or a cast from this node is held."""
-        is_timer = item[1] is None
-        if (is_timer or type(item[0]) is Own) and self._holds_for(process):
-            self._own.setdefault(process, []).append((process.instance, item))
+        actor, is_timer = self._actor(process), item[1] is None
+        if (is_timer or type(item[0]) is Own) and actor.holds_local():
+            actor.own.append((process.instance, item))
+            self._with_own[process] = None
             return True
-        handler = None if is_timer else running_handler(self._runtime)
-        is_from_itself = handler is not None and handler.process is process
-        if is_from_itself and any(held[1] for _, held in self._own.get(process, ())):
-            self._admit_own(process)  # its casts stay in order
-        if handler is not None and not process.name.startswith("_"):
-            self.busy[process] = self._with_local_casts[process] = None
+        if is_timer or (handler := running_handler(self._runtime)) is None:
+            return False
+        if handler.process is process and any(held[1] for _, held in actor.own):
+            self.release(process, "own")  # its casts to itself stay in order
+        if not process.name.startswith("_"):
+            self._busy[process] = self._with_local_casts[process] = None
             self._defer(process)
             self._defer(handler.process)
         return False
 
-    # Let the casts of this node go first.
+    def note_request(self, process: Process, request: Envelope) -> None:
+        """Note a call or stream from this node, to find out whether a handler polls."""
+        handler = running_handler(self._runtime, request.caller)
+        if handler is not None and handler.process in self._busy:
+            actor = self._actor(process)
+            if request.kind == m.OPEN or actor.last_caller is handler.record:
+                actor.is_polled = True
+            actor.last_caller = handler.record
+
+    # The work inside.
+
+    def note_promise(self, process: Process, record: Record, origin: Any) -> None:
+        """Note a call or stream that is answered after its handler has returned."""
+        if record[m.KIND] == m.CALL:
+            self._actor(process).promises.append((record, origin))
 
     def note_work(self, process: Process) -> None:
-        """Note an actor that has work when the door closes."""
-        self.busy[process] = None
-        if any(map(_is_local_cast, _waiting(process))):
-            self._with_local_casts[process] = None
-            self._defer(process)
+        """Note that an actor may have got work."""
+        self._busy[process] = None
+
+    def has_work(self, process: Process) -> bool:
+        """Return whether an actor has a cast, or a call from before the door has closed.
+
+        An `Own` cast does not count, since it may belong to an endless loop.
+        """
+        if process.name.startswith("_"):
+            return False
+        return bool(self._actor(process).deferred) or any(
+            type(r) is not Own if r[m.KIND] == m.CAST else id(r) in self._calls
+            for r in process.work()
+        )
+
+    def busy(self, but: Collection[trio.lowlevel.Task]) -> list[Process]:
+        """Return the actors that have work, except those of some tasks; forget the others."""
+        others = (p for p in self._busy if not any(map(p.has_in_tree, but)))
+        self._busy = dict.fromkeys(filter(self.has_work, others))
+        return list(self._busy)
+
+    def progress(self, p: Process) -> object:
+        """Return a value that changes when an actor advances."""
+        return p, p.mailbox.load, self._actor(p).deferred, id(p.current)
+
+    def return_backlog(self, process: Process, why: Why, *, is_last: bool) -> None:
+        """Return the casts that wait for an actor, unless it may still need or take them."""
+        runtime, handlers = self._runtime, process.running_concurrently
+        is_moving = runtime.router.owner(process.name) not in (None, runtime.name)
+        if is_moving and not is_last:
+            return
+        if handlers is not None and any(map(is_of_peer, handlers.waiting())):
+            handlers.put_back()
+        elif self._actor(process).awaits_message() and not is_last:
+            return
+        self.release(process, "peers")
+        self._restart_casts.return_backlog(process, why)
+
+    # Local casts go first.
 
     def _defer(self, process: Process) -> None:
-        """Take the last casts of peers out of a mailbox, so that local casts run first."""
-        is_named = is_named_actor(process.name)
-        if process in self.deferred or process.stop_request or not is_named:
-            return
-        process.put_back_backlog()
-        casts = set[int]()
-        for record, peer, *_ in filter(_is_not_local, reversed(process.mailbox.queue)):
-            if record[m.KIND] != m.CAST or self.needs.takes(process, peer, record):
-                break
-            self._barred.setdefault(process.name, set()).add(peer)
-            casts.add(id(record))
-        self.deferred[process] = len(casts)
-        if items := process.mailbox.take(lambda item: id(item[0]) in casts):
-            self._of_peers.items.setdefault(process.name, [])[:0] = items
+        if items := self._actor(process).defer():
+            self._barred.setdefault(process.name, set()).update(i[1] for i in items)
+            self._of_peers.queue(process.name)[:0] = items
 
     def with_local_cast(self) -> Process | None:
         """Return an actor for which a local cast waits, if there is one."""
         while self._with_local_casts:
             process = next(reversed(self._with_local_casts))
-            if any(map(_is_local_cast, _waiting(process))):
+            if self._actor(process).has_local_cast():
                 return process
             del self._with_local_casts[process]
         return None
 
     def admit_next(self, process: Process) -> bool:
         """Let an actor begin a deferred cast if it has no other; return whether it had some."""
-        if not self.deferred.get(process):
+        if not (actor := self._actor(process)).deferred:
             return False
-        items = chain(_waiting(process), filter(None, [process.current]))
-        if not any(item[0][m.KIND] == m.CAST for item in items):
-            self.deferred[process] -= 1
-            process.mailbox.put((held := self._of_peers.items[process.name]).pop(0))
+        if actor.is_between_casts():
+            actor.deferred -= 1
+            process.mailbox.put((held := self._of_peers.queue(process.name)).pop(0))
             if not held:
-                self.admit_peers(process)
+                self.release(process, "peers")
         return True
 
-    def _holds_for(self, process: Process, event: str = "") -> bool:
-        """Return whether the node's own new work for an actor is held."""
-        receiver = self.needs.of_own(process, event)
-        return fate(self._runtime.shutdown.phase, "own new work", receiver) == "hold"
+    # Held work enters.
 
-    # Open for what may be awaited.
+    def release(self, process: Process, what: HeldWork) -> None:
+        """Let in work that is held for an actor; if it has ended, to be returned or counted."""
+        if not self.is_closed:
+            return
+        actor = self._actor(process)
+        if what != "peers":
+            self._with_own.pop(process, None)
+            actor.release_own()
+        if what in ("local", "all"):
+            self._with_senders.pop(process, None)
+            actor.release_senders()
+        if what in ("peers", "all"):
+            self._barred.pop(process.name, None)
+            actor.deferred = None
+            self._of_peers.deliver_to(process)
+            self.note_work(process)
 
-    def open_where_awaited(self) -> None:
-        """Let in what has been held for actors that may now wait for it."""
-        needs, awaited = self.needs, cache(self.needs.answers_awaited)
-        for process in self._with_held_work():
-            if not self._holds_for(process):
-                self._admit_own(process)
-            for permit, receiver, event in self._waiting.get(process, ()):
-                if not self._holds_for(process, event if process is receiver else ""):
+    def release_awaited(self) -> None:
+        """Let in what is held for actors that may now be waiting for it.
+
+        An idle actor also gets a peer's casts if handlers await as many answers of that peer,
+        since the casts may be callbacks.
+        """
+        awaited = cache(self._answers_awaited)
+        for actor in self._with_held_work():
+            if not actor.holds_local():
+                self.release(actor.process, "own")
+            for permit, event in actor.senders.items():
+                if not actor.holds_local(event):
                     permit.set()
-            if held := self._of_peers.items.get(process.name):
-                is_idle = process not in self.busy and process not in needs.senders
+            if held := self._of_peers.queue(actor.process.name):
+                is_idle = actor.process not in self._busy and not actor.has_cast
                 is_callback = is_idle and len(held) <= awaited(held[0][1])
-                if is_callback or all(needs.takes(process, i[1], i[0]) for i in held):
-                    self.admit_peers(process)
+                if is_callback or all(actor.takes(*item[:2]) for item in held):
+                    self.release(actor.process, "peers")
+
+    def release_casts_of(self, client: Peer) -> None:
+        """Let in the casts of a client that has gone, since they cannot go back."""
+        for actor in self._with_held_work():
+            if client in self._barred.get(actor.process.name, ()):
+                self.release(actor.process, "peers")
+
+    def release_senders(self) -> bool:
+        """Let each waiting sender of this node make its cast; return False if none waits."""
+        actors, self._with_senders = map(self._actor, self._with_senders), {}
+        return sum(actor.release_senders() for actor in actors) > 0
+
+    def release_own_work(self) -> None:
+        """Let in the timer messages and `Own` casts that a wait for quiescence has held."""
+        for process in [p for p in self._with_own if not self._actor(p).is_cut_off()]:
+            self.release(process, "own")
 
     @contextmanager
     def opened(self, process: Process) -> Iterator[None]:
-        """Open the door for a `terminate`, also if it closes meanwhile."""
-        self.needs.terminating.add(process)
-        self._admit_local(process)  # it may wait for its tasks
+        """Keep the door open while a `terminate` runs, also if it closes meanwhile."""
+        self.terminating.add(process)
+        self.release(process, "local")  # it may wait for its tasks
         try:
             yield
         finally:
-            self.needs.terminating.discard(process)
+            self.terminating.discard(process)
 
-    def _with_held_work(self) -> list[Process]:
+    def _with_held_work(self) -> list[EndingActor]:
         barred = filter(None, map(self._runtime.registry.get, self._barred))
-        return list(dict.fromkeys(chain(self._own, self._waiting, barred)))
-
-    def admit(self, process: Process) -> None:
-        """Let in all that is held for an actor; if it has ended, to be returned or counted."""
-        if self.is_closed:
-            self._admit_local(process)
-            self.admit_peers(process)
-
-    def admit_peers(self, process: Process) -> None:
-        """Queue the casts of peers that are held for an actor."""
-        self._barred.pop(process.name, None)
-        self.deferred.pop(process, None)
-        self._of_peers.deliver_to(process)
-        self.busy[process] = None
-
-    def admit_casts_of(self, client: Peer) -> None:
-        """Let in what is held for a client that has gone, since it cannot go back."""
-        for process in self._with_held_work():
-            if client in self._barred.get(process.name, ()):
-                self.admit_peers(process)
-
-    def admit_waiting_senders(self) -> bool:
-        """Let each sender of this node make the cast that it waits with; False if none does."""
-        waiting, self._waiting = self._waiting, {}
-        permits = [p for p, *_ in chain(*waiting.values()) if not p.is_set()]
-        for permit in permits:
-            permit.set()
-        return bool(permits)
-
-    def admit_own_work(self) -> None:
-        """Let in the timers' messages and `Own` casts that a wait for quiescence has held."""
-        for process in [p for p in self._own if not self.needs.is_cut_off(p)]:
-            self._admit_own(process)
-
-    def _admit_local(self, process: Process) -> None:
-        self._admit_own(process)
-        for permit, *_ in self._waiting.pop(process, ()):
-            permit.set()
-
-    def _admit_own(self, process: Process) -> None:
-        for instance, item in self._own.pop(process, ()):
-            is_timer = item[1] is None
-            if instance is not process.instance:
-                process.count_lost(not is_timer)
-            elif is_timer:
-                process.mailbox.put_internal(item[0])
-            else:
-                process.may_cast_own = True
-                process.mailbox.put(item)
-
-
-def _waiting(process: Process) -> Iterator[Item]:
-    handlers = process.running_concurrently
-    return chain(process.mailbox.queue, handlers.waiting() if handlers else ())
-
-
-def _is_local_cast(item: Item) -> bool:
-    is_cast = item[0][m.KIND] == m.CAST and type(item[0]) is not Own
-    return is_cast and not is_of_peer(item)
-
-
-def _is_not_local(item: Item) -> bool:
-    """Return whether a message is a peer's, or a `Down`, which must not pass its casts."""
-    return is_of_peer(item) or isinstance(item[0][-1], Down)
+        held = dict.fromkeys(chain(self._with_own, self._with_senders, barred))
+        return [*map(self._actor, held)]

@@ -33,6 +33,10 @@ class HeldCasts:
         self.choked: dict[str, dict[Peer, Excess]] = {}
         self._total = 0, 0  # casts and bytes of all peers
 
+    def queue(self, actor: str) -> list[Item]:
+        """Return the list of an actor's held casts, and create it if there is none."""
+        return self.items.setdefault(actor, [])
+
     def add(self, peer: Peer, record: Record, size: int) -> bool:
         """Hold a cast; return False if the peer has used up its allowance."""
         runtime, actor = self._runtime, record[m.ACTOR]
@@ -40,7 +44,7 @@ class HeldCasts:
         if not runtime.backpressure.allows(excess, size, self._total):
             return False
         self._total = self._total[0] + 1, self._total[1] + size
-        self.items.setdefault(actor, []).append((record, peer, size, inf))
+        self.queue(actor).append((record, peer, size, inf))
         config = runtime.config
         if excess.casts >= config.window_records or excess.bytes >= config.window_bytes:
             if (choked := self.choked.get(actor)) is None:

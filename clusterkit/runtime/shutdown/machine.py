@@ -1,8 +1,14 @@
-"""The state of a node's shutdown, and how it stops the actors.
+"""The state of a node's shutdown: it waits for the handlers, and then stops the actors.
 
-An actor's *notice* is the time for which the next actor waits for it to stop: half of the time
-that is left. So an actor can rely on those that were started before it until it has stopped,
-and one that hangs leaves time for the others.
+An actor cannot stop as soon as its mailbox is empty, because another actor may still cast to
+it. So the node first waits for *quiescence*: no actor has a cast, or a call from before the
+door has closed. Later calls are answered but not awaited, or a busy node would never be quiet.
+The node repeats this wait before each actor stops, since a `terminate` may cast. If an actor
+still has work at `returns_at`, the queued and held casts of peers go back to their senders.
+
+An actor may rely on the actors that were started before it, so they stop one after another,
+the newest first. But one of them may hang. Each actor therefore gets a *notice* of half of the
+time that is left. When that has expired, the next actor is asked to stop as well.
 """
 
 from __future__ import annotations
@@ -10,14 +16,13 @@ from __future__ import annotations
 from contextlib import contextmanager
 from functools import partial
 from math import inf
-from typing import TYPE_CHECKING, cast as typed
+from typing import TYPE_CHECKING, Final, cast as typed
 
 import trio
 
-from clusterkit.runtime.shutdown.overdue import Overdue
+from clusterkit.runtime.shutdown.overdue_handlers import OverdueHandlers
 from clusterkit.runtime.shutdown.phases import Phase
-from clusterkit.runtime.shutdown.quiescence import Quiescence
-from clusterkit.runtime.shutdown.timetable import Timetable
+from clusterkit.runtime.shutdown.timetable import StopTimetable
 from clusterkit.runtime.start_gate import Ending
 
 if TYPE_CHECKING:
@@ -26,24 +31,33 @@ if TYPE_CHECKING:
     from clusterkit.runtime.process.process import Process
     from clusterkit.runtime.process.timers import Timer
     from clusterkit.runtime.runtime import Runtime
+    from clusterkit.runtime.shutdown.door import Door
+
+POLL: Final = 0.05
+"""Seconds between two looks at what the door holds, and more for each 1,000 busy actors."""
 
 
-class Machine:
+class ShutdownMachine:
     """Takes a node's actors through the phases, as `node/shutdown.py` directs.
 
     Attributes:
         times: The deadlines.
         urgent_at: When handlers stop waiting for the restart of another node.
-        quiescence: Waits until no handler is queued or at work.
+        callers: The tasks that wait for the shutdown. It cannot wait for their actors.
         overdue: Finds the handlers that hang.
     """
 
-    def __init__(self, runtime: Runtime) -> None:
-        self._runtime = runtime
+    def __init__(self, runtime: Runtime, door: Door) -> None:
+        self._runtime, self._door = runtime, door
         self._reached = Phase.SERVING
         self._wait: Phase | None = None  # `QUIETING` or `STALLED`
-        self.times, self.urgent_at = Timetable(inf, 0.0, None), inf
-        self.quiescence, self.overdue = Quiescence(runtime), Overdue(runtime)
+        self.times, self.urgent_at = StopTimetable(inf, 0.0, None), inf
+        self.overdue = OverdueHandlers(runtime, runtime.registry)
+        self.callers: set[trio.lowlevel.Task] = set()
+        # The state of the waits for quiescence.
+        self._timed_out, self._looks_at = False, -inf
+        self._woken: dict[Process, None] = {}
+        self._change: trio.Event | None = None
 
     @property
     def phase(self) -> Phase:
@@ -54,8 +68,8 @@ class Machine:
         """Enter `FINISHING` with a new timetable; again after a wait for tasks."""
         runtime = self._runtime
         self._reached = max(self._reached, Phase.FINISHING)
-        self.times = times = Timetable(began, runtime.config.drain_timeout, timeout)
-        self.quiescence.is_over = False
+        self.times = times = StopTimetable(began, runtime.config.drain_timeout, timeout)
+        self._timed_out = False
         runtime.timers.call_after(times.watches_at - runtime.now(), self.overdue.watch)
         runtime.ending = runtime.ending or Ending(runtime.registry)
 
@@ -63,25 +77,69 @@ class Machine:
         """Enter `CLOSING`. A node that `stays` remains a member of its ring."""
         self._reached = Phase.CLOSING
         self._runtime.restart_casts.begin_returning(stays=stays)
-        self._runtime.door.close()
         self.urgent_at = self.times.urgent_at(self._runtime.now())
-        self.quiescence.note_work()
+        self._door.close()
 
     async def quiet(self) -> None:
         """Be `QUIETING` until no handler is queued or at work, if there is time."""
-        if self._wait or self.quiescence.is_over or not self._runtime.door.is_closed:
+        if self._wait or self._timed_out or not self._door.is_closed:
             return
         self._wait, began = Phase.QUIETING, self._runtime.now()
         try:
-            await self.quiescence.wait()
+            await self._until_idle()
+            if self._door.release_senders():
+                await trio.sleep(POLL / 10)  # they make their casts
+                await self._until_idle()
         finally:
             self._wait, self._reached = None, max(self._reached, Phase.STOPPING)
-            self._runtime.door.admit_own_work()
+            self._door.release_own_work()
         self.times.note_wait(began, self._runtime.now())
 
-    def stall(self) -> None:
-        """Enter `STALLED` for the rest of the current wait for quiescence."""
-        self._wait = Phase.STALLED
+    def wake(self, process: Process) -> None:
+        """Look at an actor again, since it has handled a message."""
+        if self._change is not None:
+            self._woken[process] = None
+            self._change.set()
+
+    async def _until_idle(self) -> None:
+        """Wait until no actor has work, or until `quiet_by`."""
+        runtime, door, times = self._runtime, self._door, self.times
+        advanced_at, before = runtime.now(), None
+        while busy := door.busy(but=self.callers):
+            now, quiet_by = runtime.now(), self.times.quiet_by
+            self._timed_out = now >= quiet_by
+            for process in busy if self._timed_out or now >= times.returns_at else ():
+                door.return_backlog(process, "out_of_time", is_last=self._timed_out)
+            if self._timed_out:
+                return
+            if now >= self._looks_at:
+                if (state := [*map(door.progress, busy)]) != before:
+                    advanced_at, before = now, state
+                if now >= times.stalls_at(advanced_at):
+                    self._wait = Phase.STALLED
+                door.release_awaited()
+                self._looks_at = now + POLL * (1 + len(busy) // 1000)
+            due = times.returns_at if now < times.returns_at else inf
+            with trio.move_on_at(min(self._looks_at, due, quiet_by)):
+                await self._follow(busy)
+                await trio.lowlevel.checkpoint()  # for a sender that has just got room
+
+    async def _follow(self, busy: list[Process]) -> None:
+        """Wait until these actors have no work, and pass them their deferred casts meanwhile."""
+        door, self._woken = self._door, dict.fromkeys(busy)
+        while True:
+            if first := door.with_local_cast():
+                awaited = [first]
+            else:
+                awaited, self._woken = [*filter(door.admit_next, self._woken)], {}
+            while busy and not door.has_work(busy[-1]):
+                busy.pop()
+            if not busy:
+                return
+            for process in (busy[-1], *awaited):
+                process.mailbox.waited_for = True  # its loop then calls `wake`
+            self._change = trio.Event()
+            await self._change.wait()
 
     async def stop_actors(self) -> None:
         """Stop the application's actors, the one that was started last first.
@@ -144,9 +202,9 @@ class Machine:
 
     def _extend_notice(self, process: Process, until: float) -> float:
         """Return until when the next actor waits for one that has outlasted its notice."""
-        door, now = self._runtime.door, self._runtime.now()
+        door, now = self._door, self._runtime.now()
         ends = self.times.notice_ends(now, until) if door.end_notice(process) else now
-        if process in door.needs.terminating:  # it may need the later actors
+        if process in door.terminating:  # it may need the later actors
             return self.times.extend_for_terminate(now, ends)
         return ends
 

@@ -35,13 +35,14 @@ class Phase(IntEnum):
 Fate = Literal["admit", "hold", "return", "refuse"]
 """A message enters the mailbox, waits at the door, goes back to its sender, or fails."""
 
-Sort = Literal["peer's cast", "peer's call", "own new work"]
+Sort = Literal["peer's cast", "stranded cast", "peer's call", "own new work"]
 """What has to pass the door. A stream counts as a call. The node's *own new work* is a
 timer's message, an `Own` cast, or a cast from code that is no handler. Calls within the node
-and the casts of its handlers always enter."""
+and the casts of its handlers always enter. A peer's cast is *stranded* if it should go back
+but cannot, for example because its sender has gone."""
 
 Receiver = Literal["open", "working", "stopping", "stopped"]
-"""The state of a receiver with regard to one message; `Needs` finds it out.
+"""The state of a receiver with regard to one message; the door finds it out.
 
 - open: A handler may be waiting for the message, or its sender shuts down too and could not
   keep it. An entity is open to peers until it is stopped.
@@ -56,7 +57,7 @@ def fate(phase: Phase, sort: Sort, receiver: Receiver, earlier: Fate = "admit") 
 
     A peer's cast that is held enters if its receiver opens. It goes back if the receiver
     still has work at `returns_at` or has stopped, or if the door holds a whole window of that
-    peer's casts.
+    peer's casts. A stranded cast enters, unless it would overtake casts that have gone back.
 
     Args:
         phase: That of the node.
@@ -70,6 +71,8 @@ def fate(phase: Phase, sort: Sort, receiver: Receiver, earlier: Fate = "admit") 
     if sort == "own new work":
         would_prolong = receiver == "working" and phase is Phase.QUIETING
         return "hold" if would_prolong or receiver == "stopping" else "admit"
+    if sort == "stranded cast":
+        return "hold" if earlier == "return" else "admit"
     if earlier == "return" or receiver == "stopped":
         return "return" if sort == "peer's cast" else "refuse"
     if sort == "peer's call":

@@ -1,8 +1,9 @@
-"""Casts from peers that find no actor because this node restarts.
+"""Saves the casts of peers that find no actor because this node restarts.
 
-A node that ends returns them to their senders, which hold them until it is back. So
-each actor can receive until its own end. Its next process keeps the casts that arrive before
-the program has started their actors.
+While a node shuts down, a cast may arrive for an actor that has already stopped. The node
+returns that cast to its sender, which holds it until the node is back. After the restart, a
+cast may arrive before the program has started its actor. The node keeps that cast until the
+actor starts, or until `RESTART_TIME` is over.
 """
 
 from __future__ import annotations
@@ -20,7 +21,6 @@ from clusterkit.runtime.faults import NodeEnds
 from clusterkit.runtime.local_peer import LocalPeer
 from clusterkit.runtime.process.mailbox import Own, abandoned, count, is_of_peer
 from clusterkit.runtime.shutdown.held_casts import HeldCasts
-from clusterkit.runtime.shutdown.phases import Phase
 from clusterkit.wire import messages as m
 from clusterkit.wire.peer_ending import ALL, LEAVE, RESTART_TIME, is_named_actor
 
@@ -49,17 +49,13 @@ class RestartCasts:
 
     def __init__(self, runtime: Runtime) -> None:
         self._runtime = runtime
-        self._is_keeping = self.stays = False
+        self._is_keeping = self._is_returning = self.stays = False
         self._keeps_until = -inf
         self.kept = HeldCasts(runtime)
         self._returned: set[tuple[str, Peer]] = set()
         self._leaves: Collection[str] | None = None  # None until all actors have ended
         # The conversation in which each peer was told of that, and the record's number.
         self._announced: dict[Peer, tuple[Outgoing, int]] = {}
-
-    @property
-    def _is_returning(self) -> bool:
-        return self._runtime.shutdown.phase >= Phase.CLOSING
 
     def take(self, peer: Peer, record: Record, size: int) -> bool:
         """Keep or return a cast that has no actor; False if it has to be dropped."""
@@ -101,7 +97,7 @@ class RestartCasts:
 
     def begin_returning(self, *, stays: bool) -> None:
         """Return casts from now on, since the node stops its actors."""
-        self.stays = stays
+        self._is_returning, self.stays = True, stays
         self._stop_keeping()
         for peer in self._runtime.kernel.all_peers():
             self.announce_end(peer)
@@ -140,20 +136,20 @@ class RestartCasts:
         """
         runtime = self._runtime
         if self._is_keeping and process.startup is not None:
-            self.kept.items.setdefault(process.name, [])
+            self.kept.queue(process.name)  # so that `take` keeps later casts, too
         elif not self._is_returning:
             return
         elif not (process.stop_request or process.startup):  # it has crashed or exited
             ended = process.ended or []
             if count([item for item in ended if type(item[0]) is not Own])[0]:
                 process.ended = self._save_all(ended, "actor_ended")
-                runtime.door.admit_peers(process)
+                runtime.door.release(process, "peers")
                 self.return_backlog(process, "actor_ended")
             elif process.crash and runtime.router.owner(process.name) == runtime.name:
                 self.return_backlog(process, "actor_ended")  # each might crash it again
             return
         process.put_back_backlog()
-        runtime.door.admit(process)
+        runtime.door.release(process, "all")
         if process.ended:
             process.ended = self._save_all(process.ended, why)
         for item in self._save_all(process.mailbox.take_from_oldest_cast(), why):
@@ -234,7 +230,7 @@ class RestartCasts:
             record, sender = item[:2]
             is_cast = record[m.KIND] == m.CAST
             if is_cast and self._is_keeping and not isinstance(sender, LocalPeer):
-                self.kept.items.setdefault(record[m.ACTOR], []).append(item)
+                self.kept.queue(record[m.ACTOR]).append(item)
             elif not (is_cast and self.send_back(sender, record, why)):
                 left.append(item)
         return left

@@ -33,7 +33,7 @@ def left(now: float, until: float) -> float:
     return max(0.0, until - now)
 
 
-class Timetable:
+class StopTimetable:
     """The deadlines of one shutdown.
 
     Args:

@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from clusterkit import GenServer, cast
-from clusterkit.runtime.shutdown.machine import Machine
+from clusterkit.runtime.shutdown.machine import ShutdownMachine
 from clusterkit.runtime.shutdown.phases import Fate, Phase, Receiver, Sort, fate
 from clusterkit.testing import simulate
 
@@ -27,6 +27,9 @@ OF_PEERS = {
     ("peer's cast", "admit"): "admit hold hold return",
     ("peer's cast", "hold"): "hold hold hold return",
     ("peer's cast", "return"): "return return return return",
+    ("stranded cast", "admit"): "admit admit admit admit",
+    ("stranded cast", "hold"): "admit admit admit admit",
+    ("stranded cast", "return"): "hold hold hold hold",
     ("peer's call", "admit"): "admit admit refuse refuse",
     ("peer's call", "hold"): "refuse refuse refuse refuse",
     ("peer's call", "return"): "refuse refuse refuse refuse",
@@ -70,7 +73,7 @@ def test_a_node_with_a_hanging_handler_passes_each_phase_on_time(monkeypatch):
         await node.cast("x", "hang")
         await sim.stop("a")
 
-    monkeypatch.setattr(Machine, "__setattr__", note)
+    monkeypatch.setattr(ShutdownMachine, "__setattr__", note)
     simulate(program)
     assert list(entered) == list(Phase)
     times = [at - entered[Phase.FINISHING] for at in entered.values()]

@@ -8,11 +8,11 @@ from math import inf
 import pytest
 
 from clusterkit.runtime import shutdown
-from clusterkit.runtime.shutdown.timetable import Timetable
+from clusterkit.runtime.shutdown.timetable import StopTimetable
 
 
 def stopping(at, timeout=None):
-    times = Timetable(0, 10, timeout)
+    times = StopTimetable(0, 10, timeout)
     times.begin_stop(at)
     return times
 
@@ -37,7 +37,7 @@ def test_the_timeline_of_the_essay_is_that_of_the_timetable():
     ],
 )
 def test_a_given_timeout_scales_the_fixed_deadlines(name, usual, within_five):
-    found = [getattr(Timetable(100, 10, t), name) - 100 for t in (None, 5, 0, inf)]
+    found = [getattr(StopTimetable(100, 10, t), name) - 100 for t in (None, 5, 0, inf)]
     assert found == pytest.approx([usual, within_five, 0, inf])
 
 

@@ -1,36 +1,36 @@
-"""Finds the handlers that hang in a shutdown.
+"""Finds the handlers that hang during a shutdown.
 
-A handler or `init` is *overdue* if it is at work from `watches_at` until `finished_by`, the
-second half of the time for finishing. It may go on, but no other actor waits for it.
+Actors stop one after another, so a handler that hangs would use up the time of the later
+actors. A handler or `init` is *overdue* if it runs from `watches_at` until `finished_by`,
+the second half of the time for finishing. It may go on, but no other actor waits for it.
 """
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from clusterkit.runtime.shutdown.quiescence import active
-
 if TYPE_CHECKING:
     from clusterkit.runtime.process.process import Process
+    from clusterkit.runtime.registry import Registry
     from clusterkit.runtime.runtime import Runtime
 
 
-class Overdue:
+class OverdueHandlers:
     """The overdue work of a node."""
 
-    def __init__(self, runtime: Runtime) -> None:
-        self._runtime = runtime
+    def __init__(self, runtime: Runtime, registry: Registry) -> None:
+        self._runtime, self._registry = runtime, registry
         self._watched: dict[Process, list[object]] = {}  # what was at work
         self._trees: dict[str, list[Process]] = {}  # those actors, also by supervisor
 
     def watch(self) -> None:
         """Note what is at work now."""
-        self._watched = {p: old for p in active(self._runtime) if (old := _at_work(p))}
+        self._watched = {p: w for p in self._registry.active() if (w := _at_work(p))}
         for process in self._watched:
             above: Process | None = process
             while above is not None:
                 self._trees.setdefault(above.name, []).append(process)
-                above = self._runtime.registry.get(above.supervisor)
+                above = self._registry.get(above.supervisor)
 
     def is_decided_before(self, time: float) -> bool:
         """Return whether `finished_by`, when work becomes overdue, is between now and a time."""
