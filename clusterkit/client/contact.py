@@ -68,14 +68,12 @@ class Contact:
 
     Attributes:
         node: The name of the connected node; None without one.
-        takes_notices: See `MemberSnapshot`.
         failures: Why nodes were not reached, by name.
         on_change: Called when `node` has changed, before any message uses it.
     """
 
     def __init__(self, nodes: Sequence[NodeInfo], runtime: Runtime, view: View) -> None:
         self.node: str | None = None
-        self.takes_notices = False
         self.failures: dict[str, ClusterError] = {}
         self.on_change: Callable[[], None] = lambda: None
         self._nodes = nodes
@@ -287,7 +285,6 @@ class Contact:
     def _take(self, name: str, table: object) -> None:
         """Take the members that the connected node has sent."""
         seen = self._seen = read_members(table)
-        self.takes_notices = seen.takes_notices
         if self.node is None or self._better is None or self._better.id in seen.present:
             self._return_to(name, seen)
         self._set(name)

@@ -52,7 +52,6 @@ class MemberSnapshot:
         states: The state of each member, by name.
         hosts: The members that take entities.
         durable: The hosts with durable kinds.
-        takes_notices: Whether the node's release takes the join notices of channels.
     """
 
     name: str
@@ -60,7 +59,6 @@ class MemberSnapshot:
     states: dict[str, str]
     hosts: tuple[Host, ...]
     durable: dict[str, DurableKinds]
-    takes_notices: bool
 
     @property
     def is_alone(self) -> bool:
@@ -101,8 +99,7 @@ def read_members(table: Any) -> MemberSnapshot:
         )
         durable = _durable_hosts(table[5])
         ring = HashRing.of(nodes, rfactor, pfactor)
-        takes_notices = len(table) > 6 and table[6] is True
-        return MemberSnapshot(str(name), ring, states, hosts, durable, takes_notices)
+        return MemberSnapshot(str(name), ring, states, hosts, durable)
     except (ValueError, TypeError, LookupError) as error:
         raise ProtocolError(f"the list of members is not valid: {error}") from error
 

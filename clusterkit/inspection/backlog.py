@@ -14,9 +14,6 @@ from clusterkit.durable.posts.post import AT_ONCE
 from clusterkit.entities.reminders import sql
 from clusterkit.errors import BadArguments
 from clusterkit.inspection.activity import MAX_ROWS
-from clusterkit.inspection.tasks.listing import select
-from clusterkit.inspection.tasks.live import with_live
-from clusterkit.inspection.tasks.queries import TaskFilter
 from clusterkit.locks.schedule import as_text
 from clusterkit.names import entity_name
 from clusterkit.runtime.redaction import redact_error
@@ -55,12 +52,6 @@ async def waiting_posts(request: InspectionRequest) -> dict[str, Any]:
     return await _listed(request, scan.receivers)
 
 
-async def stored_tasks(request: InspectionRequest) -> dict[str, Any]:
-    """Return the durable tasks, the failing ones first. Only a dashboard of 0.5.0 asks."""
-    found = await _listed(request, _tasks)
-    return found | {"rows": await with_live(request, found["rows"])}
-
-
 async def overdue_reminders(request: InspectionRequest) -> dict[str, Any]:
     """Return the overdue reminders and the held ones, the oldest first."""
     held = request.host.reminders.held(request.kind_name) if request.host else ()
@@ -73,14 +64,6 @@ async def _listed(
     found, is_cut = await request.read_store(read, request.hosted_kind().name)
     request.admit(dict.fromkeys(row["key"] for row in found[:MAX_ROWS]))
     return {"rows": found[:MAX_ROWS], "more": is_cut or len(found) > MAX_ROWS}
-
-
-def _tasks(kind: str, transaction: Transaction) -> Found:
-    found = {}
-    for which in (TaskFilter(kind, None, only_failed=True), TaskFilter(kind, None)):
-        for task in select(which, ("", "", 0), MAX_ROWS + 1, lambda _: "", transaction):
-            found[task["key"], task["id"]] = task
-    return list(found.values()), False
 
 
 def _reminders(held: list[Id], kind: str, transaction: Transaction) -> Found:

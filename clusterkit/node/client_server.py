@@ -201,8 +201,8 @@ class ClientServer(GenServer):
             name: [sorted(host.kinds), host.store]
             for name, host in runtime.durable.hosts.items()
         }
-        table = [name, ring.rfactor, ring.pfactor, rows, kinds, durable]
-        return [*table, True]  # this node takes join notices
+        # Clients up to 0.7.0 send the number of a join only if the last item is true.
+        return [name, ring.rfactor, ring.pfactor, rows, kinds, durable, True]
 
 
 def _as_message(event: Event) -> list[Any]:

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 logger = logging.getLogger("clusterkit.store")
 
 FILE: Final = "_file"
-"""Follows `STORE` in the second announcement, which 0.4.0 ignores."""
+"""Follows `STORE` in the second announcement."""
 
 MAX_REPORTED: Final = 100
 """Number of other stores that a node reports."""

@@ -174,7 +174,7 @@ def _stored_tasks(data: Mapping[str, Any], style: Style) -> Iterator[tuple[str, 
         yield "steps", "\n".join(blocks) or "the store does not answer"
     elif "steps" in data["more"]:
         yield "steps", "the first tasks have no steps yet"
-    if blocks := [_outcome(each, style) for each in data.get("outcomes") or ()]:
+    if blocks := [_outcome(each, style) for each in data["outcomes"] or ()]:
         yield "outcomes", "\n".join(blocks)
 
 

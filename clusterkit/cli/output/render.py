@@ -60,7 +60,7 @@ def render(view: View, result: Result) -> str:
     data = _PREPARED[view](result.data) if view in _PREPARED else result.data
     result = replace(result, data=_escaped(data), beside=_escaped(result.beside))
     ring = result.data if view is View.RING else result.beside.get("ring")
-    if ring and ring[0].get("ring") == "":  # earlier releases do not say it
+    if ring and ring[0]["ring"] == "":
         return f"{ring[0]['id']} is in no ring; to enter one, `join` it and `meet` a member"
     return _VIEWS[view](result)
 
@@ -167,7 +167,7 @@ def _actors(result: Result) -> str:
     numbers = ["MAILBOX", "HANDLED", "DROPPED", "RESTARTS"]
     rows = [
         [row["name"], row["type"], row["state"]]
-        + [str(row.get(number.lower(), NOTHING)) for number in numbers]
+        + [str(row[number.lower()]) for number in numbers]
         for row in result.data
     ]
     return table(

@@ -180,7 +180,7 @@ class KeptMessages:
     ) -> None:
         """Ask the sender for a message; else deliver the announced copy after `wait`."""
         runtime, due = self._runtime, trio.current_time() + wait
-        with suppress(ClusterError):  # it is cut off, or runs an earlier release
+        with suppress(ClusterError):  # the sender is cut off
             if await runtime.call(node, CHANNELS, "repeat", (channel,), {}, inf):
                 return
         await trio.sleep_until(due)

@@ -126,7 +126,7 @@ async def test_wrong_bounds_are_explained(sim):
         by_user | {"below": b""},
     ):
         with pytest.raises(BadArguments):
-            await ask(node._runtime, "find_range", "order/", wrong)
+            await ask(node._runtime, "find", "order/", wrong)
 
 
 @pytest.mark.long

@@ -105,7 +105,7 @@ async def test_a_pause_of_the_machine_is_no_hang(attended, caplog, is_stopping):
     assert (process.killed_at, events(caplog)) == (None, [])
 
 
-@pytest.mark.parametrize("case", ["breakpoint", "earlier release", "turned off"])
+@pytest.mark.parametrize("case", ["breakpoint", "turned off"])
 @virtual_with_io
 async def test_silence_that_is_no_hang(attended, caplog, monkeypatch, case):
     if case == "turned off":
@@ -114,7 +114,7 @@ async def test_silence_that_is_no_hang(attended, caplog, monkeypatch, case):
         _,
         process,
     ):
-        process.say(**REPORT, **({} if case == "earlier release" else {"grace": 0}))
+        process.say(**REPORT, grace=0)
         await trio.sleep(200)
     assert (process.killed_at, events(caplog)) == (None, [])
 

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 import trio
 
 from clusterkit.cluster.reserved_names import ENTITIES
-from clusterkit.errors import BadArguments, ClusterError
+from clusterkit.errors import ClusterError
 from clusterkit.inspection.sender import ask
 from clusterkit.inspection.tasks.groups import urgency
 from clusterkit.node.messaging import runtime_of
@@ -116,10 +116,6 @@ class TaskReader:
             )
             read.answer = Answer(value)
         except ClusterError as error:
-            if isinstance(error, BadArguments) and "last" in arguments:  # from 0.4.0
-                whole = {k: value for k, value in arguments.items() if k != "last"}
-                await self._fill(read, operation, name, whole)
-                return
             read.answer = Answer(error=error)
         now = trio.current_time()
         read.expires = now + min(PAUSE_FACTOR * (now - read.began), MAX_PAUSE)

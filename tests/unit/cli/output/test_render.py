@@ -12,7 +12,7 @@ from clusterkit.node.commands.specs.command import View
 RING = HashRing.of({"foo@127.0.0.1:7022": 3, "bar@[::1]:7023": 3}, rfactor=3)
 NODES = [node.to_json() for node in RING.nodes()]
 ROWS = [
-    {"id": name, "weight": weight, "share": shares(RING)[name]}
+    {"id": name, "weight": weight, "share": shares(RING)[name], "ring": "ring"}
     for name, weight in RING.weights().items()
 ]
 LINK = {
@@ -128,13 +128,6 @@ def test_actors_show_their_statistics():
     heading, line = shown(View.ACTORS, [actor]).splitlines()
     assert columns(heading)[-3:] == ["HANDLED", "DROPPED", "RESTARTS"]
     assert columns(line) == ["counter", "Counter", "running", "1", "22", "4", "3"]
-
-
-def test_a_missing_number_from_an_older_node_is_a_dash():
-    actor = dict.fromkeys(["name", "type", "state"], "x")
-    actor |= {"mailbox": 1, "handled": 2, "restarts": 3}
-    _, line = shown(View.ACTORS, [actor]).splitlines()
-    assert columns(line)[-3:] == ["2", "-", "3"]
 
 
 def test_the_ring_is_drawn_with_the_share_of_each_node():
