@@ -17,6 +17,7 @@ from multiprocessing import get_context
 from worlds import WORLDS
 
 from clusterkit.cluster.event_bus import EventBus
+from clusterkit.sagas.steps import divergence
 from clusterkit.testing import runner
 from clusterkit.testing.store import MemoryStore
 
@@ -46,6 +47,8 @@ class Recorder:
         self.lines, self.ignored, self.simulation = [], ignored, None
 
     def install(self):
+        # A class with secrets stores digests under a key that each process draws anew.
+        divergence._SECRET_KEY = bytes(16)
         after(runner.Simulation, "__init__", self.begin)
         after(runner, "_close", self.end)
         after(EventBus, "publish", lambda _, event: self.add("event", repr(event)))
