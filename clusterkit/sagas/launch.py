@@ -89,7 +89,7 @@ def _follow(method: Any, server: object, run: Run, /, *args: Any, **kwargs: Any)
     start, runner = partial(method, server, run, *args, **kwargs), runner_of(run)
     if runner is None:
         return start()
-    followed = runner.divergence.follow(start, runner.precedence.admit_code)
+    followed = runner.divergence.follow(start, runner.sequencer.admit_code)
     return runner.policy.follow(followed)
 
 

@@ -20,7 +20,7 @@ def level_at_end(record: TaskRecord) -> int:
     if record.status.asked and not record.is_running:
         return record.status.asked
     runner = runner_of(record.run)
-    return runner.precedence.cancelled.level(has_ended=True) if runner else HURRY
+    return runner.cancelled.level(has_ended=True) if runner else HURRY
 
 
 def begin(tasks: DurableTasks, run: Run) -> bool:
@@ -38,7 +38,7 @@ def begin(tasks: DurableTasks, run: Run) -> bool:
     turn, level = tasks.begin_turn(run.name), level_at_end(record)
     if record.is_running and (runner := runner_of(run)):
         # With its cancellations stored, a later start ends in the same way.
-        runner.precedence.cancelled.take()(turn)
+        runner.cancelled.take()(turn)
     for name in [*record.open_steps]:
         outbox.cancel_child(turn, record, name, level)
     if record.status.is_open:  # as a suspect, it would bar the tries of its children

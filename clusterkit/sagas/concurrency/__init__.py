@@ -17,5 +17,5 @@ a bound.
 A compensation must not act before the step that it undoes. So after a failure, a new step waits
 for the tries that other branches have under way.
 
-`precedence.py` applies these rules to each verb.
+`sequencer.py` applies these rules to each verb.
 """

@@ -11,7 +11,7 @@ cancellation may stem from a bug or from the end of the loop, so a later run tri
 
 from __future__ import annotations
 
-from math import ceil, inf
+from math import inf
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -47,18 +47,14 @@ class CancelledSteps:
 
     Attributes:
         children: The cancelled steps whose children clean up, and have not ended.
-        is_used: Whether the run has cancelled a step, or has a child that cleans up.
         unstored: How many cancellations of this run no turn has stored yet.
     """
 
     def __init__(self, commits: StepCommits, waits: StepWaits) -> None:
         self.unstored = 0
-        self._commits, self._waits = commits, waits
-        self._tasks, self._record = commits.tasks, commits.record
-        self._runtime = commits.runtime
+        self._commits, self._record, self._waits = commits, commits.record, waits
         steps = self._record.open_steps.items()
         self.children = {n for n, step in steps if is_given_up(step)}
-        self.is_used = bool(self.children)
         self._has_failed = self._is_after_failure = False
         self._blocked: dict[str, None] = {}  # the verbs that wait for `children`
         # Each unstored cancellation: a row in case its step has none, and its child's level.
@@ -90,14 +86,12 @@ class CancelledSteps:
         """Note that the task cancels an open verb."""
         if not self._new:
             self._store_when_waiting()
-        now, clock = self._runtime.now(), self._commits.clock
+        now, clock = self._commits.now(), self._commits.clock
         took = round((now - self._waits.open[name]) * SECOND)
         step = Step(CANCELLED, "step", clock.at_most() - took, took)
         self.unstored += 1
-        self.is_used = True
         level = self.level(has_ended=not self._commits.is_alive)
-        age = ceil(now - self._commits.run.began)
-        self._new[name] = step.noted(cancelled=age), level
+        self._new[name] = step.noted(cancelled=self._commits.age()), level
 
     def _store_when_waiting(self) -> None:
         """Store the cancellations before the task can be parked."""
@@ -109,7 +103,7 @@ class CancelledSteps:
                 self._store_when_waiting()
 
         if self._commits.is_alive:
-            self._runtime.timers.call_after(SETTLED / 2, check)
+            self._commits.runtime.timers.call_after(SETTLED / 2, check)
 
     def take(self) -> Callable[[Turn], None]:
         """Return a change that stores the new cancellations, even of steps that have finished since."""
@@ -122,7 +116,7 @@ class CancelledSteps:
                 step = (self._record.step(name) or new).noted(**vars(new.notes))
                 if step.is_open and step.notes.compensates:
                     self.children.add(name)
-                self._tasks.steps.save(turn, self._record, name, step)
+                self._commits.save(name, step, turn)
 
         return store
 
@@ -131,7 +125,7 @@ class CancelledSteps:
         while self.children:
             self._blocked[name] = None
             await self._waits.wait_without_row(name)
-        self._waits.rest.resume(name)
+        self._waits.resume(name)
 
     def note_outcome(self, name: str) -> None:
         """Note that the outcome of a child is committed."""
@@ -145,7 +139,7 @@ class CancelledSteps:
         It returns only if the step shall run after all: the cancellation is overdue in a task
         that is no saga, or an operator has asked for a retry.
         """
-        record, now = self._record, self._runtime.now
+        record, now = self._record, self._commits.now
         noting, began = self._commits.noting, now()
         self._waiting[name] = None
         try:
@@ -170,9 +164,9 @@ class CancelledSteps:
 
     def _last_timer(self) -> float:
         """Return when the task last had a pending timer. It checks at most once a second."""
-        if (now := self._runtime.now()) >= self._checked_at + 1:
+        if (now := self._commits.now()) >= self._checked_at + 1:
             self._checked_at = now
-            if self._waits.volatile.has_timer():
+            if self._waits.has_timer():
                 self._timer_seen_at = now
         return self._timer_seen_at
 

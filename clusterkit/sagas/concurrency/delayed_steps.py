@@ -46,7 +46,7 @@ class DelayedSteps:
     def __init__(
         self, commits: StepCommits, replay: Replay, order: StepOrder, waits: StepWaits
     ) -> None:
-        self._record, self._now = commits.record, commits.runtime.now
+        self._record, self._now = commits.record, commits.now
         self._replay, self._order, self._waits = replay, order, waits
         self.after: dict[str, int] = {}
         self.last_event = inf
@@ -94,12 +94,11 @@ class DelayedSteps:
         seconds of `_count_saved`. So a timeout that the step has once met does not expire now.
         """
         took = self._record.steps[name].took / SECOND + self._saved.get(name, 0)
-        has_timer = self._waits.volatile.has_timer
         while self._expected and self._expected[-1][0] <= order:
             waited = self._now() - self._waits.open[name]
             left = min(took, LONGEST_WAIT) - waited
             is_ahead = left > DELAY and self._expected[-1][1] in self._replay.unreached
-            if is_ahead and (self._reached is not None or has_timer()):
+            if is_ahead and (self._reached is not None or self._waits.has_timer()):
                 if self._reached is None or self._reached.is_set():
                     self._reached = trio.Event()
                 self._order.release(name)

@@ -19,7 +19,6 @@ A timer *spans* a step if that step has returned while the timer was pending.
 
 from __future__ import annotations
 
-from math import ceil
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -81,19 +80,17 @@ class ExpiredTimers:
             fired = {scope for scope in self._scopes if scope.cancelled_caught}
             self._scopes -= fired
             self.has_expired |= bool(fired)
-        if not ((self._expected or self.has_expired) and self._record.spec.is_saga):
+        if not ((self._expected or self.has_expired) and self._commits.is_saga):
             return
         is_own, is_new = self._divergence.is_in_method, not self._record.step(name)
-        now = self._commits.runtime.now
-        began = now()
-        while is_new and self._is_due(now() - began, is_own=is_own):
+        began = self._commits.now()
+        while is_new and self._is_due(self._commits.now() - began, is_own=is_own):
             await self._commits.ask(trio.sleep, RECHECK)
             self._commits.require_alive()
         if self.has_expired and (is_own or not self._waits.open):
             self.has_expired = False
             if is_new:
-                age = ceil(now() - self._commits.run.began)
-                self.notes[name] = [self.returned, age]
+                self.notes[name] = [self.returned, self._commits.age()]
 
     def _is_due(self, waited: float, *, is_own: bool) -> bool:
         """Return whether a new step must wait for a timer; `is_own` if it is in no branch."""

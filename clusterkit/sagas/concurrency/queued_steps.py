@@ -87,7 +87,7 @@ class QueuedSteps:
                 await self._waits.wait_without_row(name)
             else:
                 await self._waits.wait_for_wake(name, may_park=False)
-        self._waits.rest.resume(name)
+        self._waits.resume(name)
 
     def discard(self, name: str) -> None:
         """Note that a try or a verb has ended."""

@@ -69,7 +69,7 @@ class RunningTries:
                 remedy="a later step or the hook waits for this try; cancel its branch, "
                 "as a task group does, or give the step a timeout=",
             )
-            limit = inf if self._commits.record.spec.is_saga else PLAIN_LIMIT
+            limit = inf if self._commits.is_saga else PLAIN_LIMIT
             with trio.move_on_after(limit - WARN_AFTER):
                 await barrier.wait()
             while not barrier.is_set():

@@ -37,6 +37,7 @@ class TakingWaits:
     def __init__(self, record: TaskRecord, waits: StepWaits, order: StepOrder) -> None:
         self.outrun: set[str] = set()
         self._record, self._waits, self._order = record, waits, order
+        self._deadlines, self._volatile = waits.deadlines, waits.volatile
 
     def __repr__(self) -> str:
         return f"<TakingWaits of {self._record.label} outrun={len(self.outrun)}>"
@@ -51,7 +52,7 @@ class TakingWaits:
             if earlier in self._waits.open:
                 self.outrun.add(name)
                 return False
-        self._waits.volatile.hold_timers(name)
+        self._volatile.hold_timers(name)
         await self._order.make_passes(is_branch=is_branch)
         return True
 
@@ -60,12 +61,12 @@ class TakingWaits:
         """Surround the next turn of a condition that is outrun."""
         self.outrun.remove(name)
         try:
-            await self._waits.deadlines.lead(name)
+            await self._deadlines.lead(name)
             while (earlier := self._earlier()) is not None:
                 await self._waits.wait_for_end(name, earlier)
             yield
         finally:
-            self._waits.deadlines.discard(name)
+            self._deadlines.discard(name)
 
     def _earlier(self) -> str | None:
         """Return a verb that is about to return its outcome."""

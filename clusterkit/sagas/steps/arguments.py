@@ -1,4 +1,9 @@
-"""The arguments of a step: their copies for a try, and their digest for a later start."""
+"""Copies and compares the arguments of a step.
+
+A replay does not call a finished step, so it would miss any change that the step made to its
+arguments. Each try of a saga therefore gets copies. The step's row also keeps a digest of the
+arguments, by which a later run notices that it has computed other ones.
+"""
 
 from __future__ import annotations
 
@@ -101,7 +106,7 @@ def _fixed_parts(value: Any) -> Sequence[Any]:
     return value if issubclass(cls, tuple) and hasattr(cls, "_fields") else ()
 
 
-class Snapshot:
+class ArgumentSnapshot:
     """The contents of one run's arguments, before a try could change them.
 
     Unlike a digest, it can look into mutable dataclasses and pydantic models. Those may be
@@ -112,7 +117,7 @@ class Snapshot:
         self._parts: dict[int, tuple[object, list[Any]]] = {}  # the object keeps its id
 
     def __repr__(self) -> str:
-        return f"<Snapshot of {len(self._parts)} objects>"
+        return f"<ArgumentSnapshot of {len(self._parts)} objects>"
 
     def add(self, root: object) -> None:
         """Note all that an object contains, unless it is known."""
@@ -123,7 +128,7 @@ class Snapshot:
                 self._parts[id(value)] = value, parts
                 waiting += parts
 
-    def texts(self, root: object, other: Snapshot) -> set[str]:
+    def texts(self, root: object, other: ArgumentSnapshot) -> set[str]:
         """Return the compared values in an object, without what another run shares."""
         waiting, seen, texts = [root], set(), set()
         while waiting:

@@ -1,9 +1,14 @@
-"""`StepCommits`: the turns and commits that one run of a task waits for."""
+"""`StepCommits`: connects one run of a task to its entity and the store.
+
+A task runs concurrently with its entity's handlers, but may change stored steps only in a
+*turn*, which is a transaction of that entity. This class queues such turns in the mailbox, and
+waits for their commits. Once the run is over, it refuses them.
+"""
 
 from __future__ import annotations
 
 from functools import partial
-from math import inf
+from math import ceil, inf
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 import trio
@@ -21,6 +26,7 @@ if TYPE_CHECKING:
     from clusterkit.sagas.task_record import TaskRecord
     from clusterkit.store.clock_guard import ClockGuard
     from clusterkit.store.tasks.step_notes import Notes
+    from clusterkit.store.tasks.step_rows import Step
 
 Change: TypeAlias = "Callable[[Turn], None]"
 
@@ -38,8 +44,11 @@ class StepCommits:
         tasks: The tasks of its entity.
         record: The record of its task, which has the stored steps.
         run: The run of that task.
-        runtime: That of its node.
+        activation: The object that runs its entity on this host.
+        runtime: The runtime of its node.
+        now: Returns the time of its node, in seconds.
         clock: Has the time of its store.
+        is_saga: Whether the task is a saga.
         is_secret: Whether the task's values and errors stay out of logs.
         loop: Stands for trio or asyncio, whichever runs the task's code.
         new_event: Makes an event for `begin_turn`, which the task's own loop can await.
@@ -50,10 +59,13 @@ class StepCommits:
 
     def __init__(self, tasks: DurableTasks, record: TaskRecord, run: Run) -> None:
         self.tasks = tasks
+        self.activation = tasks.activation
         self.record = record
         self.run = run
         self.runtime = tasks.activation.runtime
+        self.now = self.runtime.now
         self.clock: ClockGuard = tasks.activation.durables.tables.clock
+        self.is_saga = record.spec.is_saga
         self.is_secret = is_secret(type(tasks.server), run.name)
         self.loop = tasks.server._clusterkit_runner  # noqa: SLF001
         self.new_event: Callable[[], Event] = self.loop.new_event
@@ -72,6 +84,15 @@ class StepCommits:
     def is_alive(self) -> bool:
         """Whether the run has neither ended nor been cancelled."""
         return not self.run.is_cancelled and self.run.outcome is None
+
+    @property
+    def is_entity_leaving(self) -> bool:
+        """Whether a move or a shutdown has begun, so that no try may begin."""
+        return self.activation.host.holds.is_leaving(self.activation)
+
+    def age(self) -> int:
+        """Return the seconds since the run began, rounded up."""
+        return ceil(self.now() - self.run.began)
 
     def require_alive(self) -> None:
         """Raise `NoTurn` if the task is over."""
@@ -96,7 +117,7 @@ class StepCommits:
         if self.is_stopped and not outlasts_stop:
             settled.set()
             return None
-        turn, began = self.tasks.begin_turn(self.run.name), self.runtime.now()
+        turn, began = self.tasks.begin_turn(self.run.name), self.now()
         turn.observe(settle)
         return turn
 
@@ -112,7 +133,7 @@ class StepCommits:
                 change(turn)
                 turn.activation.end(turn)
 
-        self.tasks.activation.queue_callback(run_turn, self.run.name)
+        self.activation.queue_callback(run_turn, self.run.name)
 
     async def commit(self, change: Change, *, outlasts_stop: bool = False) -> None:
         """Call a function in a turn, and wait for its commit. A cancellation leaves it queued."""
@@ -129,16 +150,15 @@ class StepCommits:
         A commit compares the revision, too. But no later turn may be unconfirmed, since it
         may have cancelled the task, or changed what the step sees.
         """
-        activation = self.tasks.activation
         return (
-            self.runtime.now() <= self._current_until
+            self.now() <= self._current_until
             and self.is_alive
             and not self.is_stopped
             and not self.loop.is_cancelling()  # an ending loop does not tell the run
-            and activation.state == "running"
-            and activation.turn is None
-            and activation.is_settled
-            and not activation.has_failed_to_save()
+            and self.activation.state == "running"
+            and self.activation.turn is None
+            and self.activation.is_settled
+            and not self.activation.has_failed_to_save()
         )
 
     async def check(self) -> None:
@@ -147,9 +167,9 @@ class StepCommits:
         That host may have finished the step.
         """
         for _ in range(2):
-            began = self.runtime.now()
+            began = self.now()
             await self.commit(lambda _: None)
-            if self.runtime.now() - began <= SLOW_CHECK:
+            if self.now() - began <= SLOW_CHECK:
                 break
 
     async def wait_for(self, settled: Event) -> None:
@@ -165,7 +185,11 @@ class StepCommits:
     def note_current(self) -> None:
         """Note that the task has just waited for a turn that the store has confirmed."""
         outdated = self._confirmed_at + SLOW_CHECK
-        self._current_until = min(self.runtime.now() + AT_ONCE, outdated)
+        self._current_until = min(self.now() + AT_ONCE, outdated)
+
+    def save(self, name: str, step: Step, turn: Turn) -> None:
+        """Let a turn store a step as it is. `StepOutcomes.save` adds the notes for a replay."""
+        self.tasks.steps.save(turn, self.record, name, step)
 
     def noting(self, notes: Notes, *names: str) -> Change:
         """Return a change of the notes of stored steps; see `Step.noted`."""

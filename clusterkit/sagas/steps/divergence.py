@@ -1,13 +1,16 @@
-"""Notices that a task does not repeat what it did at an earlier start.
+"""Notices that a task *diverges*: it does not repeat what it did at an earlier start.
 
-A deploy may change a task's path, so a run is compared only with the steps that its own
-node has stored since that started. The note `origin` of a step says so. A step at which a saga
-has diverged gets the note `diverged`. All nodes compare it, until a run repeats it.
+Say a saga chooses its next step by the time of day. After a restart it may skip a stored step,
+or give it other arguments. Going on could repeat an effect, so the saga becomes stuck.
 
-So does a step that a bug has led to, as under `finally`. Otherwise an order could be refunded
-for a bad deploy, and shipped after its rollback.
+A deploy may change a task's path on purpose. So a run is compared only with the steps that its
+own node has stored since that node started; the note `origin` of a step names the node. The
+steps of other nodes are compared only for moved work; see `moved_work.py`.
 
-The steps of other nodes are compared only for moved work; see `moved_work.py`.
+There are two exceptions, which get the note `diverged`. All nodes compare such a step, until a
+run repeats it. The first is a step at which a saga has already diverged. The second is a step
+that a bug has led to, for example under `finally`. Without the note, an order could be refunded
+because of a bad deploy, and shipped after the rollback.
 """
 
 from __future__ import annotations
@@ -64,6 +67,8 @@ class DivergenceCheck:
         self.stuck_by: BaseException | None = None
         self._commits, self._waits, self._restarts = commits, waits, restarts
         self._record = record = commits.record
+        self._run, self._loop = commits.run, commits.loop
+        self._node_id = commits.tasks.recovery.node_id
         self._method_task: object = None  # of trio or asyncio; others are branches
         self._origins: dict[str, tuple[object, int, str]] = {}  # of unfinished steps
         self._digests = own = dict[str, str]()  # of the steps that it compares
@@ -75,10 +80,10 @@ class DivergenceCheck:
         self._outer_error: BaseException | None = None  # if run in an `except`
         is_unwinding = record.undoes and not commits.ends_if_asked  # it is no replay
         for name, step in () if is_unwinding else record.all_steps().items():
-            if step.notes.diverged and record.spec.is_saga:
+            if step.notes.diverged and commits.is_saga:
                 self._required[name] = None
             node, is_own, arguments = step.notes.origin or (None, 0, "")
-            if node == commits.tasks.recovery.node_id or step.notes.diverged:
+            if node == self._node_id or step.notes.diverged:
                 self._digests[name] = arguments
                 if is_own and step.status != CANCELLED:
                     self._expected[name] = step
@@ -87,7 +92,7 @@ class DivergenceCheck:
         # The digests of a secret task differ in each process.
         is_compared = foreign and not commits.is_secret
         self._moved = MovedWork(commits, foreign, own) if is_compared else None
-        is_replay = record.spec.is_saga and not is_unwinding
+        is_replay = commits.is_saga and not is_unwinding
         self.failures = self._past_failures() if is_replay else {}
 
     def __repr__(self) -> str:
@@ -134,8 +139,8 @@ class DivergenceCheck:
         name = next(filter(self._digests.__contains__, self.failures), None)
         if name is None and self._waits.volatile.has_queued_branch():
             name = next(iter(self.failures), None)
-        waited = self._commits.runtime.now() - began
-        if name and waited >= OVERDUE_AFTER and not self._waits.volatile.has_timer():
+        waited = self._commits.now() - began
+        if name and waited >= OVERDUE_AFTER and not self._waits.has_timer():
             self._diverge(
                 [name],
                 "has failed, but this start comes to a new step of a branch before it; "
@@ -146,13 +151,13 @@ class DivergenceCheck:
     @property
     def is_in_method(self) -> bool:
         """Whether the calling code is the method itself, and no branch."""
-        return self._commits.loop.current_task() is self._method_task
+        return self._loop.current_task() is self._method_task
 
     async def follow(self, start: _Start, admit: _Start) -> Any:
         """Await the method of the task once it is admitted, and compare its end."""
         await admit()
         method = start()
-        self._method_task = self._commits.loop.current_task()
+        self._method_task = self._loop.current_task()
         self._outer_error = sys.exception()
         try:
             result = await method
@@ -181,13 +186,13 @@ class DivergenceCheck:
         self._required.pop(name, None)
         if self.failures:
             self._pass_failures(name, is_own=is_own)
-        if record.spec.is_saga and sys.exception() is not self._outer_error:
+        if commits.is_saga and sys.exception() is not self._outer_error:
             self._enter_handler(name)
         is_same = not self._restarts or self._restarts.repeats(
             name, record.steps.get(name), [function, *args]
         )
         if (step := record.acted(name)) is None:
-            self._origins[name] = commits.tasks.recovery.node_id, int(is_own), arguments
+            self._origins[name] = self._node_id, int(is_own), arguments
             step = record.open_steps.get(name)
         elif self._digests.get(name, arguments) != arguments or not is_same:
             self._diverge([name], "gets other arguments than when it ran")
@@ -195,7 +200,12 @@ class DivergenceCheck:
         elif not is_own:
             self._of_branches.append(step)
         if self._moved and (moved := self._moved.find(name, function, args, arguments)):
-            self._report_moved(*moved)
+            finished, other = moved
+            self._diverge(
+                [finished],
+                f"has run with the arguments that {other!r} now gets; "
+                "name each step by its item, and not by its place",
+            )
         if step is None:
             if is_own and self._expected:
                 self._check_skipped(f"begins the new step {name!r}")
@@ -204,10 +214,9 @@ class DivergenceCheck:
 
     def _enter_handler(self, name: str) -> None:
         """Note a step under `except` or `finally`. For a sure bug, none begins."""
-        run = self._commits.run
         for error in _bugs_in(sys.exception()):
             self._handled.append((name, error))
-            if is_sure_bug(error, type(run.tasks.server), type(run)):
+            if is_sure_bug(error, type(self._run.tasks.server), type(self._run)):
                 self.make_stuck(error)
 
     def check_required(self) -> None:
@@ -215,14 +224,12 @@ class DivergenceCheck:
 
         A simulated restart follows a step that the saga has awaited alone, so that is one.
         """
-        if not self._digests:
-            return
         last = self._restarts.last if self._restarts else None
         name = next(iter(self._required), None if last in self._expected else last)
         if (
             name in self._digests
             and self._commits.is_alive
-            and not self._waits.volatile.has_timer()
+            and not self._waits.has_timer()
         ):
             self._diverge([name], "is stored, but this start does not come to it")
 
@@ -241,16 +248,9 @@ class DivergenceCheck:
         if not any(one.began < end < one.began + one.took for one in self._of_branches):
             self._diverge(names, f"is stored, but this start skips it and {then}")
 
-    def _report_moved(self, finished: str, other: str) -> None:
-        what = (
-            f"has run with the arguments that {other!r} now gets; "
-            "name each step by its item, and not by its place"
-        )
-        self._diverge([finished], what)
-
     def _diverge(self, names: list[str], what: str) -> None:
         remedy = REMEDY
-        if self._waits.volatile.has_timer():
+        if self._waits.has_timer():
             remedy += (
                 "; a timer of the loop begins anew, so use run.sleep() or timeout="
             )
@@ -259,7 +259,7 @@ class DivergenceCheck:
                 "it ran under `except` or `finally` for a bug; check its effect, then "
                 "`tasks retry` or `tasks cancel`"
             )
-        elif self._record.spec.is_saga:
+        elif self._commits.is_saga:
             self._mark(*names, diverged=True)
         self.report(names[0], what, remedy)
 
@@ -275,17 +275,17 @@ class DivergenceCheck:
             remedy: What the author of the task should change.
         """
         commits, record = self._commits, self._record
-        if commits.is_secret or not record.spec.is_saga:  # secrets hide an error's text
+        if commits.is_secret or not commits.is_saga:  # secrets hide an error's text
             commits.report("task_diverged", name, reason=f"it {what}", remedy=remedy)
-        if record.spec.is_saga:
+        if commits.is_saga:
             self.make_stuck(ConfigError(f"{record.label_of(name)} {what}; {remedy}"))
 
     def make_stuck(self, error: BaseException) -> NoReturn:
         """Cancel the run, and let it end as stuck, whatever the task catches or returns."""
         if self.stuck_by is None:
             self.stuck_by = error
-        self._commits.run.cancel()
-        raise self._commits.run.no_turn()
+        self._run.cancel()
+        raise self._run.no_turn()
 
     def noted(self, name: str, step: Step) -> Step:
         """Return a step that is about to be stored, with its origin."""

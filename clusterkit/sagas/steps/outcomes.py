@@ -1,4 +1,8 @@
-"""`StepOutcomes`: turns the result or the error of a try into a stored step, and reads it back."""
+"""`StepOutcomes`: stores the result or the error of a try, and reads it back.
+
+When a try ends, its step is finished, retried later, or held for an operator. This module writes
+the row that says which. The task gets its outcome only from that row, so all runs get the same.
+"""
 
 from __future__ import annotations
 
@@ -42,7 +46,7 @@ if TYPE_CHECKING:
 
     from clusterkit.actors.tasks.run import StepCall
     from clusterkit.durable.turn import Turn
-    from clusterkit.sagas.concurrency.precedence import Precedence
+    from clusterkit.sagas.concurrency.sequencer import VerbSequencer
     from clusterkit.sagas.steps.commits import StepCommits
 
 
@@ -54,25 +58,23 @@ class StepOutcomes:
 
     Attributes:
         holds: The errors that hold a step for an operator and are not stored yet, by step.
+        codec_for: Returns the codec for the results of a verb and its function.
     """
 
-    def __init__(self, commits: StepCommits, precedence: Precedence) -> None:
-        self._tasks, self._record = commits.tasks, commits.record
-        self._commits, self._precedence = commits, precedence
+    def __init__(self, commits: StepCommits, sequencer: VerbSequencer) -> None:
+        self._record = commits.record
+        self._commits, self._sequencer = commits, sequencer
         self._runtime, self._clock = commits.runtime, commits.clock
         self._cls, self._is_secret = type(commits.tasks.server), commits.is_secret
         self.holds: dict[str, Exception] = {}
-
-    def codec_for(self, verb: str, function: Callable[..., Any]) -> Codec:
-        """Return `codec_in` for the class of its entity."""
-        return codec_in(self._cls, verb, function, is_secret=self._is_secret)
+        self.codec_for = partial(codec_in, self._cls, is_secret=self._is_secret)
 
     def encode(self, name: str, codec: Codec, value: Any) -> bytes:
         """Encode the result of a step. If that fails, a saga waits, since the step has acted."""
         try:
             return codec.encode(value)
         except Exception as error:
-            if self._record.spec.is_saga:
+            if self._commits.is_saga:
                 self.holds.setdefault(name, error)
             raise
 
@@ -97,7 +99,7 @@ class StepOutcomes:
         """Store the result or the error of a try; `call` has the options of a `run.step`."""
         result = outcome if isinstance(outcome, bytes) and step.verb == "step" else b""
         refusal = refusal_of(self._record, result)
-        hold = self.holds.pop(name, refusal if self._record.spec.is_saga else None)
+        hold = self.holds.pop(name, refusal if self._commits.is_saga else None)
         if hold is not None:  # for an operator; the task does not see the error
             self.save(name, self.with_error(step, hold, Cause.UNSAFE), turn, hold)
             return
@@ -123,7 +125,7 @@ class StepOutcomes:
                 error = rebuilt(type(error), (), {"code": error.code})
             fault = encode_error(self._runtime, self._runtime.here, error)
             copy = error_in(self._runtime, fault)
-            report_changes(self._tasks, self._record, name, error, copy)
+            report_changes(self._commits.tasks, self._record, name, error, copy)
             step = step._replace(status=REJECTED, result=fault)
         elif is_last_try or any(isinstance(each, KeyReused) for each in errors):
             step = step._replace(status=FAILED, retry=0)
@@ -174,8 +176,8 @@ class StepOutcomes:
         """Let a turn store a step with new `fields`; `error` is that of the try before it."""
         if not self._record.has_ended:  # or this turn has deleted the entity
             step = step._replace(took=max(self._clock.now() - step.began, 0), **fields)
-            step = self._precedence.noted(name, step)
-            self._tasks.steps.save(turn, self._record, name, step)
+            step = self._sequencer.noted(name, step)
+            self._commits.save(name, step, turn)
             turn.after_commit(partial(report_step, self._commits, name, step, error))
 
     def decode(
@@ -208,7 +210,7 @@ class StepOutcomes:
 
     def store_again(self, name: str, turn: Turn) -> None:
         """Let a turn note that a finished step can be read again."""
-        self._tasks.steps.save(turn, self._record, name, self._record.steps[name])
+        self._commits.save(name, self._record.steps[name], turn)
 
 
 def codec_in(

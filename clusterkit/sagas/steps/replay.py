@@ -25,7 +25,8 @@ class Replay:
         self._names: dict[str, None] = {}
         self.unreached = dict.fromkeys(record.all_steps())
         self.reached_at: dict[str, int] = {}
-        self._last_end = record.id if attempt > 1 else NEVER  # of the steps so far
+        # When the steps so far have ended. An undo has a row before its first try.
+        self._last_end = record.id if attempt > 1 and not record.is_undoing else NEVER
 
     def __repr__(self) -> str:
         return f"<Replay of {self._record.label} unreached={len(self.unreached)}>"

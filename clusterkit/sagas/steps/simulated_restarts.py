@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
-from clusterkit.sagas.steps.arguments import Snapshot
+from clusterkit.sagas.steps.arguments import ArgumentSnapshot
 
 if TYPE_CHECKING:
     from clusterkit.sagas.steps.runner import StepRunner
@@ -42,7 +42,7 @@ class SimulatedRestarts:
         self.is_due = False
         self.timeouts: set[str] = set()
         # Each is kept until a run repeats it.
-        self._arguments: dict[str, tuple[Snapshot, Any]] = {}
+        self._arguments: dict[str, tuple[ArgumentSnapshot, Any]] = {}
         self.begin()
 
     def __repr__(self) -> str:
@@ -51,7 +51,7 @@ class SimulatedRestarts:
     def begin(self) -> None:
         """Note that a run begins."""
         self._is_restart, self.is_due = self.is_due, False
-        self._snapshot = Snapshot()
+        self._snapshot = ArgumentSnapshot()
         self._saved = 0.0  # the seconds of the run that its stored steps save the next
         self._saved_before: dict[str, float] = {}  # each unfinished step
 
@@ -85,7 +85,7 @@ class SimulatedRestarts:
         if (before := self._saved_before.pop(name, None)) is None:
             return
         run, commits, waits = runner.run, runner.commits, runner.waits
-        now = commits.runtime.now()
+        now = commits.now()
         self._saved = max(self._saved, before + now - waits.open[name])
         stored = self.timeouts & commits.record.open_steps.keys()
         if (
@@ -94,9 +94,9 @@ class SimulatedRestarts:
             and now - run.began - self._saved <= MAX_REPEATED
             and self.last not in runner.replay.unreached  # or it may never advance
             and commits.is_alive
-            and not (run.turns or waits.deferral.is_entity_leaving)
+            and not (run.turns or commits.is_entity_leaving)
             and waits.volatile.loss() is None
-            and not runner.precedence.cancelled.unstored
+            and not runner.cancelled.unstored
         ):
             self.left, self.last, self.is_due = self.left - 1, name, True
             run.cut()

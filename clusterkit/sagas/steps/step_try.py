@@ -1,4 +1,8 @@
-"""`StepTry`: one try of a step, as the code in it sees it. It gives that code its id."""
+"""`StepTry`: one try of a step, as the code in it sees it.
+
+The function of a step may ask for its `message_id`, or for the number of its try. A context
+variable holds the current `StepTry`, which has those answers.
+"""
 
 from __future__ import annotations
 
@@ -54,10 +58,11 @@ class StepTry:
         self.verb = step.verb
         self.number = step.tries + 1
         self.step_began = step.began
-        self.started = runner.commits.runtime.now()
+        self.started = runner.commits.now()
         self.since = min(step.began, runner.replay.reached_at[name])
         self.is_open = False
         self.once_ids: set[str] | None = None
+        self._open, self._holds = runner.tries.open, runner.outcomes.holds
         self._gate = runner.tasks.activation.gate  # a restart replaces it
         self._ends: list[Callable[[BaseException | None], None]] = []
 
@@ -66,7 +71,7 @@ class StepTry:
 
     def __enter__(self) -> Self:
         self.is_open = True
-        self.runner.tries.open[self.name] = self
+        self._open[self.name] = self
         _current.set(self)
         begin_work()
         if self.verb != "until":
@@ -83,13 +88,13 @@ class StepTry:
         traceback: TracebackType | None,
     ) -> None:
         self.is_open = False
-        self.runner.tries.open.pop(self.name, None)
+        self._open.pop(self.name, None)
         _current.set(None)
         while self._ends:
             with self._logging_errors():
                 self._ends.pop()(error)
-        if error is None and self.name in self.runner.outcomes.holds:
-            raise self.runner.outcomes.holds[self.name]
+        if error is None and self.name in self._holds:
+            raise self._holds[self.name]
 
     @contextmanager
     def _logging_errors(self) -> Iterator[None]:
@@ -109,7 +114,7 @@ class StepTry:
     def hold(self, error: Exception) -> None:
         """Let the step wait for an operator with this error, however the try ends."""
         if self.is_open:
-            self.runner.outcomes.holds[self.name] = error
+            self._holds[self.name] = error
 
     @property
     def is_cut_by_outage(self) -> bool:

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
 
-class Expiry(NamedTuple):
+class WaitExpiry(NamedTuple):
     """When a wait ends: after some microseconds, or, if it `is_absolute`, at that time."""
 
     microseconds: int
@@ -28,16 +28,16 @@ class Expiry(NamedTuple):
         return max(end, 1) if end < NEVER else 0
 
 
-NO_EXPIRY: Final = Expiry(NEVER)
+NO_EXPIRY: Final = WaitExpiry(NEVER)
 
 SHORTEST_PAUSE: Final = SECOND // 10
 """The least pause after a `RetryAfter`, so that a time that has passed makes no busy loop."""
 
 
-def checked_expiry(when: object, what: str) -> Expiry:
-    """Return a duration or a datetime as an `Expiry`. A duration below 0 has passed."""
+def checked_expiry(when: object, what: str) -> WaitExpiry:
+    """Return a duration or a datetime as a `WaitExpiry`. A duration below 0 has passed."""
     if isinstance(when, datetime):
-        return Expiry(checked_moment(when, what), is_absolute=True)
+        return WaitExpiry(checked_moment(when, what), is_absolute=True)
     seconds: Any = to_seconds(when)
     is_number = isinstance(seconds, int | float) and type(seconds) is not bool
     if not is_number or not -inf <= seconds <= inf:  # NaN is not
@@ -45,7 +45,7 @@ def checked_expiry(when: object, what: str) -> Expiry:
             f"{what} must be seconds or a timedelta, or a datetime with a time zone, "
             f"not {when!r:.100}"
         )
-    return Expiry(round(min(max(seconds, 0) * 1_000_000, NEVER)))
+    return WaitExpiry(round(min(max(seconds, 0) * 1_000_000, NEVER)))
 
 
 def requested_retry(errors: Iterable[BaseException], now: int) -> int:

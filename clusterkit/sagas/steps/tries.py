@@ -1,10 +1,12 @@
-"""The tries of a `step` and of a `sleep`, which happen beside the turns of their entity.
+"""The tries of a `step` and of a `sleep`, which run concurrently with the entity's handlers.
 
-    pause ─ slot ─ lane ─ check of the revision ─ the function ─ commit of its outcome
+Before the function of a step is called, its try waits for up to four things: the pause after a
+failed try, a slot of its limit, the host's admission control (a *lane*), and the store's
+confirmation that no other host has changed the entity. Afterwards it commits its outcome.
 
-Each wait may outdate what came before it: the entity begins to move, the slot is lost, or a
-deadline passes. The try then gives back what it holds, and its step *waits anew*. That is no
-failed try. `turn.py` has the tries of an `update` and an `until`.
+During each wait, the entity may begin to move, the slot may be lost, or a deadline may expire.
+The try then gives back what it holds, and its step *waits anew*. That does not count as a failed
+try. `turn.py` has the tries of an `update` and an `until`.
 """
 
 from __future__ import annotations
@@ -30,7 +32,7 @@ if TYPE_CHECKING:
     from clusterkit.runtime.process.loop import Ticket
     from clusterkit.sagas.steps.outcomes import Codec
     from clusterkit.sagas.steps.runner import StepRunner
-    from clusterkit.sagas.steps.time_arguments import Expiry
+    from clusterkit.sagas.steps.time_arguments import WaitExpiry
 
 
 Tried: TypeAlias = tuple[Step, bytes | BaseException, bool]
@@ -66,8 +68,7 @@ class StepTries:
                 await runner.waits.deadlines.wait(self.name)
                 step = with_function(tried[0], self.call.function, runner.tasks.server)
                 await self._store(step, tried)
-                if self.call.limit is not None:
-                    runner.precedence.queued.discard(self.name)
+                runner.sequencer.end_try(self.name)
         finally:
             del tried  # an error's traceback may hold this frame
 
@@ -80,7 +81,7 @@ class StepTries:
                 ticket = await enter_lane(runner, name, self.call.function)
             if ticket is None or (step := await self._confirm()) is None:
                 return None
-            runner.tries.branches[name] = runner.commits.loop.current_task()
+            runner.tries.branches[name] = runner.loop.current_task()
             if self.call.limit is not None:
                 step = runner.tries.slots[name].start(step)
             has_acted, seconds = False, self.call.timeout
@@ -95,7 +96,7 @@ class StepTries:
                 if not runner.run.is_failure(error):
                     raise
                 await self._after_failure()
-                is_plain = not runner.run.spec.is_saga
+                is_plain = not runner.commits.is_saga
                 return step, error, has_acted or (is_plain and has_mistake(error))
         finally:
             runner.tries.branches.pop(name, None)
@@ -110,7 +111,7 @@ class StepTries:
         if self.call.limit is not None:
             runner.commits.require_alive()
             runner.tries.discard(name)
-            runner.commits.loop.watch_executors(runner.tasks.server)
+            runner.loop.watch_executors(runner.tasks.server)
             slot = StepSlot(runner, name, self.call.limit, self.call.priority)
             runner.tries.slots[name] = slot
             await slot.wait(is_unbegun=is_unbegun)
@@ -125,7 +126,7 @@ class StepTries:
         elif trio.lowlevel.in_trio_task():
             await trio.lowlevel.checkpoint_if_cancelled()
         if (
-            runner.waits.deferral.is_entity_leaving
+            runner.commits.is_entity_leaving
             or (self.call.limit and not runner.tries.slots[name].is_valid)
             or (runner.passed.is_used and runner.passed.is_late(name))
         ):
@@ -136,14 +137,14 @@ class StepTries:
         """Call the function. A timeout cannot cancel its threads, so they are noted."""
         runner, call = self._runner, self.call
         # A later start would miss the changes that a try makes to its arguments.
-        args = copies_of(call.args) if runner.run.spec.is_saga else call.args
+        args = copies_of(call.args) if runner.commits.is_saga else call.args
         if seconds is not None or self._watches_threads:
             runner.threads.watch(self.name)
         work = result_of(call.function(*args))
         if seconds is None:
             return work
         late = f"the try has taken more than timeout={seconds:g} s"
-        return runner.commits.loop.await_within(seconds, work, late)
+        return runner.loop.await_within(seconds, work, late)
 
     async def _after_failure(self) -> None:
         """Let a subclass wait before a failure is stored. The try still has its slot."""
@@ -170,10 +171,10 @@ async def pause(runner: StepRunner, name: str) -> None:
             await runner.outcomes.commit(name, step, status=OPEN)
         else:
             await runner.waits.wait(name)
-    if runner.waits.deferral.is_entity_leaving:
+    if runner.commits.is_entity_leaving:
         runner.tries.discard(name)
         await runner.waits.deferral.defer(name)
-    runner.waits.rest.resume(name)
+    runner.waits.resume(name)
 
 
 async def enter_lane(runner: StepRunner, name: str, function: object) -> Ticket | None:
@@ -197,7 +198,7 @@ async def enter_lane(runner: StepRunner, name: str, function: object) -> Ticket 
 
 
 async def try_sleep(
-    runner: StepRunner, name: str, expiry: Expiry, *, is_timer: bool
+    runner: StepRunner, name: str, expiry: WaitExpiry, *, is_timer: bool
 ) -> None:
     """Store a deadline, wait for it, or store that it has passed."""
     step = runner.waits.current(name, "sleep", expiry)

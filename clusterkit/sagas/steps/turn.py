@@ -1,7 +1,9 @@
-"""`StepTurn`: one try of an `update` or an `until`, as a turn of its entity.
+"""`StepTurn`: one try of an `update` or an `until`.
 
-The function runs in the task, as the block of `run.turn()` does. But its errors only undo
-the turn, and so does a cancellation. A condition that stays false does not wait for the store.
+The functions of these verbs use the entity's state, so each try is a *turn*: a transaction of
+the entity, during which no handler runs. The function runs in the task, as the block of
+`run.turn()` does. If it raises or is cancelled, the turn is only rolled back. A condition that
+stays false has nothing to commit, so it does not wait for the store.
 """
 
 from __future__ import annotations
@@ -43,14 +45,16 @@ class StepTurn(TaskTurn):
     ) -> None:
         super().__init__(runner.run)
         self._runner, self._name, self._step = runner, name, step
+        self._commits, self._volatile = runner.commits, runner.waits.volatile
         self._condition = condition
+        self._conditions = runner.tasks.parking.conditions
         # A new deadline is stored only if it comes from a steady time.
         is_new = step.deadline and name not in runner.record.open_steps
         self._is_valid = runner.commits.clock.is_steady or not is_new
         self._outcome: bytes | BaseException | None = None
         self._has_outcome = False
         self._is_gated = True
-        self._settled = runner.commits.new_event()
+        self._settled = self._commits.new_event()
 
     async def call(self, function: Callable[..., Any], args: Sequence[Any]) -> None:
         """Run the function in the turn, and wait until the store confirms that."""
@@ -68,9 +72,9 @@ class StepTurn(TaskTurn):
         finally:
             current_turn.set(None)
             await self.__aexit__(None, None, None)
-        await self._runner.commits.wait_for(self._settled)
+        await self._commits.wait_for(self._settled)
         if self._is_gated:
-            self._runner.commits.note_current()
+            self._commits.note_current()
 
     def _queue(self) -> None:
         if self._condition and self._condition.reservation:  # its place in the mailbox
@@ -80,7 +84,7 @@ class StepTurn(TaskTurn):
 
     async def run_block(self) -> None:
         """Let the function run, and queue its turn for the commit."""
-        if (turn := self._runner.commits.begin_turn(self._settled)) is None:
+        if (turn := self._commits.begin_turn(self._settled)) is None:
             self.refuse()
             return
         self._turn = turn
@@ -113,7 +117,7 @@ class StepTurn(TaskTurn):
         with StepTry(runner, name, self._step):
             codec = runner.outcomes.codec_for(self._step.verb, self._function)
             try:
-                args = copies_of(args) if runner.run.spec.is_saga else args
+                args = copies_of(args) if self._commits.is_saga else args
                 value = await result_of(self._function(*args))
             except LookupError as error:
                 if not (self._condition and is_missing_fact(error)):
@@ -127,10 +131,10 @@ class StepTurn(TaskTurn):
                 raise full
         if not self._condition:
             if len(runner.waits.open) == 1:  # on trio, it looks at each branch
-                runner.waits.volatile.hold_timers(name)
+                self._volatile.hold_timers(name)
             return result
-        taking, is_branch = runner.precedence.taking, not runner.divergence.is_in_method
-        may_keep = await taking.may_keep(name, self._turn, is_branch=is_branch)
+        is_branch = not runner.divergence.is_in_method
+        may_keep = await runner.taking.may_keep(name, self._turn, is_branch=is_branch)
         return result if may_keep else None
 
     def _conclude(self, turn: Turn, outcome: bytes | BaseException | None) -> None:
@@ -141,9 +145,9 @@ class StepTurn(TaskTurn):
             isinstance(outcome, Rejected) and is_final_rejection(outcome)
         )
         if not isinstance(outcome, bytes):
-            runner.waits.volatile.release_timers(name)
-        if condition and name in runner.precedence.taking.outrun:
-            runner.tasks.parking.conditions.discard(condition)
+            self._volatile.release_timers(name)
+        if condition and name in runner.taking.outrun:
+            self._conditions.discard(condition)
             return
         if not (self._is_valid or is_over) or (outcome is None and not condition):
             pass  # the try is repeated when the time is steady, or the timer has ended
@@ -155,7 +159,7 @@ class StepTurn(TaskTurn):
         elif waiting != runner.record.open_steps.get(name):
             runner.outcomes.save(name, waiting, turn)
         if condition and name in runner.waits.open:
-            runner.tasks.parking.conditions.discard(condition)
+            self._conditions.discard(condition)
             if name not in runner.record.steps:
                 false_try = StepTry(runner, name, step) if outcome is None else None
-                runner.tasks.parking.conditions.add(condition, false_try)
+                self._conditions.add(condition, false_try)

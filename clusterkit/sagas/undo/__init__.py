@@ -10,7 +10,7 @@
 2. The *end* is a cancel, which `TaskStatus.asked` stores (`requests`), or the row `END` with
    the method's failure or result (`forward`). Both wait for the marked steps. After the end
    no verb begins, and the method never starts again.
-3. A try with an undo is shielded from the cancellation of its verb (`verbs`). The run is cut
+3. A try with an undo is shielded from the cancellation of its verb (`guard`). The run is cut
    when the last such try and its threads have ended.
 4. The next run has `unwind` as its method. It runs the undos that are due (`effects`), each as
    an ordinary step, which is retried, parked, moved and listed as any other. That run ends as

@@ -1,26 +1,25 @@
-"""What `undo=` and `final=` change in a `run.step` and a `run.child`."""
+"""`run.step` and `run.child` in a saga with `undo=True`.
+
+There, both verbs accept `undo=` and `final=`. Each call gets a `StepGuard`, which implements
+those options. The two classes here call that guard at the right points of a try or a start.
+"""
 
 from __future__ import annotations
 
 from functools import partial
 from math import inf
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import TYPE_CHECKING, Any, cast
 
 from clusterkit.sagas.children.child_step import ChildStep
 from clusterkit.sagas.steps.tries import StepTries, Tried
-from clusterkit.store.tasks.step_rows import UNDO, Step
+from clusterkit.sagas.undo.guard import LAST_TRY, StepGuard
 
 if TYPE_CHECKING:
-    from clusterkit.actors.tasks.run import StepCall
     from clusterkit.durable.turn import Turn
     from clusterkit.sagas.steps.outcomes import Codec
     from clusterkit.sagas.steps.runner import StepRunner
     from clusterkit.sagas.undo.forward import UndoPolicy
-
-
-LAST_TRY: Final = 60.0
-"""Seconds that a try without a `timeout` has to end, once its verb is cancelled.
-After as long, an operator may skip an undo that hangs."""
+    from clusterkit.store.tasks.step_rows import Step
 
 
 class UndoTries(StepTries):
@@ -28,58 +27,34 @@ class UndoTries(StepTries):
 
     _watches_threads = True
 
-    def __init__(self, runner: StepRunner, name: str, call: StepCall) -> None:
-        super().__init__(runner, name, call)
-        self._policy = cast("UndoPolicy", runner.policy)
-        self._is_untried = False  # whether this run has just declared or marked it
-
     async def outcome(self) -> Any:
         """Finish the step. One that neither has an undo nor is final gets plain tries."""
-        runner, policy, name, call = self._runner, self._policy, self.name, self.call
-        await policy.check_undo(name, call)
-        final = policy.is_final(name, call.undo, call.final)
-        step = self if final or call.undo is not None else StepTries(runner, name, call)
+        runner, name, call = self._runner, self.name, self.call
+        self._guard = StepGuard(runner, cast("UndoPolicy", runner.policy), name)
+        await self._guard.check(call, call.final)
+        is_plain = call.undo is None and not self._guard.is_final
+        step = StepTries(runner, name, call) if is_plain else self
         finish = partial(runner.finish_step, step)
-        return await policy.outcome(name, "step", call.function, finish, is_final=final)
+        return await self._guard.outcome("step", call.function, finish)
 
     async def try_and_store(self, codec: Codec) -> None:
         """Make one try in a shield. A final step has one shield around all of its tries."""
-        work = partial(super().try_and_store, codec)
-        if self.name in self._policy.finals.open:
-            await self._policy.admit_final(self.name)
-            await work()
+        if self._guard.is_final:
+            await self._guard.admit_final()
+            await super().try_and_store(codec)
         else:
             seconds = LAST_TRY if self.call.timeout is None else inf
-            await self._policy.shield(self.name, seconds, work)
+            await self._guard.shield(seconds, partial(super().try_and_store, codec))
 
     async def _confirm(self) -> Step | None:
-        policy, name = self._policy, self.name
-        await self._declare()
+        await self._guard.prepare_try()
         step = await super()._confirm()
-        is_wanted = not (policy.finals.is_new(name) or policy.shields[name].is_hurried)
-        if step is None or not (is_wanted or name in self._runner.record.finals):
-            return None
-        is_first, self._is_untried = self._is_untried, False
-        policy.begun.add(name)
-        return step.noted(first=is_first or None)
-
-    async def _declare(self) -> None:
-        """Before the first try, commit the undo, or that the step is final."""
-        policy, name, commits = self._policy, self.name, self._runner.commits
-        if name in policy.undeclared:
-            is_first = commits.record.step(UNDO + name) is None
-            await commits.commit(partial(policy.declare, name))
-            self._is_untried |= is_first
-        elif policy.finals.is_new(name) and not policy.shields[name].is_hurried:
-            policy.begun.add(name)  # a cancellation would leave the turn queued
-            await commits.commit(partial(policy.finals.mark, name))
-            self._is_untried = True
+        return None if step is None else self._guard.begin_try(step)
 
     async def _store(self, step: Step, tried: Tried, **options: bool) -> None:
-        step = self._policy.noted(self.name, step)
-        await super()._store(step, tried, outlasts_stop=True)
-        # Later outcomes must not pass it while it leaves its shield.
-        self._runner.precedence.order.reserve(self.name)
+        await super()._store(self._guard.noted(step), tried, outlasts_stop=True)
+        # Later outcomes must not overtake it while it leaves its shield.
+        self._runner.order.reserve(self.name)
 
 
 class UndoChild(ChildStep):
@@ -95,27 +70,26 @@ class UndoChild(ChildStep):
 
     async def outcome(self, name: str) -> Any:
         """Finish the step, in a shield if it is final."""
-        policy, option = self._policy, False if self.final is None else self.final
-        await policy.check_undo(name, self)
-        final = self._is_final = policy.is_final(name, self.undo, option)
-        finish, task = partial(self._finish, name), self.spec.function
-        return await policy.outcome(name, "child", task, finish, is_final=final)
+        self._guard = StepGuard(self._runner, self._policy, name)
+        await self._guard.check(self, False if self.final is None else self.final)
+        finish = partial(self._finish, name)
+        return await self._guard.outcome("child", self.spec.function, finish)
 
     async def _finish(self, name: str) -> None:
         await self._runner.finish_child(name, self)
-        if self._is_final:  # later outcomes must not pass it while it leaves its shield
-            self._runner.precedence.order.reserve(name)
+        if self._guard.is_final:
+            # Later outcomes must not overtake it while it leaves its shield.
+            self._runner.order.reserve(name)
 
     async def start(self, name: str) -> None:
         """Start the child; a final one only when it may be marked."""
-        await self._policy.admit_final(name)
+        await self._guard.admit_final()
         await super().start(name)
 
     def _save(self, name: str, step: Step, turn: Turn) -> None:
-        policy = self._policy
-        if not self._is_final:
+        if not self._guard.is_final:
             super()._save(name, step, turn)
-        elif name in policy.shields and not policy.shields[name].is_hurried:
-            policy.finals.mark(name, turn, step)
+        elif self._guard.is_wanted():
+            self._policy.finals.mark(name, turn, step)
         if self._runner.record.open_child(name):
-            policy.declare(name, turn)
+            self._guard.declare(turn)

@@ -1,4 +1,8 @@
-"""`Deferral`: leaves the next verbs of a run to the next host, once its entity is leaving."""
+"""`MoveDeferral`: leaves the next verbs of a run to the next host.
+
+When an entity is being handed over or its host is shutting down, a new try might be interrupted
+halfway. So its verb waits here, until the run is interrupted or the entity stays after all.
+"""
 
 from __future__ import annotations
 
@@ -10,26 +14,20 @@ from clusterkit.sagas import attempts
 
 if TYPE_CHECKING:
     from clusterkit.sagas.steps.commits import StepCommits
-    from clusterkit.sagas.waits.rest import Rest
+    from clusterkit.sagas.waits.rest import WaitingVerbs
 
 
-class Deferral:
+class MoveDeferral:
     """Blocks verbs until their run is cut, or the move is called off.
 
     Attributes:
         has_deferred: Whether a verb is left to the next host.
     """
 
-    def __init__(self, commits: StepCommits, rest: Rest) -> None:
+    def __init__(self, commits: StepCommits, rest: WaitingVerbs) -> None:
         self._commits, self._rest, self._runtime = commits, rest, commits.runtime
-        self._activation = commits.tasks.activation
         self.has_deferred = False
         self._woken: trio.Event | None = None
-
-    @property
-    def is_entity_leaving(self) -> bool:
-        """Whether a move or a shutdown has begun, so that no try may begin."""
-        return self._activation.host.holds.is_leaving(self._activation)
 
     async def defer(self, name: str) -> None:
         """Leave a verb to the next host. This returns only if the entity stays after all.
@@ -44,7 +42,7 @@ class Deferral:
         try:
             await self._outlast_move()
         finally:
-            self.has_deferred = self.is_entity_leaving
+            self.has_deferred = self._commits.is_entity_leaving
         self._rest.resume(name)
 
     async def defer_end(self) -> None:
@@ -53,7 +51,7 @@ class Deferral:
             await self._outlast_move()
 
     async def _outlast_move(self) -> None:
-        while self.is_entity_leaving:
+        while self._commits.is_entity_leaving:
             await self._commits.ask(self._block_shielded)
             self._commits.require_alive()
 
@@ -69,7 +67,7 @@ class Deferral:
     async def _watch_move(self, over: trio.Event) -> None:
         """Set an event when the move is called off, or the node ends."""
         try:
-            while self.is_entity_leaving and not over.is_set():
+            while self._commits.is_entity_leaving and not over.is_set():
                 with trio.move_on_after(attempts.MOVE_CHECK):
                     await over.wait()
         finally:

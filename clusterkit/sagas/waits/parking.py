@@ -50,7 +50,7 @@ def may_park(runner: StepRunner) -> bool:
 def _is_amid_batch(runner: StepRunner) -> bool:
     """Return whether a large task has got an outcome or a slot within a day, and awaits more."""
     record = runner.record
-    names = *runner.waits.open, *runner.precedence.cancelled.children
+    names = *runner.waits.open, *runner.cancelled.children
     return (
         len(names) + len(record.steps) > LARGE_BATCH
         and runner.commits.clock.now() - record.last_progress < DAY

@@ -1,7 +1,8 @@
-"""`Rest`: whether all verbs of a run only wait, and what follows from that.
+"""`WaitingVerbs`: notices when all open verbs of a run only wait.
 
-Such a task gives up its place on the host. After `SETTLED` it may be parked, and the deaths of
-its earlier hosts no longer count.
+A host runs a limited number of tasks at once, and each has a *place* in its `TaskRoom`. A task
+that only waits gives its place up. After `SETTLED` seconds it may be parked, which unloads it
+from memory, and the crashes of its earlier hosts no longer count against it.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ SETTLED: Final = 1.0
 two steps needs a moment to begin the next one."""
 
 
-class Rest:
+class WaitingVerbs:
     """The verbs of one run that wait.
 
     Args:
@@ -34,7 +35,6 @@ class Rest:
 
     Attributes:
         waiting: Those that pause, sleep or watch.
-        has_no_place: Whether the task has given up its place in the `TaskRoom`.
     """
 
     def __init__(
@@ -44,7 +44,7 @@ class Rest:
         self._tasks, self._record = commits.tasks, commits.record
         self._order, self._open, self._slots = order, verbs, slots
         self.waiting: dict[str, None] = {}
-        self.has_no_place = False
+        self._has_no_place = False  # whether it has left the `TaskRoom`
         self._changed_at = 0
         self._had_loss = False  # at the last check since that time
 
@@ -66,20 +66,15 @@ class Rest:
         return len(names) + self._order.count_behind(names) == len(self._open)
 
     def resume(self, name: str) -> None:
-        """Note that a verb no longer waits."""
+        """Note that a verb does not wait. If the task has given up its place, it takes one again."""
         self.waiting.pop(name, None)
-        if self.has_no_place:
-            self.take_place()
-
-    def take_place(self) -> None:
-        """Take a place again, unless the task still only waits."""
-        if self._commits.is_alive and not self.is_waiting:
-            self.has_no_place = False
+        if self._has_no_place and self._commits.is_alive and not self.is_waiting:
+            self._has_no_place = False
             self._tasks.room.occupy(self._tasks.activation.name, self._record.id)
 
     def note_waiting(self) -> None:
         """Give up the place, since the task only waits."""
-        self.has_no_place = True
+        self._has_no_place = True
         self._tasks.room.release(self._tasks.activation.name, self._record.id)
         self._tasks.note_activity()
 

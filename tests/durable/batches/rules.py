@@ -24,7 +24,7 @@ from clusterkit.sagas import (
 )
 from clusterkit.sagas.children import inbox, outbox
 from clusterkit.sagas.concurrency import cancelled_steps
-from clusterkit.sagas.concurrency.precedence import Precedence
+from clusterkit.sagas.concurrency.sequencer import VerbSequencer
 from clusterkit.sagas.lifecycle import State
 from clusterkit.sagas.limits import broker, offers, step_slot
 from clusterkit.sagas.limits.slot import Slot
@@ -118,7 +118,7 @@ def expire_no_delivered_offer(has_expired, wait, times):
 
 
 def keep_an_unused_offer(patch):
-    returns(Precedence, "_withdraw_skipped")(patch)
+    returns(VerbSequencer, "_withdraw_skipped")(patch)
     expire_no_delivered_offer(patch)
 
 

@@ -30,12 +30,14 @@ from clusterkit.sagas.undo import (
     declaration,
     effects,
     forward,
+    guard,
     requests,
     unwinding,
     verbs,
 )
 from clusterkit.sagas.undo.final_steps import FinalSteps
 from clusterkit.sagas.undo.forward import UndoPolicy
+from clusterkit.sagas.undo.guard import StepGuard
 from clusterkit.store.tasks.step_rows import DONE, END, FAILED, REJECTED, UNDO
 from tests.core.casts.world import say
 from tests.durable.rules import around, replaces, returns, returns_later
@@ -108,22 +110,22 @@ def start_children_as_plain(child, store, *args):
 
 
 def give_tries_no_time(patch):
-    for module in forward, verbs:
+    for module in guard, verbs:
         patch.setattr(module, "LAST_TRY", 0)
 
 
 def declare_with_the_outcome(patch):
-    async def declare_only_finals(tries):
-        if tries.name not in tries._policy.undeclared:
-            await declare(tries)
+    async def declare_only_finals(step):
+        if step._undeclared is None:
+            await declare(step)
 
     async def store_and_declare(tries, *args):
-        if tries.name in tries._policy.undeclared:
-            await declare(tries)
+        if tries._guard._undeclared is not None:
+            await declare(tries._guard)
         await store(tries, *args)
 
-    declare, store = verbs.UndoTries._declare, verbs.UndoTries._store
-    patch.setattr(verbs.UndoTries, "_declare", declare_only_finals)
+    declare, store = StepGuard.prepare_try, verbs.UndoTries._store
+    patch.setattr(StepGuard, "prepare_try", declare_only_finals)
     patch.setattr(verbs.UndoTries, "_store", store_and_declare)
 
 
@@ -175,7 +177,7 @@ def let_a_cancel_stop_the_undos(cancel, tasks, turn, record):
     (drop_undos if record.is_undoing else cancel)(tasks, turn, record)
 
 
-@wraps(forward, "with_options")
+@wraps(guard, "with_options")
 def undo_without_a_timeout(with_options, row, call):
     return with_options(row, call).noted(timeout=None)
 
@@ -184,9 +186,15 @@ def undo_beside_final_steps(record):
     return record.undoes and (bool(record.status.asked) or END in record.steps)
 
 
-@around(UndoPolicy, "_hurry")
-def cut_final_steps(run, hurry, name, seconds, ended, shield):
-    hurry(run, name, 0 if name in run.finals.open else seconds, ended, shield)
+@around(StepGuard, "_hurry")
+def cut_final_steps(step, hurry, seconds, ended, shield):
+    hurry(step, 0 if step._name in step._finals._open else seconds, ended, shield)
+
+
+@around(StepGuard, "_store_notes")
+def store_no_wait(step, store_notes, turn, **notes):
+    if "outlasts" not in notes:
+        store_notes(step, turn, **notes)
 
 
 @around(StepOrder, "wait_to_leave")
@@ -363,7 +371,7 @@ RULES = {
         leave_without_a_rank, "same_outcome", HANGING_LOSER
     ),
     "a replay knows that a cancellation was waiting": Rule(
-        returns(UndoPolicy, "_store_wait"), "all_undone", CUT_LOSER
+        store_no_wait, "all_undone", CUT_LOSER
     ),
     "a replay notes a loser that has finished": Rule(
         returns(FinalSteps, "add_loser"), "all_undone", FINISHED_LOSER

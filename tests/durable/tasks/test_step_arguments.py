@@ -10,7 +10,7 @@ from typing import NamedTuple
 import pytest
 
 from clusterkit.sagas.steps.arguments import (
-    Snapshot,
+    ArgumentSnapshot,
     copies_of,
     digest,
 )
@@ -88,7 +88,7 @@ def test_a_snapshot_has_the_first_contents_of_what_no_other_run_shares():
     shared, own, ring = Basket("shared"), Basket("a", "remark"), ["b"]
     ring.append(ring)
     root = [shared, own, ring, Slotted("c"), {"d": Line("e")}, partial(len, "f"), 0.5]
-    first, second = Snapshot(), Snapshot()
+    first, second = ArgumentSnapshot(), ArgumentSnapshot()
     first.add(root)
     second.add([shared])
     own.item = "changed"

@@ -1,21 +1,24 @@
-"""`Precedence`: what must come before a verb begins, and before it returns.
+"""`VerbSequencer`: delays the start and the return of a verb until earlier events have happened.
 
-Each other module of this package has one rule. This one applies them in their order.
+When a task has concurrent branches, a verb such as `run.step` cannot always go on at once. For
+example, a replay must return the winner of a race first, and a compensation must wait for the
+tries that are still running. Each other module of this package has one such rule. This module
+applies the rules in the right order, and tells them when a verb opens and closes.
 """
 
 from __future__ import annotations
 
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, Final
 
-from clusterkit.sagas.concurrency.cancelled_steps import CancelledSteps
 from clusterkit.sagas.concurrency.delayed_steps import DelayedSteps
-from clusterkit.sagas.concurrency.expired_timers import ExpiredTimers
 from clusterkit.sagas.concurrency.queued_steps import QueuedSteps
-from clusterkit.sagas.concurrency.step_order import PASSES, StepOrder
-from clusterkit.sagas.concurrency.taking_waits import TakingWaits
+from clusterkit.sagas.concurrency.step_order import PASSES
 from clusterkit.sagas.limits.parked_steps import withdraw_all
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
+
     import trio
 
     from clusterkit.actors.limits import Limit
@@ -30,22 +33,31 @@ CANCEL_PASSES: Final = 4
 """Passes of the loop in which a `task.cancel()` reaches the `run.child` of its branch."""
 
 
-class Precedence:
-    """Holds the verbs of one run back. Each public attribute applies one rule."""
+class VerbSequencer:
+    """Delays the verbs of one run. Its methods are in the order in which a verb uses them."""
 
-    def __init__(self, runner: StepRunner, order: StepOrder) -> None:
+    def __init__(self, runner: StepRunner) -> None:
         commits, waits = runner.commits, runner.waits
         self._commits, self._record, self._waits = commits, runner.record, waits
         self._replay, self._divergence = runner.replay, runner.divergence
-        self._tries, self.order = runner.tries, order
-        self.delayed = DelayedSteps(commits, runner.replay, order, waits)
-        self.expired = ExpiredTimers(commits, waits, runner.divergence)
-        self.cancelled = CancelledSteps(commits, waits)
-        self.queued = QueuedSteps(waits)
-        self.taking = TakingWaits(runner.record, waits, order)
-        kind = runner.tasks.activation.kind
+        self._tries, self._threads = runner.tries, runner.threads
+        self._order, self._loop = runner.order, runner.loop
+        self._expired, self._cancelled = runner.expired, runner.cancelled
+        self._delayed = DelayedSteps(commits, runner.replay, runner.order, waits)
+        self._queued = QueuedSteps(waits)
+        kind = commits.activation.kind
         self._code = kind.lane((runner.run.name, "code"), writes=False)
         self._has_new_step = False
+
+    def enter(self, name: str) -> int:
+        """Open a verb. Return the number of failed branches, which `leave` needs."""
+        self._replay.enter(name)
+        self._waits.enter(name)
+        return self._queued.count_failures()
+
+    def expect_child(self, name: str) -> None:
+        """Note that a verb has a child that cleans up. A compensation must wait for that child."""
+        self._queued.add(name)
 
     async def wait_to_begin(
         self, name: str, verb: str, limit: Limit | None, outcomes: StepOutcomes
@@ -54,21 +66,21 @@ class Precedence:
 
         Returns False if an earlier run has finished the step, or has started its child.
         """
-        self.delayed.enter(name)
+        self._delayed.enter(name)
         step = self._record.step(name)
         if step and step.notes.cancelled is not None:
-            await self.cancelled.wait(name, self.order, self._divergence)
+            await self._cancelled.wait(name, self._order, self._divergence)
         if step and self._record.acted(name):
-            await self.order.enter(name, is_stored=True)
+            await self._order.enter(name, is_stored=True)
             return False
-        barrier, failures = self._tries.barrier, self.queued.failures
+        barrier, failures = self._tries.barrier, self._queued.failures
         if verb == "step":
             self._tries.add(name)
             if limit is not None and not self._waits.current(name, verb).tries:
-                self.queued.add(name)
-        await self.order.enter(name, is_delayed=name in self.delayed.after)
+                self._queued.add(name)
+        await self._order.enter(name, is_delayed=name in self._delayed.after)
         await self._follow_events(name, verb)
-        has_note = name in self.delayed.after or name in self.expired.notes
+        has_note = name in self._delayed.after or name in self._expired.notes
         if has_note and verb == "step":  # the others act only by their commits
             await outcomes.commit(name, self._waits.current(name, verb))
         if (barrier is not None or failures) and verb in _ACTING:
@@ -82,47 +94,39 @@ class Precedence:
             self._divergence.check_required()
         if self._divergence.failures and verb in _ACTING:
             await self._reach_failures(name)
-        if not self._has_new_step:
-            self._withdraw_skipped(name)
-        if self.cancelled.is_used:
-            await self._follow_cancelled(name, acts=verb in _ACTING)
-        if (
-            self._waits.deferral.is_entity_leaving
-            and name not in self._record.open_steps
-        ):
+        if not self._has_new_step and name not in self._record.open_steps:
+            self._withdraw_skipped()
+        if self._queued.children and verb in _ACTING:
+            for _ in range(CANCEL_PASSES):
+                await self._loop.checkpoint()
+        if self._cancelled.unstored:
+            await self._commits.commit(self._cancelled.take())
+        if self._cancelled.children and verb in _ACTING:
+            self._tries.discard(name)
+            await self._cancelled.wait_for_children(name)
+        if self._commits.is_entity_leaving and name not in self._record.open_steps:
             await self._leave_to_next_host(name, verb)
 
     async def _reach_failures(self, name: str) -> None:
         """Hold a branch that has no row back until the failures that may have prevented it."""
         if self._divergence.is_in_method or name in self._record.open_steps:
             return
-        began = self._commits.runtime.now()
+        began = self._commits.now()
         while failure := self._divergence.unreached_failure(began):
             await self._waits.wait_for_end(name, failure)
-            await self.order.settle(name)
+            await self._order.settle(name)
 
-    def _withdraw_skipped(self, name: str) -> None:
+    def _withdraw_skipped(self) -> None:
         """At the first new step, take those that a deploy has removed out of their limits."""
-        if name not in self._record.open_steps:
-            self._has_new_step, activation = True, self._commits.tasks.activation
-            withdraw_all(activation, self._record, self._replay.unreached)
-
-    async def _follow_cancelled(self, name: str, *, acts: bool) -> None:
-        """Store the cancellations so far. A verb that acts also waits for their children."""
-        for _ in range(CANCEL_PASSES if acts and self.queued.children else 0):
-            await self._commits.loop.checkpoint()
-        if self.cancelled.unstored:
-            await self._commits.commit(self.cancelled.take())
-        if acts and self.cancelled.children:
-            self._tries.discard(name)
-            await self.cancelled.wait_for_children(name)
+        self._has_new_step = True
+        withdraw_all(self._commits.activation, self._record, self._replay.unreached)
 
     async def _leave_to_next_host(self, name: str, verb: str) -> None:
         """Defer a new try; also a wait that could beat a deferred one, or one about to begin."""
         self._tries.discard(name)
         is_try = verb in ("step", "update")
         for _ in range(0 if is_try else PASSES):
-            await self._commits.loop.checkpoint()
+            await self._loop.checkpoint()
         if is_try or self._waits.deferral.has_deferred:
             await self._waits.deferral.defer(name)
 
@@ -134,42 +138,59 @@ class Precedence:
             return
         if barrier is not None:
             await self._commits.ask(self._tries.wait, barrier)
-        if self.queued.blocks(self._commits.loop.current_task(), failures):
+        if self._queued.blocks(self._loop.current_task(), failures):
             self._tries.discard(name)
-            await self.queued.wait(name, failures)
+            await self._queued.wait(name, failures)
+
+    @contextmanager
+    def awaiting_child(self, name: str) -> Iterator[None]:
+        """Surround the wait for the outcome of a child."""
+        cleans_up = bool(self._record.notes_of(name).compensates)
+        self._waits.children += 1
+        self._queued.children += cleans_up
+        try:
+            yield
+        finally:
+            self._waits.children -= 1
+            self._queued.children -= cleans_up
+        self._waits.resume(name)
+
+    def end_try(self, name: str) -> None:
+        """Note that a try is stored, so no compensation waits for its step to get a slot."""
+        self._queued.discard(name)
 
     def noted(self, name: str, step: Step) -> Step:
         """Return a step that is about to be stored, with the notes that a later run follows."""
-        step = self.order.noted(name, step, self._commits.tasks.steps)
-        if name in self.delayed.after:
-            step = step.noted(after=self.delayed.after[name])
-        if name in self.expired.notes:
-            step = step.noted(expired=self.expired.notes[name])
+        step = self._order.noted(name, step, self._commits.tasks.steps)
+        if name in self._delayed.after:
+            step = step.noted(after=self._delayed.after[name])
+        if name in self._expired.notes:
+            step = step.noted(expired=self._expired.notes[name])
         return self._divergence.noted(name, step)
 
     async def wait_to_return(self, name: str) -> None:
         """Wait until a finished step may return its outcome."""
         if (order := self._record.steps[name].notes.order) is not None:
-            await self.order.wait(name)
+            await self._order.wait(name)
             self._waits.volatile.release_timers(name)  # a delayed step may need one
-            await self.delayed.wait(name, order)
+            await self._delayed.wait(name, order)
             self._commits.require_alive()
         if not self._replay.unreached:
             await self.admit_code(name)
-        self.expired.note_return()
-        self.delayed.last_event = self._commits.runtime.now()
+        self._expired.note_return()
+        self._delayed.last_event = self._commits.now()
 
     async def admit_code(self, name: str = "") -> None:
         """Wait until the method may go on, up to its next verb.
 
         It does not wait if that could let a timer win, or would hold up other outcomes.
         """
-        admission = self._commits.tasks.activation.host.admission
+        admission = self._commits.activation.host.admission
         if admission.take(self._code):
             self._code.finish()
             return
-        must_wait, queued, now = True, self.order.queued, self._commits.runtime.now
-        while must_wait and len(queued) <= 1 and not self._waits.volatile.has_timer():
+        must_wait, queued, now = True, self._order.queued, self._commits.now
+        while must_wait and len(queued) <= 1 and not self._waits.has_timer():
             if is_admitted := await self._waits.wait_in_lane(name, self._code):
                 self._code.finish()
             self._commits.require_alive()
@@ -178,6 +199,24 @@ class Precedence:
 
     def note_failure(self) -> None:
         """Note that a verb raises its failure, so that a compensation may follow."""
-        self.cancelled.note_failure()
+        self._cancelled.note_failure()
         self._tries.add_barrier()
-        self.queued.watch(self._commits.loop.current_task())
+        self._queued.watch(self._loop.current_task())
+
+    def leave(self, name: str, failures: int, *, was_finished: bool) -> None:
+        """Close a verb, and wake the verbs that wait for it.
+
+        Args:
+            name: The name of its step.
+            failures: What `enter` has returned.
+            was_finished: Whether the step was finished when the verb began, and so had no try.
+        """
+        if not was_finished:
+            self._threads.work.pop(name, None)
+            self._tries.discard(name)
+            self._queued.discard(name)
+        if failures != self._queued.failures and not self._divergence.is_in_method:
+            self._queued.add_sibling(self._loop.current_task())
+        self._order.leave(name)
+        self._replay.leave(name)
+        self._waits.leave(name)

@@ -1,0 +1,232 @@
+"""`StepGuard`: the state of one step or child in a saga with `undo=True`.
+
+Say a saga is cancelled while its step `charge` is calling a payment service. If the cancellation
+interrupted that call, the refund could reach the service before the charge. So each try of a
+step with an undo runs in a *shield*, which decides what a cancellation does:
+
+    the step                          its guard has      a cancellation
+    waits to begin, or to retry       no shield          interrupts it
+    waits for a slot or a commit      a shield           interrupts it
+    has begun its try                 `_has_begun`, too  waits until the try is stored
+
+Before the first try, the guard *declares* the undo, which means that it stores the undo's row.
+A final step has no undo, and is *marked* in its own row instead (`final_steps.py`). It has one
+shield around all of its tries, and once it is marked, a cancellation waits for all of them.
+
+A cancellation that has waited takes effect later than it would in a replay, where the step is
+already stored. So the step gets the notes `outlasts` and `left`, by which a replay repeats the
+order of events.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from math import inf
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
+
+import trio
+
+from clusterkit.actors.class_keywords import check_bool
+from clusterkit.actors.runner import Shield
+from clusterkit.errors import ConfigError
+from clusterkit.runtime.process.tasks.run import NoTurn
+from clusterkit.sagas.children.child_step import ChildStep
+from clusterkit.sagas.undo.declaration import declared, with_options, with_stored_values
+from clusterkit.sagas.undo.effects import next_number
+from clusterkit.sagas.undo.leftovers import leftover, log_all
+from clusterkit.store.rows import check_text
+from clusterkit.store.tasks.step_rows import END, MAX_NAME, UNDO, Step
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
+    from clusterkit.actors.tasks.run import StepCall
+    from clusterkit.durable.turn import Turn
+    from clusterkit.sagas.steps.runner import StepRunner
+    from clusterkit.sagas.undo.forward import UndoPolicy
+    from clusterkit.sagas.undo.verbs import UndoChild
+
+_Work: TypeAlias = "Callable[[], Awaitable[object]]"
+
+LAST_TRY: Final = 60.0
+"""Seconds that a try without a `timeout` has to end, once its verb is cancelled.
+After as long, an operator may skip an undo that hangs."""
+
+
+class StepGuard:
+    """Declares the undo of one step, and shields its tries.
+
+    Attributes:
+        is_final: Whether the step is marked, or will be. A child stays as it was started.
+    """
+
+    def __init__(self, runner: StepRunner, policy: UndoPolicy, name: str) -> None:
+        self._runner, self._policy, self._name = runner, policy, name
+        self._commits, self._record = runner.commits, runner.record
+        self._finals, self._waits = policy.finals, runner.waits
+        self._runtime, self._order = runner.commits.runtime, runner.order
+        self._undeclared: Step | None = None  # the row of its undo, until it is stored
+        self._shield: Shield | None = None
+        self.is_final = self._has_begun = False
+        self._is_untried = False  # whether this run has just declared or marked it
+        self._outlasts = False  # whether a cancellation has waited for it in this run
+
+    def is_wanted(self) -> bool:
+        """Return whether the step is in a shield that no cancellation has reached."""
+        return self._shield is not None and not self._shield.is_hurried
+
+    def _is_marked(self) -> bool:
+        return self._name in self._record.finals
+
+    # Before a try.
+
+    async def check(self, verb: StepCall | UndoChild, final: object) -> None:
+        """Check the name and the options of the verb, and decide whether it is final."""
+        if (name := self._name) == END or name.startswith(UNDO):
+            raise ConfigError(f"the name {name!r} is reserved; give the step another")
+        number = self._policy.reach(name, has_undo=verb.undo is not None)
+        if verb.undo is not None:
+            await self._check_undo(verb, number)
+        if check_bool(final, "final") and verb.undo is not None:
+            raise ConfigError(f"the step {name!r} is final, so it can have no undo")
+        will_mark = bool(final) and not self._record.acted(name)
+        self.is_final = will_mark or self._is_marked()
+
+    async def _check_undo(self, verb: StepCall | UndoChild, number: int) -> None:
+        """Build the row of the undo. Declare it now if a deploy has added or renamed the undo."""
+        name, record = self._name, self._record
+        check_text(UNDO + name, "the name of a step with its undo", MAX_NAME)
+        if isinstance(verb, ChildStep):
+            row = declared(self._runner, verb.undo, verb.args, verb.kwargs)
+        else:
+            row = with_options(declared(self._runner, verb.undo, verb.args, {}), verb)
+        stored = record.step(UNDO + name)
+        if stored is None or stored.notes.undo != row.notes.undo:
+            if stored and stored.is_open and record.acted(name):
+                row = with_stored_values(self._runner, row, stored)
+            self._undeclared = row
+            if stored or record.acted(name) or record.notes_of(name).failed:
+                # The step has begun, and may get no further try.
+                self._undeclared = row.noted(number=number)
+                await self._commits.commit(self.declare)
+        elif stored.arguments != row.arguments and not record.acted(name):
+            self._undeclared = row.noted(number=number)  # for its next try
+            old, new = ({*one.arguments.split(b"\n")} - {b""} for one in (stored, row))
+            remedy = "an earlier try may have acted with other values; check its effect"
+            if old - new and new - old:
+                entity = self._commits.activation.name
+                log_all([leftover("undo_changed", entity, record, name, remedy)])
+
+    def declare(self, turn: Turn) -> None:
+        """Let a turn store the undo, unless it is stored."""
+        row, self._undeclared = self._undeclared, None
+        if row is not None:
+            if (number := row.notes.number) is None:
+                number = next_number(self._record)
+            row = row.noted(undoes=self._name, number=number)
+            self._commits.save(UNDO + self._name, row, turn)
+
+    async def admit_final(self) -> None:
+        """Delay a final step until it may be marked. Until then, a cancellation interrupts it."""
+        if self.is_final and not self._is_marked():
+            self._has_begun = False
+            if self._shield and self._shield.is_hurried:
+                self._shield.cancel()
+            await self._finals.admit(self._name)
+
+    async def prepare_try(self) -> None:
+        """Before the first try, commit the undo or the mark."""
+        if self._undeclared is not None:
+            is_first = self._record.step(UNDO + self._name) is None
+            await self._commits.commit(self.declare)
+            self._is_untried |= is_first
+        elif self.is_final and not self._is_marked() and self.is_wanted():
+            self._has_begun = True  # a cancellation would leave the turn queued
+            await self._commits.commit(partial(self._finals.mark, self._name))
+            self._is_untried = True
+
+    def begin_try(self, step: Step) -> Step | None:
+        """Return the step for a try that begins now; None if it is unmarked or cancelled."""
+        if not (self._is_marked() if self.is_final else self.is_wanted()):
+            return None
+        step = step.noted(first=self._is_untried or None)
+        self._has_begun, self._is_untried = True, False
+        return step
+
+    # The shield, and the cancellations that wait for it.
+
+    async def outcome(self, verb: str, function: Any, finish: _Work) -> Any:
+        """Finish the step, in a shield if it is final; return or raise its outcome."""
+        try:
+            if self.is_final:
+                if trio.lowlevel.in_trio_task() and not self._is_marked():
+                    await trio.lowlevel.checkpoint_if_cancelled()
+                with self._finals.running(self._name):
+                    await self.shield(inf, finish)
+            else:
+                await finish()
+            return await self._runner.result(self._name, verb, function)
+        except BaseException as error:  # it may be a cancellation
+            if self._has_waited() and not isinstance(error, Exception | NoTurn):
+                self._commits.require_alive()
+                self._has_begun = True
+                await self.shield(LAST_TRY, self._leave)
+            raise
+
+    async def shield(self, seconds: float, work: _Work) -> None:
+        """Run some work of the step. Once that has begun, a cancellation waits for `seconds`."""
+        ended = trio.Event()
+        self._shield = Shield(partial(self._hurry, seconds, ended))
+        self._policy.add_shield(self._name, self._shield)
+        try:
+            await self._runner.loop.run_shielded(work, self._shield)
+        finally:
+            self._shield, self._has_begun = None, False
+            ended.set()
+            self._policy.remove_shield(self._name)
+        self._commits.require_alive()
+
+    def _hurry(self, seconds: float, ended: trio.Event, shield: Shield) -> None:
+        """Handle a cancellation: interrupt the work, or limit its time if it has begun."""
+
+        async def limit() -> None:  # a task, since the node's end must cancel the work
+            try:
+                with trio.move_on_after(seconds):
+                    await ended.wait()
+            finally:
+                shield.cancel()
+
+        if (self._has_begun or self._is_marked()) and self._runtime.nursery:
+            if self._commits.is_alive and not self._has_waited():
+                # The wait must be stored before other branches get further.
+                self._commits.queue(partial(self._store_notes, outlasts=True))
+            self._outlasts = True
+            self._finals.add_loser(self._name)
+            self._runtime.spawn(limit)
+        else:
+            shield.cancel()
+
+    def _has_waited(self) -> bool:
+        """Return whether a cancellation has waited for the step, in this run or an earlier one."""
+        notes = self._record.notes_of(self._name)
+        return self._outlasts or notes.outlasts or notes.left is not None
+
+    def noted(self, step: Step) -> Step:
+        """Return a step with the note `outlasts`, if a cancellation has waited for it."""
+        return step.noted(outlasts=True) if self._outlasts else step
+
+    async def _leave(self) -> None:
+        """Store where the cancellation took effect, or wait for that place in a replay."""
+
+        def note(turn: Turn) -> None:
+            left, rank = len(self._record.steps), next(self._policy.ranks)
+            self._store_notes(turn, left=left, rank=rank or None)
+
+        if self._record.notes_of(self._name).left is None:
+            await self._commits.commit(note)
+        notes = self._record.notes_of(self._name)
+        await self._order.wait_to_leave(self._name, notes.left or 0, notes.rank or 0)
+
+    def _store_notes(self, turn: Turn, **notes: Any) -> None:
+        step = self._record.step(self._name) or self._waits.current(self._name, "step")
+        self._commits.save(self._name, step.noted(**notes), turn)
