@@ -112,7 +112,7 @@ def is_parked(task: Task, spot: object) -> bool:
     return task.custom_sleep_data is spot
 
 
-class Run:
+class TrioRun:
     """The `trio.run` in which it was created.
 
     Attributes:
@@ -332,7 +332,7 @@ def _probe_sleep() -> None:
 
 async def _probe_task() -> None:
     """Compare `ready_task` with trio's public answer, in each kind of scope."""
-    run = Run()
+    run = TrioRun()
 
     async def compare() -> None:
         found, public = run.ready_task(), None

@@ -8,7 +8,7 @@ from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Any, Literal
 
-from clusterkit.aio.callback_queue import CallbackQueue, Waiter
+from clusterkit.aio.callback_queue import CallbackQueue, RequestWaiter
 from clusterkit.aio.streams import AioStream
 from clusterkit.aio.subscription import AioSubscription
 from clusterkit.bridge.bridge import BaseBridge
@@ -65,7 +65,7 @@ class Bridge(BaseBridge[Literal[True]]):
     def check_loop(self) -> None:
         """Raise a `ConfigError` if the node cannot run while this loop waits for it."""
 
-    def _submit_for(self, request: BridgeRequest, waiter: Waiter) -> None:
+    def _submit_for(self, request: BridgeRequest, waiter: RequestWaiter) -> None:
         request.on_done = waiter.notify
         self._thread.submit(request)
 
@@ -77,7 +77,7 @@ class Bridge(BaseBridge[Literal[True]]):
     ) -> Any:
         """Submit a request and wait for its outcome; see `BaseBridge.execute`."""
         callbacks = self.callbacks()
-        waiter = Waiter(callbacks)
+        waiter = RequestWaiter(callbacks)
         self._submit_for(request, waiter)
         if timeout != inf:
             # The node times the request out. `GRACE` is extra time for a late thread.
@@ -104,7 +104,7 @@ class Bridge(BaseBridge[Literal[True]]):
         If the calling task is cancelled meanwhile, this raises `CancelledError` after
         the function has ended.
         """
-        waiter, request = Waiter(self.callbacks()), RunAsync(function)
+        waiter, request = RequestWaiter(self.callbacks()), RunAsync(function)
         self._submit_for(request, waiter)
         if cancelled := await waiter.wait_shielded():
             raise cancelled

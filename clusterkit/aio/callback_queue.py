@@ -1,4 +1,4 @@
-"""`CallbackQueue` and `Waiter`: how the node's thread wakes asyncio tasks."""
+"""`CallbackQueue` and `RequestWaiter`: how the node's thread wakes asyncio tasks."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ class CallbackQueue:
         self.loop = loop
         self._queue: deque[Callable[[], object]] = deque()
         self._is_awake = False  # whether `_run_all` is scheduled
-        self.deadlines: dict[Waiter, float] = {}
+        self.deadlines: dict[RequestWaiter, float] = {}
         self._timer: asyncio.TimerHandle | None = None
         self._timer_due = inf
 
@@ -52,7 +52,7 @@ class CallbackQueue:
         while self._queue:
             self._queue.popleft()()
 
-    def set_timeout(self, waiter: Waiter, seconds: float) -> None:
+    def set_timeout(self, waiter: RequestWaiter, seconds: float) -> None:
         """Set a waiter's timeout. The caller must remove it from `deadlines` afterwards."""
         deadline = self.deadlines[waiter] = self.loop.time() + seconds
         if deadline < self._timer_due:
@@ -77,7 +77,7 @@ class CallbackQueue:
             self._set_timer(max(earliest, now + MIN_SCAN_INTERVAL))
 
 
-class Waiter:
+class RequestWaiter:
     """Lets an asyncio task wait for the end of a request.
 
     Attributes:

@@ -12,7 +12,7 @@ from clusterkit.actors import server
 from clusterkit.actors.runner import class_of
 from clusterkit.aio.actors import GenServer
 from clusterkit.aio.bridge import AsyncioReferences, Bridge
-from clusterkit.aio.callback_queue import CallbackQueue, Waiter
+from clusterkit.aio.callback_queue import CallbackQueue, RequestWaiter
 from clusterkit.aio.client import AioClient
 from clusterkit.aio.guest import Guest, prepare_thread
 from clusterkit.aio.loop_binding import binding_of
@@ -167,13 +167,13 @@ class _Block:
         self._callbacks = callbacks = CallbackQueue(asyncio.get_running_loop())
         self._task = asyncio.current_task()
         self._is_open = self._was_cancelled = False
-        self._ended = Waiter(callbacks)
+        self._ended = RequestWaiter(callbacks)
         thread.loop = callbacks.loop
 
     async def start(self) -> None:
         """Start the node; return when it runs."""
         started, ended = BridgeRequest(), BridgeRequest()
-        waiter = Waiter(self._callbacks)
+        waiter = RequestWaiter(self._callbacks)
         started.on_done, ended.on_done = waiter.notify, self._notify_end
         self._thread.start(started, ended)
         try:

@@ -154,7 +154,7 @@ class ExactlyOnce:
         codec = result_codec(function, is_secret=False)
 
         step = by_need.step_try.current_try()
-        use = _Use(key, step, is_blocking=self._source.is_blocking)
+        use = _OnceCall(key, step, is_blocking=self._source.is_blocking)
 
         async def work(transaction: AppTransaction) -> bytes:
             await use.begin(transaction)
@@ -231,7 +231,7 @@ class ExactlyOnce:
         )
 
 
-class _Use:
+class _OnceCall:
     """One call of `ExactlyOnce`. It decides whether its transaction outlives its caller.
 
     Attributes:

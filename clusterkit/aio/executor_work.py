@@ -60,7 +60,7 @@ def _run_in_executor(
     if executor is None:  # the loop hides its own, which has threads
         awaited = run_in_executor(None, partial(run_as, future, func), *args)
     else:  # a process could not get the future
-        awaited = run_in_executor(recorder := _Recorder(executor), func, *args)
+        awaited = run_in_executor(recorder := _RecordingExecutor(executor), func, *args)
         future = recorder.future or future
     futures.add(future)
     awaited.add_done_callback(lambda _: _end_wait(future, futures))
@@ -97,7 +97,7 @@ def _end_wait(future: Future[Any], futures: set[Future[Any]]) -> None:
         futures.discard(future)
 
 
-class _Recorder(Executor):
+class _RecordingExecutor(Executor):
     """Passes one function on to an executor, and keeps its future."""
 
     def __init__(self, executor: Executor) -> None:

@@ -10,7 +10,7 @@ import asyncio
 from typing import TYPE_CHECKING, TypeVar
 
 from clusterkit.actors.subscription import YIELD_EVERY, Subscription
-from clusterkit.aio.callback_queue import Waiter
+from clusterkit.aio.callback_queue import RequestWaiter
 from clusterkit.bridge.requests import RunAsync
 
 if TYPE_CHECKING:
@@ -49,7 +49,7 @@ class AioSubscription(Subscription[E_co]):
             if cursor.has_ended:
                 raise StopAsyncIteration
             self._bridge.check_loop()
-            waiter = Waiter(self._bridge.callbacks())
+            waiter = RequestWaiter(self._bridge.callbacks())
             # This registers the wake-up, unless an update has arrived meanwhile.
             if cursor.may_sleep(waiter.notify):
                 try:

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from clusterkit.client.contact import Contact
     from clusterkit.client.events import ClientEventBus
     from clusterkit.client.runtime import ClientRuntime
-    from clusterkit.client.view import View
+    from clusterkit.client.view import ClusterView
     from clusterkit.cluster.cookies.keyring import Keyring
     from clusterkit.cluster.event_bus import Events
     from clusterkit.core import HashRing
@@ -70,7 +70,7 @@ class ClusterClient(Messaging):
         kernel: Kernel,
         runtime: ClientRuntime,
         contact: Contact,
-        view: View,
+        view: ClusterView,
         event_bus: ClientEventBus,
         channels: ClientChannels,
         cookies: Keyring,

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Collection, Sequence
 
     from clusterkit.actors.stream import OpenStream
-    from clusterkit.client.view import MemberSnapshot, View
+    from clusterkit.client.view import ClusterView, MemberSnapshot
     from clusterkit.names import NodeInfo
     from clusterkit.runtime.runtime import Runtime
 
@@ -72,7 +72,9 @@ class Contact:
         on_change: Called when `node` has changed, before any message uses it.
     """
 
-    def __init__(self, nodes: Sequence[NodeInfo], runtime: Runtime, view: View) -> None:
+    def __init__(
+        self, nodes: Sequence[NodeInfo], runtime: Runtime, view: ClusterView
+    ) -> None:
         self.node: str | None = None
         self.failures: dict[str, ClusterError] = {}
         self.on_change: Callable[[], None] = lambda: None

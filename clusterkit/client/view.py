@@ -111,7 +111,7 @@ def _durable_hosts(table: Any) -> dict[str, DurableKinds]:
     }
 
 
-class View:
+class ClusterView:
     """The cluster according to the latest list of members that the client has received.
 
     Args:
@@ -147,7 +147,7 @@ class View:
         self._states: dict[str, str] = {}
 
     def __repr__(self) -> str:
-        return f"<View {self.name} {self._states}>"
+        return f"<ClusterView {self.name} {self._states}>"
 
     def owners(self, key: str | bytes, n: int | None) -> tuple[NodeInfo, ...]:
         """Return the living owners of a key; see `ClusterNode.owners`."""

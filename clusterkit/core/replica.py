@@ -103,7 +103,7 @@ class Part(NamedTuple):
     changes: list[Change]
 
 
-class Replica:
+class KeyReplica:
     """A copy of one node's keys; at the owner, the original.
 
     Attributes:
@@ -122,7 +122,7 @@ class Replica:
         self._clear()
 
     def __repr__(self) -> str:
-        return f"<Replica {self.incarnation}.{self.version} keys={len(list(self))}>"
+        return f"<KeyReplica {self.incarnation}.{self.version} keys={len(list(self))}>"
 
     def __len__(self) -> int:
         """Return the number of entries, tombstones included."""

@@ -11,7 +11,7 @@ from math import inf
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from clusterkit.core.bucket_hashes import BUCKETS, BucketHashes, bucket_of
-from clusterkit.core.replica import DELETED, NOTHING, Change, Part, Replica, Summary
+from clusterkit.core.replica import DELETED, NOTHING, Change, KeyReplica, Part, Summary
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -51,7 +51,7 @@ class Scuttlebutt:
         self.refused = 0
         self._cost = cost
         self._most = most
-        self._replicas: dict[str, Replica] = {name: Replica(incarnation)}
+        self._replicas: dict[str, KeyReplica] = {name: KeyReplica(incarnation)}
         self.hashes = BucketHashes()
         self._hash(name)
 
@@ -59,7 +59,7 @@ class Scuttlebutt:
         return f"<Scuttlebutt {self.name} nodes={len(self._replicas)}>"
 
     @property
-    def own(self) -> Replica:
+    def own(self) -> KeyReplica:
         """This node's keys."""
         return self._replicas[self.name]
 
@@ -67,7 +67,7 @@ class Scuttlebutt:
         """Yield the nodes that there is a copy of, this node first."""
         return iter(self._replicas)
 
-    def replica(self, name: str) -> Replica | None:
+    def replica(self, name: str) -> KeyReplica | None:
         """Return the copy of a node's keys, or None if there is none."""
         return self._replicas.get(name)
 
@@ -190,7 +190,7 @@ class Scuttlebutt:
     def _take_of_other(self, part: Part) -> list[Change]:
         replica = self._replicas.get(part.name)
         if replica is None:
-            replica = Replica()
+            replica = KeyReplica()
         if not replica.fits(part):
             return []
         if self._is_excessive(replica, part):
@@ -201,7 +201,7 @@ class Scuttlebutt:
         self._hash(part.name)
         return changes
 
-    def _is_excessive(self, replica: Replica, part: Part) -> bool:
+    def _is_excessive(self, replica: KeyReplica, part: Part) -> bool:
         fresh = {change.key for change in part.changes}
         kept = (c for c in replica if c.key not in fresh) if part.since else ()
         return sum(map(self._cost, (*part.changes, *kept))) > 2 * self._most

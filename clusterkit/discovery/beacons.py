@@ -139,7 +139,7 @@ class Beacons:
 
     async def run(self, found: Found, node: Surroundings) -> None:
         """Send beacons and receive those of others; see `Source.run`."""
-        exchange = _Exchange(self, found, node)
+        exchange = _BeaconExchange(self, found, node)
         while True:
             try:
                 socket = await node.datagrams.open(self.reach)
@@ -162,7 +162,7 @@ class Beacons:
         return BeaconKeys(secrets, encrypted=self._encrypt)
 
 
-class _Exchange:
+class _BeaconExchange:
     """Sends and receives the beacons of one node."""
 
     _socket: Datagrams

@@ -59,7 +59,7 @@ class RequestFailed(Exception):
 
 
 @frozen
-class Answer:
+class ServerResponse:
     """The answer of a server."""
 
     status: int
@@ -86,7 +86,7 @@ class Http:
         self._client = client
         self._url = url
 
-    async def get(self) -> Answer:
+    async def get(self) -> ServerResponse:
         """Send a GET request; return the answer.
 
         Raises:
@@ -94,7 +94,7 @@ class Http:
         """
         return await self._request("GET", {})
 
-    async def put(self, body: bytes, condition: Mapping[str, str]) -> Answer:
+    async def put(self, body: bytes, condition: Mapping[str, str]) -> ServerResponse:
         """Replace the content with a PUT request, if a condition holds.
 
         Args:
@@ -110,7 +110,7 @@ class Http:
 
     async def _request(
         self, method: str, headers: Mapping[str, str], body: bytes | None = None
-    ) -> Answer:
+    ) -> ServerResponse:
         return await send(
             self._client, method, self._url, headers, body, within=WITHIN, most=MAX_BODY
         )
@@ -125,7 +125,7 @@ async def send(
     *,
     within: float,
     most: int,
-) -> Answer:
+) -> ServerResponse:
     """Send a request; return the answer.
 
     Args:
@@ -165,7 +165,7 @@ async def send(
     except (httpx.HTTPError, httpx.InvalidURL, OSError, ValueError) as error:
         raise RequestFailed(_reason(error)) from error
     head = response.headers
-    return Answer(
+    return ServerResponse(
         response.status_code, head.get("etag"), content, head.get("retry-after")
     )
 

@@ -35,7 +35,7 @@ on conflict (kind, key) do update set value = excluded.value"""
 
 
 class FieldHistory:
-    """Records the fields of a host's durable kinds, and sets their `Kind.retired`."""
+    """Records the fields of a host's durable kinds, and sets their `HostedKind.retired`."""
 
     def __init__(self, host: EntityHost) -> None:
         self._host = host

@@ -18,7 +18,7 @@ from clusterkit.structured_logging import log
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from clusterkit.entities.kind import Kind
+    from clusterkit.entities.kind import HostedKind
     from clusterkit.store.database import Database
     from clusterkit.store.pages import IndexPage
     from clusterkit.wire.state.index import Index
@@ -38,7 +38,7 @@ TRY_AGAIN: Final = 60.0
 class Indexes:
     """The indexes that the durable kinds of one host declare."""
 
-    def __init__(self, database: Database, kinds: Mapping[str, Kind]) -> None:
+    def __init__(self, database: Database, kinds: Mapping[str, HostedKind]) -> None:
         self._database = database
         self._classes = {name: kind.cls for name, kind in kinds.items()}
         self._stored = {

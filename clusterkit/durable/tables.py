@@ -48,7 +48,7 @@ if TYPE_CHECKING:
     from random import Random
 
     from clusterkit.store.engine import Row, Transaction
-    from clusterkit.store.load_query import Snapshot
+    from clusterkit.store.load_query import KeySnapshot
     from clusterkit.store.logs.rows import PageRequest
     from clusterkit.store.statements import CommitStatement, LoadSubquery
     from clusterkit.store.store import Store
@@ -343,7 +343,7 @@ class Tables:
         subqueries = tuple(one for a in self._additions for one in _SUBQUERIES[a])
         room, changes = self.loads.size.room, self._host_changes()
 
-        def probe(transaction: Transaction) -> list[Snapshot]:
+        def probe(transaction: Transaction) -> list[KeySnapshot]:
             more = _SUBQUERIES[INTENTS] * may_write(INTENTS, transaction)
             return read_snapshots(keys, subqueries + more, room, transaction)
 

@@ -19,7 +19,7 @@ from clusterkit.wire import messages as m
 if TYPE_CHECKING:
     from clusterkit.entities.activation import Activation
     from clusterkit.entities.host import EntityHost
-    from clusterkit.entities.kind import Kind
+    from clusterkit.entities.kind import HostedKind
     from clusterkit.net.peer import Peer
     from clusterkit.runtime.process.backpressure import Excess
 
@@ -70,7 +70,7 @@ class WaitingList:
                 return None
         return self.add(kind, name, size)
 
-    def add(self, kind: Kind, name: str, size: int) -> Activation:
+    def add(self, kind: HostedKind, name: str, size: int) -> Activation:
         """Create an activation that waits, for casts of `size` bytes."""
         activation = self._host.add(kind, name)
         self._sizes[activation] = size

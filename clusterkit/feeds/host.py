@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 
     from clusterkit.actors.server import GenServer
     from clusterkit.entities.host import EntityHost
-    from clusterkit.entities.kind import Kind
+    from clusterkit.entities.kind import HostedKind
     from clusterkit.feeds.watch_cursor import WatchCursor
     from clusterkit.runtime.process.process import Process
     from clusterkit.runtime.runtime import Runtime
@@ -63,7 +63,8 @@ class FeedHost:
         )
         self.sources: dict[str, FeedSource] = {}
         self._entities = entities
-        self._revalidated: set[Kind] = set()  # the kinds for which `renew_stale` runs
+        # The kinds for which `renew_stale` runs.
+        self._revalidated: set[HostedKind] = set()
         self._throttle = LogThrottle(runtime.now, silence=10.0)
         runtime.spawn(self._sweep)
         if entities is not None:
@@ -139,7 +140,7 @@ class FeedHost:
         if topic and (topic.source.name, topic.name) != (watch.name, watch.feed):
             raise BadArguments(f"the watch {watch.id} is for another feed already")
 
-    def _kind_of(self, name: str) -> Kind | None:
+    def _kind_of(self, name: str) -> HostedKind | None:
         return None if self._entities is None else self._entities.kind_of(name)
 
     def _class_of(self, name: str) -> type[GenServer]:
@@ -243,7 +244,7 @@ class FeedHost:
 
 
 async def renew_stale(
-    sources: Mapping[str, FeedSource], host: EntityHost, kind: Kind
+    sources: Mapping[str, FeedSource], host: EntityHost, kind: HostedKind
 ) -> None:
     """Send a new snapshot to the watchers of keys whose row another node has changed.
 
@@ -266,7 +267,7 @@ async def renew_stale(
                 kind.activations[source.name].close("stale")
 
 
-def _shown_version(source: FeedSource, kind: Kind) -> int | None:
+def _shown_version(source: FeedSource, kind: HostedKind) -> int | None:
     """Return the row version that the watchers have; None if it is not checked here."""
     if source.process is not None and kind.is_durable:
         return None

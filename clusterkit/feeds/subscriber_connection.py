@@ -187,7 +187,9 @@ class SubscriberConnection:
         for item in cursor.take(room):
             if (size := size_of(item)) > self.item_limit:
                 what = (
-                    "the snapshot" if isinstance(item, items.Snapshot) else "an event"
+                    "the snapshot"
+                    if isinstance(item, items.FeedSnapshot)
+                    else "an event"
                 )
                 cursor.end(
                     MessageTooLarge(

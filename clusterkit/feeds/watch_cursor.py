@@ -1,7 +1,7 @@
 """`WatchCursor`: how far one watching process has got in the events of one feed.
 
 A *watch* is that process's subscription to the feed. An *epoch* is a snapshot and the
-numbered events that follow it. A watch is sent *items*: a `Snapshot`, new `Events`, or
+numbered events that follow it. A watch is sent *items*: a `FeedSnapshot`, new `FeedEvents`, or
 `Past`, a replay of events that it has missed. `buffer.reaches(n)` says whether the
 buffer still has all events after number `n`.
 """
@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from clusterkit.wire.feeds import Events, Past, Snapshot
+from clusterkit.wire.feeds import FeedEvents, FeedSnapshot, Past
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -39,9 +39,9 @@ class CatchUp(NamedTuple):
     start: bytes | int
 
 
-def size_of(item: Snapshot | Events | Past) -> int:
+def size_of(item: FeedSnapshot | FeedEvents | Past) -> int:
     """Return an upper limit for the bytes of an item."""
-    if isinstance(item, Snapshot):
+    if isinstance(item, FeedSnapshot):
         return ITEM_BYTES + _VALUE_BYTES + len(item.data)
     return ITEM_BYTES + _VALUE_BYTES * len(item.data) + sum(map(len, item.data))
 
@@ -122,7 +122,7 @@ class WatchCursor:
         if topic is not None:
             topic.remove(self)
 
-    def take(self, room: int) -> Iterator[Snapshot | Events | Past]:
+    def take(self, room: int) -> Iterator[FeedSnapshot | FeedEvents | Past]:
         """Yield all that can be sent now. Events are batched up to about `room` bytes."""
         catch_up, self._catch_up = self._catch_up, None
         if catch_up is not None:
@@ -149,11 +149,11 @@ class WatchCursor:
         if self.topic is not None:
             self.topic.ask_for_snapshot(self)
 
-    def _catch_up_item(self, catch_up: CatchUp) -> Snapshot | Past | None:
+    def _catch_up_item(self, catch_up: CatchUp) -> FeedSnapshot | Past | None:
         """Return the item to send, or None if a replay would leave a gap or not fit."""
         buffer, number, start = catch_up
         if isinstance(start, bytes):
-            return Snapshot(self.id, buffer.epoch, number, start)
+            return FeedSnapshot(self.id, buffer.epoch, number, start)
         position = self._buffer, self._sent
         is_contiguous = self._sent == _NOTHING or position == (buffer, number)
         if not (is_contiguous and buffer.reaches(start)):
@@ -161,13 +161,17 @@ class WatchCursor:
         past = Past(self.id, buffer.epoch, start + 1, buffer.between(start, number))
         return past if size_of(past) <= self.connection.item_limit else None
 
-    def _events(self, buffer: EpochBuffer, through: int, room: int) -> Iterator[Events]:
-        item, used = Events(self.id, buffer.epoch, self._sent + 1, []), ITEM_BYTES
+    def _events(
+        self, buffer: EpochBuffer, through: int, room: int
+    ) -> Iterator[FeedEvents]:
+        item, used = FeedEvents(self.id, buffer.epoch, self._sent + 1, []), ITEM_BYTES
         for data in buffer.between(self._sent, through):
             used += (size := _VALUE_BYTES + len(data))
             if used > room and item.data:
                 yield item
-                item = Events(self.id, buffer.epoch, item.first + len(item.data), [])
+                item = FeedEvents(
+                    self.id, buffer.epoch, item.first + len(item.data), []
+                )
                 used = ITEM_BYTES + size
             item.data.append(data)
         if item.data:

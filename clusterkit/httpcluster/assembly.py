@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from clusterkit.cluster.platform import Platform
     from clusterkit.cluster.shutdown_once import Shutdown
     from clusterkit.config import Config
-    from clusterkit.httpcluster.transport import Identity, Post
+    from clusterkit.httpcluster.transport import HttpIdentity, HttpPost
     from clusterkit.httpcluster.url_allowlist import UrlAllowlist
 
 MAX_AHEAD: Final = 31_557_600_000.0
@@ -37,7 +37,7 @@ a thousand years. A higher one is a lie. If a node had to exceed such a claim ab
 itself, it would run out of higher numbers."""
 
 
-class Assembly:
+class HttpAssembly:
     """Builds the parts of one node.
 
     Args:
@@ -54,7 +54,7 @@ class Assembly:
 
     def __init__(
         self,
-        identity: Identity,
+        identity: HttpIdentity,
         platform: Platform,
         config: Config,
         interval: float,
@@ -98,7 +98,7 @@ class Assembly:
     def _latest(self) -> int:
         return int((self.wall_clock() + MAX_AHEAD) * 1000)
 
-    def gossip_loop(self, post: Post, seeds: list[str]) -> GossipLoop:
+    def gossip_loop(self, post: HttpPost, seeds: list[str]) -> GossipLoop:
         """Return the gossip loop."""
         client = GossipClient(
             self.identity, self.members, post, trio.current_time, self.rng, self.refused

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from random import Random
 
     from clusterkit.httpcluster.members import HttpMembers
-    from clusterkit.httpcluster.transport import Identity, Post
+    from clusterkit.httpcluster.transport import HttpIdentity, HttpPost
 
 ROUTE: Final = "/gossip"
 """Path after a node's URL."""
@@ -62,9 +62,9 @@ class GossipClient:
 
     def __init__(
         self,
-        identity: Identity,
+        identity: HttpIdentity,
         members: HttpMembers,
-        post: Post,
+        post: HttpPost,
         now: Callable[[], float],
         rng: Random,
         refused: Counter[str],

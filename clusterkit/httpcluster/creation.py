@@ -12,11 +12,11 @@ from clusterkit.cluster.cookies.lookup import found_cookies
 from clusterkit.cluster.platform import Platform
 from clusterkit.cluster.shutdown_once import Shutdown
 from clusterkit.errors import ConfigError
-from clusterkit.httpcluster.assembly import Assembly
+from clusterkit.httpcluster.assembly import HttpAssembly
 from clusterkit.httpcluster.cluster import DRAIN
 from clusterkit.httpcluster.members import MAX_INTERVAL, PLACE
 from clusterkit.httpcluster.node_url import read_url
-from clusterkit.httpcluster.transport import Identity, httpx_post
+from clusterkit.httpcluster.transport import HttpIdentity, httpx_post
 from clusterkit.httpcluster.url_allowlist import UrlAllowlist
 from clusterkit.names import Duration, check_name, check_timeout
 from clusterkit.node.options import checked_config
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from clusterkit.config import Config
     from clusterkit.discovery.master_list import MasterList
     from clusterkit.httpcluster.cluster import HttpCluster
-    from clusterkit.httpcluster.transport import Post
+    from clusterkit.httpcluster.transport import HttpPost
 
 INTERVAL: Final = 1.0
 """Default time between two rounds of gossip, in seconds."""
@@ -54,7 +54,7 @@ async def create_http_cluster(
     master_list: MasterList | None = None,
     config: Config | None = None,
     platform: Platform | None = None,
-    post: Post | None = None,
+    post: HttpPost | None = None,
 ) -> AsyncIterator[HttpCluster]:
     """Run a node of a cluster over HTTP for the length of an `async with` block.
 
@@ -128,13 +128,13 @@ async def create_http_cluster(
     found = found_cookies(cookie)
     for secret in found.cookies:
         await platform.run_blocking(stretch, secret)
-    identity = Identity(
+    identity = HttpIdentity(
         check_name(ring, "ring name"),
         check_name(name, "node name"),
         platform.rng.randbytes(LIFE_BYTES),
         found.cookies,
     )
-    parts = Assembly(identity, platform, config, _checked(interval), allowlist)
+    parts = HttpAssembly(identity, platform, config, _checked(interval), allowlist)
     sending: Any = httpx_post() if post is None else nullcontext(post)
     with collapsed_groups():
         async with sending as ready, trio.open_nursery() as nursery:

@@ -17,7 +17,11 @@ import trio
 
 from clusterkit.errors import ClusterError
 from clusterkit.httpcluster.client import OwnAnswer
-from clusterkit.httpcluster.peer_selection import Candidate, farewell_urls, select_peers
+from clusterkit.httpcluster.peer_selection import (
+    PeerCandidate,
+    farewell_urls,
+    select_peers,
+)
 from clusterkit.stalls import fail_after_awake, overslept
 from clusterkit.structured_logging import LogThrottle, log
 
@@ -124,10 +128,12 @@ class GossipLoop:
             for url in farewell_urls(self._alive(), self._rng):
                 nursery.start_soon(self._exchange, url)
 
-    def _alive(self) -> list[Candidate]:
+    def _alive(self) -> list[PeerCandidate]:
         """Return the other members that are alive and whose URL is known."""
         urls = self._urls(self._members.alive())
-        return [Candidate(url, self._members.is_monitor(n)) for n, url in urls.items()]
+        return [
+            PeerCandidate(url, self._members.is_monitor(n)) for n, url in urls.items()
+        ]
 
     def _urls(self, names: Iterable[str]) -> dict[str, str]:
         """Return the URLs of those other members that may be dialled, by name."""

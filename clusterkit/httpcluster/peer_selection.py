@@ -40,7 +40,7 @@ MAX_FAREWELLS: Final = 20
 """Members to which a node announces its shutdown, monitors included."""
 
 
-class Candidate(NamedTuple):
+class PeerCandidate(NamedTuple):
     """A member that may be chosen.
 
     Attributes:
@@ -53,7 +53,7 @@ class Candidate(NamedTuple):
 
 
 def select_peers(
-    alive: Sequence[Candidate],
+    alive: Sequence[PeerCandidate],
     absent: Sequence[str],
     rng: Random,
     returning: Sequence[str] = (),
@@ -95,7 +95,7 @@ def _search(absent: Sequence[str], rng: Random) -> list[str]:
     return [*absent[:LIKELIEST], *chosen]
 
 
-def farewell_urls(alive: Sequence[Candidate], rng: Random) -> list[str]:
+def farewell_urls(alive: Sequence[PeerCandidate], rng: Random) -> list[str]:
     """Return the URLs of the members to which a node announces its shutdown.
 
     Args:

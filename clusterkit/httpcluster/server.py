@@ -15,7 +15,7 @@ from clusterkit.errors import ClusterError
 from clusterkit.httpcluster.members import MAX_NODES
 from clusterkit.httpcluster.transport import MAX_GOSSIP, Response
 from clusterkit.structured_logging import LogThrottle, log
-from clusterkit.wire.http_message import Answer
+from clusterkit.wire.http_message import PeerAnswer
 from clusterkit.wire.http_verifier import Accepted
 from clusterkit.wire.values.stream_values import decode_value, encode_value
 
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
     from clusterkit.cluster.state.reconciliation import Answers
     from clusterkit.httpcluster.members import HttpMembers
-    from clusterkit.httpcluster.transport import Identity
+    from clusterkit.httpcluster.transport import HttpIdentity
     from clusterkit.wire.http_verifier import Rejection, RequestVerifier
 
 logger = logging.getLogger("clusterkit.http")
@@ -54,7 +54,7 @@ class GossipServer:
 
     def __init__(
         self,
-        identity: Identity,
+        identity: HttpIdentity,
         verifier: RequestVerifier,
         members: HttpMembers,
         answers: Answers,
@@ -90,7 +90,7 @@ class GossipServer:
             body = self._body(request.body, request.sender)
         except (ValueError, ClusterError):
             return self._refuse("nonsense", NONSENSE, source, peer=request.sender)
-        answer = Answer(request.nonce, int(self._now() * 1000), body)
+        answer = PeerAnswer(request.nonce, int(self._now() * 1000), body)
         return Response(200, keys.seal_reply(answer, result.key))
 
     def _reject(self, rejection: Rejection, source: str | None) -> Response:

@@ -1,4 +1,4 @@
-"""Requests to other nodes: the identity that signs them, and the `Post` that sends them.
+"""Requests to other nodes: the identity that signs them, and the `HttpPost` that sends them.
 
 That is httpx, or a replacement in simulations.
 """
@@ -46,7 +46,7 @@ class Response:
     """The body, of up to `MAX_GOSSIP` bytes."""
 
 
-class Post(Protocol):
+class HttpPost(Protocol):
     """Sends POST requests."""
 
     async def __call__(self, url: str, body: bytes) -> Response:
@@ -58,8 +58,8 @@ class Post(Protocol):
 
 
 @asynccontextmanager
-async def httpx_post() -> AsyncIterator[Post]:
-    """Yield a `Post` that uses httpx, and close its connections after the block.
+async def httpx_post() -> AsyncIterator[HttpPost]:
+    """Yield an `HttpPost` that uses httpx, and close its connections after the block.
 
     Raises:
         ConfigError: httpx is not installed.
@@ -82,7 +82,7 @@ async def httpx_post() -> AsyncIterator[Post]:
         yield post
 
 
-class Identity:
+class HttpIdentity:
     """Identifies a node to the others; a `Holder` of cookies for a `Keyring`.
 
     Args:
@@ -105,7 +105,7 @@ class Identity:
         self.use_cookies(cookies)
 
     def __repr__(self) -> str:
-        return f"<Identity {self.name} of {self.ring}>"
+        return f"<HttpIdentity {self.name} of {self.ring}>"
 
     def use_cookies(self, cookies: Sequence[bytes]) -> None:
         """Replace the cookies."""

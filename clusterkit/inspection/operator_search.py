@@ -21,7 +21,7 @@ from clusterkit.errors import (
     DecodeError,
 )
 from clusterkit.inspection.cursor import cursor_of, position_in
-from clusterkit.inspection.query import Query, checked_limit, fitting
+from clusterkit.inspection.query import FindQuery, checked_limit, fitting
 from clusterkit.inspection.query_text import (
     caveat,
     conditions_in,
@@ -41,7 +41,7 @@ if TYPE_CHECKING:
     from collections.abc import Collection
 
     from clusterkit.inspection.request import InspectionRequest
-    from clusterkit.store.pages import Found
+    from clusterkit.store.pages import Hit
     from clusterkit.wire.state.index import Index, IndexField
 
 LEAST_ROWS: Final = 50
@@ -65,7 +65,7 @@ async def find_keys(
     """
     if type(where) is not str:
         raise BadArguments("a query as text is needed")
-    search, size = _Search(request, where), checked_limit(limit)
+    search, size = _OperatorSearch(request, where), checked_limit(limit)
     with store_timeout():
         found = await search.rows(await search.position(after), size + 1)
     keys = [{"key": r.key, "revision": r.revision, "bytes": r.size} for r, _ in found]
@@ -126,7 +126,7 @@ def _is_free_text(field: IndexField, code: bytes) -> bool:
     return code[:1] == b"t"
 
 
-class _Search:
+class _OperatorSearch:
     """One query of an operator."""
 
     def __init__(self, request: InspectionRequest, text: str) -> None:
@@ -140,7 +140,7 @@ class _Search:
         if redact(request.runtime, self._values) != self._values:
             raise Forbidden("a value with a password cannot be searched")
         self._codes = [f.code(self._values[f.name]) for f in equal]
-        self._query = Query(self._cls, self._values, None)
+        self._query = FindQuery(self._cls, self._values, None)
         self._identity = self._query.identity + ascii(index.names).encode()
 
     def description(self) -> str:
@@ -150,9 +150,9 @@ class _Search:
             for name, v in self._values.items()
         )
 
-    async def rows(self, after: bytes | None, count: int) -> list[tuple[Found, bytes]]:
+    async def rows(self, after: bytes | None, count: int) -> list[tuple[Hit, bytes]]:
         """Return rows with their positions: at least `count`, or all that are left."""
-        request, found = self._request, list[tuple["Found", bytes]]()
+        request, found = self._request, list[tuple["Hit", bytes]]()
         host: Any = request.host  # with an index it has durable kinds
         which = request.kind_name, self._index, self._codes
         while True:

@@ -1,4 +1,4 @@
-"""`Query`: what `find` searches for, checked against the indexes of a class."""
+"""`FindQuery`: what `find` searches for, checked against the indexes of a class."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ MAX_LIMIT: Final = 1000
 """The most items of a page."""
 
 
-class Query:
+class FindQuery:
     """The values, the order and the bounds of one `find`.
 
     Args:
@@ -87,7 +87,7 @@ class Query:
         self.identity = ascii((self.kind, wanted, self.order, self.descending)).encode()
 
     def __repr__(self) -> str:
-        return f"<Query of {self.kind} by {list(self.texts)}>"
+        return f"<FindQuery of {self.kind} by {list(self.texts)}>"
 
     def matches(self, state: Any) -> bool:
         """Return whether a state has the values, and is within the bounds.
@@ -124,7 +124,7 @@ class _Range:
         )
 
     def has(self, state: Any) -> bool:
-        """Return whether the value in a state is within the bounds; see `Query.matches`."""
+        """Return whether the value in a state is within the bounds; see `FindQuery.matches`."""
         value = _value_in(state, self._field.name)
         if value is None:
             return False

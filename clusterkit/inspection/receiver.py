@@ -1,4 +1,4 @@
-"""`Receiver`: checks a request at the actor `_node`, and runs it inside middleware.
+"""`InspectionReceiver`: checks a request at the actor `_node`, and runs it inside middleware.
 
 No request goes through the mailbox of its target. So it starts no entity, and it also
 reaches one that hangs or cannot load.
@@ -49,7 +49,7 @@ PEER_TIMEOUT: Final = 1.0
 """Seconds to wait for other nodes to say whether they host a kind or run an entity."""
 
 
-class Receiver:
+class InspectionReceiver:
     """Carries out a request that reaches the actor `_node`."""
 
     def __init__(self, server: GenServer, optional: OptionalParts) -> None:

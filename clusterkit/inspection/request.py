@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
     from clusterkit.entities.activation import Activation
     from clusterkit.entities.host import EntityHost
-    from clusterkit.entities.kind import Kind
+    from clusterkit.entities.kind import HostedKind
     from clusterkit.inspection.requester import Requester
     from clusterkit.runtime.middleware.hooks import Around
     from clusterkit.runtime.runtime import Runtime
@@ -83,7 +83,7 @@ class InspectionRequest:
         durables = self.host.durables if self.host and self.kind else None
         return durables is not None and self.kind_name in durables.task_recoveries
 
-    def hosted_kind(self) -> Kind:
+    def hosted_kind(self) -> HostedKind:
         """Return the kind.
 
         Raises:
@@ -93,7 +93,7 @@ class InspectionRequest:
             raise NoSuchActor(self.runtime.router.placement.no_host(self.kind_name))
         return self.kind
 
-    def kind_or_retry(self) -> Kind:
+    def kind_or_retry(self) -> HostedKind:
         """Return the kind, or make the caller try again until the kind has a host.
 
         Only a host has the middleware that decides who may access the kind.

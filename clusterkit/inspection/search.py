@@ -26,7 +26,7 @@ from clusterkit.errors import (
 )
 from clusterkit.inspection.cursor import bad_cursor, cursor_of, position_in
 from clusterkit.inspection.operations import EarlierRelease
-from clusterkit.inspection.query import Query, checked_limit
+from clusterkit.inspection.query import FindQuery, checked_limit
 from clusterkit.inspection.sender import ask
 from clusterkit.names import check_name, check_timeout
 from clusterkit.runtime.send.entity_router import FIRST_PAUSE, LONGEST_PAUSE
@@ -42,7 +42,7 @@ if TYPE_CHECKING:
 async def find(
     runtime: Runtime,
     cls: type[DurableEntity[Any]],
-    query: Query,
+    query: FindQuery,
     limit: object,
     after: object,
     timeout: Duration | None,
@@ -56,7 +56,7 @@ async def find(
         **query.bounds,
     }
     position = position_in(query.identity, after)
-    hosts = Hosts(runtime, "find", query.kind, timeout)
+    hosts = HostReader(runtime, "find", query.kind, timeout)
     while True:  # a page is empty only at the end
         try:
             page = await hosts.read(arguments | {"after": position})
@@ -94,13 +94,13 @@ async def keys(
     except (ValueError, ConfigError):
         raise bad_cursor(after) from None
     arguments = {"prefix": prefix, "after": last, "limit": checked_limit(limit)}
-    page = await Hosts(runtime, "keys", kind, timeout).read(arguments)
+    page = await HostReader(runtime, "keys", kind, timeout).read(arguments)
     last = page["next"]
     cursor = None if last is None else cursor_of(identity, last.encode())
     return Page(page["rows"], cursor)
 
 
-class Hosts:
+class HostReader:
     """Asks the hosts of a kind. A read changes nothing, so it is retried until its timeout."""
 
     def __init__(

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, ClassVar
 
 from clusterkit.actors.middleware import Middleware
 from clusterkit.errors import ConfigError, not_installed
-from clusterkit.metrics.reader import Reader
+from clusterkit.metrics.reader import MetricsReader
 from clusterkit.names import Duration, check_timeout
 from clusterkit.node.node import ClusterNode
 
@@ -70,7 +70,7 @@ class Metrics(Middleware):
         require_prometheus()
         self._timeout = min(check_timeout(timeout), TIMEOUT_MAX)
         self._lock = Lock()
-        self._readers: dict[str, Reader] = {}  # replaced, never changed
+        self._readers: dict[str, MetricsReader] = {}  # replaced, never changed
 
     def __repr__(self) -> str:
         return f"<Metrics of {[*self._readers]}>"
@@ -92,7 +92,7 @@ class Metrics(Middleware):
                     f"this Metrics measures a node {node.name} already; choose another "
                     "name, or another Metrics in a registry of its own"
                 )
-            self._readers = running | {node.name: Reader(node)}
+            self._readers = running | {node.name: MetricsReader(node)}
 
     def incoming(self, message: Message) -> Iterator[None] | None:
         """Time a handler; see `Middleware.incoming`."""
@@ -115,7 +115,7 @@ class Metrics(Middleware):
         found = _families({name: r.samples(request) for name, r, request in asked})
         return [family for family in found if family.samples]
 
-    def _own(self) -> dict[str, Reader]:
+    def _own(self) -> dict[str, MetricsReader]:
         """Return the readers, without those that a fork has copied from the parent."""
         return {n: r for n, r in self._readers.items() if not r.thread.copied}
 
@@ -126,7 +126,7 @@ def require_prometheus() -> None:
         raise not_installed("collecting metrics", "prometheus-client")
 
 
-def reader_of(node: ClusterNode) -> Reader:
+def reader_of(node: ClusterNode) -> MetricsReader:
     """Return the reader of a node's `Metrics`; install one if the node has none."""
     node._runtime.thread.require()
     chain = node._runtime.middleware

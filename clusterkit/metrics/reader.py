@@ -1,4 +1,4 @@
-"""`Reader`: lets any thread read the metrics of a node.
+"""`MetricsReader`: lets any thread read the metrics of a node.
 
 Only the node's thread reads the node, so messages need no lock. Other threads ask it for
 a snapshot, and take the last one if it does not answer in time.
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from clusterkit.node.node import ClusterNode
 
 
-class Reader:
+class MetricsReader:
     """Takes snapshots of one node; create it in the node's thread.
 
     Attributes:

@@ -41,7 +41,7 @@ if TYPE_CHECKING:
     from clusterkit.net.kernel import Kernel
     from clusterkit.net.link import Link
     from clusterkit.net.peer import Peer
-    from clusterkit.net.transport import Stream
+    from clusterkit.net.transport import ByteStream
     from clusterkit.wire.handshake_messages import Hello, Proof
     from clusterkit.wire.session import Session
 
@@ -80,7 +80,7 @@ class Acceptor:
         """The number of handshakes under way."""
         return len(self._slots)
 
-    async def accept(self, stream: Stream, host: str) -> None:
+    async def accept(self, stream: ByteStream, host: str) -> None:
         """Perform the handshake on an accepted stream, then attach or close it.
 
         Args:
@@ -126,7 +126,7 @@ class Acceptor:
         self._slots[slot] = False
 
     async def _shake_hands(
-        self, stream: Stream, slot: trio.CancelScope, host: str
+        self, stream: ByteStream, slot: trio.CancelScope, host: str
     ) -> bool:
         """Perform the handshake; return whether the stream now belongs to a peer."""
         kernel = self._kernel
@@ -148,7 +148,7 @@ class Acceptor:
             return await self._admit_client(stream, listener, proved)
         return await self._admit_member(stream, listener, proved)
 
-    async def _secure(self, stream: Stream, listener: Listener, host: str) -> None:
+    async def _secure(self, stream: ByteStream, listener: Listener, host: str) -> None:
         """Perform the TLS handshake, unless too many from this address have failed.
 
         It costs about 1 ms of CPU time, which any dialer can cause.
@@ -168,7 +168,7 @@ class Acceptor:
             raise
 
     async def _receive_proof(
-        self, stream: Stream, listener: Listener, name: str, host: str
+        self, stream: ByteStream, listener: Listener, name: str, host: str
     ) -> Proved | None:
         """Wait for the proof of the cookie; refuse a wrong one and return None."""
         try:
@@ -212,7 +212,7 @@ class Acceptor:
         return ""
 
     async def _admit_client(
-        self, stream: Stream, listener: Listener, proved: Proved
+        self, stream: ByteStream, listener: Listener, proved: Proved
     ) -> bool:
         """Start a session with a tool; return whether it was accepted."""
         objection = ring_objection(self._kernel.ring_name(), proved)
@@ -230,7 +230,7 @@ class Acceptor:
         return True
 
     async def _admit_member(
-        self, stream: Stream, listener: Listener, proved: Proved
+        self, stream: ByteStream, listener: Listener, proved: Proved
     ) -> bool:
         """Start a session with a member; return whether it was accepted.
 
@@ -265,7 +265,7 @@ class Acceptor:
         return self._take_over(stream, listener, proved, link)
 
     def _take_over(
-        self, stream: Stream, listener: Listener, proved: Proved, link: Link
+        self, stream: ByteStream, listener: Listener, proved: Proved, link: Link
     ) -> bool:
         """Replace the link's connection; return whether that succeeded.
 
@@ -350,7 +350,11 @@ class Acceptor:
         )
 
     async def _refuse(
-        self, stream: Stream, listener: Listener, proved: Proved, objection: Objection
+        self,
+        stream: ByteStream,
+        listener: Listener,
+        proved: Proved,
+        objection: Objection,
     ) -> bool:
         """Send a refusal, and log it unless it is part of normal reconnecting."""
         if objection.reason not in ("tie", "stale"):
@@ -361,7 +365,7 @@ class Acceptor:
         return False
 
 
-def _write_all(stream: Stream, data: bytes) -> bool:
+def _write_all(stream: ByteStream, data: bytes) -> bool:
     """Write without waiting; return whether all of `data` was written."""
     try:
         return stream.send_nowait(data) == len(data)

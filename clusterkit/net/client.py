@@ -24,7 +24,13 @@ from clusterkit.net.handshake_io import ask, open_session, secure
 from clusterkit.net.peer import Peer
 from clusterkit.net.refusal import refusal_error
 from clusterkit.net.transport import StreamBroken
-from clusterkit.wire.handshake import Challenged, Dialer, Identity, Refused, Welcomed
+from clusterkit.wire.handshake import (
+    Challenged,
+    Dialer,
+    DialRefused,
+    Identity,
+    Welcomed,
+)
 from clusterkit.wire.handshake_messages import NONCE_BYTES
 
 if TYPE_CHECKING:
@@ -33,12 +39,12 @@ if TYPE_CHECKING:
 
     from clusterkit.config import Config
     from clusterkit.names import Address
-    from clusterkit.net.transport import Connector, Stream, Transport
+    from clusterkit.net.transport import ByteStream, Connector, Transport
     from clusterkit.wire.codec import Codec
     from clusterkit.wire.messages import Record
     from clusterkit.wire.session import Session
 
-    Outcome = tuple[Stream, "ServingNode", Session] | Refused
+    Outcome = tuple[ByteStream, "ServingNode", Session] | DialRefused
 
 THROTTLED_DIALS: Final = 50
 """Dials that a patient tool repeats. A throttle checks one in four, so it skips all of
@@ -134,12 +140,12 @@ async def connect_as_client(
         dialer = Dialer(me, cookie, rng.randbytes(NONCE_BYTES), expected)
         return await _connect(address, dialer, transport, codec, config, rng)
 
-    refused: Refused | None = None
+    refused: DialRefused | None = None
     for cookie in cookies:
         found = await (
             _past_throttle(partial(dial, cookie)) if patient else dial(cookie)
         )
-        if not isinstance(found, Refused):
+        if not isinstance(found, DialRefused):
             async with _running(*found, deliver) as node:
                 node.cookie = cookie
                 yield node
@@ -161,7 +167,7 @@ async def _past_throttle(dial: Callable[[], Awaitable[Outcome]]) -> Outcome:
     for _ in range(THROTTLED_DIALS):
         try:
             found = await dial()
-            if not (isinstance(found, Refused) and found.reason == "guessing"):
+            if not (isinstance(found, DialRefused) and found.reason == "guessing"):
                 return found
         except NodeDown as error:
             if not isinstance(error.__cause__, _ClosedInTls):
@@ -200,26 +206,26 @@ async def _connect(
     except BaseException:
         stream.close()
         raise
-    if isinstance(found, Refused):
+    if isinstance(found, DialRefused):
         stream.close()
         return found
     return stream, *found
 
 
 async def _shake_hands(
-    stream: Stream,
+    stream: ByteStream,
     address: Address,
     dialer: Dialer,
     codec: Codec,
     config: Config,
     rng: Random,
-) -> tuple[ServingNode, Session] | Refused:
+) -> tuple[ServingNode, Session] | DialRefused:
     try:
         await secure(stream, dialer)
     except StreamBroken as error:
         raise _ClosedInTls(str(error)) from error
     challenged = await ask(stream, dialer, dialer.hello(), Challenged)
-    if isinstance(challenged, Refused):
+    if isinstance(challenged, DialRefused):
         return challenged
     if dialer.expected not in (None, challenged.name):
         raise WrongNode(
@@ -229,7 +235,7 @@ async def _shake_hands(
     offer = node.conversations.offer(rng.getrandbits(64) or 1)
     proof = dialer.prove("", "", 0, config.max_message, offer)
     welcomed = await ask(stream, dialer, proof, Welcomed)
-    if isinstance(welcomed, Refused):
+    if isinstance(welcomed, DialRefused):
         return welcomed
     welcome = welcomed.welcome
     node.conversations.conclude(welcome, challenged.incarnation)
@@ -243,7 +249,7 @@ async def _shake_hands(
 
 @asynccontextmanager
 async def _running(
-    stream: Stream,
+    stream: ByteStream,
     node: ServingNode,
     session: Session,
     deliver: Callable[[ServingNode, list[Record]], None],

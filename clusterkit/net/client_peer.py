@@ -18,7 +18,7 @@ from clusterkit.wire.resume import FailedRecords
 
 if TYPE_CHECKING:
     from clusterkit.net.kernel import Kernel
-    from clusterkit.net.transport import Stream
+    from clusterkit.net.transport import ByteStream
     from clusterkit.wire.handshake_messages import Role
     from clusterkit.wire.messages import Record
     from clusterkit.wire.session import Session
@@ -38,7 +38,7 @@ class ClientPeer(Peer):
         self._has_reported = False
         self._kernel = kernel
 
-    def attach(self, stream: Stream, session: Session) -> None:
+    def attach(self, stream: ByteStream, session: Session) -> None:
         """Start the session.
 
         Args:

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from clusterkit.net.busy_poll import BusyPoll
-    from clusterkit.net.transport import Stream
+    from clusterkit.net.transport import ByteStream
     from clusterkit.wire.messages import Record
     from clusterkit.wire.outbox import Outbox
     from clusterkit.wire.session import Session
@@ -94,7 +94,7 @@ class Connection:
 
     def __init__(
         self,
-        stream: Stream,
+        stream: ByteStream,
         session: Session,
         outbox: Outbox,
         deliver: Callable[[list[Record], int], None],

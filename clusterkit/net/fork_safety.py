@@ -48,7 +48,7 @@ class Descriptor:
             return -1
 
 
-class Listener(Descriptor):
+class ListeningDescriptor(Descriptor):
     """A listening TCP socket that a library uses, with the connections it accepts.
 
     Args:
@@ -108,7 +108,7 @@ def _replace_all() -> None:
     nothing = os.open(os.devnull, os.O_RDWR | os.O_CLOEXEC)
     for file in list(_ours):
         numbers = [file.fileno()]
-        if isinstance(file, Listener):
+        if isinstance(file, ListeningDescriptor):
             numbers += file.accepted()
         for number in numbers:
             if number >= 0:

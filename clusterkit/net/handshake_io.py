@@ -16,15 +16,15 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 from clusterkit.errors import ProtocolError
 from clusterkit.net.transport import StreamBroken, always
-from clusterkit.wire.handshake import Refused
-from clusterkit.wire.handshake_messages import Refusal
+from clusterkit.wire.handshake import DialRefused
+from clusterkit.wire.handshake_messages import HandshakeRefusal
 from clusterkit.wire.session import Limits, Session
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from clusterkit.config import Config
-    from clusterkit.net.transport import Stream
+    from clusterkit.net.transport import ByteStream
     from clusterkit.wire.codec import Codec
     from clusterkit.wire.handshake import Dialer, Event, Handshake
     from clusterkit.wire.resume import Conversations
@@ -43,14 +43,14 @@ _FRAME: Final = 0
 
 
 async def secure(
-    stream: Stream, handshake: Handshake, allowed: Callable[[], bool] = always
+    stream: ByteStream, handshake: Handshake, allowed: Callable[[], bool] = always
 ) -> None:
     """Encrypt a stream if its transport uses TLS, and bind the handshake to it.
 
     Args:
         stream: A new connection.
         handshake: A new handshake.
-        allowed: As for `Stream.secure`.
+        allowed: As for `ByteStream.secure`.
 
     Raises:
         StreamBroken: The connection is gone.
@@ -59,7 +59,7 @@ async def secure(
     handshake.bind(await stream.secure(allowed))
 
 
-async def send_all(stream: Stream, data: bytes) -> None:
+async def send_all(stream: ByteStream, data: bytes) -> None:
     """Send all of `data`.
 
     Raises:
@@ -72,7 +72,7 @@ async def send_all(stream: Stream, data: bytes) -> None:
             await stream.wait_writable()
 
 
-async def next_event(stream: Stream, handshake: Handshake) -> Event:
+async def next_event(stream: ByteStream, handshake: Handshake) -> Event:
     """Receive the peer's next greeting; return the handshake's event for it.
 
     Raises:
@@ -106,8 +106,8 @@ def expect(event: Event, kind: type[E]) -> E:
 
 
 async def ask(
-    stream: Stream, dialer: Dialer, greeting: bytes, expected: type[E]
-) -> E | Refused:
+    stream: ByteStream, dialer: Dialer, greeting: bytes, expected: type[E]
+) -> E | DialRefused:
     """Send a greeting of the dialer; return the listener's answer.
 
     Args:
@@ -122,7 +122,7 @@ async def ask(
     """
     await send_all(stream, greeting)
     event = await next_event(stream, dialer)
-    return event if isinstance(event, Refused) else expect(event, expected)
+    return event if isinstance(event, DialRefused) else expect(event, expected)
 
 
 def open_session(
@@ -194,13 +194,13 @@ def _listener_ping_after(config: Config) -> float:
     return min(2 * config.ping_after, halfway)
 
 
-def refuse_tls(stream: Stream, data: bytes, *, answer: bool) -> None:
+def refuse_tls(stream: ByteStream, data: bytes, *, answer: bool) -> None:
     """Refuse a peer that sends TLS to an end without TLS.
 
     Args:
         stream: The connection.
         data: The first bytes that the peer sent.
-        answer: Whether to send the peer a `Refusal`. A listener can; a dialer cannot,
+        answer: Whether to send the peer a `HandshakeRefusal`. A listener can; a dialer cannot,
             since a listener expects no refusal.
 
     Raises:
@@ -211,7 +211,7 @@ def refuse_tls(stream: Stream, data: bytes, *, answer: bool) -> None:
         raise ProtocolError("it speaks TLS, this end does not", "tls")
 
 
-def refuse_clear(stream: Stream, data: bytes, *, answer: bool) -> None:
+def refuse_clear(stream: ByteStream, data: bytes, *, answer: bool) -> None:
     """Refuse a peer that sends unencrypted frames to an end with TLS.
 
     Args:
@@ -227,7 +227,7 @@ def refuse_clear(stream: Stream, data: bytes, *, answer: bool) -> None:
         raise ProtocolError("it does not speak TLS, this end does", "tls")
 
 
-def _refuse(stream: Stream, why: str, *, answer: bool) -> None:
+def _refuse(stream: ByteStream, why: str, *, answer: bool) -> None:
     if answer:
         with suppress(StreamBroken):  # the peer has closed the connection already
-            stream.send_nowait(Refusal(reason="tls", detail=why).to_bytes())
+            stream.send_nowait(HandshakeRefusal(reason="tls", detail=why).to_bytes())

@@ -42,7 +42,7 @@ if TYPE_CHECKING:
     from clusterkit.net.client_peer import ClientPeer
     from clusterkit.net.dial import CookieSource
     from clusterkit.net.peer import LinkStatistics, Observer, Peer
-    from clusterkit.net.transport import Listener, Transport
+    from clusterkit.net.transport import StreamListener, Transport
     from clusterkit.wire.codec import Codec
     from clusterkit.wire.session import Piggyback
 
@@ -139,7 +139,7 @@ class Kernel:
         self._busy_poll = (
             BusyPoll(self.spawn) if may_poll and config.busy_poll else None
         )
-        self._listener: Listener | None = None
+        self._listener: StreamListener | None = None
         self._has_failed = False
 
     def __repr__(self) -> str:
@@ -510,7 +510,7 @@ class Kernel:
                 link.connection.leave()
                 self.spawn(link.connection.finish)
 
-    async def _accept_all(self, listener: Listener) -> None:
+    async def _accept_all(self, listener: StreamListener) -> None:
         while self._listener is listener:
             try:
                 stream, host = await listener.accept()

@@ -19,7 +19,7 @@ from clusterkit.frozen import frozen
 from clusterkit.wire.bulk import MAX_WHOLE
 from clusterkit.wire.messages import ASKS, CALL, CAST, DOWN, REFUSED
 from clusterkit.wire.outbox import CONTROL
-from clusterkit.wire.outbox_entry import Entry
+from clusterkit.wire.outbox_entry import OutboxEntry
 from clusterkit.wire.peer_ending import ALL, PeerEnding
 from clusterkit.wire.resume import Conversations, FailedRecords
 from clusterkit.wire.stream_flow_control import WindowExcess
@@ -75,7 +75,7 @@ class SendLimit(Enum):
     """The limits of the whole outbox: `outbox_bytes` and `outbox_messages`."""
 
 
-class Progress:
+class MailboxProgress:
     """What is known of an actor whose mailbox is full.
 
     Attributes:
@@ -246,7 +246,7 @@ class Peer:
         self.ending: PeerEnding | None = None
         self.on_exit: str | None = None
         self.holds_casts = False
-        self.progress: dict[str, Progress] = {}
+        self.progress: dict[str, MailboxProgress] = {}
         self.max_message = self.outbox.most_under_way = config.max_message
         self.open_calls: dict[int, Record] = {}
         self.dependents = self.standing = self.served_streams = 0
@@ -271,7 +271,7 @@ class Peer:
         Args:
             data: The record.
             kind: The kind of record, which decides its lane.
-            about: See `Entry`.
+            about: See `OutboxEntry`.
             flow: Key of the records that it must stay in order with; see
                 `Outbox.append`.
 
@@ -282,7 +282,7 @@ class Peer:
             self.outbox.append_control(data, kind)
             return 0
         if self.choked and self._must_hold(kind, str(about)):
-            self.outbox.hold(Entry(data, kind, about))
+            self.outbox.hold(OutboxEntry(data, kind, about))
             return 0
         return self.outbox.append(data, kind, about, flow)
 
@@ -310,7 +310,7 @@ class Peer:
 
     def note_progress(self, actor: str, now: float, fields: list[Any]) -> None:
         """Note a repeated Choke, given its fields after the policy."""
-        progress = self.progress.setdefault(actor, Progress())
+        progress = self.progress.setdefault(actor, MailboxProgress())
         awaited = fields[0] if fields and type(fields[0]) is list else []
         progress.at = now
         progress.awaited = [name for name in awaited if type(name) is str]
@@ -362,7 +362,7 @@ class Peer:
         data, ending.pieces = bytes(ending.pieces), bytearray()
         if len(data) > self.max_message or self._share_used() >= RETURNED_SHARE:
             return False
-        outbox.hold(Entry(data, CAST, actor), index=ending.returned[actor])
+        outbox.hold(OutboxEntry(data, CAST, actor), index=ending.returned[actor])
         ending.returned[actor] += 1
         return True
 
@@ -378,7 +378,7 @@ class Peer:
         """Return whether an actor is full, or a call would overtake casts held for it."""
         return actor in self.choked or actor in self.outbox.held
 
-    def hold_casts(self, callee: Callable[[Any], str | None]) -> list[Entry]:
+    def hold_casts(self, callee: Callable[[Any], str | None]) -> list[OutboxEntry]:
         """Hold the unsent casts of choked actors, and the Downs that follow them.
 
         Args:
@@ -496,7 +496,7 @@ class Peer:
         if self.connection is not None:
             self.connection.detach(reason)
 
-    def make_room(self, *, wait: bool, dropped: Callable[[Entry], None]) -> bool:
+    def make_room(self, *, wait: bool, dropped: Callable[[OutboxEntry], None]) -> bool:
         """Apply the outbox's policy to a new message when the outbox is full.
 
         Args:

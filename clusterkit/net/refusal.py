@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from clusterkit.names import Address
-    from clusterkit.wire.handshake import Refused
+    from clusterkit.wire.handshake import DialRefused
 
 logger = logging.getLogger("clusterkit.net")
 
@@ -129,7 +129,7 @@ class Refusals:
         )
 
 
-def refusal_error(peer: str, refused: Refused) -> ClusterError:
+def refusal_error(peer: str, refused: DialRefused) -> ClusterError:
     """Return the exception that `connect` raises for a listener's refusal.
 
     Args:

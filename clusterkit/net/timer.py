@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
 
-class Timer(Protocol):
+class DeadlineTimer(Protocol):
     """Wakes one task at a deadline that can move."""
 
     def wait_until(self, due: Callable[[], float]) -> Awaitable[None]:
@@ -40,7 +40,7 @@ class Timer(Protocol):
 
 
 class ScopeTimer:
-    """A `Timer` for every clock, made with a cancel scope."""
+    """A `DeadlineTimer` for every clock, made with a cancel scope."""
 
     __slots__ = ("_deadline", "_due", "_scope")
 
@@ -50,24 +50,24 @@ class ScopeTimer:
         self._due: Callable[[], float] | None = None
 
     async def wait_until(self, due: Callable[[], float]) -> None:
-        """See `Timer`."""
+        """See `DeadlineTimer`."""
         self._due = due
         self._deadline = due()
         with trio.CancelScope(deadline=self._deadline) as self._scope:
             await trio.sleep_forever()
 
     def wake_by(self, deadline: float) -> None:
-        """See `Timer`."""
+        """See `DeadlineTimer`."""
         if deadline < self._deadline:
             self._deadline = self._scope.deadline = deadline
 
     def refresh(self) -> None:
-        """See `Timer`."""
+        """See `DeadlineTimer`."""
         if self._due is not None:
             self._deadline = self._scope.deadline = self._due()
 
 
-def new_timer() -> Timer:
+def new_timer() -> DeadlineTimer:
     """Return a timer for the clock of this trio run."""
     make = getattr(trio.lowlevel.current_clock(), "timer", ScopeTimer)
-    return cast("Timer", make())
+    return cast("DeadlineTimer", make())

@@ -32,7 +32,7 @@ def always() -> bool:
     return True
 
 
-class Stream(Protocol):
+class ByteStream(Protocol):
     """A connected byte stream. Call `secure` before any other method."""
 
     async def secure(self, allowed: Callable[[], bool] = always) -> bytes:
@@ -79,7 +79,7 @@ class Stream(Protocol):
         ...
 
 
-class Listener(Protocol):
+class StreamListener(Protocol):
     """A bound listening socket."""
 
     @property
@@ -87,7 +87,7 @@ class Listener(Protocol):
         """The bound address, with the real port."""
         ...
 
-    async def accept(self) -> tuple[Stream, str]:
+    async def accept(self) -> tuple[ByteStream, str]:
         """Return the next connection and the peer's host.
 
         Raises:
@@ -103,7 +103,7 @@ class Listener(Protocol):
 class Connector(Protocol):
     """Opens streams."""
 
-    async def connect(self, address: Address) -> Stream:
+    async def connect(self, address: Address) -> ByteStream:
         """Open a connection.
 
         Raises:
@@ -127,7 +127,7 @@ class Transport(Connector, Protocol):
         """
         ...
 
-    async def listen(self, address: Address) -> Listener:
+    async def listen(self, address: Address) -> StreamListener:
         """Bind a listener; port 0 takes any free port.
 
         Raises:

@@ -97,7 +97,7 @@ def _inspecting(server: GenServer, optional: OptionalParts) -> Callable[..., Any
         operation: Any, action: Any, name: Any, arguments: Any, who: Any, seconds: Any
     ) -> Any:
         try:
-            receiver = by_need.receiver.Receiver(server, optional)
+            receiver = by_need.receiver.InspectionReceiver(server, optional)
         except Exception as error:  # after a deploy; a crash would end this actor
             raise Rejected(describe(error)) from error
         return receiver.take(operation, action, name, arguments, who, seconds)

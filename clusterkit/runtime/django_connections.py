@@ -41,7 +41,7 @@ CLOSE_SECONDS: Final = 1.0
 _BASE: Final = "django.db.backends.base.base"
 
 
-class _Use(NamedTuple):
+class _ConnectionUse(NamedTuple):
     """The latest use of a connection. `method` and `work` tell one run from the next."""
 
     runtime: object
@@ -52,7 +52,7 @@ class _Use(NamedTuple):
 
 _runtime: Final[ContextVar[object]] = ContextVar("django_runtime", default=None)
 _work: Final[ContextVar[object]] = ContextVar("django_work", default=None)
-_uses: Final[WeakKeyDictionary[Any, _Use]] = WeakKeyDictionary()
+_uses: Final[WeakKeyDictionary[Any, _ConnectionUse]] = WeakKeyDictionary()
 _cursors: Final[WeakKeyDictionary[Any, WeakSet[Any]]] = WeakKeyDictionary()
 _closing: Final = RLock()
 
@@ -174,7 +174,7 @@ def _ensure(ensure_connection: Callable[..., None], db: Any) -> None:
 
 def _check(db: Any) -> None:
     """Note who uses a connection, and drop it if it is dead."""
-    use = _Use(_runtime.get(), get_ident(), waiting_task.get(), _work.get())
+    use = _ConnectionUse(_runtime.get(), get_ident(), waiting_task.get(), _work.get())
     with _closing:
         last = _uses.pop(db, None)
         if use.runtime is None:

@@ -17,7 +17,7 @@ from trio import Cancelled, from_thread
 from trio.lowlevel import Task, current_task, in_trio_task
 
 from clusterkit.errors import ClusterError
-from clusterkit.trio_internals import Run
+from clusterkit.trio_internals import TrioRun
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
@@ -53,7 +53,7 @@ class ThreadGuard(threading.local):
     is_here = ours = False
     advice: str
     copied: bool
-    run: Run
+    run: TrioRun
     task: Callable[[], Task]
 
     @classmethod
@@ -63,7 +63,7 @@ class ThreadGuard(threading.local):
         made.is_here = made.ours = True
         made.advice = _FOR_TRIO
         made.copied = False
-        made.run = Run()
+        made.run = TrioRun()
         made.task = current_task
         _guards.add(made)
         return made

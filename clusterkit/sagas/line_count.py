@@ -13,7 +13,7 @@ from clusterkit.store.tasks.record_rows import NEWER
 
 if TYPE_CHECKING:
     from clusterkit.entities.host import EntityHost
-    from clusterkit.entities.kind import Kind
+    from clusterkit.entities.kind import HostedKind
     from clusterkit.store.engine import Transaction
 
 MOST: Final = 100_000
@@ -30,7 +30,7 @@ class LineCount:
         by_task: The last count of each task with `queue=True`; empty without `LINE_INDEX`.
     """
 
-    def __init__(self, host: EntityHost, kind: Kind) -> None:
+    def __init__(self, host: EntityHost, kind: HostedKind) -> None:
         self._host, self._kind = host, kind.name
         specs = kind.cls._clusterkit_tasks.values()  # noqa: SLF001
         self._tasks = [spec.name for spec in specs if spec.has_queue]

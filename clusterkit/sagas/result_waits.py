@@ -17,7 +17,7 @@ from clusterkit.durable.posts.post import SET_ASIDE
 from clusterkit.entities.failures import MAX_TRIES
 from clusterkit.errors import NoSuchRun
 from clusterkit.sagas.task_record import RUN_KEY
-from clusterkit.sagas.task_result import Result
+from clusterkit.sagas.task_result import TaskResult
 from clusterkit.store.batch import BatchQueue
 from clusterkit.store.engine import OneStatement
 from clusterkit.store.schema import HAS_EXPIRED
@@ -116,7 +116,7 @@ class ResultWaits:
         return f"<ResultWaits for {len(self._waiting)} tasks>"
 
     @cached_property
-    def _reads(self) -> BatchQueue[TaskName, Result | None]:
+    def _reads(self) -> BatchQueue[TaskName, TaskResult | None]:
         return BatchQueue(self._tables.database, self._read_batch)
 
     @cached_property
@@ -130,7 +130,7 @@ class ResultWaits:
 
     async def wait(
         self, task: TaskName, seconds: float, *, is_run: bool = False
-    ) -> Result | None:
+    ) -> TaskResult | None:
         """Return the result of the latest run; None after some time, or if the hosts change.
 
         Raises:
@@ -167,16 +167,16 @@ class ResultWaits:
         read = partial(_have_traces, tasks, self._tables.clock.surely_past())
         return (await self._tables.database.request(read, "read"))[0]
 
-    async def _read_batch(self, tasks: list[TaskName]) -> list[Result | None]:
+    async def _read_batch(self, tasks: list[TaskName]) -> list[TaskResult | None]:
         encode, past = self._host.store.encode, self._tables.clock.surely_past()
         wanted = [(*task, encode(task[2]).hex(), past) for task in tasks]
         work = OneStatement(_select_latest, wanted)
         rows, _ = await self._tables.database.request(work, "read")
-        results: list[Result | None] = [None] * len(tasks)
+        results: list[TaskResult | None] = [None] * len(tasks)
         for n, outcome, error_type, message, data, size in sorted(rows):
             if size and data is None:
                 return results[: n - 1]
-            results[n - 1] = Result(outcome, error_type, message, data or b"")
+            results[n - 1] = TaskResult(outcome, error_type, message, data or b"")
         return results
 
 

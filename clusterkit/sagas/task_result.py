@@ -1,4 +1,4 @@
-"""`Result`: how a public task has ended, in the form that is stored and sent.
+"""`TaskResult`: how a public task has ended, in the form that is stored and sent.
 
 The error of any task or step is cut to the same lengths.
 """
@@ -30,7 +30,7 @@ MAX_LINE: Final = 200
 """The characters that are stored of an error's file and line, from their end."""
 
 
-class Result(NamedTuple):
+class TaskResult(NamedTuple):
     """The end of a task.
 
     Attributes:
@@ -84,14 +84,14 @@ def encode_returned(run: Run) -> bytes:
 
 def failure_of(
     activation: DurableActivation, error: BaseException, *, hides: bool
-) -> Result:
+) -> TaskResult:
     """Return the result for an error. A secret one keeps only its class and `code`."""
     errors, runtime, data = leaves(error), activation.runtime, b""
     error = errors[0] if len(errors) == 1 else ungrouped(error)
     if isinstance(error, Rejected):
         sent = rebuilt(type(error), (), {"code": error.code}) if hides else error
         data = encode_error(runtime, runtime.here, sent)
-    return Result("failed", *stored_error(error, is_secret=hides), data)
+    return TaskResult("failed", *stored_error(error, is_secret=hides), data)
 
 
 def stored_line(error: BaseException) -> str | None:

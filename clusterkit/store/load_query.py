@@ -58,7 +58,7 @@ _VALUE: Final = {
 _FIRST_VALUE: Final = ", (select value from ck_state where kind = :kind and key = :key)"
 
 
-class Snapshot(NamedTuple):
+class KeySnapshot(NamedTuple):
     """A key at one moment.
 
     Attributes:
@@ -81,14 +81,14 @@ def read_snapshots(
     subqueries: tuple[LoadSubquery, ...],
     room: int,
     transaction: Transaction,
-) -> list[Snapshot]:
+) -> list[KeySnapshot]:
     """Return a snapshot for the first kind and key, and those that fit into `room` bytes."""
     engine = transaction.dialect.engine
     columns = ("stamp", _VALUE[engine], *(one.as_json[engine] for one in subqueries))
     sizes = "".join(one.size for one in subqueries) if len(keys) > 1 else None
     query = _query(engine, columns, sizes, is_load=True)
     first, listed_rows = _select(query, keys, transaction, room=room)
-    snapshots: list[Snapshot] = []
+    snapshots: list[KeySnapshot] = []
     for now, version, stamp, value, *found in listed_rows:
         data = value
         if engine == "sqlite":
@@ -96,7 +96,7 @@ def read_snapshots(
             data = data if snapshots else first
         rows = {q: _rows(q, its) for q, its in zip(subqueries, found, strict=True)}
         is_deleted = data is None and (stamp or 0) >= DELETED
-        snapshots.append(Snapshot(now, version, data, rows, is_deleted))
+        snapshots.append(KeySnapshot(now, version, data, rows, is_deleted))
     return snapshots
 
 

@@ -46,7 +46,7 @@ select kind from found where substr(kind, 1, 1) <> '_' and exists (
   select 1 from ck_state where kind = found.kind and value is not null) limit :size"""
 
 
-class Found(NamedTuple):
+class Hit(NamedTuple):
     """A row of a page.
 
     Attributes:
@@ -65,7 +65,7 @@ class Found(NamedTuple):
 class KeyPage(NamedTuple):
     """Rows in the order of their keys; `next` is the next `after`, or None at the end."""
 
-    rows: list[Found]
+    rows: list[Hit]
     next: str | None
 
 
@@ -81,7 +81,7 @@ class IndexPage(NamedTuple):
             is empty, because it could miss keys.
     """
 
-    rows: list[Found]
+    rows: list[Hit]
     positions: list[bytes]
     next: bytes | None
     lacking: str | None = None
@@ -112,7 +112,7 @@ def read_keys(
         end=end,
         size=limit + 1,
     )
-    found = [Found(key, revision, size, b"") for key, revision, size in rows[:limit]]
+    found = [Hit(key, revision, size, b"") for key, revision, size in rows[:limit]]
     return KeyPage(found, found[-1].key if rows[limit:] else None)
 
 
@@ -186,7 +186,7 @@ def _with_values(
     for key, version, _, small, position in taken:
         revision, data = large.get(key, (version, small))
         if data is not None:  # else it was deleted meanwhile
-            found.append(Found(key, revision, len(data), data))
+            found.append(Hit(key, revision, len(data), data))
             positions.append(position)
     return IndexPage(found, positions, taken[-1][-1] if rows[len(taken) :] else None)
 

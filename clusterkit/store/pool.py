@@ -68,7 +68,7 @@ class Exchange(Protocol):
         ...
 
 
-class Connection(Protocol):
+class PooledConnection(Protocol):
     """A connection that opens when it is needed; one thread uses it at a time.
 
     It may have a method `begin`, which takes the arguments of `run` and returns an
@@ -100,7 +100,7 @@ class Pool:
 
     def __init__(
         self,
-        connection: Callable[[], Connection],
+        connection: Callable[[], PooledConnection],
         transactions: int,
         linger: Callable[[], float] | None = None,
     ) -> None:
@@ -108,9 +108,9 @@ class Pool:
         self._places = {mode: trio.Semaphore(n) for mode, n in sizes.items()}
         self._new = connection
         self._linger = linger
-        self._idle: list[tuple[Connection, float]] = []  # each with its last use
-        self._busy: dict[Attempt, Connection] = {}
-        self._last_used: dict[Mode, Connection] = {}
+        self._idle: list[tuple[PooledConnection, float]] = []  # each with its last use
+        self._busy: dict[Attempt, PooledConnection] = {}
+        self._last_used: dict[Mode, PooledConnection] = {}
         self._exchanges: dict[Attempt, Exchange] = {}  # those that the loop waits for
         self._lock = threading.RLock()
         self._returned = threading.Condition(self._lock)  # only `_close` waits
@@ -171,7 +171,7 @@ class Pool:
             if attempt in self._busy:
                 self._busy[attempt].sever()
 
-    def _take(self, attempt: Attempt, mode: Mode) -> Connection:
+    def _take(self, attempt: Attempt, mode: Mode) -> PooledConnection:
         with self._lock:
             self._start_reaper()
             now, place = time.monotonic(), -1

@@ -67,7 +67,7 @@ class SqliteEngine(Pool):
                 f"{sqlite3.sqlite_version}; use a newer Python, or PostgreSQL"
             )
         file, dialect = _File(location.target), Dialect("sqlite", location.prefix)
-        super().__init__(lambda: _Connection(file, dialect), transactions=1)
+        super().__init__(lambda: _SqliteConnection(file, dialect), transactions=1)
         self._file = file
         self._polls = trio.CapacityLimiter(1)  # a disk that hangs costs one thread
 
@@ -201,8 +201,8 @@ class _File:
         return opened
 
 
-class _Connection:
-    """A connection to the file; see `pool.Connection`."""
+class _SqliteConnection:
+    """A connection to the file; see `pool.PooledConnection`."""
 
     def __init__(self, file: _File, dialect: Dialect) -> None:
         self._file = file
@@ -299,9 +299,9 @@ class _Connection:
         return StoreError(f"{store}: {error}")
 
 
-_connections: WeakSet[_Connection] = WeakSet()
+_connections: WeakSet[_SqliteConnection] = WeakSet()
 _registry = threading.Lock()
-_held: list[_Connection] = []
+_held: list[_SqliteConnection] = []
 
 
 def _before_fork() -> None:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 from xml.etree import ElementTree as ET
 
 from clusterkit.testing.network import are_apart
-from clusterkit.testing.recording import Kind
+from clusterkit.testing.recording import MomentKind
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -62,29 +62,29 @@ line, path { fill: none; stroke-width: 1.5 }
 """
 
 _WORDS: Final = {
-    Kind.ARRIVAL: "gets",
-    Kind.ANSWER: "answers",
-    Kind.ANSWER_ARRIVAL: "gets",
+    MomentKind.ARRIVAL: "gets",
+    MomentKind.ANSWER: "answers",
+    MomentKind.ANSWER_ARRIVAL: "gets",
 }
 _CLASSES: Final = {
-    Kind.ARRIVAL: "quiet",
-    Kind.ANSWER_ARRIVAL: "quiet",
-    Kind.NOTE: "note",
-    Kind.START: "quiet",
-    Kind.END: "quiet",
-    Kind.RESUME: "quiet",
-    Kind.ERROR: "bad",
-    Kind.CRASH: "bad",
-    Kind.PAUSE: "bad",
-    Kind.FAULT: "bad",
+    MomentKind.ARRIVAL: "quiet",
+    MomentKind.ANSWER_ARRIVAL: "quiet",
+    MomentKind.NOTE: "note",
+    MomentKind.START: "quiet",
+    MomentKind.END: "quiet",
+    MomentKind.RESUME: "quiet",
+    MomentKind.ERROR: "bad",
+    MomentKind.CRASH: "bad",
+    MomentKind.PAUSE: "bad",
+    MomentKind.FAULT: "bad",
 }
 
 _CHANGES: Final = {
-    Kind.START: "life",
-    Kind.RESUME: "life",
-    Kind.PAUSE: "paused",
-    Kind.CRASH: "",
-    Kind.END: "",
+    MomentKind.START: "life",
+    MomentKind.RESUME: "life",
+    MomentKind.PAUSE: "paused",
+    MomentKind.CRASH: "",
+    MomentKind.END: "",
 }
 """What the lane of a node looks like from then on; "" for no line."""
 
@@ -212,7 +212,7 @@ class _Diagram:
                 self._text(x, y, name, "lane", **{"text-anchor": "middle"})
         own = [m for m in self._moments if m.node == name and m.kind in _CHANGES]
         # It ran before the first moment, unless that is its start.
-        state = "" if own and own[0].kind is Kind.START else "life"
+        state = "" if own and own[0].kind is MomentKind.START else "life"
         since = self._top
         for moment in own:
             y = self._y[moment.number]
@@ -246,7 +246,7 @@ class _Diagram:
                 self._arrow(moment.cause, moment)
             elif moment.to in self._x and not moment.arrived:  # a client has no lane
                 self._lost(x, y, self._x[moment.to])
-            if moment.kind is Kind.CRASH:
+            if moment.kind is MomentKind.CRASH:
                 self._cross(x, y, 6)
             else:
                 dot = {"class": "dot", "cx": f"{x}", "cy": f"{y}", "r": f"{_DOT}"}
@@ -264,7 +264,7 @@ class _Diagram:
         # End beside the dot, not below it.
         length = ((x - x0) ** 2 + (y - y0) ** 2) ** 0.5 or 1.0
         x1, y1 = x - (x - x0) / length * _DOT, y - (y - y0) / length * _DOT
-        kind = "answer" if moment.kind is Kind.ANSWER_ARRIVAL else "message"
+        kind = "answer" if moment.kind is MomentKind.ANSWER_ARRIVAL else "message"
         bend = max(_BENDS, key=lambda bend: self._clearance((x0, y0), (x1, y1), bend))
         middle = f"{(x0 + x1) / 2:.1f} {(y0 + y1) / 2 + bend:.1f}"
         way = f"M{x0:.1f} {y0:.1f} Q{middle} {x1:.1f} {y1:.1f}"
@@ -309,10 +309,10 @@ class _Diagram:
 
 def _words(moment: Moment) -> str:
     """Return the line that describes a moment."""
-    if moment.kind is Kind.SEND:
+    if moment.kind is MomentKind.SEND:
         way = f"{moment.node} → {moment.to}" if moment.to != moment.node else moment.to
         return f"{way}: {moment.text}"
-    if moment.kind is Kind.ERROR:
+    if moment.kind is MomentKind.ERROR:
         return f"{moment.node}: {moment.text}"
     if moment.kind in _WORDS:
         word = "answers" if moment.to else _WORDS[moment.kind]

@@ -21,7 +21,13 @@ from clusterkit.errors import BadArguments
 from clusterkit.names import OWNER
 from clusterkit.runtime.faults import describe, from_fault
 from clusterkit.runtime.send.streams import ClientEnd
-from clusterkit.testing.recording import Kind, Moment, Recording, shown, shown_call
+from clusterkit.testing.recording import (
+    Moment,
+    MomentKind,
+    Recording,
+    shown,
+    shown_call,
+)
 from clusterkit.wire import messages as m
 from clusterkit.wire.durable_call import TURN, Answered, unwrap
 from clusterkit.wire.frame import MAX_FRAME, array_header
@@ -42,7 +48,7 @@ that the oldest are forgotten: their arrival is recorded without an arrow."""
 
 
 @dataclass(slots=True, eq=False)
-class _Call:
+class _TappedCall:
     """A call or stream that is not over.
 
     Attributes:
@@ -69,8 +75,8 @@ class MessageTap:
 
     def __init__(self, recording: Recording) -> None:
         self.recording = recording
-        self.calls: dict[int, _Call] = {}
-        self.unnumbered: dict[Envelope, _Call] = {}
+        self.calls: dict[int, _TappedCall] = {}
+        self.unnumbered: dict[Envelope, _TappedCall] = {}
         self.casts: dict[tuple[str, str], deque[Moment]] = {}
 
     def attach(self, runtime: Runtime) -> None:
@@ -78,7 +84,7 @@ class MessageTap:
         self.recording.nodes[runtime.name] = True
         _NodeTap(self, runtime)
 
-    def remember(self, number: int, call: _Call) -> None:
+    def remember(self, number: int, call: _TappedCall) -> None:
         """Recognise a call by its number from now on."""
         self.calls[number] = call
         if len(self.calls) > _MOST_OPEN:
@@ -165,7 +171,7 @@ class _NodeTap:
             return
         text = shown_call(actor, envelope.event, envelope.args, envelope.kwargs)
         sent = self._send(node, f"post {text}" if envelope.is_post else text)
-        call = _Call(self._name, sent)
+        call = _TappedCall(self._name, sent)
         if node != self._name and envelope.kind == m.CALL:
             self._tap.unnumbered[envelope] = call
         elif node != self._name:
@@ -200,7 +206,7 @@ class _NodeTap:
 
     def _remember_stream(self, number: int, sent: Moment) -> None:
         if sent.to != self._name:
-            self._tap.remember(number, _Call(self._name, sent))
+            self._tap.remember(number, _TappedCall(self._name, sent))
 
     def encode(self, record: Record, limit: int = MAX_FRAME) -> bytes:
         data = self._encode(record, limit)
@@ -227,7 +233,7 @@ class _NodeTap:
         self._deliver(peer, records, size)
 
     def _send(self, node: str, text: str) -> Moment:
-        moment = self._recording.add(Kind.SEND, self._name, text, to=node)
+        moment = self._recording.add(MomentKind.SEND, self._name, text, to=node)
         moment.arrived = node == self._name
         return moment
 
@@ -236,15 +242,15 @@ class _NodeTap:
         text = _message_text(*record[m.ACTOR : m.KWARGS + 1])
         if record[m.KIND] == m.CAST:
             sent = self._tap.sent_cast(sender, self._name, text)
-            self._recording.add(Kind.ARRIVAL, self._name, text, cause=sent)
+            self._recording.add(MomentKind.ARRIVAL, self._name, text, cause=sent)
             return
         self._tap.remember_queued()
         call = self._tap.calls.get(record[m.CALL_ID])
         if call is None:  # forgotten, as too many are open
-            call = _Call(sender)
+            call = _TappedCall(sender)
             self._tap.remember(record[m.CALL_ID], call)
         call.arrival = self._recording.add(
-            Kind.ARRIVAL, self._name, text, cause=call.sent
+            MomentKind.ARRIVAL, self._name, text, cause=call.sent
         )
 
     def _answer(self, record: Record) -> None:
@@ -260,7 +266,7 @@ class _NodeTap:
             call.answer.to, call.answer.arrived = call.caller, False
         else:
             call.answer = self._recording.add(
-                Kind.ANSWER, self._name, call.arrival.text + text, to=call.caller
+                MomentKind.ANSWER, self._name, call.arrival.text + text, to=call.caller
             )
 
     def _take_answer(self, record: Record) -> None:
@@ -270,7 +276,10 @@ class _NodeTap:
             return
         call.is_over = True
         self._recording.add(
-            Kind.ANSWER_ARRIVAL, self._name, _answer_text(record), cause=call.answer
+            MomentKind.ANSWER_ARRIVAL,
+            self._name,
+            _answer_text(record),
+            cause=call.answer,
         )
 
     def _finish_here(self, sent: Moment, text: str) -> None:
@@ -278,12 +287,12 @@ class _NodeTap:
         if self._recording.is_last(sent):
             sent.text += text
         else:
-            self._recording.add(Kind.ANSWER, self._name, sent.text + text)
+            self._recording.add(MomentKind.ANSWER, self._name, sent.text + text)
 
     def _fail(self, error: BaseException) -> None:
         """Record that a message ended with an error that no answer has brought."""
         what = "cancelled" if isinstance(error, trio.Cancelled) else describe(error)
-        self._recording.add(Kind.ERROR, self._name, what)
+        self._recording.add(MomentKind.ERROR, self._name, what)
 
 
 def _message_text(actor: str, event: str, args: list[Any], kwargs: Any) -> str:

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
     from clusterkit.runtime.runtime import Runtime
     from clusterkit.testing.asyncio_loop import VirtualLoop
-    from clusterkit.testing.virtual_clock import Scheduler
+    from clusterkit.testing.virtual_clock import SimScheduler
 
 
 _BODY_ON_TRIO: Final = (
@@ -77,7 +77,7 @@ class ProcessLoops:
 
     def __init__(
         self,
-        scheduler: Scheduler | None = None,
+        scheduler: SimScheduler | None = None,
         on_exit: Callable[[BaseException], None] = _raise,
     ) -> None:
         self._scheduler = scheduler

@@ -41,7 +41,7 @@ class _Shortener(Repr):
 _shortener = _Shortener()
 
 
-class Kind(Enum):
+class MomentKind(Enum):
     """What happened in a moment."""
 
     SEND = auto()
@@ -58,7 +58,7 @@ class Kind(Enum):
     NOTE = auto()
 
 
-_ENDS: Final = frozenset({Kind.END, Kind.CRASH})
+_ENDS: Final = frozenset({MomentKind.END, MomentKind.CRASH})
 
 
 @dataclass(slots=True, eq=False)
@@ -79,7 +79,7 @@ class Moment:
 
     number: int
     time: float
-    kind: Kind
+    kind: MomentKind
     node: str
     text: str
     to: str = ""
@@ -114,7 +114,7 @@ class Recording:
 
     def add(
         self,
-        kind: Kind,
+        kind: MomentKind,
         node: str,
         text: str,
         *,

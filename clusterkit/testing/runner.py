@@ -23,9 +23,9 @@ from clusterkit.names import Duration, to_seconds
 from clusterkit.testing.disk import MemoryDisk
 from clusterkit.testing.network import MemoryNetwork
 from clusterkit.testing.process_loops import without_outer_loop
-from clusterkit.testing.recording import Kind
+from clusterkit.testing.recording import MomentKind
 from clusterkit.testing.virtual_clock import (
-    Scheduler,
+    SimScheduler,
     VirtualClock,
     fast_sleeps,
     scheduled_by,
@@ -103,7 +103,7 @@ class Simulation:
         )
         self.network.on_fault = self._record_fault
         self.network.everywhere(delay=DELAY, spread=SPREAD)
-        self.scheduler = Scheduler(self.generator("scheduler"))
+        self.scheduler = SimScheduler(self.generator("scheduler"))
         self.ended = 0.0
         self._skipped = 0.0
         self._time: Callable[[], float] = trio.current_time
@@ -135,18 +135,18 @@ class Simulation:
     def trace(self, text: str) -> None:
         """Add a line with the time and `text` to the trace."""
         self._add_line(text)
-        self._record(Kind.NOTE, "", text)
+        self._record(MomentKind.NOTE, "", text)
 
     def _add_line(self, text: str) -> None:
         self._lines.append(f"{self.now:.6f} {text}")
 
-    def _record(self, kind: Kind, node: str, text: str) -> None:
+    def _record(self, kind: MomentKind, node: str, text: str) -> None:
         if self.recording is not None:
             self.recording.groups = self.network.groups
             self.recording.add(kind, node, text)
 
     def _record_fault(self, text: str) -> None:
-        self._record(Kind.FAULT, "", text)
+        self._record(MomentKind.FAULT, "", text)
 
     def disk(self, name: str) -> MemoryDisk:
         """Return the disk of a host; a crash of the host replaces the object.

@@ -39,7 +39,7 @@ from clusterkit.testing import clock_skip
 from clusterkit.testing.agreement import Agreement
 from clusterkit.testing.message_tap import MessageTap
 from clusterkit.testing.process_loops import ProcessLoops
-from clusterkit.testing.recording import Kind
+from clusterkit.testing.recording import MomentKind
 from clusterkit.testing.runner import LIMIT, Simulation, Trace, run
 from clusterkit.testing.store import MemoryEngine, MemoryStore
 from clusterkit.testing.udp import MemoryUdp
@@ -273,7 +273,7 @@ class ClusterSimulation(Simulation):
         process = self._process(host)
         process.scope.cancel()
         await process.over.wait()
-        self._tell(Kind.END, process, f"{host} stopped")
+        self._tell(MomentKind.END, process, f"{host} stopped")
 
     async def crash(self, host: str, *, silent: bool = False) -> None:
         """Kill a node. It sends nothing more, and loses data that was not synced.
@@ -291,7 +291,7 @@ class ClusterSimulation(Simulation):
             Ends the wait for the node's tasks; the node has crashed all the same.
         """
         process = self._process(host)
-        self._tell(Kind.CRASH, process, f"{host} crashed")
+        self._tell(MomentKind.CRASH, process, f"{host} crashed")
         self.crash_host(host, silent=silent)
         process.ending.cut()
         self._loops.cut(process.task)
@@ -314,7 +314,7 @@ class ClusterSimulation(Simulation):
         """
         process = self._process(host)
         if process.task is not None:
-            self._tell(Kind.PAUSE, process, f"{host} paused")
+            self._tell(MomentKind.PAUSE, process, f"{host} paused")
             self._loops.pause(process.task)
             process.is_paused = True
 
@@ -328,7 +328,7 @@ class ClusterSimulation(Simulation):
             ConfigError: No node runs on the host.
         """
         process = self._process(host)
-        self._tell(Kind.RESUME, process, f"{host} resumed")
+        self._tell(MomentKind.RESUME, process, f"{host} resumed")
         self._resume(process)
 
     def set_clock(self, host: str, ahead: Duration) -> None:
@@ -504,7 +504,7 @@ class ClusterSimulation(Simulation):
 
         self._nursery.start_soon(fail)
 
-    def _tell(self, kind: Kind, process: _Process, text: str) -> None:
+    def _tell(self, kind: MomentKind, process: _Process, text: str) -> None:
         """Add a line about a node to the trace and the recording."""
         self._add_line(text)
         self._record(kind, process.name, text)
@@ -547,14 +547,16 @@ class ClusterSimulation(Simulation):
                     platform=platform,
                     **process.options,
                 ) as process.node:
-                    self._tell(Kind.START, process, f"{process.node.address} started")
+                    self._tell(
+                        MomentKind.START, process, f"{process.node.address} started"
+                    )
                     task_status.started(process.node)
                     started = True
                     await trio.sleep_forever()
         except process.may_end_with as error:
             if not started:  # `start` or `restart` raises the error
                 raise
-            self._tell(Kind.END, process, f"{host} ended: {error!r}")
+            self._tell(MomentKind.END, process, f"{host} ended: {error!r}")
         finally:
             process.node = None
             try:

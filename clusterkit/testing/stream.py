@@ -1,6 +1,6 @@
 """Simulated TCP connections: the two ends of a stream, and the listener.
 
-`MemoryStream` and `MemoryListener` implement the protocols `Stream` and `Listener` of
+`MemoryStream` and `MemoryListener` implement `ByteStream` and `StreamListener` of
 `clusterkit.net.transport`. Each direction of a connection is a pipe (`pipe.py`), and
 `network.py` applies faults. Invariant: a stream returns bytes only in order and without
 gaps, and a closed or broken one accepts none.
@@ -15,7 +15,7 @@ import trio
 
 from clusterkit.net.transport import StreamBroken, always
 from clusterkit.testing.pipe import FIN, RST
-from clusterkit.testing.virtual_clock import Waiter
+from clusterkit.testing.virtual_clock import SimWaiter
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -48,8 +48,8 @@ class MemoryStream:
         self.closed = False
         self.broken: str | None = None
         self.gone = False  # closed or broken
-        self._reader = Waiter()
-        self._writer = Waiter()
+        self._reader = SimWaiter()
+        self._writer = SimWaiter()
         outgoing.sender = incoming.receiver = self
         transport.streams[self] = None
 
@@ -187,7 +187,7 @@ class MemoryListener:
         self._transport = transport
         self._address = address
         self._queue: deque[MemoryStream] = deque()
-        self._acceptor = Waiter()
+        self._acceptor = SimWaiter()
         self._closed = False
 
     def __repr__(self) -> str:

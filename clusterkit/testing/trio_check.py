@@ -17,9 +17,9 @@ from trio.testing import wait_all_tasks_blocked
 from clusterkit.errors import ConfigError
 from clusterkit.testing.pipe import Courier
 from clusterkit.testing.virtual_clock import (
-    Scheduler,
+    SimScheduler,
+    SimWaiter,
     VirtualClock,
-    Waiter,
     scheduled_by,
     virtual_sleep,
 )
@@ -65,7 +65,7 @@ async def _try_all(scheduler: _Fixed) -> None:
     expect("trio's task can be hidden from asyncio", holds=not is_seen)
 
 
-class _Fixed(Scheduler):
+class _Fixed(SimScheduler):
     """Rearranges each batch of three tasks as `order` says, and not at random."""
 
     order: tuple[int, ...] = ()
@@ -105,8 +105,8 @@ async def _try_order(scheduler: _Fixed) -> None:
     expect("nothing else affects the order of tasks", holds=len(found) == 1)
 
 
-async def _try_waiting(scheduler: Scheduler) -> None:
-    waiter, rounds = Waiter(), list[int]()
+async def _try_waiting(scheduler: SimScheduler) -> None:
+    waiter, rounds = SimWaiter(), list[int]()
 
     async def waiting() -> None:
         while True:

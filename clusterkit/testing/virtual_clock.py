@@ -42,7 +42,7 @@ _MAX_SKIPPED: Final = 64  # passes in a row that do not poll for real I/O
 _WOKEN: Final[Any] = object()  # trio passes it to the task in place of an outcome
 
 
-class Waiter:
+class SimWaiter:
     """Lets one task at a time wait until it is woken.
 
     Most task switches of a simulation happen here. So this yields to trio directly,
@@ -87,7 +87,7 @@ class Waiter:
         return trio.lowlevel.Abort.SUCCEEDED
 
 
-class _Sleeper(Waiter):
+class _Sleeper(SimWaiter):
     """Lets one task sleep until the clock wakes it."""
 
     __slots__ = ("_clock", "deadline", "due")
@@ -110,7 +110,7 @@ class _Sleeper(Waiter):
 
 
 class _Timer(_Sleeper):
-    """The virtual clock's `Timer`; see `clusterkit.net.timer`."""
+    """The virtual clock's `DeadlineTimer`; see `clusterkit.net.timer`."""
 
     __slots__ = ()
 
@@ -239,7 +239,7 @@ class VirtualClock(Clock):
             self._cancelled = 0
 
 
-class Scheduler:
+class SimScheduler:
     """Chooses the order in which trio runs tasks; it can pause some of them.
 
     It takes the place of trio's private random generator. trio lets that shuffle each
@@ -255,7 +255,7 @@ class Scheduler:
         self._held: dict[trio.lowlevel.Task, list[trio.lowlevel.Task]] = {}
 
     def __repr__(self) -> str:
-        return f"<Scheduler paused={len(self._held)}>"
+        return f"<SimScheduler paused={len(self._held)}>"
 
     def pause(self, task: trio.lowlevel.Task) -> None:
         """Stop running a task and all tasks in its nurseries, until `resume`.
@@ -352,7 +352,7 @@ def fast_sleeps() -> Iterator[None]:
 
 
 @contextmanager
-def scheduled_by(scheduler: Scheduler) -> Iterator[None]:
+def scheduled_by(scheduler: SimScheduler) -> Iterator[None]:
     """Make trio's choice of the next task reproducible.
 
     trio shuffles each batch of runnable tasks with a private generator, which this

@@ -17,7 +17,7 @@ from clusterkit.text.syntax_hints import json_mistake
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from clusterkit.text.lines import Line
+    from clusterkit.text.lines import NumberedLine
 
 MAX_OBJECT: Final = 128 * 1024 * 1024
 """Characters of one object, and bytes of one line."""
@@ -31,7 +31,7 @@ _BRACE: Final = re.compile(r'"(?:[^"\\]++|\\.)*+"?|[{}]')
 _DEPTHS: Final = {"{": 1, "}": -1}
 
 
-class Found(NamedTuple):
+class JsonLine(NamedTuple):
     """An object, or else what is wrong; and the number of the line."""
 
     line: int
@@ -55,7 +55,7 @@ class ObjectReader:
         self._arrays = 0
         self._is_lost = False  # whether it looks for the next object, after a mistake
 
-    def feed(self, data: bytes) -> Iterator[Found]:
+    def feed(self, data: bytes) -> Iterator[JsonLine]:
         """Yield what ends in `data`; empty data ends the text.
 
         Raises:
@@ -74,9 +74,9 @@ class ObjectReader:
         if not data and self._open:
             yield from self._close()
         elif not data and self._arrays > 0 and not self._is_lost:
-            yield Found(self._number, None, "it ends too early: ] is missing")
+            yield JsonLine(self._number, None, "it ends too early: ] is missing")
 
-    def _take(self, line: Line) -> Iterator[Found]:
+    def _take(self, line: NumberedLine) -> Iterator[JsonLine]:
         text = line.text
         if self._open and (text.startswith("{") or not line.is_text):
             if line.is_text:
@@ -84,7 +84,7 @@ class ObjectReader:
             self._open, self._size = [], 0
         if not line.is_text:
             self._is_lost = True
-            yield Found(line.number, None, NOT_TEXT)
+            yield JsonLine(line.number, None, NOT_TEXT)
         elif self._open:
             self._open.append(text)
             self._size += len(text) + 1
@@ -95,12 +95,12 @@ class ObjectReader:
             self._is_lost = False
             yield from self._parse(text, line.number, may_go_on=True)
 
-    def _close(self, last: int = 0) -> Iterator[Found]:
+    def _close(self, last: int = 0) -> Iterator[JsonLine]:
         first = (last or self._number) + 1 - len(self._open)
         text, self._open, self._size = "\n".join(self._open), [], 0
         return self._parse(text.rstrip(), first, may_go_on=False)
 
-    def _parse(self, text: str, number: int, *, may_go_on: bool) -> Iterator[Found]:
+    def _parse(self, text: str, number: int, *, may_go_on: bool) -> Iterator[JsonLine]:
         at = counted = 0
         while (at := self._skip(text, at)) < len(text):
             number += text.count("\n", counted, at)
@@ -114,15 +114,15 @@ class ObjectReader:
                     return
                 self._is_lost = True
                 lines_in = text.count("\n", at, getattr(error, "pos", at))
-                yield Found(number + lines_in, None, mistake_in(error))
+                yield JsonLine(number + lines_in, None, mistake_in(error))
                 return
             if type(value) is not dict:
                 self._is_lost = True
-                yield Found(
+                yield JsonLine(
                     number, None, "it is not a JSON object, which begins with {"
                 )
                 return
-            yield Found(number, value)
+            yield JsonLine(number, value)
 
     def _skip(self, text: str, at: int) -> int:
         between = _BETWEEN.match(text, at)

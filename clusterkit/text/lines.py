@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
 NOT_TEXT: Final = "it is not UTF-8 text; save it as UTF-8"
-"""What is wrong with a line that `Line.is_text` marks, for error messages."""
+"""What is wrong with a line that `NumberedLine.is_text` marks, for error messages."""
 
 MOST_NAMED: Final = 10
 """Number of mistakes of one kind that a message names."""
@@ -33,7 +33,7 @@ _SEPARATORS: Final = re.compile("[\v\x85\u2028\u2029]")
 """What word processors, web pages and chats put in place of line ends."""
 
 
-class Line(NamedTuple):
+class NumberedLine(NamedTuple):
     """One line: its number, from 1, and its text without the line end.
 
     Bytes that are not text are half characters in it.
@@ -66,11 +66,11 @@ class LineReader:
     def __repr__(self) -> str:
         return f"<LineReader {self._number} lines>"
 
-    def feed(self, data: bytes) -> list[Line]:
+    def feed(self, data: bytes) -> list[NumberedLine]:
         """Return the lines that end in `data`; the last one may be incomplete."""
         return self._split(self._decoded(data))
 
-    def end(self) -> list[Line]:
+    def end(self) -> list[NumberedLine]:
         """Return the last line, if the text does not end with a line end."""
         text = self._decoded(b"", final=True)
         return self._split(text + "\n" if text or any(self._rest) else "")
@@ -90,7 +90,7 @@ class LineReader:
                 text += _CUT
         return text
 
-    def _split(self, text: str) -> list[Line]:
+    def _split(self, text: str) -> list[NumberedLine]:
         if not text:
             return []
         if self._after_cr:
@@ -104,7 +104,7 @@ class LineReader:
         first = self._number + 1
         self._number += len(whole)
         return [
-            Line(number, line.removeprefix(_MARK))
+            NumberedLine(number, line.removeprefix(_MARK))
             for number, line in enumerate(whole, first)
         ]
 
@@ -120,7 +120,7 @@ def _decoder_for(data: bytes) -> tuple[IncrementalDecoder, bytes]:
     return getincrementaldecoder("utf-8")("surrogateescape"), data
 
 
-def lines_of(data: bytes) -> list[Line]:
+def lines_of(data: bytes) -> list[NumberedLine]:
     """Return the lines of a file.
 
     If all its text is in one line, the separators that word processors, web pages and
@@ -133,7 +133,7 @@ def lines_of(data: bytes) -> list[Line]:
         return lines
     number, text = written[0]
     parts = enumerate(_SEPARATORS.split(text), number)
-    return [*lines[: number - 1], *(Line(*part) for part in parts)]
+    return [*lines[: number - 1], *(NumberedLine(*part) for part in parts)]
 
 
 def listed(mistakes: Iterable[str], between: str = "; ") -> str:

@@ -57,7 +57,7 @@ WALL: Final = {
 needs no function of ours on SQLite, and lets a search use an index on PostgreSQL."""
 
 
-class Statement(Protocol):
+class TransactionalWrite(Protocol):
     """A write that must be part of a transaction. `engine` is "sqlite" or "postgresql"."""
 
     values: Sequence[object]
@@ -97,7 +97,7 @@ def check_connection(db: object, *, is_async: bool) -> None:
     )
 
 
-def execute(db: Any, statement: Statement) -> None:
+def execute(db: Any, statement: TransactionalWrite) -> None:
     """Run a statement in the transaction of a blocking session or connection.
 
     A session first writes its pending objects, so it takes their locks first.
@@ -136,7 +136,7 @@ def execute(db: Any, statement: Statement) -> None:
             run(statement.sql(engine, markers), tuple(statement.values))
 
 
-async def execute_async(db: Any, statement: Statement) -> None:
+async def execute_async(db: Any, statement: TransactionalWrite) -> None:
     """Run a statement in the transaction of an async session or connection; see `execute`."""
     if is_instance(db, *_ASYNC_ALCHEMY):
         db = db() if is_instance(db, _ASYNC_SCOPED) else db
@@ -201,7 +201,7 @@ def _engine_of(driver: object) -> str:
     )
 
 
-def _markers(connection: object, statement: Statement) -> list[str]:
+def _markers(connection: object, statement: TransactionalWrite) -> list[str]:
     count = len(statement.values)
     if is_instance(connection, _ASYNCPG) or has_raw_cursors(connection):
         return [f"${number + 1}" for number in range(count)]

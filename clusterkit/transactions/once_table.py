@@ -37,7 +37,7 @@ from clusterkit.transactions.sql_text import (
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterator
 
-    from clusterkit.transactions.sources import AppTransaction, Source
+    from clusterkit.transactions.sources import AppTransaction, TransactionSource
 
     Work = Callable[[AppTransaction], Awaitable[bytes]]
 
@@ -87,7 +87,7 @@ class _NoTable(Exception):
 class OnceTable:
     """Runs work in transactions of a source, and keeps each result for `keep` seconds."""
 
-    def __init__(self, source: Source, keep: float) -> None:
+    def __init__(self, source: TransactionSource, keep: float) -> None:
         self._source = source
         self._keep = round(keep * 1_000_000)
         self._uses = count()

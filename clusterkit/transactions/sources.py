@@ -56,7 +56,7 @@ class AppTransaction(NamedTuple):
         return rows[0][0] if rows else None
 
 
-class Source(NamedTuple):
+class TransactionSource(NamedTuple):
     """Where transactions come from.
 
     Attributes:
@@ -68,22 +68,22 @@ class Source(NamedTuple):
     is_blocking: bool
 
 
-def source_of(db: Any) -> Source:
+def source_of(db: Any) -> TransactionSource:
     """Return the source for an object of a library; raise a `ConfigError` for others."""
     if is_instance(db, *_MAKERS, *_ENGINES):
         is_maker = is_instance(db, *_MAKERS)  # either class can make async sessions
         is_async = hasattr(db.class_ if is_maker else db, "run_sync")
         if is_async or is_instance(db, f"{_ASYNC}.AsyncEngine"):
-            return Source(partial(_async_sqlalchemy, db), is_blocking=False)
-        return Source(partial(_sqlalchemy, db), is_blocking=True)
+            return TransactionSource(partial(_async_sqlalchemy, db), is_blocking=False)
+        return TransactionSource(partial(_sqlalchemy, db), is_blocking=True)
     if is_instance(db, "asyncpg.Pool"):
-        return Source(partial(_asyncpg, db), is_blocking=False)
+        return TransactionSource(partial(_asyncpg, db), is_blocking=False)
     if is_instance(db, "psycopg_pool.AsyncConnectionPool"):
-        return Source(partial(_async_psycopg, db), is_blocking=False)
+        return TransactionSource(partial(_async_psycopg, db), is_blocking=False)
     if is_instance(db, "psycopg_pool.ConnectionPool"):
-        return Source(partial(_psycopg, db), is_blocking=True)
+        return TransactionSource(partial(_psycopg, db), is_blocking=True)
     if is_instance(db, *DJANGO):
-        return Source(partial(_django, db), is_blocking=True)
+        return TransactionSource(partial(_django, db), is_blocking=True)
     raise ConfigError(
         f"ExactlyOnce begins its own transactions, and cannot with a {type(db).__name__}; "
         "pass an engine or sessionmaker of SQLAlchemy, a pool of asyncpg or psycopg, or "
@@ -95,7 +95,7 @@ def source_of(db: Any) -> Source:
 async def _async_sqlalchemy(source: Any) -> AsyncIterator[AppTransaction]:
     with ExitStack() as stack:
         async with source.begin() as db:
-            writer = await db.run_sync(_Writer, stack)
+            writer = await db.run_sync(_WriteConnection, stack)
             rows = partial(db.run_sync, lambda _, *query: writer.rows(*query))
             with writer.guard:
                 yield AppTransaction(db, writer.engine, rows)
@@ -107,12 +107,12 @@ async def _sqlalchemy(source: Any) -> AsyncIterator[AppTransaction]:
         return writer.rows(sql, *values)
 
     with ExitStack() as stack, source.begin() as db:
-        writer = _Writer(db, stack)
+        writer = _WriteConnection(db, stack)
         with writer.guard:
             yield AppTransaction(db, writer.engine, rows)
 
 
-class _Writer:
+class _WriteConnection:
     """The connection of SQLAlchemy on which `db` writes. It is ours until `stack` ends."""
 
     def __init__(self, db: Any, stack: ExitStack) -> None:

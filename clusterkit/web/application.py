@@ -23,7 +23,7 @@ from clusterkit.web.bearer_auth import BearerAuth
 from clusterkit.web.control import control
 from clusterkit.web.gossip import gossip_page
 from clusterkit.web.health import (
-    Pages,
+    HealthPages,
     client_routes,
 )
 from clusterkit.web.metrics import metrics_page
@@ -165,7 +165,7 @@ def _on_trio(
             f"web.app needs a running node or client, not {node!r:.100}; "
             "`async with create_cluster(…) as node` gives one"
         )
-    pages = Pages(node, gate)
+    pages = HealthPages(node, gate)
     routes = [
         Route("/livez", pages.live),
         Route("/readyz", pages.ready),

@@ -79,7 +79,7 @@ class Relay:
             await unable("the node belongs to the parent process")(scope, receive, send)
             return
         pages = partial(self._serve, thread.node)
-        await _Exchange(thread, pages, scope, receive, send).carry_out()
+        await _RelayedRequest(thread, pages, scope, receive, send).carry_out()
 
     async def _pages_of(self, node: object) -> ASGIApp:
         built = self._built
@@ -108,7 +108,7 @@ async def _thread_of(bridge: Any) -> NodeThread:
     return thread
 
 
-class _Exchange:
+class _RelayedRequest:
     """One request and its response, between the server's task and the node's loop."""
 
     def __init__(

@@ -16,7 +16,7 @@ import trio
 
 from clusterkit.errors import ConfigError, not_installed
 from clusterkit.names import Duration, check_host, check_port, check_timeout
-from clusterkit.net.fork_safety import Listener, keep_from_children
+from clusterkit.net.fork_safety import ListeningDescriptor, keep_from_children
 from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
@@ -98,7 +98,7 @@ async def serve(
     config = Config()
     # Bound here, because Hypercorn does not close its socket if binding fails.
     number = listening(bind).detach()
-    listener = Listener(number)
+    listener = ListeningDescriptor(number)
     keep_from_children(listener)
     config.bind = [f"fd://{number}"]
     config.graceful_timeout = grace
@@ -125,7 +125,7 @@ async def serve(
                 _cut_connections(listener)
 
 
-def _cut_connections(listener: Listener) -> None:
+def _cut_connections(listener: ListeningDescriptor) -> None:
     """End the writes to clients that do not read: Hypercorn cannot cancel them."""
     for number in listener.accepted():
         with suppress(OSError), socket.socket(fileno=os.dup(number)) as connection:

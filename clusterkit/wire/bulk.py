@@ -19,7 +19,7 @@ from weakref import WeakSet
 
 from clusterkit.wire.frame import array_header, bin_header, pack
 from clusterkit.wire.messages import FRAGMENT
-from clusterkit.wire.outbox_entry import Entry, Piece
+from clusterkit.wire.outbox_entry import OutboxEntry, Piece
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Hashable, Iterator
@@ -54,7 +54,9 @@ class BulkEntry:
 
     __slots__ = ("_pieces", "behind", "entry", "flow", "has_room", "id", "sent")
 
-    def __init__(self, id: int, entry: Entry, flow: Hashable, behind: int) -> None:
+    def __init__(
+        self, id: int, entry: OutboxEntry, flow: Hashable, behind: int
+    ) -> None:
         self.id = id
         self.entry = entry
         self.flow = flow
@@ -137,7 +139,7 @@ class Bulk:
         """Return whether records of this flow are queued."""
         return flow in self._flows
 
-    def put(self, id: int, entry: Entry, flow: Hashable, behind: int) -> None:
+    def put(self, id: int, entry: OutboxEntry, flow: Hashable, behind: int) -> None:
         """Queue a record at the end of its flow.
 
         Args:
@@ -257,9 +259,9 @@ class Bulk:
     def __iter__(self) -> Iterator[BulkEntry]:
         return iter(list(self._waiting.values()))
 
-    def barriers(self, unwanted: Callable[[RawEntry], bool]) -> list[Entry]:
+    def barriers(self, unwanted: Callable[[RawEntry], bool]) -> list[OutboxEntry]:
         """Remove and return the barriers that are `unwanted`."""
-        found = [Entry(*entry) for _, entry in self._barriers if unwanted(entry)]
+        found = [OutboxEntry(*entry) for _, entry in self._barriers if unwanted(entry)]
         self._barriers = deque(b for b in self._barriers if not unwanted(b[1]))
         return found
 

@@ -17,9 +17,9 @@ FOLLOW: Final = "follow"
 
 
 class Watch(NamedTuple):
-    """Asks for a feed. The answer is a `Snapshot`, a `Past`, `MovedTo` or `Failed`.
+    """Asks for a feed. The answer is a `FeedSnapshot`, a `Past`, `MovedTo` or `Failed`.
 
-    A watcher may repeat it with the same id, to get another `Snapshot` or `Past`. Requests
+    A watcher may repeat it with the same id, to get another `FeedSnapshot` or `Past`. Requests
     with one id that wait at the same time may share an answer.
 
     Attributes:
@@ -53,7 +53,7 @@ class Who(NamedTuple):
     went: list[str]
 
 
-class Snapshot(NamedTuple):
+class FeedSnapshot(NamedTuple):
     """The state after the event `number`. It may also come without a request."""
 
     id: int
@@ -62,7 +62,7 @@ class Snapshot(NamedTuple):
     data: bytes
 
 
-class Events(NamedTuple):
+class FeedEvents(NamedTuple):
     """The next events; `first` is the number of the first."""
 
     id: int
@@ -97,14 +97,14 @@ class Failed(NamedTuple):
 
 
 ToHost: TypeAlias = Watch | Unwatch | Who
-ToWatcher: TypeAlias = Snapshot | Events | Past | MovedTo | Failed
+ToWatcher: TypeAlias = FeedSnapshot | FeedEvents | Past | MovedTo | Failed
 
 _TAGS: Final[dict[type, str]] = {
     Watch: "watch",
     Unwatch: "unwatch",
     Who: "who",
-    Snapshot: "snapshot",
-    Events: "events",
+    FeedSnapshot: "snapshot",
+    FeedEvents: "events",
     Past: "past",
     MovedTo: "moved",
     Failed: "failed",
@@ -135,9 +135,9 @@ def read_to_watcher(item: Any) -> ToWatcher | None:
     match item:
         case ["events" | "past" as tag, int(id_), str(epoch), int(n), list(data), *_]:
             if _are(bytes, data):
-                return (Events if tag == "events" else Past)(id_, epoch, n, data)
+                return (FeedEvents if tag == "events" else Past)(id_, epoch, n, data)
         case ["snapshot", int(id_), str(epoch), int(number), bytes(value), *_]:
-            return Snapshot(id_, epoch, number, value)
+            return FeedSnapshot(id_, epoch, number, value)
         case ["moved", int(id_), str(node), *_]:
             return MovedTo(id_, node)
         case ["failed", int(id_), str(code), list(details), *more]:

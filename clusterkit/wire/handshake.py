@@ -27,9 +27,9 @@ from clusterkit.wire.handshake_messages import (
     MAX_GREETING,
     Challenge,
     Greeting,
+    HandshakeRefusal,
     Hello,
     Proof,
-    Refusal,
     Role,
     SealedRefusal,
     Welcome,
@@ -105,7 +105,7 @@ class Welcomed:
 
 
 @frozen
-class Refused:
+class DialRefused:
     """For the dialer: the listener refuses.
 
     `authentic` is whether the refusal has a valid MAC. Without one, anybody on the way
@@ -117,7 +117,7 @@ class Refused:
     authentic: bool
 
 
-Event = Challenged | Greeted | Proved | Welcomed | Refused
+Event = Challenged | Greeted | Proved | Welcomed | DialRefused
 
 
 class Handshake:
@@ -296,9 +296,11 @@ class Dialer(Handshake):
         self.state = "up"
         return [Welcomed(welcome)]
 
-    def _on_refusal(self, refusal: Refusal, covered: bytes, mac: bytes) -> list[Event]:
+    def _on_refusal(
+        self, refusal: HandshakeRefusal, covered: bytes, mac: bytes
+    ) -> list[Event]:
         self.state = "refused"
-        return [Refused(refusal.reason, refusal.detail, authentic=False)]
+        return [DialRefused(refusal.reason, refusal.detail, authentic=False)]
 
     def _on_sealed_refusal(
         self, refusal: SealedRefusal, covered: bytes, mac: bytes
@@ -307,13 +309,13 @@ class Dialer(Handshake):
         if not self._fits(mac, b"listener"):
             raise ProtocolError("a sealed refusal has a wrong MAC", "cookie")
         self.state = "refused"
-        return [Refused(refusal.reason, refusal.detail, authentic=True)]
+        return [DialRefused(refusal.reason, refusal.detail, authentic=True)]
 
     _table: ClassVar = {
         ("greeting", Challenge): "_on_challenge",
-        ("greeting", Refusal): "_on_refusal",
+        ("greeting", HandshakeRefusal): "_on_refusal",
         ("proving", Welcome): "_on_welcome",
-        ("proving", Refusal): "_on_refusal",
+        ("proving", HandshakeRefusal): "_on_refusal",
         ("proving", SealedRefusal): "_on_sealed_refusal",
     }
 
@@ -367,7 +369,7 @@ class Listener(Handshake):
             self.state = "refused"
             theirs = f"{_range([lowest, highest])} at {self._hello.name}"
             self.detail = cut(f"{_range(VERSIONS)} at {self.me.name}, {theirs}")
-            return Refusal(reason="version", detail=self.detail).to_bytes()
+            return HandshakeRefusal(reason="version", detail=self.detail).to_bytes()
         self.state = "challenging"
         self._sessions = sessions
         return self._emit(
@@ -400,7 +402,7 @@ class Listener(Handshake):
         """Return a refusal, with a MAC if the dialer has proved the cookie."""
         proved = self.state == "proved"
         self.state = "refused"
-        kind = SealedRefusal if proved else Refusal
+        kind = SealedRefusal if proved else HandshakeRefusal
         return self._emit(kind(reason=reason, detail=cut(detail)), b"listener")
 
     def _on_hello(self, hello: Hello, covered: bytes, mac: bytes) -> list[Event]:

@@ -134,7 +134,7 @@ class Welcome(Greeting):
 
 
 @frozen(kw_only=True)
-class Refusal(Greeting):
+class HandshakeRefusal(Greeting):
     """The listener's reason for refusing; `detail` depends on the reason.
 
     Without a MAC, anybody on the way can forge it. So the listener gives only reasons
@@ -147,7 +147,7 @@ class Refusal(Greeting):
 
 
 @frozen(kw_only=True)
-class SealedRefusal(Refusal):
+class SealedRefusal(HandshakeRefusal):
     """A refusal after a valid Proof; its MAC proves the cookie."""
 
     kind: ClassVar[str] = "sealed_refusal"
@@ -155,7 +155,8 @@ class SealedRefusal(Refusal):
 
 
 KINDS: Final[dict[str, type[Greeting]]] = {
-    cls.kind: cls for cls in (Hello, Challenge, Proof, Welcome, Refusal, SealedRefusal)
+    cls.kind: cls
+    for cls in (Hello, Challenge, Proof, Welcome, HandshakeRefusal, SealedRefusal)
 }
 
 

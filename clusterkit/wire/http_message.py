@@ -54,7 +54,7 @@ MAX_HEAD: Final = len(_REQUEST) + _ASKED.size + 3 * (1 + MAX_NAME) + TAG_BYTES
 
 
 @frozen
-class Request:
+class PeerRequest:
     """A request of one node to another."""
 
     ring: str
@@ -81,7 +81,7 @@ class Request:
 
 
 @frozen
-class Answer:
+class PeerAnswer:
     """The reply to an accepted request."""
 
     nonce: bytes
@@ -95,7 +95,7 @@ class Answer:
 
 
 @frozen
-class Statement:
+class PeerStatement:
     """The reply to a request with a wrong receiver, life or time: the right ones."""
 
     nonce: bytes
@@ -114,7 +114,7 @@ class Statement:
     """The URL at which the node says it is reached. The caller must check it."""
 
 
-Reply: TypeAlias = Answer | Statement
+Reply: TypeAlias = PeerAnswer | PeerStatement
 
 
 class HttpKeys:
@@ -134,7 +134,7 @@ class HttpKeys:
     def __repr__(self) -> str:
         return f"<HttpKeys {len(self._asking)}>"
 
-    def seal(self, request: Request) -> bytes:
+    def seal(self, request: PeerRequest) -> bytes:
         """Return the signed bytes of a request."""
         fixed = _ASKED.pack(request.life, request.time_ms, request.nonce)
         names = (request.ring, request.sender, request.receiver)
@@ -153,7 +153,7 @@ class HttpKeys:
             key: Index of the key that signed the request. The sender may have only this
                 one of our cookies.
         """
-        if isinstance(reply, Statement):
+        if isinstance(reply, PeerStatement):
             fixed = _STATED.pack(reply.nonce, reply.time_ms, reply.life)
             data = _STATEMENT + fixed + _text(reply.name) + reply.url.encode("ascii")
         else:
@@ -180,7 +180,7 @@ class HttpKeys:
         return reply if reply.nonce == nonce else None
 
 
-def read_request(data: bytes) -> Request:
+def read_request(data: bytes) -> PeerRequest:
     """Parse a request whose signature `HttpKeys.open` has checked.
 
     Raises:
@@ -193,7 +193,7 @@ def read_request(data: bytes) -> Request:
     receiver, body = _read_text(rest)
     if receiver:
         check_name(receiver)
-    return Request(
+    return PeerRequest(
         check_name(ring), check_name(sender), receiver, life, time_ms, nonce, body
     )
 
@@ -203,9 +203,9 @@ def _read_reply(data: bytes) -> Reply:
         (nonce, time_ms, life), rest = _fixed(_STATED, _STATEMENT, data)
         name, url = _read_text(rest)
         name, time_ms = check_name(name), _check_time(time_ms)
-        return Statement(nonce, time_ms, life, name, _ascii(url))
+        return PeerStatement(nonce, time_ms, life, name, _ascii(url))
     (nonce, time_ms), body = _fixed(_ANSWERED, _ANSWER, data)
-    return Answer(nonce, _check_time(time_ms), body)
+    return PeerAnswer(nonce, _check_time(time_ms), body)
 
 
 def _check_time(time_ms: int) -> int:

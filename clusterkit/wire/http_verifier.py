@@ -18,9 +18,9 @@ from clusterkit.errors import ConfigError
 from clusterkit.frozen import frozen
 from clusterkit.wire.http_message import (
     LIFE_BYTES,
-    Answer,
-    Request,
-    Statement,
+    PeerAnswer,
+    PeerRequest,
+    PeerStatement,
     read_request,
 )
 
@@ -69,7 +69,7 @@ The reply to these four is a statement, from which the sender learns the right v
 class Accepted:
     """An accepted request, and the index of the key to sign the answer with."""
 
-    request: Request
+    request: PeerRequest
     key: int
 
 
@@ -78,7 +78,7 @@ class Rejection:
     """A refused request: the reason, and the statement to reply with, if any."""
 
     reason: Refused
-    statement: Statement | None = None
+    statement: PeerStatement | None = None
     key: int = 0
 
 
@@ -126,10 +126,10 @@ class RequestVerifier:
         reason = self._refuse(request, now_ms)
         return Accepted(request, opened[1]) if reason is None else Rejection(reason)
 
-    def _statement(self, nonce: bytes, now_ms: int) -> Statement:
-        return Statement(nonce, now_ms, self.life, self._name, self._url)
+    def _statement(self, nonce: bytes, now_ms: int) -> PeerStatement:
+        return PeerStatement(nonce, now_ms, self.life, self._name, self._url)
 
-    def _mistake(self, request: Request, now_ms: int) -> Refused | None:
+    def _mistake(self, request: PeerRequest, now_ms: int) -> Refused | None:
         """Return what a sender of our cluster has wrong about this node, or None."""
         if request.ring != self._ring:
             return None
@@ -141,7 +141,7 @@ class RequestVerifier:
             return "life"
         return "clock" if abs(request.time_ms - now_ms) > WINDOW * 1000 else None
 
-    def _refuse(self, request: Request, now_ms: int) -> Refused | None:
+    def _refuse(self, request: PeerRequest, now_ms: int) -> Refused | None:
         if request.ring != self._ring:
             return "ring"
         if request.sender == self._name:
@@ -181,7 +181,7 @@ class RemoteNode:
 
     def request(
         self, ring: str, sender: str, nonce: bytes, body: bytes, now: float
-    ) -> Request:
+    ) -> PeerRequest:
         """Return a request to the node.
 
         While the node's name is unknown, the request has no body, and asks for a
@@ -196,7 +196,7 @@ class RemoteNode:
         """
         time_ms = max(0, int(now * 1000) + self._ahead_ms)
         asked = body if self.name else b""
-        return Request(ring, sender, self.name, self.life, time_ms, nonce, asked)
+        return PeerRequest(ring, sender, self.name, self.life, time_ms, nonce, asked)
 
     def handle_reply(self, reply: Reply, now: float) -> bytes | None:
         """Learn from a reply; return its body, or None to send the request again.
@@ -206,7 +206,7 @@ class RemoteNode:
             now: The time, in seconds, of this node's clock.
         """
         self._ahead_ms = reply.time_ms - int(now * 1000)
-        if isinstance(reply, Answer):
+        if isinstance(reply, PeerAnswer):
             return reply.body
         self.name, self.life, self.url = reply.name, reply.life, reply.url
         return None

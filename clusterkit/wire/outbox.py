@@ -33,14 +33,14 @@ from clusterkit.wire.messages import (
     TAKEN_BACK,
     UNCHOKE,
 )
-from clusterkit.wire.outbox_entry import Entry, RawEntry
+from clusterkit.wire.outbox_entry import OutboxEntry, RawEntry
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Hashable, Iterator
 
     from clusterkit.wire.burst import Burst, BurstWriter
 
-__all__ = ["CONTROL", "SENT_AFTER_RESTART", "Entry", "Outbox", "RawEntry"]
+__all__ = ["CONTROL", "SENT_AFTER_RESTART", "Outbox", "OutboxEntry", "RawEntry"]
 
 SENT_AFTER_RESTART: Final = frozenset({CALL, CAST, MONITOR})
 """Kinds that are still sent, if queued, after the peer has restarted."""
@@ -103,7 +103,7 @@ class Outbox:
         self._bulks_turn = False
         self._most_under_way = MAX_FRAME
         self.bytes = self.bulk_bytes = 0
-        self.held: dict[str, deque[Entry]] = {}
+        self.held: dict[str, deque[OutboxEntry]] = {}
         self.held_count = self.held_bytes = 0
         self.dropped = 0
         self.taken = 0
@@ -155,7 +155,7 @@ class Outbox:
         Args:
             data: The encoded record.
             kind: Its kind.
-            about: See `Entry`.
+            about: See `OutboxEntry`.
             flow: Entries of one flow keep their order, even if some are large. None for
                 an entry whose order does not matter.
 
@@ -165,7 +165,7 @@ class Outbox:
         if self.burst is not None:
             self.end_burst()
         if self.bulk is not None or len(data) > MAX_WHOLE:
-            return self._append_beside(Entry(data, kind, about), flow)
+            return self._append_beside(OutboxEntry(data, kind, about), flow)
         self.queue.append((data, kind, about))
         self.bytes += len(data)
         return self.taken + len(self.queue)
@@ -200,16 +200,16 @@ class Outbox:
         Args:
             data: The encoded record.
             kind: Its kind.
-            about: See `Entry`.
+            about: See `OutboxEntry`.
             flow: The flow whose order it keeps.
 
         Returns:
             Its ticket.
         """
         self.end_burst()
-        return self._put(Entry(data, kind, about), flow)
+        return self._put(OutboxEntry(data, kind, about), flow)
 
-    def _append_beside(self, entry: Entry, flow: Hashable) -> int:
+    def _append_beside(self, entry: OutboxEntry, flow: Hashable) -> int:
         """Queue an entry that is large, or while the bulk lane is in use."""
         bulk = self.bulk
         if len(entry.data) > MAX_WHOLE or (bulk is not None and bulk.holds(flow)):
@@ -223,7 +223,7 @@ class Outbox:
         self.bytes += len(entry.data)
         return self.taken + len(self.queue)
 
-    def _put(self, entry: Entry, flow: Hashable) -> int:
+    def _put(self, entry: OutboxEntry, flow: Hashable) -> int:
         if self.bulk is None:
             self.bulk = Bulk(self._most_under_way)
         self._last_bulk = number = self._last_bulk + 1
@@ -232,7 +232,7 @@ class Outbox:
         self.bulk_bytes += len(entry.data)
         return -number
 
-    def hold(self, entry: Entry, *, index: int | None = None) -> None:
+    def hold(self, entry: OutboxEntry, *, index: int | None = None) -> None:
         """Keep a Cast or Down out of the lanes, at `index` or last for its actor."""
         entries = self.held.setdefault(str(entry.about), deque())
         entries.insert(len(entries) if index is None else index, entry)
@@ -373,7 +373,7 @@ class Outbox:
         self.bytes -= size
         return entries, size
 
-    def remove(self, unwanted: Callable[[RawEntry], bool]) -> list[Entry]:
+    def remove(self, unwanted: Callable[[RawEntry], bool]) -> list[OutboxEntry]:
         """Remove and return every entry that is `unwanted`."""
         held, self.held = self.held, {}
         self.held_count = self.held_bytes = 0
@@ -386,18 +386,20 @@ class Outbox:
                     self.hold(entry)
         return found + self.remove_from_lanes(unwanted)
 
-    def remove_from_lanes(self, unwanted: Callable[[RawEntry], bool]) -> list[Entry]:
+    def remove_from_lanes(
+        self, unwanted: Callable[[RawEntry], bool]
+    ) -> list[OutboxEntry]:
         """Like `remove`, but leave held entries.
 
         The entries of one flow are looked at, and returned, in their order.
         """
         self.end_burst()
-        found = [Entry(*entry) for entry in self.control if unwanted(entry)]
+        found = [OutboxEntry(*entry) for entry in self.control if unwanted(entry)]
         self.control = [entry for entry in self.control if not unwanted(entry)]
         for _ in range(len(self.queue)):  # `_erase` takes long in a long line
             entry = self.queue.popleft()
             if entry is not _GONE and unwanted(entry):
-                found.append(Entry(*entry))
+                found.append(OutboxEntry(*entry))
                 entry = _GONE
                 self._gone += 1
             self.queue.append(entry)
@@ -407,7 +409,7 @@ class Outbox:
         self._tidy()
         return found
 
-    def _remove_bulk(self, unwanted: Callable[[RawEntry], bool]) -> list[Entry]:
+    def _remove_bulk(self, unwanted: Callable[[RawEntry], bool]) -> list[OutboxEntry]:
         bulk = self.bulk
         if bulk is None:
             return []
@@ -419,7 +421,7 @@ class Outbox:
         self._pass_barriers()
         return [waiting.entry for waiting in found] + barriers
 
-    def _withdraw_bulk(self, id: int) -> Entry | None:
+    def _withdraw_bulk(self, id: int) -> OutboxEntry | None:
         waiting = None if self.bulk is None else self.bulk.withdraw(id)
         if waiting is None:
             return None
@@ -444,7 +446,7 @@ class Outbox:
         self.control = [entry for entry in self.control if entry[1] != FRAGMENT]
         self.bytes -= sum(len(entry[0]) for entry in stale)
 
-    def drop_oldest_cast(self) -> Entry | None:
+    def drop_oldest_cast(self) -> OutboxEntry | None:
         """Remove the oldest cast in the lanes and count it; None if there is none."""
         line = next((pair for pair in self._entries() if pair[1][1] == CAST), None)
         waiting = next(
@@ -461,11 +463,11 @@ class Outbox:
         self._erase(line[0])
         self._tidy()
         self.dropped += 1
-        return Entry(*line[1])
+        return OutboxEntry(*line[1])
 
-    def __iter__(self) -> Iterator[Entry]:
-        yield from (Entry(*entry) for entry in self.control)
-        yield from (Entry(*entry) for _, entry in self._entries())
+    def __iter__(self) -> Iterator[OutboxEntry]:
+        yield from (OutboxEntry(*entry) for entry in self.control)
+        yield from (OutboxEntry(*entry) for _, entry in self._entries())
         if self.bulk is not None:
             yield from (waiting.entry for waiting in self.bulk)
         for entries in self.held.values():

@@ -38,7 +38,7 @@ class Piece:
 RawEntry = tuple["bytes | Piece", int, "int | str | None"]
 
 
-class Entry(NamedTuple):
+class OutboxEntry(NamedTuple):
     """One encoded record, with what is needed to account for it.
 
     On the hot path it is a plain tuple (`RawEntry`). The names are for reading.

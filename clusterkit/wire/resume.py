@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 from clusterkit.errors import ProtocolError
 from clusterkit.wire.handshake import Resume
 from clusterkit.wire.outbox import SENT_AFTER_RESTART, Outbox
-from clusterkit.wire.outbox_entry import Entry, RawEntry
+from clusterkit.wire.outbox_entry import OutboxEntry, RawEntry
 from clusterkit.wire.reassembly import Reassembly, Room
 
 if TYPE_CHECKING:
@@ -43,9 +43,9 @@ class FailedRecords:
 
     def __init__(
         self,
-        lost: Iterable[Entry] = (),
-        dropped: Iterable[Entry] = (),
-        too_large: Iterable[Entry] = (),
+        lost: Iterable[OutboxEntry] = (),
+        dropped: Iterable[OutboxEntry] = (),
+        too_large: Iterable[OutboxEntry] = (),
         *,
         peer_is_new: bool = False,
     ) -> None:
@@ -156,9 +156,9 @@ class Outgoing:
         self._written += len(entries)
         return entries
 
-    def unfinished(self) -> list[Entry]:
+    def unfinished(self) -> list[OutboxEntry]:
         """Return all records sent and not acknowledged, oldest first."""
-        return [Entry(*entry) for batch, _ in self._batches for entry in batch]
+        return [OutboxEntry(*entry) for batch, _ in self._batches for entry in batch]
 
 
 class Conversations:

@@ -45,7 +45,7 @@ there would be no limit to the memory they take."""
 
 
 def about(number: int, side: int) -> int:
-    """Return what the records of one side of a stream are about; see `Entry.about`.
+    """Return what the records of one side of a stream are about; see `OutboxEntry.about`.
 
     Both nodes may use the same stream id, each as the opener.
 

@@ -26,7 +26,7 @@ from membership_table import print_table
 from clusterkit import Config
 from clusterkit.core.replica import Part
 from clusterkit.core.silence_detector import SilenceDetector
-from clusterkit.core.swim import Claim
+from clusterkit.core.swim import MemberClaim
 from clusterkit.events import MemberDown
 from clusterkit.testing import simulate
 
@@ -51,7 +51,7 @@ async def formed(sim, count, **options):
     names = [f"n{i:04}" for i in range(count)]
     options = {"rfactor": 1, "config": QUICK} | options
     nodes = [await sim.start(name, **options) for name in names]
-    claims = {n.name: Claim(n.incarnation, 0, 0) for n in nodes}
+    claims = {n.name: MemberClaim(n.incarnation, 0, 0) for n in nodes}
     parts = [Part(n.name, n.incarnation, 0, 0, 0, []) for n in nodes]
     for node in nodes:
         others = [name for name in names if name != node.name]

@@ -7,7 +7,7 @@ import trio
 
 from clusterkit.durable.reminders import reminder_rows
 from clusterkit.durable.tables import Commit
-from clusterkit.entities.reminders.rows import Row
+from clusterkit.entities.reminders.rows import ReminderRow
 from clusterkit.entities.reminders.sql import ChangeRequest, change_all
 from clusterkit.errors import Stale
 from tests.durable.tables import WAITING, commit, opened
@@ -65,7 +65,7 @@ async def test_a_commit_and_the_scheduler_of_reminders(
     postgres, postgres_url, deadlocks
 ):
     def parts(names):
-        rows = {name: [Row("k", "a", name, 1, 0, 0, 1)] for name in names}
+        rows = {name: [ReminderRow("k", "a", name, 1, 0, 0, 1)] for name in names}
         return reminder_rows("k", "a", rows)
 
     async with opened(postgres_url) as (tables, database):

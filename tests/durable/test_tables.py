@@ -14,7 +14,7 @@ from clusterkit.durable.answers.statements import (
 )
 from clusterkit.durable.reminders import reminder_rows
 from clusterkit.durable.tables import KEEP, Commit
-from clusterkit.entities.reminders.rows import Row
+from clusterkit.entities.reminders.rows import ReminderRow
 from clusterkit.errors import Stale, StoreDown, StoreError
 from clusterkit.store.compare_and_set import KEPT_US
 from clusterkit.store.engine import Unavailable
@@ -159,9 +159,9 @@ async def test_a_swept_tombstone_does_not_pass_for_a_key_that_nobody_wrote(store
 @Promise("An answer means the turn is committed")
 async def test_a_commit_replaces_all_rows_of_a_reminder(store_url):
     def rows(key, name, due, cron=None):
-        main = Row("k", key, name, due, 0, 0, due)
+        main = ReminderRow("k", key, name, due, 0, 0, due)
         extra = [
-            Row(f"k/{x}", f"{key}\n{name}", cron, due, 0, 0, 0)
+            ReminderRow(f"k/{x}", f"{key}\n{name}", cron, due, 0, 0, 0)
             for x in ("cron", "next")
         ]
         return [main, *extra] if cron else [main]

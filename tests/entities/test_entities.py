@@ -24,7 +24,7 @@ from clusterkit.errors import (
     RingError,
 )
 from clusterkit.testing import simulated
-from clusterkit.testing.recording import Kind
+from clusterkit.testing.recording import MomentKind
 from tests.promises import Promise
 from tests.sim.rings import Collector, until
 
@@ -390,5 +390,5 @@ async def test_the_diagram_of_a_failed_test_has_messages_to_entities(sim):
     web, _ = await hosts(sim, "a")
     await cart(web).cast(Cart.put, 1)
     await web.call("cart/k", "get")
-    sent = [m for m in sim.recording.moments if m.kind is Kind.SEND]
+    sent = [m for m in sim.recording.moments if m.kind is MomentKind.SEND]
     assert [(m.to, m.arrived) for m in sent] == [("a", True)] * 2

@@ -17,8 +17,8 @@ from clusterkit.net.handshake_io import next_event, secure, send_all
 from clusterkit.net.tcp import TcpTransport
 from clusterkit.net.tls.credentials import _shake_hands
 from clusterkit.net.transport import StreamBroken
-from clusterkit.wire.handshake import Challenged, Dialer, Identity, Refused, Resume
-from clusterkit.wire.handshake_messages import Refusal, read_greeting
+from clusterkit.wire.handshake import Challenged, Dialer, DialRefused, Identity, Resume
+from clusterkit.wire.handshake_messages import HandshakeRefusal, read_greeting
 from tests.certificates import contexts, files, secured
 from tests.waiting import until
 
@@ -210,7 +210,9 @@ async def test_a_node_with_tls_never_falls_back_to_plaintext():
 
         async def ask_for_plaintext(stream):
             received.extend(await stream.receive_some())
-            await stream.send_all(Refusal(reason="tls", detail="no TLS").to_bytes())
+            await stream.send_all(
+                HandshakeRefusal(reason="tls", detail="no TLS").to_bytes()
+            )
             with suppress(trio.BrokenResourceError):
                 while data := await stream.receive_some():
                     received.extend(data)
@@ -291,7 +293,7 @@ async def test_a_valid_certificate_without_the_cookie_is_refused():
         assert isinstance(event, Challenged)
         await send_all(stream, dialer.prove(*PROOF))
         refused = await next_event(stream, dialer)
-        assert isinstance(refused, Refused)
+        assert isinstance(refused, DialRefused)
         assert refused.reason == "cookie"
         with suppress(StreamBroken):
             assert await stream.receive() == b""

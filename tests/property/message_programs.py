@@ -32,7 +32,7 @@ from clusterkit import (
 from clusterkit.errors import ClusterError
 from clusterkit.testing import MemoryNetwork
 from clusterkit.testing.route import Route
-from clusterkit.testing.virtual_clock import Scheduler, scheduled_by
+from clusterkit.testing.virtual_clock import SimScheduler, scheduled_by
 from tests.unit.nodes import on_network, virtual
 
 START = 1.0  # until then the nodes start and meet
@@ -460,7 +460,7 @@ def play(program, off=""):
         patch.object(Route, "travel_time", lambda route: route.delay),
         # A shortcut admits a burst as one piece, so a small batch would pace only the other run.
         patch("clusterkit.entities.admission.pace.FIRST_SIZE", 1000),
-        scheduled_by(Scheduler(InOrder())),
+        scheduled_by(SimScheduler(InOrder())),
     ):
         virtual(player.run)()
     return player.result

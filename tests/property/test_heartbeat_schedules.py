@@ -12,7 +12,7 @@ from random import Random
 import pytest
 
 from clusterkit.core.heartbeats import Heartbeats
-from clusterkit.httpcluster.peer_selection import Candidate, select_peers
+from clusterkit.httpcluster.peer_selection import PeerCandidate, select_peers
 from tests.marks import schedule_seeds, some_long
 from tests.promises import OVERTIME, STRICT, Promise
 
@@ -68,7 +68,7 @@ class World:
         node, now = self.nodes[name], self.now
         node.beat()
         node.judge(now)
-        alive = [Candidate(n, monitor=False) for n in node if node.is_alive(n)]
+        alive = [PeerCandidate(n, monitor=False) for n in node if node.is_alive(n)]
         absent = [n for n in self.names if n != name and not node.is_alive(n)]
         for peer in select_peers(alive, absent, self.rng, node.returning(now)):
             if peer in self.nodes and frozenset((name, peer)) not in self.cut:

@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given, strategies as st
 
 from clusterkit.core.ring.membership import Membership
-from clusterkit.core.ring.registers import Entry, Record, Registers, Stamp
-from clusterkit.core.ring.state import MARKS, Kind, Message, RingState
+from clusterkit.core.ring.registers import NameEntry, Record, Registers, Stamp
+from clusterkit.core.ring.state import MARKS, Kind, RingMessage, RingState
 from clusterkit.core.vector_clock import VectorClock
 
 NOW = 1000.0
@@ -29,7 +29,7 @@ ages = st.integers(0, 9)
 def entry(draw):
     member = draw(stamps)
     age = 0 if member.present else draw(ages)
-    return Entry(member, draw(records), 0.0 if member.present else NOW - age)
+    return NameEntry(member, draw(records), 0.0 if member.present else NOW - age)
 
 
 clocks = st.dictionaries(names, small).map(
@@ -158,7 +158,7 @@ junk = st.recursive(
 def messages(draw):
     kind = draw(st.sampled_from(Kind))
     marks = draw(st.tuples(*[st.integers(0, 2)] * MARKS[kind]))
-    plain = Message(kind, draw(states), marks).to_plain(NOW)
+    plain = RingMessage(kind, draw(states), marks).to_plain(NOW)
     return [*plain[:1], list(plain[1]), *plain[2:]]
 
 

@@ -12,12 +12,12 @@ from clusterkit.core.ring.membership import Membership
 from clusterkit.core.ring.registers import (
     MAX_JUMP,
     MAX_TIME,
-    Entry,
+    NameEntry,
     Record,
     Registers,
     Stamp,
 )
-from clusterkit.core.ring.state import MARKS, Kind, Message, RingState
+from clusterkit.core.ring.state import MARKS, Kind, RingMessage, RingState
 from clusterkit.core.validation import U64
 from clusterkit.core.vector_clock import VectorClock
 from clusterkit.wire.codec import Codec
@@ -41,12 +41,12 @@ def fresh():
 
 def message_of_b(kind, state, number=0):
     marks = (number,) * MARKS[kind]
-    return Message(kind, state, marks).to_plain()
+    return RingMessage(kind, state, marks).to_plain()
 
 
 @st.composite
 def messages(draw, ids):
-    entries = draw(st.dictionaries(names, st.builds(Entry, stamps, records)))
+    entries = draw(st.dictionaries(names, st.builds(NameEntry, stamps, records)))
     state = RingState(ids, Registers(entries), draw(clocks), draw(numbers))
     return message_of_b(draw(st.sampled_from(Kind)), state, draw(numbers))
 
@@ -78,7 +78,7 @@ def test_lamport_time_is_accepted_up_to_the_largest_jump(own, received):
     if received <= min(own + MAX_JUMP, MAX_TIME):
         assert node.state.lamport == max(own, received)
     else:
-        assert todo == [effects.Dropped("b", "invalid")]
+        assert todo == [effects.CountDrop("b", "invalid")]
         assert node.state.lamport == own
 
 
@@ -88,12 +88,12 @@ def test_entry_with_a_time_beyond_the_bound_is_left_out(field, beyond):
     good = Stamp(1, True, "b", 1, 1)
     bad = good._replace(**{field: beyond})
     entries = {
-        name: Entry(stamp, Record(good, "h", 1, 1))
+        name: NameEntry(stamp, Record(good, "h", 1, 1))
         for name, stamp in (("a", good), ("b", good), ("c", bad))
     }
     state = RingState(node.state.ring_ids, Registers(entries), lamport=1)
     todo = node.receive("b", message_of_b(Kind.STATE, state))
-    assert effects.Dropped("b", "invalid", 1) in todo
+    assert effects.CountDrop("b", "invalid", 1) in todo
     assert [n.id for n in node.members] == ["a", "b"]
 
 
@@ -103,4 +103,4 @@ def test_message_with_a_clock_beyond_the_bound_is_invalid(count):
     clock = VectorClock.from_json({"b": {"count": count}})
     state = RingState(node.state.ring_ids, clock=clock)
     todo = node.receive("b", message_of_b(Kind.DIGEST, state))
-    assert todo == [effects.Dropped("b", "invalid")]
+    assert todo == [effects.CountDrop("b", "invalid")]

@@ -7,11 +7,11 @@ from functools import reduce
 import pytest
 from hypothesis import given, strategies as st
 
-from clusterkit.core.swim import ALIVE, Claim, SwimState
+from clusterkit.core.swim import ALIVE, MemberClaim, SwimState
 
 names = st.sampled_from("abcdefgh")
 claims = st.builds(
-    Claim,
+    MemberClaim,
     st.integers(1, 3),
     st.integers(0, 3),
     st.integers(0, 3),
@@ -41,7 +41,7 @@ def test_views_do_not_depend_on_the_order_of_claims(received, random):
     assert views[0] == views[1]
     by_name = {name: [c for n, c in received if n == name] for name in "abcdefgh"}
     assert all(
-        views[0][name] == reduce(Claim.merge, found)
+        views[0][name] == reduce(MemberClaim.merge, found)
         for name, found in by_name.items()
         if found
     )

@@ -17,11 +17,11 @@ from clusterkit.wire.codec import Codec
 from clusterkit.wire.handshake import (
     Challenged,
     Dialer,
+    DialRefused,
     Greeted,
     Identity,
     Listener,
     Proved,
-    Refused,
     Welcomed,
 )
 from clusterkit.wire.resume import Conversations
@@ -192,7 +192,7 @@ ON_EVENT = {
     Proved: "on_proved",
     Challenged: "on_challenged",
     Welcomed: "on_welcomed",
-    Refused: "on_refused",
+    DialRefused: "on_refused",
 }
 
 

@@ -61,11 +61,11 @@ async def test_a_refused_statement_leaves_its_connection_usable(database):
 async def test_a_slow_statement_goes_on_in_a_thread_and_runs_once(
     database, postgres, sequence, monkeypatch
 ):
-    def finish(self, original=exchange.Exchange.finish):
+    def finish(self, original=exchange.PgExchange.finish):
         other.execute("select pg_advisory_unlock(31)")
         original(self)
 
-    monkeypatch.setattr(exchange.Exchange, "finish", finish)
+    monkeypatch.setattr(exchange.PgExchange, "finish", finish)
     with postgres.connect() as other:
         other.execute("select pg_advisory_lock(31)")
         work = OneStatement(run, LOCKED.format(sequence))

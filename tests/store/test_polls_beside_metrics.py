@@ -77,7 +77,7 @@ def stalled(monkeypatch, owner, name):
 @pytest.mark.long
 @pytest.mark.parametrize(
     "metric",
-    [(scan.Scan, "read"), (StuckCount, "advanced"), (poller, "busiest")],
+    [(scan.PostScan, "read"), (StuckCount, "advanced"), (poller, "busiest")],
     ids=["posts", "tasks", "limits"],
 )
 async def test_work_is_found_while_a_metric_is_read(postgres, monkeypatch, metric):

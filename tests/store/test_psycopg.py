@@ -13,7 +13,7 @@ from clusterkit.errors import ConfigError
 from clusterkit.store.engine import real_engine
 from clusterkit.store.location import parse_location
 from clusterkit.store.postgres import plans
-from clusterkit.store.postgres.session import Session
+from clusterkit.store.postgres.session import PgSession
 from tests.store.nodes import node_with
 
 
@@ -29,7 +29,7 @@ def test_each_host_is_an_attempt_with_its_port_and_all_other_parameters():
 def test_a_session_notices_silence(postgres, waits_in):
     """The server answers only once `on_silence` has released a lock."""
     blocked = "select 1 from pg_advisory_xact_lock(29)"
-    session = Session.open(conninfo_to_dict(postgres.url()), 300)
+    session = PgSession.open(conninfo_to_dict(postgres.url()), 300)
     with closing(session), postgres.connect() as other:
         other.execute("select pg_advisory_lock(29)")
         session.on_silence = lambda _: None
@@ -46,7 +46,7 @@ def test_a_session_notices_silence(postgres, waits_in):
 
 
 async def test_a_psycopg_that_waits_elsewhere_is_refused(postgres_url, monkeypatch):
-    monkeypatch.setattr(Session, "wait", psycopg.Connection.wait)
+    monkeypatch.setattr(PgSession, "wait", psycopg.Connection.wait)
     with pytest.raises(ConfigError, match=r"version of psycopg.*Connection\.wait"):
         async with node_with(postgres_url):
             pass
@@ -105,7 +105,7 @@ async def test_a_plan_for_small_batches_is_kept_but_not_for_long(
 
 def test_a_lost_connection_leaves_no_exchange_to_the_garbage_collector(postgres):
     """It would go on with the exchange in any thread, and print its error."""
-    session = Session.open(conninfo_to_dict(postgres.url()), 300)
+    session = PgSession.open(conninfo_to_dict(postgres.url()), 300)
     seen = []
 
     def exchange():

@@ -27,7 +27,7 @@ from typing import (
 from clusterkit.actors.typecheck.values import (
     AnyOf,
     Fields,
-    Items,
+    ItemsCheck,
     OfEnum,
     OfType,
     Pairs,
@@ -125,7 +125,7 @@ def _test_of_container(cls: type, args: Any, text: str, depth: int) -> Test:
         return Pairs(container, *tests) if len(tests) == 2 else container
     if cls is tuple and len(args) > 1 and args[-1] is not Ellipsis:
         return Fields(container, tests)
-    return container if tests[0] is None else Items(container, tests[0])
+    return container if tests[0] is None else ItemsCheck(container, tests[0])
 
 
 def _any_of(tests: list[Test | None], text: str) -> Test | None:

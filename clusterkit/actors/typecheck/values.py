@@ -85,7 +85,7 @@ class OfEnum:
         return None
 
 
-class Items:
+class ItemsCheck:
     """Takes containers whose items fit."""
 
     def __init__(self, container: OfType, item: Test) -> None:
@@ -135,7 +135,7 @@ class Pairs:
     def __init__(self, container: OfType, key: Test | None, item: Test | None) -> None:
         self.expected = container.expected
         self._container = container
-        self._keys = key and Items(container, key)
+        self._keys = key and ItemsCheck(container, key)
         self._item = item
 
     def misfit(self, value: object) -> Misfit | None:
@@ -170,7 +170,7 @@ class AnyOf:
         return inner or Misfit("", self.expected, _name_of(value, self.expected))
 
 
-Test = OfType | OfEnum | Items | Fields | Pairs | AnyOf
+Test = OfType | OfEnum | ItemsCheck | Fields | Pairs | AnyOf
 
 
 def annotation_text(annotation: Any) -> str:

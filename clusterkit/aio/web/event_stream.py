@@ -111,7 +111,7 @@ class EventStream(Response):
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Answer the request with `scope`, through ASGI's `receive` and `send`."""
         connection = HTTPConnection(scope)
-        writer = _Writer(connection, send)
+        writer = _BodyWriter(connection, send)
         start = {"status": self.status_code, "headers": self.raw_headers}
         async with AsyncExitStack() as stack:
             shutdown = stack.enter_context(server_shutdown(scope))
@@ -145,7 +145,7 @@ class EventStream(Response):
             return None
 
 
-class _Writer:
+class _BodyWriter:
     """Writes the body of one response."""
 
     def __init__(self, connection: HTTPConnection, send: Send) -> None:

@@ -22,7 +22,7 @@ from clusterkit.cli.destination import destination
 from clusterkit.cli.entity.stored_names import PATIENCE, stored_names
 from clusterkit.cli.parsing.command_table import COMMANDS, CONNECTION_OPTIONS
 from clusterkit.cli.parsing.parser import parse
-from clusterkit.cli.prompt.completion import Snapshot, candidates
+from clusterkit.cli.prompt.completion import NameSnapshot, candidates
 from clusterkit.errors import ClusterError
 
 if TYPE_CHECKING:
@@ -47,7 +47,7 @@ def complete(shell: str) -> None:
     connection, words = _divided(before)
     with suppress(ClusterError):
         options = parse([f"--timeout={PATIENCE}", *connection]).options
-        known = Snapshot(nodes={}, stored=partial(_stored, options))
+        known = NameSnapshot(nodes={}, stored=partial(_stored, options))
         for name, _ in candidates(words, typed, known):
             if name.startswith(typed):
                 print(_quoted(name[len(typed) :], quote) if shell == "bash" else name)

@@ -12,7 +12,7 @@ from clusterkit.cli.entity.export_file import (
     inherited_descriptor,
     opened,
 )
-from clusterkit.cli.entity.pages import EntryPages, Pages
+from clusterkit.cli.entity.pages import EntryPages, TablePages
 from clusterkit.cli.entity.progress import Progress
 from clusterkit.cli.entity.row_lines import (
     ROUNDED,
@@ -73,7 +73,7 @@ async def _write_pages(
     invocation: Invocation, progress: Progress, writer: LineWriter
 ) -> None:
     kind = invocation.name
-    async for page in Pages(invocation, progress):
+    async for page in TablePages(invocation, progress):
         lines = {key: line_of(kind, key, row) for key, row in page["rows"]}
         for key, line in lines.items():
             if has_big_integer(line):

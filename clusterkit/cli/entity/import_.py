@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from clusterkit.cli.entity.invocation import Invocation
-    from clusterkit.text.json_lines import Found
+    from clusterkit.text.json_lines import JsonLine
 
     Batch = dict[str, tuple[int, bytes]]  # the line and the row of each key
 
@@ -101,7 +101,7 @@ async def _next_of(items: Iterator[T]) -> T | None:
     return await trio.to_thread.run_sync(lambda: next(items, None))
 
 
-def _keep(spool: Spool, kind: str, found: Found) -> str:
+def _keep(spool: Spool, kind: str, found: JsonLine) -> str:
     """Add a line to the spool; return what is wrong with it, or ""."""
     try:
         spool.add(found.line, parse_line(kind, found.value or {}))

@@ -17,7 +17,7 @@ MOST_LOGS: Final = 50
 """Logs whose entries one request asks for."""
 
 
-class Pages:
+class TablePages:
     """Iterates over the pages of a table, and counts the keys that they leave out."""
 
     def __init__(
@@ -28,7 +28,7 @@ class Pages:
         self._request = {"table": table, "room": Config().max_message}
         self._is_over = False
 
-    def __aiter__(self) -> Pages:
+    def __aiter__(self) -> TablePages:
         return self
 
     async def __anext__(self) -> dict[str, Any]:

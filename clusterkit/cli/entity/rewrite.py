@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from clusterkit.cli.entity.pages import EntryPages, Pages
+from clusterkit.cli.entity.pages import EntryPages, TablePages
 from clusterkit.cli.entity.progress import Progress
 from clusterkit.node.commands.specs.entity import BATCH
 
@@ -21,7 +21,7 @@ async def rewrite_rows(invocation: Invocation) -> None:
     """
     outcomes, if_stopped = ("rewritten", "current"), "repeat the command for the rest"
     with Progress(invocation, outcomes, if_stopped) as progress:
-        async for page in Pages(invocation, progress):
+        async for page in TablePages(invocation, progress):
             progress.add("current", page["current"])
             for start in range(0, len(page["keys"]), BATCH):
                 keys = page["keys"][start : start + BATCH]

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from clusterkit.cli.live.grid import Column
-    from clusterkit.cli.live.page import Page, Row
+    from clusterkit.cli.live.page import LivePage, LiveRow
 
 SORTS: Final = {
     "rate": "MSG/S",
@@ -48,13 +48,13 @@ class Board:
         is_closed: Whether the user has quit.
     """
 
-    def __init__(self, page: Page, sort: str = "rate", words: str = "") -> None:
+    def __init__(self, page: LivePage, sort: str = "rate", words: str = "") -> None:
         self.page = page
         self.problem = ""
         self.is_closed = False
         self._sort = sort
         self._filter = words
-        self._paused: Page | None = None
+        self._paused: LivePage | None = None
         self._is_typing = self._only_nodes = False
         self._first = self._room = 0
 
@@ -123,12 +123,12 @@ class Board:
             keys.append("n actors" if self._only_nodes else "n nodes")
         return "  ".join([*keys, "↑↓ scroll"])
 
-    def _body(self, page: Page, width: int, room: int) -> list[Line]:
+    def _body(self, page: LivePage, width: int, room: int) -> list[Line]:
         lead = [Line(text, "ansired" if is_bad else "") for text, is_bad in page.lead]
         lead += [Line("")] if lead else []
         return lead + self._tables(page, width, room - len(lead))
 
-    def _tables(self, page: Page, width: int, room: int) -> list[Line]:
+    def _tables(self, page: LivePage, width: int, room: int) -> list[Line]:
         if self._only_nodes:
             nodes = self._sorted(page.nodes)
             return self._scrolled(NODE_COLUMNS, nodes, "nodes", 0, (width, room))
@@ -144,7 +144,7 @@ class Board:
             ACTOR_COLUMNS, actors, "actors", page.left_out, size
         )
 
-    def _sorted(self, rows: Sequence[Row]) -> list[Row]:
+    def _sorted(self, rows: Sequence[LiveRow]) -> list[LiveRow]:
         """Return the rows that have all words of the filter, in order."""
         words, header = self._filter.casefold().split(), SORTS[self._sort]
         found = [row for row in rows if all(word in _names(row) for word in words)]
@@ -153,7 +153,7 @@ class Board:
     def _scrolled(
         self,
         columns: Sequence[Column],
-        rows: list[Row],
+        rows: list[LiveRow],
         what: str,
         left_out: int,
         size: tuple[int, int],
@@ -174,7 +174,7 @@ class Board:
         return [*lines, Line("; ".join(notes))] if notes else lines
 
     def _table(
-        self, columns: Sequence[Column], rows: list[Row], width: int
+        self, columns: Sequence[Column], rows: list[LiveRow], width: int
     ) -> list[Line]:
         header, *texts = grid(
             columns, [row.cells for row in rows], width, SORTS[self._sort]
@@ -183,5 +183,5 @@ class Board:
         return [Line(header, "reverse"), *map(Line, texts, styles)]
 
 
-def _names(row: Row) -> str:
+def _names(row: LiveRow) -> str:
     return " ".join(row.cells.get(header, "") for header in _SEARCHED).casefold()

@@ -46,7 +46,7 @@ ACTOR_COLUMNS: Final = (
 )
 
 
-class Row(NamedTuple):
+class LiveRow(NamedTuple):
     """Cells by header, the numbers to sort by, and whether it needs attention."""
 
     cells: Mapping[str, str]
@@ -54,7 +54,7 @@ class Row(NamedTuple):
     is_alarming: bool
 
 
-class Page(NamedTuple):
+class LivePage(NamedTuple):
     """The rows at one moment.
 
     Attributes:
@@ -63,13 +63,13 @@ class Page(NamedTuple):
     """
 
     title: str
-    nodes: Sequence[Row] = ()
-    actors: Sequence[Row] = ()
+    nodes: Sequence[LiveRow] = ()
+    actors: Sequence[LiveRow] = ()
     left_out: int = 0
     lead: Sequence[tuple[str, bool]] = ()
 
 
-def cluster_page(snapshot: Snapshot) -> Page:
+def cluster_page(snapshot: Snapshot) -> LivePage:
     """Return the page of `top`."""
     reports = {m.name: m.report for m in snapshot.members if m.report}
     states = Counter(map(_state, snapshot.members))
@@ -84,7 +84,7 @@ def cluster_page(snapshot: Snapshot) -> Page:
         time.strftime("%H:%M:%S"),
         f"every {snapshot.interval:.3g} s",
     ]
-    return Page(
+    return LivePage(
         " · ".join(title),
         [_node_row(member) for member in snapshot.members],
         [
@@ -129,7 +129,7 @@ def _counted(figure: Figure) -> str:
 
 def actors_page(
     node: str, actors: Sequence[Mapping[str, Any]], rates: Mapping[str, float]
-) -> Page:
+) -> LivePage:
     """Return the page of `actors --watch`, given the result of `actors`."""
     rows = []
     for actor in actors:
@@ -144,8 +144,8 @@ def actors_page(
             "MSG/S": NOTHING,
         }
         cells |= {header: cell_amount(number) for header, number in numbers.items()}
-        rows.append(Row(cells, numbers, actor["state"] != "running"))
-    return Page(f"actors of {node} · {time.strftime('%H:%M:%S')}", actors=rows)
+        rows.append(LiveRow(cells, numbers, actor["state"] != "running"))
+    return LivePage(f"actors of {node} · {time.strftime('%H:%M:%S')}", actors=rows)
 
 
 def _state(member: MemberRow) -> str:
@@ -154,7 +154,7 @@ def _state(member: MemberRow) -> str:
     return "stopped" if member.state == "left" else member.state
 
 
-def _node_row(member: MemberRow) -> Row:
+def _node_row(member: MemberRow) -> LiveRow:
     note, report = member.problem, member.report
     if member.state != "alive":
         note = ": ".join([f"for {cell_duration(member.since)}", *member.why[-1:]])
@@ -169,7 +169,7 @@ def _node_row(member: MemberRow) -> Row:
         "NOTE": note,
     }
     if report is None:
-        return Row(cells, {}, is_alarming=True)
+        return LiveRow(cells, {}, is_alarming=True)
     rates = {
         "MSG/S": cell_amount(report.message_rate),
         "IN/S": f"{cell_amount(report.traffic.received_bytes)}B",
@@ -184,10 +184,10 @@ def _node_row(member: MemberRow) -> Row:
         "LAG": cell_duration(report.loop_lag),
     }
     numbers = {"MSG/S": report.message_rate, "MAILBOX": report.mailbox}
-    return Row(cells, numbers, bool(note or member.status))
+    return LiveRow(cells, numbers, bool(note or member.status))
 
 
-def _actor_row(node: str, actor: ActorRow, *, has_rate: bool) -> Row:
+def _actor_row(node: str, actor: ActorRow, *, has_rate: bool) -> LiveRow:
     crash = actor.crash
     cells = {
         "ACTOR": actor.name,
@@ -210,4 +210,4 @@ def _actor_row(node: str, actor: ActorRow, *, has_rate: bool) -> Row:
         "BUSY": actor.busy,
         "RESTARTS": actor.restarts,
     }
-    return Row(cells, numbers, actor.state != "running")
+    return LiveRow(cells, numbers, actor.state != "running")

@@ -15,7 +15,7 @@ from clusterkit.node.overview.snapshot import Snapshot
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
-    from clusterkit.cli.live.page import Page
+    from clusterkit.cli.live.page import LivePage
 
 T = TypeVar("T")
 
@@ -49,7 +49,7 @@ class ClusterPoller:
         self.data: Any = None
         self.has_rates = False
 
-    async def next_page(self) -> Page:
+    async def next_page(self) -> LivePage:
         """Wait for the next snapshot."""
         self.data = None
         while self.data is None:
@@ -73,7 +73,7 @@ class ActorsPoller:
         self._time = -inf
         self.data: list[dict[str, Any]] = []
 
-    async def next_page(self) -> Page:
+    async def next_page(self) -> LivePage:
         """Wait until the next list is due, and ask for it."""
         await trio.sleep_until(self._time + max(1, len(self.data) / ACTORS_PER_SECOND))
         before, then = {row["name"]: row["handled"] for row in self.data}, self._time

@@ -15,7 +15,7 @@ from shutil import get_terminal_size
 from typing import TYPE_CHECKING, Any, Final, TextIO
 
 from clusterkit.cli.errors import HintedError, Incomplete
-from clusterkit.cli.output.render import Result, render, render_event
+from clusterkit.cli.output.render import CommandResult, render, render_event
 from clusterkit.cli.output.tables import Style
 from clusterkit.cli.parsing.parser import PROGRAM
 from clusterkit.errors import ClusterError, ConfigError, Rejected
@@ -132,7 +132,7 @@ class Output:
         if command.unchanged and data is False:
             self.line(command.unchanged.format_map(request.values))
             return
-        result = Result(
+        result = CommandResult(
             data=data, beside=beside or {}, options=request.view, style=self._style
         )
         self._write(render(command.view, result))

@@ -35,7 +35,7 @@ listed; a member that is `left` has only shut down."""
 
 
 @frozen(kw_only=True)
-class Result:
+class CommandResult:
     """The result of a command, and how to show it.
 
     Attributes:
@@ -51,7 +51,7 @@ class Result:
     style: Style = field(default_factory=Style)
 
 
-def render(view: View, result: Result) -> str:
+def render(view: View, result: CommandResult) -> str:
     """Return a result as text, in the command's `View`.
 
     A node that has left its ring still lists itself. Shown as a table, that would look
@@ -88,24 +88,24 @@ def _json(value: Any) -> str:
     return json.dumps(value, ensure_ascii=False)
 
 
-def _word(result: Result) -> str:
+def _word(result: CommandResult) -> str:
     return str(result.data)
 
 
-def _node(result: Result) -> str:
+def _node(result: CommandResult) -> str:
     return str(NodeInfo.from_json(result.data))
 
 
-def _owners(result: Result) -> str:
+def _owners(result: CommandResult) -> str:
     return ", ".join(node["id"] for node in result.data)
 
 
-def _weights(result: Result) -> str:
+def _weights(result: CommandResult) -> str:
     rows = [[name, str(weight)] for name, weight in result.data.items()]
     return table(["NAME", "WEIGHT"], rows, result.style, numbers=["WEIGHT"])
 
 
-def _nodes(result: Result) -> str:
+def _nodes(result: CommandResult) -> str:
     shares = {row["id"]: row for row in result.beside.get("ring", ())}
     links = {link["node"]: link for link in result.beside.get("links", ())}
     rows = []
@@ -125,7 +125,7 @@ def _nodes(result: Result) -> str:
     return table(headers, rows, result.style, numbers=["WEIGHT", "SHARE", "OUTBOX"])
 
 
-def _tree(result: Result) -> str:
+def _tree(result: CommandResult) -> str:
     weights: dict[NodeInfo, int] = {}
     for position in result.data["tree"]:
         node = NodeInfo.from_json(position["value"])
@@ -143,7 +143,7 @@ def _tree(result: Result) -> str:
     return f"{summary}\n{table(columns, rows, result.style, numbers=['WEIGHT'])}"
 
 
-def _links(result: Result) -> str:
+def _links(result: CommandResult) -> str:
     if not result.data:
         return "no links"
     rows = [
@@ -163,7 +163,7 @@ def _links(result: Result) -> str:
     return table(headers, rows, result.style, numbers=numbers)
 
 
-def _actors(result: Result) -> str:
+def _actors(result: CommandResult) -> str:
     numbers = ["MAILBOX", "HANDLED", "DROPPED", "RESTARTS"]
     rows = [
         [row["name"], row["type"], row["state"]]
@@ -189,7 +189,7 @@ def _tasks(actor: dict[str, Any]) -> Iterator[tuple[str, str]]:
         yield f"{more} more", "running"
 
 
-def _tree_of_actors(result: Result) -> str:
+def _tree_of_actors(result: CommandResult) -> str:
     depths: dict[str, int] = {}
     rows = []
     for row in result.data:
@@ -216,7 +216,7 @@ def _tree_of_actors(result: Result) -> str:
     return "\n".join([tree, *below])
 
 
-def _entities(result: Result) -> str:
+def _entities(result: CommandResult) -> str:
     """Return the counts, the keys if there are any, and the nodes that did not answer."""
     numbers = ("ACTIVE", "MAILBOX", "HANDLED", "MOVED", "CRASHED", "LOST")
 
@@ -238,7 +238,7 @@ def _entities(result: Result) -> str:
     return "\n\n".join([*parts, "\n".join(missing)] if missing else parts)
 
 
-def _cookies(result: Result) -> str:
+def _cookies(result: CommandResult) -> str:
     rows = [
         [row["node"], *_accepted(row), row["error"] or row["file"] or NOTHING]
         for row in result.data
@@ -263,7 +263,7 @@ def _field(value: Any) -> str:
     return value if isinstance(value, str) and value else json.dumps(value)
 
 
-def _members(result: Result) -> str:
+def _members(result: CommandResult) -> str:
     rows = [
         [
             row["id"],
@@ -278,7 +278,7 @@ def _members(result: Result) -> str:
     return table(headers, rows, result.style, numbers=["FOR", "PHI"])
 
 
-def _why(result: Result) -> str:
+def _why(result: CommandResult) -> str:
     rows = [
         [node, f"{long_age(row['age'])} ago", _seen(row)]
         for node, seen in result.data.items()
@@ -308,12 +308,12 @@ def _state_rows(data: Mapping[str, Mapping[str, Any]]) -> list[list[str]]:
     ]
 
 
-def _state(result: Result) -> str:
+def _state(result: CommandResult) -> str:
     rows = result.data
     return table(["NODE", "KEY", "VALUE"], rows, result.style) if rows else "no keys"
 
 
-def _settings(result: Result) -> str:
+def _settings(result: CommandResult) -> str:
     headers = ["SETTING", "VALUE", "ORIGIN"][: 3 if result.options.get("origin") else 2]
     rows = [
         [row["name"], _setting(row["value"]), row["origin"]][: len(headers)]
@@ -338,7 +338,7 @@ _PREPARED: Final[dict[View, Callable[[Any], Any]]] = {
 }
 """What views do with the data before it is escaped, such as writing values as JSON."""
 
-_VIEWS: Final[dict[View, Callable[[Result], str]]] = {
+_VIEWS: Final[dict[View, Callable[[CommandResult], str]]] = {
     View.DONE: lambda _: "ok",
     View.VALUE: _word,
     View.WORD: _word,

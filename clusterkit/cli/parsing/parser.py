@@ -28,10 +28,10 @@ from clusterkit.names import NodeInfo, check_name, entity_name, is_place
 from clusterkit.node.commands.specs.command import (
     Argument,
     Command,
-    Kind,
     Option,
     View,
     Where,
+    Word,
 )
 from clusterkit.node.commands.specs.entity import ACTIONS, ENTITY
 from clusterkit.text.passwords import without_passwords
@@ -49,7 +49,7 @@ _PROMPT_OPTIONS = (
 )
 _ARITIES = {"once": None, "perhaps": "?", "any": "*", "some": "+"}
 _HELP = frozenset({"-h", "--help"})
-_NUMBERS = frozenset({Kind.COUNT, Kind.WHOLE, Kind.WEIGHT})
+_NUMBERS = frozenset({Word.COUNT, Word.WHOLE, Word.WEIGHT})
 """Kinds whose error messages do not name the argument."""
 _SEE = f"see {PROGRAM} --help"
 _SEE_HELP = f"usage: {PROGRAM} [options] [command …]\n{_SEE}"
@@ -285,7 +285,7 @@ def _parse(
             words=tuple(
                 word
                 for a in arguments
-                if a.kind is Kind.JSON
+                if a.kind is Word.JSON
                 for word in found[f"argument {a.name}"]
             ),
         )
@@ -312,18 +312,18 @@ def _spell_nodes(
         UsageError: An argument looks like the address of a node, but is none.
     """
     kinds = {flag: option.kind for option in options for flag in option.flags}
-    apart = any(argument.kind in (Kind.HOST, Kind.TRIPLE) for argument in arguments)
+    apart = any(argument.kind in (Word.HOST, Word.TRIPLE) for argument in arguments)
     spelled, rest = [""], list(words)
     while rest:
         kind, (node, size) = kinds.get(spelled[-1]), _first_node(rest)
-        if node and kind is Kind.ADDRESS:
+        if node and kind is Word.ADDRESS:
             spelled.append(str(node))
         elif node and kind is None and apart:
             spelled += map(str, astuple(node))
         else:
             is_address = "@" in rest[0] or (len(rest) == 1 and rest[0].count(":") == 1)
             if apart and is_address and "-" not in (rest[0][0], spelled[-1][:1]):
-                read(Kind.ADDRESS, rest[0])
+                read(Word.ADDRESS, rest[0])
             spelled.append(rest[0])
             size = 1
         del rest[:size]
@@ -369,7 +369,7 @@ def _check_whole_address(arguments: Iterable[Argument], found: dict[str, Any]) -
     Raises:
         UsageError: Only the host is given.
     """
-    parts = [a for a in arguments if a.looked_up and a.kind is not Kind.TRIPLE]
+    parts = [a for a in arguments if a.looked_up and a.kind is not Word.TRIPLE]
     missing = [a.shown for a in parts if found[f"argument {a.name}"] is None]
     if 0 < len(missing) < len(parts):
         raise UsageError(f"missing {', '.join(missing)}")
@@ -397,7 +397,7 @@ def _option_value(option: Option, found: dict[str, Any], default: Any) -> Any:
 
 
 def _argument_value(argument: Argument, value: Any) -> Any:
-    if argument.kind is Kind.TRIPLE:
+    if argument.kind is Word.TRIPLE:
         return _triples(value, bare=argument.looked_up)
     if isinstance(value, list):
         return [read(argument.kind, word) for word in value]
@@ -430,7 +430,7 @@ def _triples(words: list[str], *, bare: bool) -> list[list[Any]]:
     Raises:
         UsageError: A node is not complete.
     """
-    kinds = (Kind.NODE, Kind.HOST, Kind.PORT)
+    kinds = (Word.NODE, Word.HOST, Word.PORT)
     found = []
     rest = list(words)
     while rest:

@@ -1,4 +1,4 @@
-"""Parse the words of a command line into values, by their `Kind`."""
+"""Parse the words of a command line into values, by their `Word`."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from clusterkit.names import (
     check_port,
     split_target,
 )
-from clusterkit.node.commands.specs.command import Kind
+from clusterkit.node.commands.specs.command import Word
 from clusterkit.text.quotes import trimmed
 from clusterkit.text.syntax_hints import json_mistake
 
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 _BEGINS_JSON: Final = '{["'
 
 
-def read(kind: Kind, word: str) -> Any:
+def read(kind: Word, word: str) -> Any:
     """Return the value of a word.
 
     Raises:
@@ -142,18 +142,18 @@ def _is_whole(word: str) -> bool:
     return word.isascii() and word.isdigit()
 
 
-_READERS: Final[dict[Kind, Callable[[str], Any]]] = {
-    Kind.NODE: _node,
-    Kind.RING: _ring,
-    Kind.ENTITY_KIND: _kind,
-    Kind.HOST: _host,
-    Kind.PORT: _port,
-    Kind.ANY_PORT: _any_port,
-    Kind.WEIGHT: _count,
-    Kind.COUNT: _count,
-    Kind.WHOLE: _whole,
-    Kind.SECONDS: _seconds,
-    Kind.TARGET: _target,
-    Kind.ADDRESS: _address,
-    Kind.JSON: _json,
+_READERS: Final[dict[Word, Callable[[str], Any]]] = {
+    Word.NODE: _node,
+    Word.RING: _ring,
+    Word.ENTITY_KIND: _kind,
+    Word.HOST: _host,
+    Word.PORT: _port,
+    Word.ANY_PORT: _any_port,
+    Word.WEIGHT: _count,
+    Word.COUNT: _count,
+    Word.WHOLE: _whole,
+    Word.SECONDS: _seconds,
+    Word.TARGET: _target,
+    Word.ADDRESS: _address,
+    Word.JSON: _json,
 }

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 from clusterkit.cli.parsing.command_table import COMMANDS, OUTPUT_OPTIONS, TIME_OPTIONS
 from clusterkit.cluster.reserved_names import COMMAND
 from clusterkit.frozen import frozen
-from clusterkit.node.commands.specs.command import Argument, Command, Kind, View
+from clusterkit.node.commands.specs.command import Argument, Command, View, Word
 from clusterkit.node.commands.specs.entity import ACTIONS
 
 if TYPE_CHECKING:
@@ -25,7 +25,7 @@ _WORD: Final = re.compile(r"""'[^']*'?|"(?:[^"\\]|\\.)*"?|\S+""")
 
 
 @frozen(kw_only=True)
-class Snapshot:
+class NameSnapshot:
     """The names in the cluster a moment ago.
 
     Attributes:
@@ -58,7 +58,7 @@ class Snapshot:
         actors: list[dict[str, Any]],
         elsewhere: Mapping[str, list[dict[str, Any]]],
         kinds: Sequence[dict[str, Any]] = (),
-    ) -> Snapshot:
+    ) -> NameSnapshot:
         """Return the snapshot for a node's answers to `nodes`, `actors` and `entities`."""
         return cls(
             nodes={row["id"]: (row["host"], row["port"]) for row in nodes},
@@ -78,7 +78,7 @@ def _handlers_of(
     }
 
 
-NOTHING_KNOWN = Snapshot(nodes={})
+NOTHING_KNOWN = NameSnapshot(nodes={})
 
 
 @frozen
@@ -96,7 +96,7 @@ class Offer:
     help: str = ""
 
 
-def offers(line: str, known: Snapshot) -> list[Offer]:
+def offers(line: str, known: NameSnapshot) -> list[Offer]:
     """Return the possible completions of the last word of `line`.
 
     Args:
@@ -127,7 +127,7 @@ def _quoted(word: str, quote: str) -> str:
 
 
 def candidates(
-    words: Sequence[str], typed: str, known: Snapshot
+    words: Sequence[str], typed: str, known: NameSnapshot
 ) -> Iterator[tuple[str, str]]:
     """Yield the words that may follow `words`, each with its meaning.
 
@@ -156,7 +156,7 @@ def candidates(
 
 
 def _argument_words(
-    command: Command, places: Sequence[str], typed: str, known: Snapshot
+    command: Command, places: Sequence[str], typed: str, known: NameSnapshot
 ) -> Iterator[tuple[str, str]]:
     if command.view is View.ENTITY and places[1:] and places[0] == "find":
         yield from ((word, "") for word in known.stored(typed, query_of=places[1]))
@@ -164,26 +164,26 @@ def _argument_words(
     argument = _argument_at(command, len(places))
     if argument is None:
         return
-    if argument.kind is Kind.EVENT:
+    if argument.kind is Word.EVENT:
         yield from _handlers(command.name, places[0], known)
     elif command.view is View.HELP and len(places) == 1:
         actions = COMMANDS.get(places[0], command).actions
         yield from ((word, action.help) for word, action in actions.items())
     elif command.view is View.ENTITY and len(places) == 1:
         of_key = places[0] in ACTIONS and ACTIONS[places[0]].of_key
-        kind = Kind.RECEIVER if of_key else Kind.ENTITY_KIND
+        kind = Word.RECEIVER if of_key else Word.ENTITY_KIND
         for name, _ in _entities(kind, typed, known):
             yield f"{name}/" if of_key and "/" not in name else name, ""
     else:
         yield from _values(argument, places, typed, known)
 
 
-def _entities(kind: Kind, typed: str, known: Snapshot) -> Iterator[tuple[str, str]]:
+def _entities(kind: Word, typed: str, known: NameSnapshot) -> Iterator[tuple[str, str]]:
     """Offer kinds of entities, and after a slash their keys, where a word may be one."""
     if "/" in typed:
-        if kind in (Kind.RECEIVER, Kind.TARGET):
+        if kind in (Word.RECEIVER, Word.TARGET):
             yield from ((name, "") for name in known.stored(typed))
-    elif kind in (Kind.RECEIVER, Kind.ENTITY_KIND):
+    elif kind in (Word.RECEIVER, Word.ENTITY_KIND):
         yield from ((name, "") for name in sorted({*known.kinds, *known.stored(typed)}))
 
 
@@ -218,24 +218,24 @@ def _argument_at(command: Command, place: int) -> Argument | None:
 
 
 def _values(
-    argument: Argument, before: Sequence[str], typed: str, known: Snapshot
+    argument: Argument, before: Sequence[str], typed: str, known: NameSnapshot
 ) -> Iterator[tuple[str, str]]:
     yield from ((word, "") for word in argument.words)
     yield from _entities(argument.kind, typed, known)
     match argument.kind:
-        case Kind.COMMAND:
+        case Word.COMMAND:
             yield from _commands()
-        case Kind.TARGET:
+        case Word.TARGET:
             yield from _targets(typed, known)
-        case Kind.LIMIT:
+        case Word.LIMIT:
             yield from ((name, "") for name in known.stored(typed, of_limits=True))
-        case Kind.TRIPLE:
+        case Word.TRIPLE:
             yield from _node_part(before[len(before) // 3 * 3 :], known)
-        case Kind.NODE | Kind.HOST | Kind.PORT:
+        case Word.NODE | Word.HOST | Word.PORT:
             yield from _node_part(before, known)
 
 
-def _node_part(before: Sequence[str], known: Snapshot) -> Iterator[tuple[str, str]]:
+def _node_part(before: Sequence[str], known: NameSnapshot) -> Iterator[tuple[str, str]]:
     """Offer the ids of all nodes; after an id, its host and then its port."""
     if not before:
         for name, (host, port) in known.nodes.items():
@@ -244,7 +244,7 @@ def _node_part(before: Sequence[str], known: Snapshot) -> Iterator[tuple[str, st
         yield str(address[len(before) - 1]), ""
 
 
-def _handlers(by: str, target: str, known: Snapshot) -> Iterator[tuple[str, str]]:
+def _handlers(by: str, target: str, known: NameSnapshot) -> Iterator[tuple[str, str]]:
     """Offer the handlers of an actor or entity."""
     actor, _, node = target.strip("'\"").partition("@")
     here = node in {"", known.node}
@@ -255,7 +255,7 @@ def _handlers(by: str, target: str, known: Snapshot) -> Iterator[tuple[str, str]
         yield name, ""
 
 
-def _targets(typed: str, known: Snapshot) -> Iterator[tuple[str, str]]:
+def _targets(typed: str, known: NameSnapshot) -> Iterator[tuple[str, str]]:
     """Offer the actors of the connected node, then those of others as `name@node`.
 
     After `name@`, offer the nodes that may have such an actor. Kinds of entities are

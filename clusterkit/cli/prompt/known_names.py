@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 import trio
 
 from clusterkit.cli.entity.stored_names import PATIENCE, stored_names
-from clusterkit.cli.prompt.completion import NOTHING_KNOWN, Snapshot
+from clusterkit.cli.prompt.completion import NOTHING_KNOWN, NameSnapshot
 from clusterkit.errors import ClusterError
 
 if TYPE_CHECKING:
@@ -77,13 +77,13 @@ class KnownNames:
         # The dict is ordered by the time of the last query, oldest first.
         asked = {name: rows for name, rows in self._elsewhere.items() if name in others}
         self._elsewhere = asked
-        self.snapshot = Snapshot.of(me, nodes, actors, asked, self._kinds)
+        self.snapshot = NameSnapshot.of(me, nodes, actors, asked, self._kinds)
         new = [name for name in others if name not in asked]
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._ask_kinds, client)
             for name in [*new, *asked][:AT_ONCE]:
                 nursery.start_soon(self._ask, client, name)
-        self.snapshot = Snapshot.of(me, nodes, actors, self._elsewhere, self._kinds)
+        self.snapshot = NameSnapshot.of(me, nodes, actors, self._elsewhere, self._kinds)
 
     async def _ask_kinds(self, client: Client) -> None:
         """Query the kinds of entities."""

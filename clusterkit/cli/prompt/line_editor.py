@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from prompt_toolkit.input import Input
     from prompt_toolkit.output import Output
 
-    from clusterkit.cli.prompt.completion import Snapshot
+    from clusterkit.cli.prompt.completion import NameSnapshot
 
 
 CLOSE_TIMEOUT: Final = 3.0
@@ -40,7 +40,7 @@ CLOSE_TIMEOUT: Final = 3.0
 class TableCompleter(Completer):
     """Completes words from the command table and the snapshot of names."""
 
-    def __init__(self, known: Callable[[], Snapshot]) -> None:
+    def __init__(self, known: Callable[[], NameSnapshot]) -> None:
         self._known = known
 
     def get_completions(
@@ -67,7 +67,7 @@ class Prompt:
     def __init__(
         self,
         text: Callable[[], str],
-        known: Callable[[], Snapshot],
+        known: Callable[[], NameSnapshot],
         history: History,
         input: Input | None = None,
         output: Output | None = None,

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
     from clusterkit.cli.client import Destination
     from clusterkit.cli.output.printer import Output
-    from clusterkit.text.lines import Line
+    from clusterkit.text.lines import NumberedLine
 
 STDIN: Final = 0
 _READ_BYTES = 65_536
@@ -60,7 +60,7 @@ async def run_lines(to: Destination, output: Output) -> int:
     return status
 
 
-def _mistake(line: Line) -> str:
+def _mistake(line: NumberedLine) -> str:
     """Return why a line cannot be run; "" if it can.
 
     A comment may be in any encoding. But a separator in place of a line end, as in text
@@ -75,7 +75,7 @@ def _mistake(line: Line) -> str:
     return "" if line.is_text or is_comment else NOT_TEXT
 
 
-async def lines(descriptor: int) -> AsyncGenerator[Line, None]:
+async def lines(descriptor: int) -> AsyncGenerator[NumberedLine, None]:
     """Yield the lines from a file descriptor as they arrive.
 
     The descriptor stays in blocking mode, because other processes share it. After a

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
     from clusterkit.cli.client import Destination
     from clusterkit.cli.output.printer import Output
-    from clusterkit.cli.prompt.completion import Snapshot
+    from clusterkit.cli.prompt.completion import NameSnapshot
 
 STOP_SIGNALS: Final = (signal.SIGTERM, signal.SIGHUP)
 """The signals that end the prompt. Their default action would leave the terminal as the
@@ -62,7 +62,7 @@ class Repl:
         self._status = OK
 
     @property
-    def known(self) -> Snapshot:
+    def known(self) -> NameSnapshot:
         """The names that Tab completes."""
         return replace(self._names.snapshot, stored=self._names.stored)
 

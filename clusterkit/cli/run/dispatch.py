@@ -30,9 +30,9 @@ def carry_out_run(values: Mapping[str, Any], output: Output) -> int:
 
         return trio.run(Reloader(settings, values, output).supervise)
     if supervision is None and settings["workers"] is not None:
-        from clusterkit.cli.run.supervisor import Supervisor
+        from clusterkit.cli.run.supervisor import WorkerSupervisor
 
-        return trio.run(Supervisor(settings, values, output).supervise)
+        return trio.run(WorkerSupervisor(settings, values, output).supervise)
     from clusterkit.cli.run.foreground import run_node
 
     return trio.run(run_node, settings, values.get("key"), output, supervision)

@@ -20,7 +20,7 @@ import trio
 
 from clusterkit.cli.output.printer import OK
 from clusterkit.cli.run.settings import run_settings
-from clusterkit.cli.run.supervisor import Supervisor, Worker
+from clusterkit.cli.run.supervisor import Worker, WorkerSupervisor
 from clusterkit.cli.run.watcher import named_paths, require_watchfiles, watch
 from clusterkit.errors import ClusterError, ConfigError, StoreDown
 from clusterkit.settings.values import SOURCES
@@ -46,11 +46,11 @@ NO_STORE: Final = (
 _CLEANER: Final = "import shutil, sys; sys.stdin.read(); shutil.rmtree(sys.argv[1])"
 
 
-class Reloader(Supervisor):
+class Reloader(WorkerSupervisor):
     """Runs the workers anew after each change, also if they could not start.
 
     Raises:
-        ConfigError: As for `Supervisor`, or watchfiles is not installed.
+        ConfigError: As for `WorkerSupervisor`, or watchfiles is not installed.
     """
 
     def __init__(

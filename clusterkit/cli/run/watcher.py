@@ -69,7 +69,7 @@ def _is_source_folder(path: str) -> bool:
     )
 
 
-class Scan:
+class ModuleScan:
     """The modules below some folders at one moment. Symbolic links are followed.
 
     Args:
@@ -110,7 +110,7 @@ class Scan:
             )
             yield from (Path(folder, name) for name in files if _is_module(name))
 
-    def changed_since(self, before: Scan) -> set[Path]:
+    def changed_since(self, before: ModuleScan) -> set[Path]:
         """Return the files that are new, gone or saved."""
         return {file for file, _ in self.stamps.items() ^ before.stamps.items()}
 
@@ -144,17 +144,17 @@ async def watch(
     Raises:
         ClusterError: The system cannot watch them.
     """
-    scan = await trio.to_thread.run_sync(Scan, roots())
+    scan = await trio.to_thread.run_sync(ModuleScan, roots())
     task_status.started()
     while True:
         before, paths = scan, await _next_events(scan, roots)
-        scan = await trio.to_thread.run_sync(Scan, roots())
+        scan = await trio.to_thread.run_sync(ModuleScan, roots())
         # The events count too, since a file system may keep only whole seconds.
         if files := scan.changed_since(before) | before.files_at(paths):
             tell(files)
 
 
-async def _next_events(scan: Scan, roots: Callable[[], list[Path]]) -> set[str]:
+async def _next_events(scan: ModuleScan, roots: Callable[[], list[Path]]) -> set[str]:
     """Wait until a scan may be out of date; return the paths of the events, if any."""
     import watchfiles
 
@@ -174,7 +174,7 @@ async def _next_events(scan: Scan, roots: Callable[[], list[Path]]) -> set[str]:
         with closing(batches):
             paths = await trio.to_thread.run_sync(look)
             # The first wait has started the watch. A second scan finds what came before.
-            again = await trio.to_thread.run_sync(Scan, scan.roots)
+            again = await trio.to_thread.run_sync(ModuleScan, scan.roots)
             if (again.stamps, again.folders) == (scan.stamps, scan.folders):
                 while not paths and roots() == scan.roots:
                     paths = await trio.to_thread.run_sync(look)

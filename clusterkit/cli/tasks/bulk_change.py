@@ -16,7 +16,7 @@ from clusterkit.cli.entity import question
 from clusterkit.cli.output.listings import DONE
 from clusterkit.cli.output.printer import Failure
 from clusterkit.cli.output.progress_line import ProgressLine
-from clusterkit.cli.tasks.pages import Pages
+from clusterkit.cli.tasks.pages import TaskPages
 from clusterkit.errors import ClusterError, ConfigError, Rejected
 from clusterkit.inspection.tasks import groups as lists
 from clusterkit.inspection.tasks.groups import BATCH
@@ -71,7 +71,7 @@ class BulkChange:
         self._undoing: list[dict[str, Any]] = []
         self._changed = 0
         self._errors: list[tuple[str, str]] = []  # a key and a text for each task
-        self._pages = Pages(self._ask, values)
+        self._pages = TaskPages(self._ask, values)
 
     async def find(self) -> bool:
         """List the tasks; return whether there are any."""
@@ -169,7 +169,7 @@ class BulkChange:
         wide = {k: v for k, v in self._values.items() if k not in _PASSING}
         tasks: list[dict[str, Any]] = []
         if wide != self._values:
-            await Pages(self._ask, wide).read(lists.FAILING, tasks.extend)
+            await TaskPages(self._ask, wide).read(lists.FAILING, tasks.extend)
         if others := {(task["key"], task["id"]) for task in tasks} - self._found:
             self._output.note(
                 f"tasks of the group that --active or --waits-for leaves out now: {len(others)}"

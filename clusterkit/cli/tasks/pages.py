@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     Ask = Callable[[dict[str, Any]], Awaitable[Any]]
 
 
-class Pages:
+class TaskPages:
     """The tasks that the options of one command choose.
 
     Attributes:

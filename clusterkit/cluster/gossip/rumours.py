@@ -60,7 +60,7 @@ class Rumours(Generic[V]):
         self._send = send
         self._unsent: dict[str, dict[str, V]] = {}
         self._under_way: set[str] = set()
-        self._waiting: dict[str, list[Wait[V]]] = {}
+        self._waiting: dict[str, list[DeliveryWait[V]]] = {}
 
     def __repr__(self) -> str:
         return f"<Rumours {len(self._under_way)} neighbours>"
@@ -91,7 +91,7 @@ class Rumours(Generic[V]):
         Cancellation:
             Ends the wait only.
         """
-        waits = {peer: Wait(name, is_enough) for peer in self._under_way}
+        waits = {peer: DeliveryWait(name, is_enough) for peer in self._under_way}
         for peer, wait in waits.items():
             self._waiting.setdefault(peer, []).append(wait)
         for wait in waits.values():
@@ -99,7 +99,7 @@ class Rumours(Generic[V]):
 
     async def _run(self, peer: str) -> None:
         pause = FIRST_PAUSE
-        waiting: list[Wait[V]] = []
+        waiting: list[DeliveryWait[V]] = []
         try:
             while True:
                 await trio.sleep(pause * self._rng.uniform(0.5, 1.0))
@@ -121,7 +121,7 @@ class Rumours(Generic[V]):
                 wait.over.set()
 
 
-class Wait(Generic[V]):
+class DeliveryWait(Generic[V]):
     """A caller that waits until one neighbour has an update.
 
     Args:
@@ -138,7 +138,7 @@ class Wait(Generic[V]):
         self._is_enough = is_enough
 
     def __repr__(self) -> str:
-        return f"<Wait for {self._name} over={self.over.is_set()}>"
+        return f"<DeliveryWait for {self._name} over={self.over.is_set()}>"
 
     def check(self, again: Mapping[str, V]) -> bool:
         """Return whether the wait is over; `again` has the names to send again."""

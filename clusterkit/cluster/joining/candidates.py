@@ -53,7 +53,7 @@ AGAIN_BURST: Final = 100
 dialled as soon as its pause is over."""
 
 
-class Candidate:
+class JoinTarget:
     """An address that was found.
 
     Attributes:
@@ -107,7 +107,7 @@ class Candidate:
         self.backoff = Backoff(BACKOFF_FIRST, BACKOFF_CAP, inf, BACKOFF_CAP)
 
     def __repr__(self) -> str:
-        return f"<Candidate {self.address} tries={self.backoff.tries}>"
+        return f"<JoinTarget {self.address} tries={self.backoff.tries}>"
 
     @property
     def where(self) -> Address:
@@ -137,11 +137,11 @@ class Candidates:
 
     def __init__(self, rng: Random) -> None:
         self._rng = rng
-        self._all: dict[NodeInfo | Address, Candidate] = {}
+        self._all: dict[NodeInfo | Address, JoinTarget] = {}
         self._order = count()
-        self._fresh: OrderedDict[Candidate, None] = OrderedDict()
-        self._heard: list[tuple[float, int, Candidate]] = []
-        self._again: list[tuple[float, int, Candidate]] = []
+        self._fresh: OrderedDict[JoinTarget, None] = OrderedDict()
+        self._heard: list[tuple[float, int, JoinTarget]] = []
+        self._again: list[tuple[float, int, JoinTarget]] = []
         self._again_from = -inf
         self.dropped = 0
 
@@ -151,22 +151,22 @@ class Candidates:
     def __len__(self) -> int:
         return len(self._all)
 
-    def all(self) -> tuple[Candidate, ...]:
+    def all(self) -> tuple[JoinTarget, ...]:
         """Return all candidates, the oldest first."""
         return tuple(self._all.values())
 
-    def get(self, address: NodeInfo | Address) -> Candidate | None:
+    def get(self, address: NodeInfo | Address) -> JoinTarget | None:
         """Return the candidate with this address, None if there is none."""
         return self._all.get(address)
 
-    def add(self, address: NodeInfo | Address, source: str, now: float) -> Candidate:
+    def add(self, address: NodeInfo | Address, source: str, now: float) -> JoinTarget:
         """Add an address. It is not dialled before `try_at`."""
         if len(self._all) >= MAX_FOUND:
             self._drop_one()
-        candidate = self._all[address] = Candidate(address, source, now)
+        candidate = self._all[address] = JoinTarget(address, source, now)
         return candidate
 
-    def try_at(self, candidate: Candidate, due: float) -> None:
+    def try_at(self, candidate: JoinTarget, due: float) -> None:
         """Schedule an attempt at a candidate.
 
         Args:
@@ -184,7 +184,7 @@ class Candidates:
             if len(self._fresh) > 2 * MAX_FOUND:
                 self._fresh = OrderedDict.fromkeys(filter(self._is_kept, self._fresh))
 
-    def note_found(self, candidate: Candidate, now: float) -> None:
+    def note_found(self, candidate: JoinTarget, now: float) -> None:
         """Note that a source has found a candidate, perhaps again.
 
         Untried candidates take the order of the latest report. So a new entry at the top
@@ -194,7 +194,7 @@ class Candidates:
         if candidate in self._fresh:
             self._fresh.move_to_end(candidate)
 
-    def put_off(self, candidate: Candidate, now: float) -> None:
+    def put_off(self, candidate: JoinTarget, now: float) -> None:
         """Schedule the next attempt after a failure, or forget an old address."""
         only_heard = candidate.heard and not candidate.listed
         if now - candidate.seen > (UNHEARD_AFTER if only_heard else FORGOTTEN_AFTER):
@@ -202,11 +202,11 @@ class Candidates:
             return
         self.try_at(candidate, now + candidate.backoff.next_pause(0.0, self._rng))
 
-    def forget(self, candidate: Candidate) -> None:
+    def forget(self, candidate: JoinTarget) -> None:
         """Drop a candidate, until a source finds its address again."""
         self._all.pop(candidate.address, None)
 
-    def next(self, now: float) -> Candidate | None:
+    def next(self, now: float) -> JoinTarget | None:
         """Return the candidate to dial now, None if none is due."""
         found = self._take(self._heard, now)
         if found is None and self._fresh:
@@ -229,7 +229,7 @@ class Candidates:
         return min(heard, again)
 
     def _push(
-        self, heap: list[tuple[float, int, Candidate]], candidate: Candidate
+        self, heap: list[tuple[float, int, JoinTarget]], candidate: JoinTarget
     ) -> None:
         heappush(heap, (candidate.due, next(self._order), candidate))
         if len(heap) > 2 * MAX_FOUND:  # most entries were dropped or rescheduled
@@ -241,15 +241,15 @@ class Candidates:
             heapify(heap)
 
     def _take(
-        self, heap: list[tuple[float, int, Candidate]], now: float
-    ) -> Candidate | None:
+        self, heap: list[tuple[float, int, JoinTarget]], now: float
+    ) -> JoinTarget | None:
         while heap and heap[0][0] <= now:
             due, _, candidate = heappop(heap)
             if due == candidate.due and self._is_kept(candidate):
                 return candidate
         return None
 
-    def _take_fresh(self) -> Candidate | None:
+    def _take_fresh(self) -> JoinTarget | None:
         while self._fresh:
             candidate, _ = self._fresh.popitem(last=False)
             # One that has announced itself since then is in `_heard`, too.
@@ -258,7 +258,7 @@ class Candidates:
                 return candidate
         return None
 
-    def _is_kept(self, candidate: Candidate) -> bool:
+    def _is_kept(self, candidate: JoinTarget) -> bool:
         return self._all.get(candidate.address) is candidate
 
     def _drop_one(self) -> None:

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from clusterkit.cluster.joining.auto_join import AutoJoin
-    from clusterkit.cluster.joining.candidates import Candidate
+    from clusterkit.cluster.joining.candidates import JoinTarget
     from clusterkit.cluster.ring.effects import RingEffects
     from clusterkit.cluster.ring.gossip_ring import GossipRing
     from clusterkit.core.swim import SwimState
@@ -130,7 +130,7 @@ class Isolation:
         """Return a member or seed with which this node has a session, or ""."""
         return next(filter(self._kernel.is_connected, self._names()), "")
 
-    def _unreached(self) -> Iterator[tuple[object, Link | Candidate | None]]:
+    def _unreached(self) -> Iterator[tuple[object, Link | JoinTarget | None]]:
         """Yield the nodes that may be running, each with what its dials have found."""
         if self._expects_company():
             for name in self._names():
@@ -140,7 +140,7 @@ class Isolation:
                 unmet = self._discovery._unmet()  # noqa: SLF001
                 yield from ((found.address, found) for found in unmet)
 
-    def _may_run(self, to: Link | Candidate | None) -> bool:
+    def _may_run(self, to: Link | JoinTarget | None) -> bool:
         if to is None:  # not dialled yet
             return True
         is_off = self._effects.is_isolated and isinstance(to.failure, NodeDown)

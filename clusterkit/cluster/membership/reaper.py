@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
     from clusterkit.cluster.gossip.neighbourhood import Neighbourhood
     from clusterkit.cluster.ring.gossip_ring import GossipRing
-    from clusterkit.core.swim import SwimState, Turn
+    from clusterkit.core.swim import ClaimChange, SwimState
     from clusterkit.runtime.runtime import Runtime
 
 logger = logging.getLogger("clusterkit.cluster")
@@ -72,7 +72,7 @@ class Reaper:
             if name is not None:
                 await self._remove(name)
 
-    def follow(self, turn: Turn) -> None:
+    def follow(self, turn: ClaimChange) -> None:
         """Take note that a member has changed its state, or was removed."""
         if turn.after.state >= DEAD:
             self._lot.unpark()

@@ -15,7 +15,7 @@ from clusterkit.names import check_name
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
-    from clusterkit.core.swim import Turn
+    from clusterkit.core.swim import ClaimChange
 
 MOST: Final = 16
 """Rows to keep for each member; a new row replaces the oldest."""
@@ -50,7 +50,7 @@ class Reasons:
         row = {"what": "silent", "silence": round(silence, 3), "through": list(through)}
         self._add(name, now, row | {"phi": None if phi is None else round(phi, 2)})
 
-    def add_turn(self, turn: Turn, by: str) -> None:
+    def add_turn(self, turn: ClaimChange, by: str) -> None:
         """Record that a member has changed its state, and which node reported it."""
         after = turn.after
         row: dict[str, Any] = {

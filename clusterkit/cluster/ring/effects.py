@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from clusterkit.cluster.ring.state_file import RingStateFile
     from clusterkit.config import Config
     from clusterkit.core.ring.membership import Membership
-    from clusterkit.core.ring.registers import Entry
+    from clusterkit.core.ring.registers import NameEntry
     from clusterkit.events import Event
     from clusterkit.names import NodeInfo
     from clusterkit.net.kernel import Kernel
@@ -161,7 +161,7 @@ class RingEffects:
             effects.LeftRing: self._left,
             effects.RemovedFromRing: self._removed,
             effects.CloseLinks: self._close_links,
-            effects.Dropped: self._drop,
+            effects.CountDrop: self._drop,
         }
 
     def __repr__(self) -> str:
@@ -289,12 +289,12 @@ class RingEffects:
         are useless.
         """
         for effect in batch.todo:
-            if isinstance(effect, effects.Dropped):
+            if isinstance(effect, effects.CountDrop):
                 self._drop(effect, batch)
         batch.todo = deque(
             effect
             for effect in batch.todo
-            if not isinstance(effect, effects.Send | effects.Dropped)
+            if not isinstance(effect, effects.Send | effects.CountDrop)
         )
         if batch.todo:
             self._held.append(batch)
@@ -393,7 +393,7 @@ class RingEffects:
     def _close_links(self, effect: effects.CloseLinks, batch: EffectBatch) -> None:
         self.stray_links.close(effect.peers, force=batch.force)
 
-    def _drop(self, effect: effects.Dropped, batch: EffectBatch) -> None:
+    def _drop(self, effect: effects.CountDrop, batch: EffectBatch) -> None:
         self.dropped[effect.what] += effect.count
 
 
@@ -422,6 +422,6 @@ def apply(ring: HashRing, members: Mapping[NodeInfo, int]) -> HashRing:
     return ring
 
 
-def _shown(name: str, entry: Entry) -> RingEntry:
+def _shown(name: str, entry: NameEntry) -> RingEntry:
     node = entry.node(name) if entry.present else None
     return RingEntry(node, entry.record.weight)

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from clusterkit.core.ring.state import Message
+from clusterkit.core.ring.state import RingMessage
 from clusterkit.stalls import AwakeTimeout
 
 if TYPE_CHECKING:
@@ -140,7 +140,7 @@ class Handoff:
 
     def _add_addresses(self, effect: HandOver) -> None:
         """Give the kernel the members' addresses: it forgot them when the node left."""
-        message, _ = Message.from_plain(effect.message)
+        message, _ = RingMessage.from_plain(effect.message)
         for name in effect.candidates:
             entry = message.state.entries.get(name)
             if name not in self._kernel.peers and entry is not None:

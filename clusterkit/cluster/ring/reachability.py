@@ -12,7 +12,7 @@ from clusterkit.core.swim import ALIVE, LEFT, STATES
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-    from clusterkit.core.swim import Turn
+    from clusterkit.core.swim import ClaimChange
 
 REFUTATION_TIME: Final = 0.5
 """Seconds until a suspect or dead member counts as cut off. When a partition heals, the
@@ -40,7 +40,7 @@ class Reachability:
     def __repr__(self) -> str:
         return f"<Reachability of {len(self._known)} members>"
 
-    def follow(self, turn: Turn) -> None:
+    def follow(self, turn: ClaimChange) -> None:
         """Take note that a member has changed its state, or was removed."""
         now, state = trio.current_time(), turn.after.state
         _, start, end = self._known.pop(turn.name, _Finding())

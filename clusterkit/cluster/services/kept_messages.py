@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
     from clusterkit.cluster.services.announcements import Announcements
     from clusterkit.cluster.services.masters import Masters
-    from clusterkit.cluster.services.subscriptions import Subscription
+    from clusterkit.cluster.services.subscriptions import ChannelSubscription
     from clusterkit.core.election import Epoch
     from clusterkit.runtime.runtime import Runtime
 
@@ -57,8 +57,8 @@ class KeptMessages:
         runtime: Runtime,
         masters: Masters,
         clock: Callable[[], int],
-        subscriptions: Callable[[], Iterable[Subscription]],
-        put: Callable[[Subscription, str, str, bytes, list[int]], None],
+        subscriptions: Callable[[], Iterable[ChannelSubscription]],
+        put: Callable[[ChannelSubscription, str, str, bytes, list[int]], None],
     ) -> None:
         self._announcements = announcements
         self._runtime = runtime
@@ -116,7 +116,7 @@ class KeptMessages:
                 epoch = self._epochs.of(node, stamp[1])
                 yield channel, data, stamp, epoch and list(epoch)
 
-    def replay(self, subscription: Subscription) -> None:
+    def replay(self, subscription: ChannelSubscription) -> None:
         """Deliver the messages that a new subscription asks for."""
         if not subscription.wants_kept:
             return
@@ -128,7 +128,7 @@ class KeptMessages:
                 self._runtime.spawn(self._fetch, node, channel, stamp, 0)
 
     def deliver_announced(
-        self, node: str, channel: str, to: Iterable[Subscription] = ()
+        self, node: str, channel: str, to: Iterable[ChannelSubscription] = ()
     ) -> None:
         """Deliver the announced copy of a message, if there is one; see `deliver`."""
         if (node, channel) in self._kept:
@@ -143,7 +143,7 @@ class KeptMessages:
         data: bytes,
         stamp: list[int],
         epoch: Epoch | None,
-        to: Iterable[Subscription] = (),
+        to: Iterable[ChannelSubscription] = (),
     ) -> None:
         """Deliver a message to the subscriptions that lack it, among `to` or all."""
         self.received(node, channel, stamp)

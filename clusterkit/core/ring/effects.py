@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from clusterkit.core.ring.cause import Cause
-    from clusterkit.core.ring.registers import Entry
+    from clusterkit.core.ring.registers import NameEntry
     from clusterkit.names import NodeInfo
 
 
@@ -78,8 +78,8 @@ class Conflict:
 
     peer: str
     name: str
-    ours: Entry
-    theirs: Entry
+    ours: NameEntry
+    theirs: NameEntry
 
 
 @frozen
@@ -120,7 +120,7 @@ class CloseLinks:
 
 
 @frozen
-class Dropped:
+class CountDrop:
     """Something from `peer` was ignored and has to be counted.
 
     - `foreign`: a state of a ring that does not concern this node.
@@ -144,5 +144,5 @@ Effect: TypeAlias = (
     | LeftRing
     | RemovedFromRing
     | CloseLinks
-    | Dropped
+    | CountDrop
 )

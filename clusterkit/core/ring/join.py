@@ -9,18 +9,18 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from clusterkit.core.ring.effects import LeftRing
-from clusterkit.core.ring.registers import Entry, Registers, Stamp
+from clusterkit.core.ring.registers import NameEntry, Registers, Stamp
 from clusterkit.core.ring.split import kept_in_meeting
-from clusterkit.core.ring.state import Kind, Message, RingState
+from clusterkit.core.ring.state import Kind, RingMessage, RingState
 from clusterkit.core.vector_clock import VectorClock
 
 if TYPE_CHECKING:
     from clusterkit.core.ring.local_state import LocalState
-    from clusterkit.core.ring.step import Step
+    from clusterkit.core.ring.step import RingStep
     from clusterkit.names import NodeInfo
 
 
-def adopt(step: Step, theirs: RingState) -> None:
+def adopt(step: RingStep, theirs: RingState) -> None:
     """Leave this node's ring and join the one that `theirs` is a state of."""
     local = step.local
     ticket = local.adopt(theirs)
@@ -33,7 +33,7 @@ def adopt(step: Step, theirs: RingState) -> None:
 
 
 def unite(
-    step: Step, sender: str, theirs: RingState, peer: NodeInfo | None = None
+    step: RingStep, sender: str, theirs: RingState, peer: NodeInfo | None = None
 ) -> None:
     """Merge the ring of a peer with this node's ring, and keep the members of both.
 
@@ -52,13 +52,15 @@ def unite(
     step.spread(mine.entries, {sender})
 
 
-def send_missing(step: Step, sender: str, theirs: RingState) -> None:
+def send_missing(step: RingStep, sender: str, theirs: RingState) -> None:
     """Send this node's state to a peer if it has more than the peer's state."""
     if step.local.state.has_more_than(theirs):
         step.send(sender, Kind.REPLY)
 
 
-def report_departure(step: Step, sender: str, theirs: RingState, stamp: Stamp) -> None:
+def report_departure(
+    step: RingStep, sender: str, theirs: RingState, stamp: Stamp
+) -> None:
     """Tell a peer that still lists this node that the node has left its ring.
 
     A state of that ring that waits for a handover is offered to the peer first.
@@ -74,13 +76,13 @@ def report_departure(step: Step, sender: str, theirs: RingState, stamp: Stamp) -
         if owed.is_same_ring(theirs):
             step.send(sender, Kind.FAREWELL, ticket, state=owed)
     record = theirs.entries[local.name].record
-    entries = Registers({local.name: Entry(stamp, record, local.now)})
+    entries = Registers({local.name: NameEntry(stamp, record, local.now)})
     ids = theirs.ring_ids & local.left.keys()
     left = RingState(ids, entries, VectorClock(), local.state.lamport)
     step.send(sender, Kind.LEFT, state=left)
 
 
-def on_join(step: Step, sender: str, message: Message) -> None:
+def on_join(step: RingStep, sender: str, message: RingMessage) -> None:
     """Handle a peer's request to unite its ring with this node's.
 
     A peer that is alone is added to this ring. If this node is alone, it joins the
@@ -114,7 +116,7 @@ def on_join(step: Step, sender: str, message: Message) -> None:
     step.send(sender, Kind.ANSWER, *message.marks, local.incarnation)
 
 
-def _admit_lone_node(step: Step, sender: str, theirs: RingState) -> None:
+def _admit_lone_node(step: RingStep, sender: str, theirs: RingState) -> None:
     local, mine = step.local, step.local.state
     asker, known = theirs.entries[sender], mine.entries.get(sender)
     weight = (known if known and known.present else asker).record.weight
@@ -123,7 +125,7 @@ def _admit_lone_node(step: Step, sender: str, theirs: RingState) -> None:
     step.spread(mine.entries, {sender})
 
 
-def accept_answer(step: Step, sender: str, message: Message) -> None:
+def accept_answer(step: RingStep, sender: str, message: RingMessage) -> None:
     """Handle the answer to a request of this node to unite rings.
 
     If this node is alone and the peer's ring lists it, the node joins that ring.
@@ -142,7 +144,7 @@ def accept_answer(step: Step, sender: str, message: Message) -> None:
         send_missing(step, sender, theirs)
 
 
-def decline(step: Step, sender: str, theirs: RingState) -> None:
+def decline(step: RingStep, sender: str, theirs: RingState) -> None:
     """Refuse an answer that this node no longer waits for.
 
     If the peer's ring lists this node, report to it that the node has left.

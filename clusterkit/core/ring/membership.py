@@ -22,7 +22,7 @@ from clusterkit.core.ring.local_state import LocalState
 from clusterkit.core.ring.protocol import receive
 from clusterkit.core.ring.snapshot import read_snapshot, write_snapshot
 from clusterkit.core.ring.state import Kind, RingState
-from clusterkit.core.ring.step import Step
+from clusterkit.core.ring.step import RingStep
 from clusterkit.errors import RingError
 from clusterkit.names import NodeInfo, node_info
 
@@ -367,7 +367,7 @@ class Membership:
                 which may just have healed; None if that is not known.
 
         Returns:
-            The effects. A message that is not valid leads to a `Dropped`; none makes
+            The effects. A message that is not valid leads to a `CountDrop`; none makes
             this method raise.
         """
         step = self._step("merge")
@@ -403,12 +403,12 @@ class Membership:
         """
         return self._expire(now).finish()
 
-    def _expire(self, now: float) -> Step:
+    def _expire(self, now: float) -> RingStep:
         step = self._step("merge")
         self._local.forget(now, self._ttl)
         if now - self._saved_at >= self._ttl / _SAVES_PER_TTL:
             self._local.unsaved = True
         return step
 
-    def _step(self, cause: Cause) -> Step:
-        return Step(self._local, fanout=self._fanout, ttl=self._ttl, cause=cause)
+    def _step(self, cause: Cause) -> RingStep:
+        return RingStep(self._local, fanout=self._fanout, ttl=self._ttl, cause=cause)

@@ -1,6 +1,6 @@
 """The operator's commands on a ring: insert, update, remove, leave, meet, move.
 
-Each command is a function of the `Step` that it belongs to. It checks all arguments
+Each command is a function of the `RingStep` that it belongs to. It checks all arguments
 before it changes anything.
 """
 
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from clusterkit.core.ring.local_state import LocalState
-    from clusterkit.core.ring.step import Step
+    from clusterkit.core.ring.step import RingStep
 
 
 def valid_weight(weight: object, default: int) -> int:
@@ -34,7 +34,7 @@ def valid_weight(weight: object, default: int) -> int:
         raise RingError(str(error)) from error
 
 
-def insert(step: Step, nodes: Iterable[NodeInfo | str], weight: int | None) -> None:
+def insert(step: RingStep, nodes: Iterable[NodeInfo | str], weight: int | None) -> None:
     """Make nodes members that are not, and send them the ring's state."""
     local = step.local
     fresh = _absent_nodes(local, nodes)
@@ -52,7 +52,7 @@ def insert(step: Step, nodes: Iterable[NodeInfo | str], weight: int | None) -> N
     step.spread(known, fresh)
 
 
-def update(step: Step, node: NodeInfo | str, weight: int | None) -> None:
+def update(step: RingStep, node: NodeInfo | str, weight: int | None) -> None:
     """Set a member's address and weight; insert the node if it is not a member."""
     local, node = step.local, node_info(node)
     entry = local.state.entries.get(node.id)
@@ -68,7 +68,7 @@ def update(step: Step, node: NodeInfo | str, weight: int | None) -> None:
         step.spread(known)
 
 
-def remove(step: Step, names: Iterable[str]) -> None:
+def remove(step: RingStep, names: Iterable[str]) -> None:
     """Remove other members, and send them the change."""
     local, known = step.local, step.local.state.entries
     asked = {check_name(name, "node id") for name in names} - {local.name}
@@ -81,7 +81,7 @@ def remove(step: Step, names: Iterable[str]) -> None:
     step.spread(known)
 
 
-def remove_dead(step: Step, name: str) -> None:
+def remove_dead(step: RingStep, name: str) -> None:
     """Remove a member that has been dead for long; it rejoins if it comes back."""
     local, known = step.local, step.local.state.entries
     if name != local.name and known.is_member(name):
@@ -89,7 +89,7 @@ def remove_dead(step: Step, name: str) -> None:
         step.spread(known)
 
 
-def leave(step: Step) -> None:
+def leave(step: RingStep) -> None:
     """Leave the ring, and cancel pending requests to unite rings.
 
     A node that is alone only cancels the requests.
@@ -104,7 +104,7 @@ def leave(step: Step) -> None:
         step.hand_over(ticket)
 
 
-def meet(step: Step, peer: str, *, if_wanted: bool = False) -> None:
+def meet(step: RingStep, peer: str, *, if_wanted: bool = False) -> None:
     """Ask a node that is not a member to unite its ring with this one."""
     local = step.local
     if peer == local.name or local.state.entries.is_member(peer):

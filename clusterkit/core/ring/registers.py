@@ -138,7 +138,7 @@ class Record(NamedTuple):
 
 
 @frozen
-class Entry:
+class NameEntry:
     """The two registers of one name: its membership and its record.
 
     The membership register is only a stamp, which includes whether the name is present.
@@ -162,16 +162,16 @@ class Entry:
         """Return the entry's node: `name` with the recorded address."""
         return NodeInfo(name, self.record.host, self.record.port)
 
-    def merge(self, other: Entry) -> Entry:
+    def merge(self, other: NameEntry) -> NameEntry:
         """Return the later of each register; the same object if nothing changes."""
         member = max(self.member, other.member)
         ends = {e.removed_at for e in (self, other) if e.member == member}
-        merged = Entry(member, max(self.record, other.record), min(ends))
+        merged = NameEntry(member, max(self.record, other.record), min(ends))
         same = merged == self and merged.removed_at == self.removed_at
         return self if same else merged
 
 
-class Registers(Mapping[str, Entry]):
+class Registers(Mapping[str, NameEntry]):
     """An immutable map from names to entries.
 
     Every operation returns a new map, or the same map if nothing changed. So values
@@ -184,7 +184,7 @@ class Registers(Mapping[str, Entry]):
         RingError: There are more than `MAX_NAMES` names.
     """
 
-    def __init__(self, entries: Mapping[str, Entry] | None = None) -> None:
+    def __init__(self, entries: Mapping[str, NameEntry] | None = None) -> None:
         self._entries = {} if entries is None else entries
         if len(self._entries) > MAX_NAMES:
             raise RingError(
@@ -192,7 +192,7 @@ class Registers(Mapping[str, Entry]):
                 f"{len(self._entries)}; removed names are forgotten after tombstone_ttl"
             )
 
-    def __getitem__(self, name: str) -> Entry:
+    def __getitem__(self, name: str) -> NameEntry:
         return self._entries[name]
 
     def __iter__(self) -> Iterator[str]:
@@ -205,7 +205,7 @@ class Registers(Mapping[str, Entry]):
         names = [name if self[name].present else f"-{name}" for name in sorted(self)]
         return f"<Registers {' '.join(names)}>"
 
-    def put(self, entries: Mapping[str, Entry]) -> Registers:
+    def put(self, entries: Mapping[str, NameEntry]) -> Registers:
         """Return the map with some entries replaced or added."""
         return Registers({**self._entries, **entries}) if entries else self
 
@@ -220,7 +220,7 @@ class Registers(Mapping[str, Entry]):
         """
         if other is self:
             return self
-        changed: dict[str, Entry] = {}
+        changed: dict[str, NameEntry] = {}
         for name, theirs in other.items():
             ours = self._entries.get(name)
             entry = theirs if ours is None else ours.merge(theirs)
@@ -314,7 +314,7 @@ class Registers(Mapping[str, Entry]):
         """
         if not isinstance(value, list | tuple) or len(value) > MAX_NAMES:
             raise ValueError(f"a ring's entries must be a list of up to {MAX_NAMES}")
-        entries: dict[str, Entry] = {}
+        entries: dict[str, NameEntry] = {}
         for item in value:
             try:
                 name, entry = _read_entry(item, now, latest)
@@ -324,14 +324,14 @@ class Registers(Mapping[str, Entry]):
         return cls(entries), len(value) - len(entries)
 
 
-def _age(entry: Entry, now: float) -> int:
+def _age(entry: NameEntry, now: float) -> int:
     return 0 if entry.present else max(0, int(now - entry.removed_at))
 
 
-def _read_entry(value: object, now: float, latest: int) -> tuple[str, Entry]:
+def _read_entry(value: object, now: float, latest: int) -> tuple[str, NameEntry]:
     name, member, record, age = check_list(value, 4, "an entry")
     stamp = Stamp.from_plain(member, latest)
-    entry = Entry(stamp, Record.from_plain(record, latest))
+    entry = NameEntry(stamp, Record.from_plain(record, latest))
     if not entry.present:
         entry = replace(entry, removed_at=now - check_whole(age, "an age"))
     return check_name(name), entry

@@ -1,6 +1,6 @@
 """One step of the ring's state machine, and the effects that it leads to.
 
-A `Step` is one operation or one received message. It builds the messages to send, and
+A `RingStep` is one operation or one received message. It builds the messages to send, and
 returns all effects in order: a change is saved first, then it is published and sent.
 The decisions are made in `operations`, `protocol` and `join`.
 """
@@ -13,14 +13,14 @@ from typing import TYPE_CHECKING, Literal
 from clusterkit.core.ring.effects import (
     Changed,
     CloseLinks,
-    Dropped,
+    CountDrop,
     Effect,
     HandOver,
     Persist,
     Send,
 )
 from clusterkit.core.ring.registers import Registers
-from clusterkit.core.ring.state import Kind, Message, RingState
+from clusterkit.core.ring.state import Kind, RingMessage, RingState
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from clusterkit.core.ring.local_state import LocalState
 
 
-class Step:
+class RingStep:
     """One operation or one received message.
 
     Args:
@@ -61,7 +61,7 @@ class Step:
         count: int = 1,
     ) -> None:
         """Report that something from `peer` was ignored."""
-        self.note(Dropped(peer, what, count))
+        self.note(CountDrop(peer, what, count))
 
     def send(
         self, to: str, kind: Kind, *marks: int, state: RingState | None = None
@@ -75,11 +75,11 @@ class Step:
             state: The state to send; by default that of this node's ring.
         """
         sent = self.local.state if state is None else state
-        self._send_each([to], Message(kind, sent, marks))
+        self._send_each([to], RingMessage(kind, sent, marks))
 
     def send_state(self, names: Iterable[str]) -> None:
         """Send the ring's whole state to some nodes."""
-        self._send_each(names, Message(Kind.STATE, self.local.state))
+        self._send_each(names, RingMessage(Kind.STATE, self.local.state))
 
     def send_digest(self, to: str, kind: Kind) -> None:
         """Send a digest of the ring's state, without entries."""
@@ -90,7 +90,7 @@ class Step:
     def send_some(self, names: Iterable[str], entries: Registers) -> None:
         """Send some entries of the ring's state to some nodes."""
         part = replace(self.local.state, entries=entries)
-        self._send_each(names, Message(Kind.DELTA, part))
+        self._send_each(names, RingMessage(Kind.DELTA, part))
 
     def spread(self, known: Registers, informed: Collection[str] = ()) -> None:
         """Gossip what has changed to some members, at the end of the step.
@@ -117,7 +117,7 @@ class Step:
         names = [*owed.entries.present]
         self.local.rng.shuffle(names)
         names.sort(key=lambda name: name != first)
-        message = Message(Kind.FAREWELL, owed, (ticket,))
+        message = RingMessage(Kind.FAREWELL, owed, (ticket,))
         plain = message.to_plain(self.local.now)
         self.note(HandOver(ticket, tuple(names), plain))
 
@@ -148,7 +148,7 @@ class Step:
         chosen = self.local.rng.sample(rest, min(self._fanout, len(rest)))
         self.send_some(chosen, changed)
 
-    def _send_each(self, names: Iterable[str], message: Message) -> None:
+    def _send_each(self, names: Iterable[str], message: RingMessage) -> None:
         # Build the message once: a batch of n inserts sends n entries to n nodes.
         plain = message.to_plain(self.local.now)
         for name in names:

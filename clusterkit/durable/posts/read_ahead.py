@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections import deque
 from typing import Final
 
-from clusterkit.durable.posts.reads import PageRequest, PostPage
+from clusterkit.durable.posts.reads import PostPage, PostPageRequest
 
 GROWTH: Final = 8
 """Ids that a list may have for each post that the inbox has read in full pages."""
@@ -28,11 +28,11 @@ class ReadAhead:
         self._ids: deque[int] = deque()
         self._count = 0
 
-    def request(self, kind: str, key: str) -> PageRequest:
+    def request(self, kind: str, key: str) -> PostPageRequest:
         """Return what to read next."""
         if self._ids:
-            return PageRequest(kind, key, first=self._ids[0])
-        return PageRequest(kind, key, ahead=min(GROWTH * self._count, MAX_IDS))
+            return PostPageRequest(kind, key, first=self._ids[0])
+        return PostPageRequest(kind, key, ahead=min(GROWTH * self._count, MAX_IDS))
 
     def accept(self, page: PostPage) -> PostPage:
         """Return a page up to its first post that is not the next in the list."""

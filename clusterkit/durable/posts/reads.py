@@ -84,7 +84,7 @@ select kind, key, max(due) - {{wall}} from ck_post where due < {SET_ASIDE}
 group by kind, key, sender"""  # noqa: S608
 
 
-class PageRequest(NamedTuple):
+class PostPageRequest(NamedTuple):
     """What to read for a receiver; see `ReadAhead`.
 
     Attributes:
@@ -117,7 +117,7 @@ class PostPage(NamedTuple):
 
 
 def pages(
-    receivers: Sequence[PageRequest], size: int, transaction: Transaction
+    receivers: Sequence[PostPageRequest], size: int, transaction: Transaction
 ) -> list[PostPage]:
     """Return a page of posts for each receiver, until the pages total `size` bytes.
 

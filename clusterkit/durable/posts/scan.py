@@ -2,7 +2,7 @@
 
 A post is blocked while an earlier post of its sender waits for a retry. No index tells
 it from a post that can be delivered, since both have `due = 0`. So the query `due`
-finds all receivers only while there are few such posts. Otherwise a `Scan` pages
+finds all receivers only while there are few such posts. Otherwise a `PostScan` pages
 through the table.
 
 A receiver's *backlog* is the posts that wait for it. In the SQL, `{wall}` is the store's time
@@ -112,7 +112,7 @@ class Backlog:
     blocked: set[str] = field(default_factory=set)
 
 
-class Scan:
+class PostScan:
     """One pass over the posts of all receivers, a page at a time.
 
     Args:
@@ -133,7 +133,7 @@ class Scan:
         self._open: list[Backlog] = []  # the one that the next page may continue
 
     def __repr__(self) -> str:
-        return f"<Scan after {self._after}>"
+        return f"<PostScan after {self._after}>"
 
     def read(self, transaction: Transaction) -> list[Row]:
         """Return the rows of the next page, for `advance`."""

@@ -13,13 +13,13 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from clusterkit.entities.admission.lane import Lane, Waiter
+from clusterkit.entities.admission.lane import Lane, LaneWaiter
 from clusterkit.entities.admission.pace import BUDGET
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from clusterkit.actors.runner import Event
+    from clusterkit.actors.runner import Latch
     from clusterkit.entities.admission.admission import Admission
 
 WAKE_UPS: Final = 64
@@ -55,9 +55,9 @@ class WakeUpLane(Lane):
             function(*args)
         elif (key := (function, args)) not in self._queued:
             self._queued.add(key)
-            self._admission.add(Waiter(self, partial(self._begin, *key)))
+            self._admission.add(LaneWaiter(self, partial(self._begin, *key)))
 
-    async def wait(self, admitted: Event) -> None:
+    async def wait(self, admitted: Latch) -> None:
         """Wait as a wake-up does, with a new event of the caller's loop."""
         self.submit(admitted.set)
         if not admitted.is_set():

@@ -18,7 +18,7 @@ from clusterkit.entities.reminders.schedule import (
     replaced,
     restored,
 )
-from clusterkit.entities.reminders.scheduler import Scheduler
+from clusterkit.entities.reminders.scheduler import ReminderScheduler
 from clusterkit.errors import (
     BadArguments,
     ConfigError,
@@ -103,7 +103,7 @@ class Reminders:
 
     def __init__(self, host: EntityHost) -> None:
         self._host = host
-        self._schedulers: dict[str, Scheduler] = {}  # by kind
+        self._schedulers: dict[str, ReminderScheduler] = {}  # by kind
         self._deliveries: dict[str, ReminderDelivery] = {}  # by entity, during its hook
         self._unsaved = UnsavedReminders()
         self._warned = set[str]()
@@ -118,7 +118,7 @@ class Reminders:
     def start(self) -> None:
         """Start a scheduler for each kind that can have reminders."""
         for kind in filter(self.are_kept_for, self._host.kinds):
-            scheduler = self._schedulers[kind] = Scheduler(self._host, kind)
+            scheduler = self._schedulers[kind] = ReminderScheduler(self._host, kind)
             self._host.runtime.spawn(scheduler.run)
 
     def held(self, kind: str) -> Collection[Id]:

@@ -26,7 +26,7 @@ _NO_PERIOD: Final = 1
 """The period in that row. No program can give it, so `remind` always replaces the row."""
 
 
-class Row(NamedTuple):
+class ReminderRow(NamedTuple):
     """A row of `ck_reminder`."""
 
     kind: str
@@ -50,7 +50,7 @@ class Row(NamedTuple):
         return Schedule(self.due, self.every, stamp, failures, self.retry, cron)
 
 
-def rows_of(kind: str, id_: Id, stored: Schedule | None) -> list[Row]:
+def rows_of(kind: str, id_: Id, stored: Schedule | None) -> list[ReminderRow]:
     """Return the rows of a reminder."""
     if stored is None:
         return []
@@ -58,7 +58,7 @@ def rows_of(kind: str, id_: Id, stored: Schedule | None) -> list[Row]:
     rows = [_row(kind, *id_, stored)]
     if stored.cron:
         rows = [
-            Row(kind, *id_, NEVER, _NO_PERIOD, stored.stamp * COUNTS, NEVER),
+            ReminderRow(kind, *id_, NEVER, _NO_PERIOD, stored.stamp * COUNTS, NEVER),
             _row(kind + CRON, key, stored.cron, stored),
         ]
     if stored.then is not None:
@@ -67,7 +67,7 @@ def rows_of(kind: str, id_: Id, stored: Schedule | None) -> list[Row]:
     return rows
 
 
-def schedule_of(kind: str, rows: Sequence[Row]) -> Schedule | None:
+def schedule_of(kind: str, rows: Sequence[ReminderRow]) -> Schedule | None:
     """Return the schedule in the rows of one reminder, ignoring orphaned rows."""
     stored = next((row.schedule() for row in rows if row.kind == kind), None)
     if stored is None:
@@ -81,9 +81,9 @@ def schedule_of(kind: str, rows: Sequence[Row]) -> Schedule | None:
     return stored
 
 
-def _row(kind: str, key: str, name: str, stored: Schedule) -> Row:
+def _row(kind: str, key: str, name: str, stored: Schedule) -> ReminderRow:
     stamp = stored.stamp * COUNTS + stored.failures
-    return Row(kind, key, name, stored.due, stored.every, stamp, stored.retry)
+    return ReminderRow(kind, key, name, stored.due, stored.every, stamp, stored.retry)
 
 
 def _fingerprint(stored: Schedule) -> int:

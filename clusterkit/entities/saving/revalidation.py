@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
     from clusterkit.entities.activation import Activation
     from clusterkit.entities.host import EntityHost
-    from clusterkit.entities.kind import Kind
+    from clusterkit.entities.kind import HostedKind
     from clusterkit.store.engine import Transaction
 
 INTERVAL: Final = 30.0
@@ -57,8 +57,8 @@ and key in (select wanted.value from json_each(:keys) wanted)""",
 
 async def revalidate(
     host: EntityHost,
-    kind: Kind,
-    compare: Callable[[EntityHost, Kind], Awaitable[None]] | None = None,
+    kind: HostedKind,
+    compare: Callable[[EntityHost, HostedKind], Awaitable[None]] | None = None,
 ) -> None:
     """End the stale entities of a kind, until cancelled. `compare` replaces `close_stale`."""
     work = partial(compare or close_stale, host, kind)
@@ -90,14 +90,14 @@ async def _retry_until_done(work: Callable[[], Awaitable[None]]) -> None:
         await trio.sleep(AFTER_CHANGE)
 
 
-async def close_stale(host: EntityHost, kind: Kind) -> None:
+async def close_stale(host: EntityHost, kind: HostedKind) -> None:
     """Compare the versions of all running entities of a kind with those in the store."""
     active = list(kind.activations.values())
     for start in range(0, len(active), BATCH):
         await _compare(host, kind, active[start : start + BATCH])
 
 
-async def _compare(host: EntityHost, kind: Kind, batch: list[Activation]) -> None:
+async def _compare(host: EntityHost, kind: HostedKind, batch: list[Activation]) -> None:
     before = {a.key: (a, a.stored, a.stored.saves) for a in batch if a.stored}
     versions = {key: stored.version for key, (_, stored, _) in before.items()}
     current = await are_current(host, kind, versions)
@@ -110,7 +110,7 @@ async def _compare(host: EntityHost, kind: Kind, batch: list[Activation]) -> Non
 
 
 async def are_current(
-    host: EntityHost, kind: Kind, versions: dict[str, int]
+    host: EntityHost, kind: HostedKind, versions: dict[str, int]
 ) -> list[bool]:
     """Return for each key whether its row still has this version."""
     if not versions:

@@ -18,7 +18,7 @@ from clusterkit.actors.logs import (
     refuse_renamed,
 )
 from clusterkit.errors import BadArguments, ConfigError, MessageTooLarge
-from clusterkit.inspection.search import Hosts
+from clusterkit.inspection.search import HostReader
 from clusterkit.inspection.search_operations import (
     class_differs,
     count_within,
@@ -49,7 +49,7 @@ async def read(
     if not key:
         raise ConfigError(f"{name} is no entity, so it has no log")
     check_page(**page)
-    hosts = Hosts(runtime, "read_log", kind, timeout, key=key)
+    hosts = HostReader(runtime, "read_log", kind, timeout, key=key)
     answer = await hosts.read({"log": log.name, **page})
     return entries_of(codec_of(log), answer["rows"])
 

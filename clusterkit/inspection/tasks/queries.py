@@ -101,7 +101,7 @@ class TaskFilter(NamedTuple):
     waits_for: str | None = None
 
 
-class TaskRow(NamedTuple):
+class StoredTaskRow(NamedTuple):
     """The columns of a record, or of a run that waits in line.
 
     Attributes:
@@ -133,7 +133,7 @@ class TaskRow(NamedTuple):
 
 def read_tasks(
     which: TaskFilter, last: tuple[str, str, int], limit: int, transaction: Transaction
-) -> list[TaskRow]:
+) -> list[StoredTaskRow]:
     """Return records and waiting runs, in the order of the ids that operators see."""
     found = read_records(which, last, limit, transaction)
     if any(which[3:]) or not (found or exists(transaction, "task")):
@@ -153,13 +153,13 @@ def read_tasks(
         if where:
             sql = query.format(where)
             more = transaction.execute_by_index(sql, **values, limit=limit)
-            page |= {row[:3]: TaskRow(*row) for row in more}
+            page |= {row[:3]: StoredTaskRow(*row) for row in more}
     return [page[place] for place in sorted(page)[:limit]]
 
 
 def read_records(
     which: TaskFilter, last: tuple[str, str, int], limit: int, transaction: Transaction
-) -> list[TaskRow]:
+) -> list[StoredTaskRow]:
     """Return the rows of `ck_task` after `last`. A waiting run has a negative id there."""
     if not exists(transaction, "wait" if which.waits_for else "task"):
         return []
@@ -178,11 +178,11 @@ def read_records(
     else:
         query = _NEXT_TASKS.format(where + f" and {NOT_PARKED}" * which.only_active)
     found = transaction.execute_by_index(query, **values, limit=limit)
-    return [TaskRow(*row) for row in found]
+    return [StoredTaskRow(*row) for row in found]
 
 
 def read_open_steps(
-    records: Sequence[TaskRow], limit: int, transaction: Transaction
+    records: Sequence[StoredTaskRow], limit: int, transaction: Transaction
 ) -> list[list[Row]]:
     """Return the first open steps of each task. On PostgreSQL that is one round trip."""
     ranges = [(kind, key, *rows.open_range(id_)) for kind, key, id_, *_ in records]

@@ -27,12 +27,12 @@ from clusterkit.errors import (
     NoSuchHandler,
     StoreDown,
 )
-from clusterkit.inspection.search import Hosts
+from clusterkit.inspection.search import HostReader
 from clusterkit.inspection.search_operations import class_differs, count_within
 from clusterkit.names import check_timeout, key_text
 from clusterkit.runtime.faults import describe
 from clusterkit.sagas.result_waits import HOLD, POLL
-from clusterkit.sagas.task_result import Result
+from clusterkit.sagas.task_result import TaskResult
 from clusterkit.store.rows import check_text
 
 if TYPE_CHECKING:
@@ -103,7 +103,7 @@ async def wait(
                 await trio.sleep(POLL)
                 continue
             if answer["result"] is not None:
-                result = Result(*answer["result"])
+                result = TaskResult(*answer["result"])
                 return result.unwrap(runtime, spec, is_secret=answer["is_secret"])
             patience, cause = min(4 * patience, HOLD), ""
             if trio.current_time() >= deadline:
@@ -122,8 +122,8 @@ async def _ask(runtime: Runtime, name: str, **arguments: Any) -> dict[str, Any]:
     """Ask the entity's host; if its release lacks the public task, any other host."""
     (kind, _, key), action = name.partition("/"), _action(arguments["task"])
 
-    def hosts(operation: str) -> Hosts:
-        return Hosts(runtime, operation, kind, 1.5 * HOLD, key=key, action=action)
+    def hosts(operation: str) -> HostReader:
+        return HostReader(runtime, operation, kind, 1.5 * HOLD, key=key, action=action)
 
     try:
         return await hosts("result").read_once(arguments)
@@ -138,7 +138,7 @@ def _action(task: str) -> str:
 async def result(
     request: InspectionRequest, *, task: Any, key: Any, hold: Any, room: Any
 ) -> dict[str, Any]:
-    """The operation `result`: return the fields of a `Result`, or None while there is none.
+    """The operation `result`: return the fields of a `TaskResult`, or None while there is none.
 
     Raises:
         EarlierRelease: The class on this host has no such public task.

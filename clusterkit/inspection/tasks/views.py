@@ -32,7 +32,7 @@ from clusterkit.text.tasks import FAILING_STATES, OPEN_STATES
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from clusterkit.inspection.tasks.queries import TaskRow
+    from clusterkit.inspection.tasks.queries import StoredTaskRow
 
     ShowError = Callable[[str], str]
 
@@ -41,7 +41,7 @@ _OVER: Final = "next_try", "waits_for"
 
 
 def shown_task(
-    record: TaskRow,
+    record: StoredTaskRow,
     steps: Sequence[SeenStep],
     show_error: ShowError,
     run: LiveRun | None = None,

@@ -24,7 +24,7 @@ from clusterkit.frozen import frozen
 from clusterkit.locks.jobs.progress import JobProgress
 from clusterkit.locks.jobs.rows import HANDOVERS, ONCE, REPEATED, Handovers, JobRow
 from clusterkit.locks.jobs.time_limit import RunWatchdog
-from clusterkit.locks.jobs.timetable import Timetable
+from clusterkit.locks.jobs.timetable import JobTimetable
 from clusterkit.locks.lease import lease_of
 from clusterkit.locks.lock import Lock
 from clusterkit.locks.schedule import as_datetime
@@ -101,7 +101,7 @@ class JobRunner:
         self._options = options
         self._is_online = is_online
         self._schedule = schedule = options.schedule
-        self._timetable = Timetable(store, lock, schedule)
+        self._timetable = JobTimetable(store, lock, schedule)
         self._row = JobRow(store, REPEATED if schedule else ONCE, lock, JobProgress)
         self._created = trio.current_time()
         self._scope = trio.CancelScope()

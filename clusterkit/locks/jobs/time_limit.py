@@ -43,24 +43,24 @@ ANSWER_WITHIN: Final = 0.01
 """Seconds that a probe blocks the node to wait for asyncio, on a Python without the GIL."""
 
 
-class Wait(NamedTuple):
+class WaitSample(NamedTuple):
     """Where a run waits. Two samples are equal if the run has not moved between them."""
 
     line: str | None
     fingerprint: list[object]
 
 
-Probe: TypeAlias = "Callable[[], Wait]"
+Probe: TypeAlias = "Callable[[], WaitSample]"
 
 
 def trio_probe() -> Probe:
     """Return a probe for the current task of trio, and the tasks that it starts."""
     task = trio.lowlevel.current_task()
 
-    def probe() -> Wait:
+    def probe() -> WaitSample:
         tasks = with_descendants(task)
         line = next(filter(None, map(waiting_line, tasks)), None)
-        return Wait(line, [list(awaitables(each))[-1] for each in tasks])
+        return WaitSample(line, [list(awaitables(each))[-1] for each in tasks])
 
     return probe
 
@@ -72,13 +72,13 @@ def thread_probe() -> Probe:
     clock_of = getattr(time, "pthread_getcpuclockid", None)
     clock = None if clock_of is None else clock_of(thread)
 
-    def probe() -> Wait:
+    def probe() -> WaitSample:
         stack = stack_of(thread)
         fingerprint: list[object] = [*stack]
         if clock is not None:
             with suppress(OSError):  # the thread has just ended
                 fingerprint.append(time.clock_gettime_ns(clock))
-        return Wait(application_line(stack), fingerprint)
+        return WaitSample(application_line(stack), fingerprint)
 
     return probe
 
@@ -92,21 +92,21 @@ def coroutine_probe(
     """
     while_running = thread_probe()
 
-    def while_suspended() -> Wait:
-        return Wait(coroutine_line(coroutine), list(chain(coroutine))[-1:])
+    def while_suspended() -> WaitSample:
+        return WaitSample(coroutine_line(coroutine), list(chain(coroutine))[-1:])
 
-    def probe() -> Wait:
+    def probe() -> WaitSample:
         if getattr(coroutine, "cr_running", False):
             return while_running()
         if has_gil():
             return while_suspended()
         # It may resume at any moment, so only its own thread can read its frames.
-        answer: SimpleQueue[Wait] = SimpleQueue()
+        answer: SimpleQueue[WaitSample] = SimpleQueue()
         try:
             call_soon(lambda: answer.put(while_suspended()))
             return answer.get(timeout=ANSWER_WITHIN)
         except (Empty, RuntimeError):  # the loop is busy, or closed
-            return Wait(None, [object()])
+            return WaitSample(None, [object()])
 
     return probe
 

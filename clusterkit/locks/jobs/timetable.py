@@ -1,4 +1,4 @@
-"""`Timetable`: which due times of a job's schedule count on this node.
+"""`JobTimetable`: which due times of a job's schedule count on this node.
 
 Due times before a change of the schedule do not count. During a deploy the nodes have
 different schedules, and each node follows only its own.
@@ -26,7 +26,7 @@ SMALL_JUMP: Final = 60_000_000
 """Microseconds by which the store's clock may go back while a job only waits for it."""
 
 
-class Timetable:
+class JobTimetable:
     """The due times of one job on one node.
 
     Attributes:
@@ -43,7 +43,7 @@ class Timetable:
         self._went_back_to: int | None = None
 
     def __repr__(self) -> str:
-        return f"<Timetable {self.schedule} since={self.since}>"
+        return f"<JobTimetable {self.schedule} since={self.since}>"
 
     async def publish(self, progress: JobProgress, began: int, now: int) -> None:
         """Learn whether the schedule is new, and leave it in the store as the last one.

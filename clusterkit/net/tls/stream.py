@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from clusterkit.net.tls.credentials import Credentials
-    from clusterkit.net.transport import Stream
+    from clusterkit.net.transport import ByteStream
 
 PIECE: Final = 64 * 1024
 """Bytes that are encrypted before the result is passed on. If the peer does not read,
@@ -42,7 +42,7 @@ _RECORD: Final = 16 * 1024
 
 
 class TlsStream:
-    """An encrypted stream; see `transport.Stream`.
+    """An encrypted stream; see `transport.ByteStream`.
 
     Args:
         inner: Carries the ciphertext.
@@ -67,7 +67,7 @@ class TlsStream:
     _tls: ssl.SSLObject  # from `secure` on
 
     def __init__(
-        self, inner: Stream, credentials: Credentials, dialled: str | None = None
+        self, inner: ByteStream, credentials: Credentials, dialled: str | None = None
     ) -> None:
         self._inner = inner
         self._credentials = credentials

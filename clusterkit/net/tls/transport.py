@@ -15,15 +15,15 @@ if TYPE_CHECKING:
 
     from clusterkit.names import Address
     from clusterkit.net.tls.credentials import Credentials
-    from clusterkit.net.transport import Listener, Transport
+    from clusterkit.net.transport import StreamListener, Transport
 
 CurrentCredentials: TypeAlias = "Callable[[], Credentials]"
 
 
 class TlsListener:
-    """Accepts encrypted connections; see `transport.Listener`."""
+    """Accepts encrypted connections; see `transport.StreamListener`."""
 
-    def __init__(self, inner: Listener, credentials: CurrentCredentials) -> None:
+    def __init__(self, inner: StreamListener, credentials: CurrentCredentials) -> None:
         self._inner = inner
         self._credentials = credentials
 

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from clusterkit.actors.server import GenServer
-    from clusterkit.node.by_need import Kind
+    from clusterkit.node.by_need import HostedKind
     from clusterkit.runtime.runtime import Runtime
 
 _TRY: Final = 2.0
@@ -37,7 +37,7 @@ _PAUSE: Final = 0.1
 
 
 def answer_build_arguments(
-    server: GenServer, runtime: Runtime, kinds: Mapping[str, Kind]
+    server: GenServer, runtime: Runtime, kinds: Mapping[str, HostedKind]
 ) -> None:
     """Add the handlers to the actor `_node`. They start no entity."""
 

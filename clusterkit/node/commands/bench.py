@@ -52,7 +52,7 @@ LARGE: Final = 256 * 1024
 peer accepts, if that is less."""
 
 
-class Part(NamedTuple):
+class BenchPart(NamedTuple):
     """One part of a bench.
 
     Attributes:
@@ -67,10 +67,10 @@ class Part(NamedTuple):
 
 
 PARTS: Final = {
-    "round_trip": Part("echo", 1, SMALL),
-    "calls": Part("echo", 64, SMALL),
-    "casts": Part("take", 0, SMALL),
-    "bytes": Part("size", 4, LARGE),
+    "round_trip": BenchPart("echo", 1, SMALL),
+    "calls": BenchPart("echo", 64, SMALL),
+    "casts": BenchPart("take", 0, SMALL),
+    "bytes": BenchPart("size", 4, LARGE),
 }
 """The parts of a bench, in order. All take the same time."""
 
@@ -196,7 +196,7 @@ async def _begin(runtime: Runtime, target: str, time: float) -> None:
 
 
 async def _measure(
-    runtime: Runtime, target: str, time: float, part: Part
+    runtime: Runtime, target: str, time: float, part: BenchPart
 ) -> dict[str, Any]:
     room = runtime.link_to(target).max_message // 2
     payload = b"x" * min(part.payload, room)

@@ -16,10 +16,10 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from clusterkit.actors.server import GenServer
-    from clusterkit.node.by_need import Kind
+    from clusterkit.node.by_need import HostedKind
 
 
-def answer_entity_queries(server: GenServer, kinds: Mapping[str, Kind]) -> None:
+def answer_entity_queries(server: GenServer, kinds: Mapping[str, HostedKind]) -> None:
     """Add the handlers. They check their arguments, since a crash would end the actor.
 
     Args:
@@ -61,14 +61,14 @@ def answer_entity_queries(server: GenServer, kinds: Mapping[str, Kind]) -> None:
         return None
 
 
-def runs_here(kinds: Mapping[str, Kind], name: str) -> bool:
+def runs_here(kinds: Mapping[str, HostedKind], name: str) -> bool:
     """Return whether an entity runs on the host of these kinds."""
     kind = kinds.get(name.partition("/")[0])
     activation = kind.activations.get(name) if kind else None
     return activation is not None and activation.is_running
 
 
-def _keys(kind: Kind, limit: int) -> list[dict[str, Any]]:
+def _keys(kind: HostedKind, limit: int) -> list[dict[str, Any]]:
     first = nsmallest(
         limit, kind.activations.values(), key=lambda a: (-len(a.mailbox.queue), a.name)
     )
@@ -82,7 +82,7 @@ def _keys(kind: Kind, limit: int) -> list[dict[str, Any]]:
     ]
 
 
-def _handlers(kind: Kind) -> dict[str, Any]:
+def _handlers(kind: HostedKind) -> dict[str, Any]:
     handlers = list(kind.cls._clusterkit_handlers.items())[:MAX_HANDLERS]  # noqa: SLF001
     decorators = "call", "cast"
     names = {by: [n for n, h in handlers if h.decorator == by] for by in decorators}

@@ -11,7 +11,7 @@ from clusterkit.node.overview.actor_rows import ActorCounts, first_rows, oldest_
 from clusterkit.node.overview.event_log import latest_events
 from clusterkit.node.overview.keepalive import Keepalive
 from clusterkit.node.overview.serialization import MAX_ITEMS
-from clusterkit.node.overview.snapshot import LinkRow, NodeReport, Traffic
+from clusterkit.node.overview.snapshot import LinkRow, NodeReport, TrafficRates
 from clusterkit.runtime.process.crash_history import group_of
 
 if TYPE_CHECKING:
@@ -128,7 +128,7 @@ class Reporter:
             rate=sum(rates.values()),
             drop_rate=(self._dropped - before) / period if period else 0.0,
             mailbox=sum(counts.queued.values()),
-            traffic=Traffic(
+            traffic=TrafficRates(
                 **{n: sum(getattr(link.traffic, n) for link in links) for n in _TRAFFIC}
             ),
             actor_count=len(counts.processes),
@@ -159,7 +159,7 @@ class Reporter:
             LinkRow(
                 peer=link.peer,
                 state=link.state,
-                traffic=Traffic(
+                traffic=TrafficRates(
                     **{n: rates.get((link.peer, n), 0.0) for n in _TRAFFIC}
                 ),
                 queued=link.outbox,

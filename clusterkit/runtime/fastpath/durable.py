@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from clusterkit.runtime.runtime import Runtime
 
 
-class Call(Protocol):
+class DurableCallLike(Protocol):
     """What the shortcut uses of a `DurableCall`."""
 
     actor: str
@@ -59,7 +59,7 @@ class DurableSender:
     def queue_first_try(
         self,
         sender: Task,
-        call: Call,
+        call: DurableCallLike,
         args: Sequence[Any],
         kwargs: Mapping[str, Any],
         make: Callable[[], Any],

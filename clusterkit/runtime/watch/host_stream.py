@@ -154,5 +154,5 @@ class HostStream:
             try:
                 replica.receive(item)
             except DecodeError as error:
-                is_final = isinstance(item, items.Snapshot)
+                is_final = isinstance(item, items.FeedSnapshot)
                 self._watcher.fail_decoding(replica, error, is_final=is_final)

@@ -2,7 +2,7 @@
 
 It has one watch at the host, with at most one request under way. A cursor gets its position
 from the buffer if possible. All other cursors wait for the host's next answer, which is a
-`Snapshot`, or a `Past` that replays earlier events.
+`FeedSnapshot`, or a `Past` that replays earlier events.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 from clusterkit.actors.subscription import Update
 from clusterkit.errors import DecodeError
 from clusterkit.runtime.watch.update_buffer import UpdateBuffer
-from clusterkit.wire.feeds import Past, Snapshot
+from clusterkit.wire.feeds import FeedSnapshot, Past
 from clusterkit.wire.validation import Undecodable
 from clusterkit.wire.values.stream_values import decode_value
 
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from clusterkit.runtime.watch.cursor import Cursor
     from clusterkit.runtime.watch.host_stream import HostStream
     from clusterkit.runtime.watch.watcher import Watcher
-    from clusterkit.wire.feeds import Events
+    from clusterkit.wire.feeds import FeedEvents
 
 SNAPSHOT_AGE: Final = 1.0
 """Longest time, in seconds, for which new subscriptions reuse a snapshot."""
@@ -214,13 +214,13 @@ class Replica:
 
     # What the host sends
 
-    def receive(self, item: Snapshot | Events | Past) -> None:
+    def receive(self, item: FeedSnapshot | FeedEvents | Past) -> None:
         """Apply a snapshot or events from the host, and wake the cursors.
 
         Raises:
             DecodeError: It has a value that cannot be decoded, or it leaves a gap.
         """
-        if isinstance(item, Snapshot):
+        if isinstance(item, FeedSnapshot):
             self._take_snapshot(item)
         else:
             try:
@@ -231,7 +231,7 @@ class Replica:
                 if not self._is_only_replay(item):
                     self._end_buffer()
                     raise
-        if isinstance(item, (Snapshot, Past)):
+        if isinstance(item, (FeedSnapshot, Past)):
             answered, self._requested, self.error = self._requested, None, None
             self.is_outdated = False
             self._unplaced = {
@@ -243,12 +243,12 @@ class Replica:
                 self.tries = 0
         self.wake_all()
 
-    def _is_only_replay(self, item: Events | Past) -> bool:
+    def _is_only_replay(self, item: FeedEvents | Past) -> bool:
         """Return whether an item only replays old events, and has no new ones."""
         buffer, last = self._buffer, item.first + len(item.data) - 1
         return isinstance(item, Past) and bool(buffer and last <= buffer.events.last)
 
-    def _take_snapshot(self, item: Snapshot) -> None:
+    def _take_snapshot(self, item: FeedSnapshot) -> None:
         _, epoch, number, data = item
         value = self._decoded(data, "snapshot")
         buffer = self._buffer
@@ -258,7 +258,7 @@ class Replica:
         self.watcher.snapshots += 1
         self.watcher.call_within(SNAPSHOT_AGE, buffer.forget_snapshot)
 
-    def _take_events(self, item: Events | Past) -> None:
+    def _take_events(self, item: FeedEvents | Past) -> None:
         _, epoch, first, data = item
         buffer, after = self._buffer, first - 1
         if buffer is None and isinstance(item, Past):

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from clusterkit.actors.runner import Event
+    from clusterkit.actors.runner import Latch
 
 
 class DeadlineOrder:
@@ -21,9 +21,9 @@ class DeadlineOrder:
 
     __slots__ = ("_new_event", "_queue")
 
-    def __init__(self, new_event: Callable[[], Event]) -> None:
+    def __init__(self, new_event: Callable[[], Latch]) -> None:
         self._new_event = new_event
-        self._queue: OrderedDict[str, Event | None] = OrderedDict()
+        self._queue: OrderedDict[str, Latch | None] = OrderedDict()
 
     def __repr__(self) -> str:
         return f"<DeadlineOrder queued={len(self._queue)}>"

@@ -20,7 +20,7 @@ from clusterkit.errors import StoreError
 from clusterkit.runtime.faults import describe
 from clusterkit.sagas.durable_tasks import DurableTasks
 from clusterkit.sagas.lifecycle import (
-    Event,
+    TaskEvent,
     transition,
 )
 from clusterkit.store.statements import execute_for
@@ -107,7 +107,7 @@ async def _release_committed(durables: DurableHost, every: list[DurableTasks]) -
             # An attempt without a run stays open here, so that it begins or is withdrawn.
             if row in done and record.committed is status and record.run is not None:
                 record.committed = transition(
-                    status, Event.RELEASE, record.spec.attempts
+                    status, TaskEvent.RELEASE, record.spec.attempts
                 )
 
 

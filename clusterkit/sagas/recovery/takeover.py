@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from clusterkit.durable.host import DurableHost
-    from clusterkit.entities.kind import Kind
+    from clusterkit.entities.kind import HostedKind
     from clusterkit.sagas.durable_tasks import DurableTasks
     from clusterkit.store.engine import Row
 
@@ -76,7 +76,7 @@ class Takeover:
     """
 
     def __init__(
-        self, durables: DurableHost, kind: Kind, is_wanted: Callable[[str], bool]
+        self, durables: DurableHost, kind: HostedKind, is_wanted: Callable[[str], bool]
     ) -> None:
         self._durables = durables
         self._kind = kind

@@ -18,7 +18,7 @@ from clusterkit.actors.secrecy import is_secret
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from clusterkit.actors.runner import Event
+    from clusterkit.actors.runner import Latch
     from clusterkit.durable.turn import Turn
     from clusterkit.errors import NotSaved
     from clusterkit.runtime.process.tasks.run import Run
@@ -68,11 +68,11 @@ class StepCommits:
         self.is_saga = record.spec.is_saga
         self.is_secret = is_secret(type(tasks.server), run.name)
         self.loop = tasks.server._clusterkit_runner  # noqa: SLF001
-        self.new_event: Callable[[], Event] = self.loop.new_event
+        self.new_event: Callable[[], Latch] = self.loop.new_event
         self.ask = partial(self.loop.ask, tasks.server)
         self.ends_if_asked = record.undoes and not record.is_undoing
         self.is_stopped = False
-        self._commits: dict[Event, None] = {}
+        self._commits: dict[Latch, None] = {}
         self._is_refused = False  # whether `begin_turn` has found the task ended
         self._confirmed_at = -inf  # when the last confirmed turn began
         self._current_until = -inf  # until when that turn can stand for a check
@@ -100,7 +100,7 @@ class StepCommits:
         if not self.is_alive or self._is_refused or self.is_stopped:
             raise self.run.no_turn()
 
-    def begin_turn(self, settled: Event, *, outlasts_stop: bool = False) -> Turn | None:
+    def begin_turn(self, settled: Latch, *, outlasts_stop: bool = False) -> Turn | None:
         """Begin a turn, and set an event after its commit; None if the task is over."""
 
         def settle(error: NotSaved | None) -> None:
@@ -122,7 +122,7 @@ class StepCommits:
         return turn
 
     def queue(
-        self, change: Change, event: Event | None = None, *, outlasts_stop: bool = False
+        self, change: Change, event: Latch | None = None, *, outlasts_stop: bool = False
     ) -> None:
         """Call a function in a turn, and set any event after its commit."""
         settled = trio.Event() if event is None else event
@@ -172,7 +172,7 @@ class StepCommits:
             if self.now() - began <= SLOW_CHECK:
                 break
 
-    async def wait_for(self, settled: Event) -> None:
+    async def wait_for(self, settled: Latch) -> None:
         """Wait for the event of `begin_turn`; raise `NoTurn` if the task is over."""
         self._commits[settled] = None
         try:

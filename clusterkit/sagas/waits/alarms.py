@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 import trio
 
 from clusterkit.actors.turn import WAKE
-from clusterkit.entities.reminders.scheduler import POLL, Scheduler
+from clusterkit.entities.reminders.scheduler import POLL, ReminderScheduler
 from clusterkit.entities.reminders.sql import next_claims
 from clusterkit.errors import StoreError
 from clusterkit.names import OWNER
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from clusterkit.store.engine import Transaction
 
 
-class AlarmScheduler(Scheduler):
+class AlarmScheduler(ReminderScheduler):
     """Delivers the alarms of a kind for one host. It begins with the first alarm."""
 
     holds = False  # no command lists or resumes an alarm

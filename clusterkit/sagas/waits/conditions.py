@@ -25,7 +25,7 @@ from clusterkit.runtime.process.loop import CALLBACK
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
-    from clusterkit.actors.runner import Event
+    from clusterkit.actors.runner import Latch
     from clusterkit.durable.activation import DurableActivation
     from clusterkit.durable.turn import Turn
     from clusterkit.sagas.steps.step_try import StepTry
@@ -75,7 +75,7 @@ class Condition:
     def __init__(
         self,
         function: Callable[[], object],
-        new_event: Callable[[], Event],
+        new_event: Callable[[], Latch],
         resumes_at_once: Callable[[], bool],
     ) -> None:
         self.resumes_at_once = resumes_at_once

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 
 from clusterkit.clock import SECOND
 from clusterkit.sagas import attempts
-from clusterkit.sagas.lifecycle import Event, State, allows
+from clusterkit.sagas.lifecycle import State, TaskEvent, allows
 from clusterkit.sagas.steps.runner import runner_of
 from clusterkit.sagas.waits.conditions import Conditions
 from clusterkit.store.logs.rows import MOVED
@@ -116,15 +116,15 @@ class Parking:
         # It is random, so that tasks which are parked together do not wake together.
         latest = now() + round(DAY * activation.runtime.kernel.rng.uniform(0.5, 1.0))
         record.alarm = min(self.selected[record], latest)
-        tasks.apply(turn, record, Event.PARK)
+        tasks.apply(turn, record, TaskEvent.PARK)
         turn.after_commit(lambda: alarms.expect((record.alarm - now()) / SECOND))
 
     def unpark(self, turn: Turn, record: TaskRecord) -> bool:
         """Let a task begin again after the commit of a turn; return whether it was parked."""
-        if not allows(record.status, Event.WAKE):
+        if not allows(record.status, TaskEvent.WAKE):
             return False
         tasks = tasks_of(self._activation)
-        tasks.apply(turn, record, Event.WAKE)
+        tasks.apply(turn, record, TaskEvent.WAKE)
         attempts.open_next(tasks, turn, record)
         return True
 

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
     from clusterkit.store.engine import Row
     from clusterkit.store.limits.ledger import Ledger
-    from clusterkit.store.limits.rows import Line, Rank, Search, Wait
+    from clusterkit.store.limits.rows import LineRow, Rank, Search, WaitRow
 
 T = TypeVar("T")
 
@@ -42,7 +42,7 @@ Wanted: TypeAlias = "dict[tuple[Search, Any], Row]"
 Pages: TypeAlias = "dict[tuple[Search, Any], list[Any]]"
 """The rows that each search has found. A search that has not run has an empty page."""
 
-Fronts: TypeAlias = "dict[Line, list[Wait]]"
+Fronts: TypeAlias = "dict[LineRow, list[WaitRow]]"
 """The first steps of each line, in reverse order: the next step is the last of its list."""
 
 NO_HORIZON: Final[Rank] = 0, inf
@@ -171,7 +171,7 @@ def _read(ledger: Ledger, wanted: Wanted, keys: list[str]) -> Reads[Pages]:
     return pages
 
 
-def _known(ledger: Ledger, lines: list[Line]) -> Fronts:
+def _known(ledger: Ledger, lines: list[LineRow]) -> Fronts:
     """Return those waiting steps of some lines that the ledger already has."""
     steps = defaultdict(list)
     waiting = [wait for wait in ledger.all_waits() if wait.state == "waiting"]

@@ -31,8 +31,8 @@ if TYPE_CHECKING:
 
     from clusterkit.store.engine import Mode, Row
     from clusterkit.store.location import StoreLocation
-    from clusterkit.store.postgres.exchange import Exchange
-    from clusterkit.store.postgres.session import Session
+    from clusterkit.store.postgres.exchange import PgExchange
+    from clusterkit.store.postgres.session import PgSession
 
 R = TypeVar("R")
 
@@ -79,7 +79,7 @@ class PostgresEngine(Pool):
         self._timeout = timeout = min(timeout, _LONGEST)
         self._location = location
         self._primary = Primary(location, timeout)
-        self._connection = partial(_Connection, location, self._primary)
+        self._connection = partial(_PgConnection, location, self._primary)
         super().__init__(self._connection, TRANSACTIONS, self._idle_limit)
 
     @property
@@ -131,14 +131,14 @@ class PostgresEngine(Pool):
         return POOLED_LINGER if self.is_pooled else LINGER
 
 
-class _Connection:
-    """A connection to the server; see `pool.Connection`."""
+class _PgConnection:
+    """A connection to the server; see `pool.PooledConnection`."""
 
     def __init__(self, location: StoreLocation, primary: Primary) -> None:
         self._location = location
         self._primary = primary
         self._dialect = Dialect("postgresql", location.prefix, location.schema)
-        self._open: Session | None = None
+        self._open: PgSession | None = None
 
     def run(self, work: Callable[[Transaction], R], mode: Mode, attempt: Attempt) -> R:
         session = self._connected()
@@ -163,7 +163,9 @@ class _Connection:
             self.close()  # the address may lead to a new primary
         raise failure
 
-    def begin(self, work: Query[Any], mode: Mode, attempt: Attempt) -> Exchange | None:
+    def begin(
+        self, work: Query[Any], mode: Mode, attempt: Attempt
+    ) -> PgExchange | None:
         """Prepare the one statement of some work for the loop; see `Pool.run`."""
         if self._open is None:
             return None
@@ -197,7 +199,7 @@ class _Connection:
         self._open = None
 
     def _run_blocking(
-        self, session: Session, work: Callable[[Transaction], R], mode: Mode
+        self, session: PgSession, work: Callable[[Transaction], R], mode: Mode
     ) -> R:
         attempt = session.attempt
         if attempt.replicated_epoch not in {None, self._primary.epoch}:
@@ -212,7 +214,7 @@ class _Connection:
             attempt.before_commit()
         return work(transaction)
 
-    def _connected(self) -> Session:
+    def _connected(self) -> PgSession:
         # The statement of an exchange must not be sent again.
         if self._open is not None and not (self._open.begun or self._open.is_idle):
             self._primary.next_epoch()  # a crash of any backend ends all sessions
@@ -221,7 +223,7 @@ class _Connection:
             self._open = self._primary.connect()
         return self._open
 
-    def _translated(self, error: psycopg.Error, session: Session) -> Exception:
+    def _translated(self, error: psycopg.Error, session: PgSession) -> Exception:
         state, reason = error.sqlstate or "", reason_of(error)
         store = f"the store {self._location}"
         if session.closed:
@@ -250,7 +252,7 @@ class _Connection:
         return StoreError(f"{store}: {reason}")
 
 
-class _LoneConnection(_Connection):
+class _LoneConnection(_PgConnection):
     """A connection for one attempt, without a transaction and without time limits."""
 
     def run(self, work: Callable[[Transaction], R], mode: Mode, attempt: Attempt) -> R:
@@ -279,7 +281,7 @@ class _LoneConnection(_Connection):
 
 
 def _transact(
-    session: Session,
+    session: PgSession,
     transaction: Transaction,
     work: Callable[[Transaction], R],
     mode: Mode,
@@ -303,11 +305,11 @@ def _transact(
     return result
 
 
-def _execute(session: Session, text: str, parameters: dict[str, Any]) -> list[Row]:
+def _execute(session: PgSession, text: str, parameters: dict[str, Any]) -> list[Row]:
     session.attempt.check()
     return session.rows(text, parameters)
 
 
-def _by_index(session: Session, text: str, parameters: dict[str, Any]) -> list[Row]:
+def _by_index(session: PgSession, text: str, parameters: dict[str, Any]) -> list[Row]:
     session.attempt.check()
     return session.rows_by_index(text, parameters)

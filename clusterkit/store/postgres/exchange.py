@@ -1,4 +1,4 @@
-"""`Exchange`: a statement for which the node's loop waits, in place of a thread.
+"""`PgExchange`: a statement for which the node's loop waits, in place of a thread.
 
 To wake a thread, and to be woken by it, takes more CPU time than the statement does.
 The loop never blocks: an exchange that is slow or large goes on in a thread.
@@ -20,21 +20,21 @@ if TYPE_CHECKING:
     from psycopg.abc import PQGen
 
     from clusterkit.store.engine import Row
-    from clusterkit.store.postgres.session import Session
+    from clusterkit.store.postgres.session import PgSession
 
 PATIENCE: Final = 0.05
 """Seconds of silence after which a thread takes over, which can ask for the cause."""
 
 
-class Exchange:
-    """See `pool.Exchange`; `Session.exchange` makes it.
+class PgExchange:
+    """See `pool.Exchange`; `PgSession.exchange` makes it.
 
     Args:
         session: Runs no other statement until `close`.
         steps: The generator of `Plans.run`, which has not begun.
     """
 
-    def __init__(self, session: Session, steps: PQGen[list[Row]]) -> None:
+    def __init__(self, session: PgSession, steps: PQGen[list[Row]]) -> None:
         self._session = session
         self._rows: list[Row] = []
         self._steps = steps

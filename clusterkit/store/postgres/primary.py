@@ -27,7 +27,7 @@ from psycopg.conninfo import conninfo_attempts, conninfo_to_dict
 from clusterkit.errors import ConfigError
 from clusterkit.store.engine import LoginFailed, ReadOnly, Unavailable
 from clusterkit.store.postgres.password import Password
-from clusterkit.store.postgres.session import Session, connect_limit, reason_of
+from clusterkit.store.postgres.session import PgSession, connect_limit, reason_of
 from clusterkit.structured_logging import LogThrottle, log
 
 if TYPE_CHECKING:
@@ -65,7 +65,7 @@ class Primary:
         self._patience = min(PATIENCE, max(0.1, timeout / 8))
         self._last_good: _Address = ()
         self._timelines: dict[str, int] = {}  # the latest of each system
-        self._sessions: WeakSet[Session] = WeakSet()
+        self._sessions: WeakSet[PgSession] = WeakSet()
         self._lock = threading.Lock()
         self._probing = threading.Lock()
         self._closed = threading.Event()
@@ -73,7 +73,7 @@ class Primary:
     def __repr__(self) -> str:
         return f"<Primary at {self._last_good}>"
 
-    def connect(self, *, is_watched: bool = True) -> Session:
+    def connect(self, *, is_watched: bool = True) -> PgSession:
         """Return a new session with the primary, or raise `Unavailable`.
 
         Args:
@@ -97,13 +97,13 @@ class Primary:
         for session in self._all():
             session.sever()
 
-    def _all(self) -> list[Session]:
+    def _all(self) -> list[PgSession]:
         with self._lock:
             return list(self._sessions)
 
-    def _find(self) -> Session:
+    def _find(self) -> PgSession:
         try:
-            with closing(_Search(self._open, self._patience / 2)) as search:
+            with closing(_PrimarySearch(self._open, self._patience / 2)) as search:
                 address, found = search.run(self._addresses)
         except LoginFailed as error:
             self._report(str(error))
@@ -129,15 +129,15 @@ class Primary:
             fields = {"store": self._shown, "error": error, **more}
             log(logger, logging.WARNING, "store_login_failed", **fields)
 
-    def _open(self, parameters: dict[str, Any]) -> Session:
+    def _open(self, parameters: dict[str, Any]) -> PgSession:
         if self._password is not None:
             password = self._password.get(connect_limit(self._timeout))
             parameters = parameters | {"password": password}
-        session = Session.open(parameters, self._timeout)
+        session = PgSession.open(parameters, self._timeout)
         self._refuse_replaced(session)
         return session
 
-    def _refuse_replaced(self, session: Session) -> None:
+    def _refuse_replaced(self, session: PgSession) -> None:
         """A former primary may come back and take writes, but it lacks the later saves."""
         if session.timeline < self._timelines.get(session.system, 0):
             reason = (
@@ -203,25 +203,27 @@ class Primary:
         return False
 
 
-def _is_useless(session: Session, wait: str) -> bool:
+def _is_useless(session: PgSession, wait: str) -> bool:
     """Whether nobody needs a backend's answer, and it would end without its client."""
     attempt = session.attempt
     may_stay = wait == "Lock" or (attempt.in_doubt and wait != "Client")
     return attempt.given_up and not may_stay
 
 
-class _Search:
+class _PrimarySearch:
     """Tries addresses in turn, without waiting for the end of a slow one (RFC 8305).
 
     While one is silent, the others are tried again: a standby may have been promoted.
     """
 
     def __init__(
-        self, connect: Callable[[dict[str, Any]], Session], delay: float
+        self, connect: Callable[[dict[str, Any]], PgSession], delay: float
     ) -> None:
         self._connect = connect
         self._delay = delay
-        self._results: SimpleQueue[tuple[_Address, Session | Exception]] = SimpleQueue()
+        self._results: SimpleQueue[tuple[_Address, PgSession | Exception]] = (
+            SimpleQueue()
+        )
         self._pending: set[_Address] = set()
         self._failures: dict[_Address, Exception] = {}
         self._lock = threading.Lock()
@@ -229,7 +231,7 @@ class _Search:
 
     def run(
         self, addresses: Callable[[], dict[_Address, dict[str, Any]]]
-    ) -> tuple[_Address, Session]:
+    ) -> tuple[_Address, PgSession]:
         """Return the first session; raise `Unavailable` once each address has failed."""
         while not (current := addresses()).keys() <= self._failures.keys():
             for address, parameters in current.items():
@@ -248,20 +250,20 @@ class _Search:
             self._is_over = True
         while not self._results.empty():
             _, result = self._results.get()
-            if isinstance(result, Session):
+            if isinstance(result, PgSession):
                 result.close()
 
-    def _next(self) -> tuple[_Address, Session] | None:
+    def _next(self) -> tuple[_Address, PgSession] | None:
         with suppress(Empty):
             address, result = self._results.get(timeout=self._delay)
             self._pending.remove(address)
-            if isinstance(result, Session):
+            if isinstance(result, PgSession):
                 return address, result
             self._failures[address] = result
         return None
 
     def _try(self, address: _Address, parameters: dict[str, Any]) -> None:
-        result: Session | Exception
+        result: PgSession | Exception
         try:
             result = self._connect(parameters)
         except Exception as error:  # noqa: BLE001 - `run` raises it
@@ -269,7 +271,7 @@ class _Search:
         with self._lock:
             if not self._is_over:
                 self._results.put((address, result))
-            elif isinstance(result, Session):
+            elif isinstance(result, PgSession):
                 result.close()
 
 

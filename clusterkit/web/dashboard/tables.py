@@ -47,7 +47,7 @@ class Occurrence(NamedTuple):
     nodes: list[str]
 
 
-class Tables:
+class DashboardTables:
     """The rows of a snapshot that match a viewer's choices."""
 
     def __init__(self, snapshot: Snapshot, choices: Choices) -> None:

@@ -297,7 +297,7 @@ class _Builder:
                 content = _SECRETS.get(cls.__name__) or (*args, ANY)[0]
                 return converted.of_secret(cls, content)
         schema = converted.of_pydantic(cls, annotation) or converted.of_registered(
-            cls, converted.Content(self._unnamed)
+            cls, converted.EncodedSchema(self._unnamed)
         )
         if schema is None:
             raise Unsupported(

@@ -117,7 +117,7 @@ def _differ(one: Any, other: Any) -> bool:
     return False
 
 
-class Content(Schema):
+class EncodedSchema(Schema):
     """What an `encode=` returns: any value that a message can have, without annotation.
 
     A value that JSON lacks is an object with one member, which names its type:
@@ -179,7 +179,7 @@ class Content(Schema):
         return schema.read(plain[label], context)
 
 
-def of_registered(cls: type, content: Content) -> Schema | None:
+def of_registered(cls: type, content: EncodedSchema) -> Schema | None:
     """Return the schema of a class that is registered with `encode=`, else None."""
     name = registered_name(cls)
     if name is None:

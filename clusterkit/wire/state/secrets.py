@@ -7,7 +7,7 @@ from functools import cache, lru_cache
 from typing import TYPE_CHECKING, Any
 
 from clusterkit.wire.state.containers import ANY, Deque, FixedTuple, Items, Map
-from clusterkit.wire.state.converted import Content, Converted
+from clusterkit.wire.state.converted import Converted, EncodedSchema
 from clusterkit.wire.state.leaves import INT
 from clusterkit.wire.state.objects import Object, RootModel
 from clusterkit.wire.state.schema import Mismatch, Unsupported
@@ -151,7 +151,7 @@ def _schema_at(schema: Schema, plain: Any, key: Any) -> Schema | None:  # noqa: 
         case Map():
             item = schema._item
             return FixedTuple(schema._key, item) if schema._has_pairs else item
-        case Content():
+        case EncodedSchema():
             names_class = type(key) is str and key.startswith("$$")
             if names_class and (cls := registered_class(key[2:])) is not None:
                 with suppress(Unsupported):

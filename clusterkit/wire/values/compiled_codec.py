@@ -2,7 +2,7 @@
 
 A *leaf* is a value that msgpack has itself and that has no parts, such as a number or text.
 A compiled codec takes only exact types, so whatever it takes `fits` its annotation. For any
-other value it raises `Declined`, or whichever error comes first.
+other value it raises `CodecMiss`, or whichever error comes first.
 
 Unpacking gets an extension value as `slice(code, data)`. msgpack makes that without
 calling Python code, and no other value has this type.
@@ -36,7 +36,7 @@ extension: Final = partial(tuple.__new__, msgpack.ExtType)
 """Makes an `ExtType` of `(code, data)`, without its checks."""
 
 
-class Declined(Exception):
+class CodecMiss(Exception):
     """An annotation has no compiled codec, or a value does not match its codec."""
 
 
@@ -69,12 +69,12 @@ def _map_of(pairs: Iterable[tuple[Any, Any]]) -> dict[Any, Any]:
     pairs = [*pairs]
     found = dict(pairs)
     if len(found) < len(pairs):
-        raise Declined
+        raise CodecMiss
     return found
 
 
 def _no_extension(*_: object) -> None:
-    raise Declined
+    raise CodecMiss
 
 
 unpack_parts: Final = partial(
@@ -90,7 +90,7 @@ def unpack_plain(data: bytes) -> Any:
 
 def _data_of(value: Any, code: int) -> Any:
     if type(value) is not slice or value.start != code:
-        raise Declined
+        raise CodecMiss
     return value.stop
 
 
@@ -107,7 +107,7 @@ def of_leaves(*types: type) -> CompiledCodec:
 
     def check(value: Any, _: object = None) -> Any:
         if type(value) not in allowed:
-            raise Declined
+            raise CodecMiss
         return value
 
     tags: dict[type, object] = {t: t for t in types}
@@ -120,7 +120,7 @@ def of_literal(values: Sequence[Any]) -> CompiledCodec:
 
     def check(value: Any, _: object = None) -> Any:
         if (type(value), value) not in allowed:
-            raise Declined
+            raise CodecMiss
         return value
 
     return CompiledCodec(check, check, {t: t for t, _ in allowed}, is_plain=True)
@@ -139,7 +139,7 @@ def of_union(members: Sequence[CompiledCodec]) -> CompiledCodec:
         return of_leaves(*leaves)
     kinds = [kind for member in members for kind in member.tags]
     if any(_overlaps(one, other) for one, other in permutations(kinds, 2)):
-        raise Declined
+        raise CodecMiss
     allowed = frozenset(leaves)
     packs = {kind: each.pack for each in others for kind in each.tags}
     unpacks = {tag: each.unpack for each in others for tag in each.tags.values()}
@@ -160,7 +160,7 @@ def of_union(members: Sequence[CompiledCodec]) -> CompiledCodec:
 
 def _most_items(item: CompiledCodec) -> float:
     if item.is_plain and item.levels:
-        raise Declined
+        raise CodecMiss
     return MAX_ITEMS if item.is_plain else inf
 
 
@@ -171,18 +171,18 @@ def of_list(item: CompiledCodec) -> CompiledCodec:
 
     def pack(value: Any, packer: Pack) -> Any:
         if type(value) is not list or len(value) > most:
-            raise Declined
+            raise CodecMiss
         if leaves and leaves.issuperset(map(type, value)):
             return value
         return [pack_item(each, packer) for each in value]
 
     def unpack(value: Any) -> Any:
         if type(value) is not list:
-            raise Declined
+            raise CodecMiss
         if leaves and leaves.issuperset(map(type, value)):
             return value
         if len(value) > most:
-            raise Declined
+            raise CodecMiss
         return [unpack_item(each) for each in value]
 
     levels = item.levels + 1
@@ -198,9 +198,9 @@ def of_dict(keys: tuple[type, ...], item: CompiledCodec) -> CompiledCodec:
 
     def entries(value: Any) -> Any:
         if type(value) is not dict or len(value) > most:
-            raise Declined
+            raise CodecMiss
         if not allowed.issuperset(map(type, value)):
-            raise Declined
+            raise CodecMiss
         return value.items()
 
     def pack(value: Any, packer: Pack) -> Any:
@@ -223,7 +223,7 @@ def of_row(items: Sequence[CompiledCodec]) -> CompiledCodec:
 
     def unpack(value: Any) -> Any:
         if type(value) is not list:
-            raise Declined
+            raise CodecMiss
         return [i.unpack(each) for i, each in zip(items, value, strict=True)]
 
     return CompiledCodec(pack, unpack, {list: list}, 1 + max(i.levels for i in items))
@@ -235,7 +235,7 @@ def of_collection(cls: type[Any], items: CompiledCodec) -> CompiledCodec:
 
     def pack(value: Any, packer: Pack) -> Any:
         if type(value) is not cls:
-            raise Declined
+            raise CodecMiss
         parts = items.pack([*value], packer)
         data = packer(parts) if cls is tuple else ext.join_set(map(packer, parts))
         return extension((code, data))
@@ -253,7 +253,7 @@ def of_scalar(cls: type) -> CompiledCodec:
 
     def pack(value: Any, packer: Pack) -> Any:
         if type(value) is not cls:
-            raise Declined
+            raise CodecMiss
         return extension((code, packer(take(value))))
 
     def unpack(value: Any) -> Any:
@@ -268,7 +268,7 @@ def of_enum(cls: type, name: str, members: dict[bytes, Any]) -> CompiledCodec:
 
     def pack(value: Any, _: Pack) -> Any:
         if type(value) is not cls:
-            raise Declined
+            raise CodecMiss
         return packed[id(value)]
 
     def unpack(value: Any) -> Any:

@@ -12,7 +12,7 @@ import pytest
 import trio
 
 from clusterkit.discovery import DnsSrv, MasterList, master_list
-from clusterkit.discovery.http import Answer
+from clusterkit.discovery.http import ServerResponse
 from clusterkit.events import MemberBack, MemberDown, MemberLeft
 from clusterkit.testing.sim import PORT, simulate
 from tests.core.httpcluster.http_world import HttpWorld, formed, sees, until, url
@@ -31,15 +31,15 @@ class ListServer:
 
     async def get(self):
         self.reads += 1
-        answer = Answer(self.status, str(self.version), self.body)
+        answer = ServerResponse(self.status, str(self.version), self.body)
         await trio.sleep(0.1)
         return answer
 
     async def put(self, body, condition):
         if condition["If-Match"] != str(self.version):
-            return Answer(412, None, b"")
+            return ServerResponse(412, None, b"")
         self.body, self.version = body, self.version + 1
-        return Answer(200, None, b"")
+        return ServerResponse(200, None, b"")
 
     def list_former(self, sim, entries):
         seen = {"seen": int(sim.wall()) - 600}

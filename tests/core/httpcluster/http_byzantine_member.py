@@ -4,7 +4,12 @@ from __future__ import annotations
 
 from clusterkit.httpcluster.transport import Response
 from clusterkit.wire.codec import Codec
-from clusterkit.wire.http_message import Answer, HttpKeys, Statement, read_request
+from clusterkit.wire.http_message import (
+    HttpKeys,
+    PeerAnswer,
+    PeerStatement,
+    read_request,
+)
 from clusterkit.wire.http_verifier import RemoteNode
 from clusterkit.wire.seal import stretch
 from clusterkit.wire.values.stream_values import decode_value, encode_value
@@ -53,12 +58,12 @@ class ByzantineMember:
         body = (
             result if isinstance(result, bytes) else encode_value(self._codec, result)
         )
-        return self._reply(200, Answer(request.nonce, self.time_ms, body))
+        return self._reply(200, PeerAnswer(request.nonce, self.time_ms, body))
 
     def statement(self, request):
         """Return its answer to the question who is there."""
         self.statements += 1
-        return Statement(request.nonce, self.time_ms, LIFE, self.name, self.place)
+        return PeerStatement(request.nonce, self.time_ms, LIFE, self.name, self.place)
 
     def _reply(self, status, reply):
         return Response(status, self._keys.seal_reply(reply, 0))

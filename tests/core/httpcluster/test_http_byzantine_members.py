@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from clusterkit.events import MemberDown
-from clusterkit.wire.http_message import MAX_TIME, Answer, read_request
+from clusterkit.wire.http_message import MAX_TIME, PeerAnswer, read_request
 from tests.sim.rings import listening
 
 from .http_byzantine_member import ByzantineMember, encoded
@@ -52,7 +52,7 @@ def test_an_answer_with_data_to_a_question_for_the_name_is_rejected():
             request = read_request(self._keys.open(data)[0])
             self.requests.append(request.receiver)
             body = encoded([{"invented": [5, 5]}, None])
-            return self._reply(200, Answer(request.nonce, self.time_ms, body))
+            return self._reply(200, PeerAnswer(request.nonce, self.time_ms, body))
 
     async def scenario(world):
         world.stand_ins["byzantine"] = byzantine = Eager()

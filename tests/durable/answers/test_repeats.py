@@ -27,7 +27,7 @@ from clusterkit.names import OWNER
 from clusterkit.runtime.send.durable_calls import DurableKinds
 from clusterkit.runtime.send.entity_router import LOCATE
 from clusterkit.testing import simulated
-from clusterkit.testing.recording import Kind
+from clusterkit.testing.recording import MomentKind
 from clusterkit.wire.durable_call import LINGER, LONGEST_CALL, WrongTime
 from tests.durable.diaries import in_order
 from tests.durable.tills import (
@@ -461,11 +461,11 @@ async def test_middleware_and_diagrams_show_the_handler(sim):
         ("call", "add", -3, Short),
     ]
     moments = sim.recording.moments
-    assert [m.text for m in moments if m.kind is Kind.ANSWER] == [
+    assert [m.text for m in moments if m.kind is MomentKind.ANSWER] == [
         "till/k.add(2) = 2",
         "till/k.add(-3) with Short: 2",
     ]
-    assert not any(m.kind is Kind.ERROR and "Short" in m.text for m in moments)
+    assert not any(m.kind is MomentKind.ERROR and "Short" in m.text for m in moments)
 
 
 # Hosts of the release before

@@ -77,7 +77,7 @@ def free_at_the_start(start, slot, step):
     return start(slot, step)
 
 
-@wraps(rule, "Wait")
+@wraps(rule, "WaitRow")
 def serve_the_last_first(make, *args, **fields):
     wait = make(*args, **fields)
     return wait._replace(ticket=max(wait.ticket, 10**6 - wait.ticket))
@@ -269,7 +269,7 @@ RULES = {
         line("local", 5, 5, 5, 5),
     ),
     "keys take turns": needs(
-        changes(broker, "Request", limit_key=""),
+        changes(broker, "SlotRequest", limit_key=""),
         "turns",
         posts(*(job(n, "single", 4, tenant=t) for n, t in enumerate("aaaaaaab"))),
     ),
@@ -341,7 +341,7 @@ RULES = {
         "split",
     ),
     "a deploy changes the numbers": needs(
-        changes(broker, "Request", is_first=False),
+        changes(broker, "SlotRequest", is_first=False),
         "concurrency",
         line("lowered", *[10] * 16) | {"settled": 250},
         "deploy",
@@ -391,7 +391,7 @@ RULES = {
         leave_the_limit_undue, "progress", paused(PLAIN, OPERATOR), "resume_and_die"
     ),
     "a step has its priority": needs(
-        changes(broker, "Request", priority=0), "priority", urgent_last("aaaaaa")
+        changes(broker, "SlotRequest", priority=0), "priority", urgent_last("aaaaaa")
     ),
     "an urgent step passes its key's line": needs(
         finds_nothing("urgent_line"), "priority", urgent_last("aaaaaa")

@@ -8,7 +8,7 @@ import trio
 from clusterkit import DurableEntity, Entity, Middleware, call
 from clusterkit.entities import failures
 from clusterkit.entities.reminders import held
-from clusterkit.entities.reminders.scheduler import Scheduler, is_loss
+from clusterkit.entities.reminders.scheduler import ReminderScheduler, is_loss
 from clusterkit.errors import (
     ClusterError,
     NotSaved,
@@ -127,7 +127,7 @@ async def test_a_host_that_only_calls_the_owner_counts_its_death(sim, monkeypatc
     def may_claim(scheduler):
         return scheduler._runtime.name == "b"
 
-    monkeypatch.setattr(Scheduler, "_may_claim", may_claim)
+    monkeypatch.setattr(ReminderScheduler, "_may_claim", may_claim)
     clocks = Clocks(sim)
     await clocks.start()
     node = await clocks.start("b")

@@ -3,7 +3,7 @@
 import shlex
 
 from clusterkit.cli.client import Destination, open_client
-from clusterkit.cli.output.render import Result, render
+from clusterkit.cli.output.render import CommandResult, render
 from clusterkit.cli.parsing.parser import parse_line
 from clusterkit.inspection.requester import Requester
 from clusterkit.inspection.sender import ask
@@ -27,7 +27,7 @@ async def typed(sim, line, *, at="a", timeout=5.0):
 async def shown(sim, line, **options):
     """Return what a terminal shows for a line."""
     view = parse_line(shlex.split(line)).command.view
-    return render(view, Result(data=await typed(sim, line, **options)))
+    return render(view, CommandResult(data=await typed(sim, line, **options)))
 
 
 async def start(sim, name, **options):

@@ -33,7 +33,7 @@ from clusterkit.errors import (
 )
 from clusterkit.inspection.cursor import cursor_of
 from clusterkit.inspection.operations import EarlierRelease
-from clusterkit.inspection.query import Query
+from clusterkit.inspection.query import FindQuery
 from clusterkit.inspection.requester import Requester
 from clusterkit.inspection.sender import ask
 from tests.durable.inspection.order_hosts import QUERY, host
@@ -124,12 +124,14 @@ async def test_a_later_page_outlasts_changes_and_the_host_of_the_first(sim):
 )
 def test_a_refusal_says_what_to_do(query, text):
     with pytest.raises(ConfigError, match=re.escape(text)):
-        Query(*query)
+        FindQuery(*query)
 
 
 def test_a_value_may_be_given_as_a_row_has_it():
-    typed = Query(Order, {"status": Status.OPEN, "placed": NOON}, None)
-    plain = Query(Order, {"placed": "2026-07-01T14:00+02:00", "status": "open"}, None)
+    typed = FindQuery(Order, {"status": Status.OPEN, "placed": NOON}, None)
+    plain = FindQuery(
+        Order, {"placed": "2026-07-01T14:00+02:00", "status": "open"}, None
+    )
     assert typed.identity == plain.identity
 
 

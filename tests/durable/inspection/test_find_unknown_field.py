@@ -8,7 +8,7 @@ import pytest
 
 from clusterkit import DurableEntity
 from clusterkit.errors import ConfigError
-from clusterkit.inspection.query import Query
+from clusterkit.inspection.query import FindQuery
 
 
 @dataclass
@@ -39,4 +39,4 @@ class Flat(DurableEntity[Home], kind="flat", index=["city", "is_let"]): ...
 )
 def test_the_refusal_names_the_cause(where, order, text):
     with pytest.raises(ConfigError, match=text):
-        Query(Flat, where, order)
+        FindQuery(Flat, where, order)

@@ -18,7 +18,7 @@ async def test_a_scan_leaves_a_foreign_kind_after_one_step(url):
 
     async with opened(url) as (_, database):
         await database.transact(fill)
-        steps, found = scan.Scan(newest_only=True, kinds={"log"}), []
+        steps, found = scan.PostScan(newest_only=True, kinds={"log"}), []
         while not steps.is_done:
             found += steps.advance(await database.read_in_background(steps.read))
     kinds = [backlog.name.partition("/")[0] for backlog in found]

@@ -129,7 +129,7 @@ async def test_a_read_is_bounded_over_all_its_receivers(url):
             await database.transact(
                 lambda t, key=key: insert(t.execute, key, 3, item="x" * 10_000)
             )
-        wanted = [reads.PageRequest("log", key) for key in ("none", "a", "b", "c")]
+        wanted = [reads.PostPageRequest("log", key) for key in ("none", "a", "b", "c")]
         pages = await database.read_in_background(partial(reads.pages, wanted, 45_000))
     assert [page.is_full for page in pages] == [False, False, True]
     assert [len(page.posts) for page in pages] in ([0, 3, 2], [0, 3, 3])
@@ -148,7 +148,7 @@ async def test_a_scan_counts_all_posts_or_skips_long_backlogs(url, skips):
 
     async with opened(url) as (_, database):
         await database.transact(fill)
-        steps, found = scan.Scan(newest_only=skips), []
+        steps, found = scan.PostScan(newest_only=skips), []
         while not steps.is_done:
             found += steps.advance(await database.read_in_background(steps.read))
         due, is_all = await database.read_in_background(scan.due)

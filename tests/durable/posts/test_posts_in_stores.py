@@ -89,7 +89,7 @@ async def test_a_read_has_the_oldest_posts_that_may_run(store_url):
         post("'to'", 300)  # from 8 on
         transaction.execute("update ck_post set posted = 1000 - id where id % 2 = 0")
 
-    wanted = [reads.PageRequest("log", key) for key in ("to", "next")]
+    wanted = [reads.PostPageRequest("log", key) for key in ("to", "next")]
     async with opened(store_url) as (_, database):
         await database.transact(fill)
         pages = await database.read_in_background(partial(reads.pages, wanted, 1 << 20))

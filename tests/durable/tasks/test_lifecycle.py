@@ -8,8 +8,8 @@ import pytest
 from clusterkit.actors.tasks.methods import ATTEMPTS
 from clusterkit.sagas.lifecycle import (
     GAVE_UP,
-    Event,
     State,
+    TaskEvent,
     allows,
     started,
     transition,
@@ -31,10 +31,12 @@ def walks(without=()):
         rng = Random(seed)
         status = started(attempts := rng.choice([1, 2, ATTEMPTS, 9]))
         for _ in range(60):
-            events = [e for e in Event if allows(status, e) and e not in without]
+            events = [e for e in TaskEvent if allows(status, e) and e not in without]
             if not events:
                 break
-            weights = [1 if e in (Event.CANCEL, Event.END) else 8 for e in events]
+            weights = [
+                1 if e in (TaskEvent.CANCEL, TaskEvent.END) else 8 for e in events
+            ]
             [event] = rng.choices(events, weights)
             before, status = status, transition(status, event, attempts)
             yield attempts, before, event, status
@@ -52,8 +54,8 @@ def test_a_task_takes_exactly_the_documented_edges():
 @pytest.mark.long
 def test_each_other_event_is_refused():
     for status in {after for *_, after in walks()}:
-        refused = [event for event in Event if not allows(status, event)]
-        assert (len(refused) == len(Event)) == (status.state is State.ENDED)
+        refused = [event for event in TaskEvent if not allows(status, event)]
+        assert (len(refused) == len(TaskEvent)) == (status.state is State.ENDED)
         for event in refused:
             with pytest.raises(RuntimeError, match="cannot happen"):
                 transition(status, event, ATTEMPTS)
@@ -65,23 +67,23 @@ def test_at_most_one_attempt_is_open_and_no_count_is_negative():
         assert after.unfinished - after.deaths == after.is_open
         assert min(after.attempt, after.crashes, after.deaths, after.failures) >= 0
         if after.is_open and not before.is_open:
-            assert event is Event.OPEN
+            assert event is TaskEvent.OPEN
 
 
 @pytest.mark.long
 def test_only_deaths_and_crashes_use_up_attempts():
-    for _, _, event, after in walks(without=(Event.LOAD, Event.CRASH)):
+    for _, _, event, after in walks(without=(TaskEvent.LOAD, TaskEvent.CRASH)):
         assert after.stored_state != GAVE_UP
-        assert (after.state is State.ENDED) == (event is Event.END)
+        assert (after.state is State.ENDED) == (event is TaskEvent.END)
 
 
 @pytest.mark.long
 def test_a_bug_neither_uses_up_nor_restores_an_attempt():
     for attempts, before, event, after in walks():
-        if event is Event.STICK:
+        if event is TaskEvent.STICK:
             ending = before.state is State.ENDING
             assert after.is_paused if ending else after.state is State.STUCK
-            resume = Event.END_PAUSE if ending else Event.WAKE
+            resume = TaskEvent.END_PAUSE if ending else TaskEvent.WAKE
             woken = transition(after, resume, attempts)
             assert woken[:5] == before[:5]
             assert not woken.pause(Random(0))
@@ -92,7 +94,7 @@ def test_a_task_that_kills_each_host_ends():
     for attempts, first in {(attempts, after) for attempts, *_, after in walks()}:
         status = first
         for _ in range(2 * max(attempts, ATTEMPTS) + 1):
-            for event in (Event.LOAD, Event.WAKE, Event.OPEN):
+            for event in (TaskEvent.LOAD, TaskEvent.WAKE, TaskEvent.OPEN):
                 if allows(status, event):
                     status = transition(status, event, attempts)
         assert status.state is State.ENDED, first
@@ -103,7 +105,7 @@ def test_a_reload_refunds_the_open_attempt_and_no_earlier_one():
     deaths = {
         (before.deaths, after.deaths)
         for _, before, event, after in walks()
-        if event is Event.RELOAD and before.is_open
+        if event is TaskEvent.RELOAD and before.is_open
     }
     assert (1, 1) in deaths
     assert all(before == after for before, after in deaths)
@@ -115,7 +117,7 @@ DEATH, CRASH = "OPEN LOAD ", "OPEN CRASH RELEASE "
 def status_after(story, attempts=ATTEMPTS):
     status = started(attempts)
     for name in story.split():
-        status = transition(status, Event[name], attempts)
+        status = transition(status, TaskEvent[name], attempts)
     return status
 
 

@@ -13,7 +13,7 @@ from clusterkit.durable.output_gate import OutputGate
 from clusterkit.errors import NodeDown
 from clusterkit.sagas.waits import conditions
 from clusterkit.testing import simulate
-from clusterkit.wire.state.row import State
+from clusterkit.wire.state.row import EntityState
 from tests.durable.tasks.sagas import Saga, on_both_loops, once
 from tests.promises import Promise
 
@@ -73,7 +73,7 @@ async def test_false_conditions_share_a_turn_that_needs_no_store(
 ):
     saga = await waiting(sim, reads, loop)
     gated = calls_of(monkeypatch, OutputGate, "add")
-    undos = calls_of(monkeypatch, State, "undo")
+    undos = calls_of(monkeypatch, EntityState, "undo")
     await add(saga, -1)
     assert (len(gated), len(undos)) == (1, 1)
 
@@ -240,7 +240,7 @@ async def test_a_false_one_that_writes_costs_few_more_calls_and_undos(sim, monke
     called = []
     saga = await waiting(sim, condition)
     called.clear()
-    undos = calls_of(monkeypatch, State, "undo")
+    undos = calls_of(monkeypatch, EntityState, "undo")
     await add(saga, 1)
     assert called[-WAITS:] == [*range(WAITS)]
     assert len(called) <= 3 * WAITS

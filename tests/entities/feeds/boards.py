@@ -167,7 +167,7 @@ class Line:
         return found
 
     def values(self, item):
-        if isinstance(item, items.Snapshot):
+        if isinstance(item, items.FeedSnapshot):
             return decode_value(self.codec, item.data)
         return [decode_value(self.codec, data) for data in item.data]
 

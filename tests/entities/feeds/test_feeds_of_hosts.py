@@ -13,11 +13,11 @@ from clusterkit.errors import MailboxFull
 from clusterkit.feeds.host import FeedHost
 from clusterkit.testing import simulated
 from clusterkit.wire.feeds import (
-    Events,
     Failed,
+    FeedEvents,
+    FeedSnapshot,
     MovedTo,
     Past,
-    Snapshot,
     Unwatch,
     Watch,
     Who,
@@ -394,11 +394,11 @@ async def test_a_position_gives_the_past_while_the_host_has_it(sim):
         assert (type(past), past.first, line.values(past)) == (Past, 2, [*"bcd"])
         assert await answer(epoch, 4) == Past(7, epoch, 5, [])
         for position in [(epoch, 0), (epoch, 5), (epoch, -1), ("other", 4)]:
-            assert type(await answer(*position)) is Snapshot
+            assert type(await answer(*position)) is FeedSnapshot
         await trio.sleep(3)
         assert type(await answer(epoch, 3)) is Past
         await trio.sleep(2)
-        assert type(await answer(epoch, 3)) is Snapshot
+        assert type(await answer(epoch, 3)) is FeedSnapshot
         await trio.sleep(5)
         feeds = node._runtime.feeds
         assert (feeds.sources, feeds.budget.used) == ({}, 0)
@@ -436,7 +436,7 @@ async def test_what_exceeds_the_watchers_max_message_ends_only_that_watch(sim):
         [first, _] = await line.read()
         await ref.call(Named.say, *["x" * 3000] * 5)
         events = await line.read()
-        assert kinds(events) == [Events] * 3
+        assert kinds(events) == [FeedEvents] * 3
         assert [item.first for item in events] == [1, 3, 5]
         await ref.call(Named.say, "y" * 9000)
         await line.send(Watch(3, "board", "lines", first.epoch, 0))
@@ -462,7 +462,7 @@ async def test_requests_past_the_limits_are_refused_and_garbage_is_ignored(
             await line.stream.send(garbage)
         await line.send(Unwatch(9), *(Watch(n, "board", "lines") for n in range(4)))
         found = {item.id: item for item in await line.read()}
-        assert kinds(found[n] for n in range(4)) == [Snapshot] * 3 + [Failed]
+        assert kinds(found[n] for n in range(4)) == [FeedSnapshot] * 3 + [Failed]
         assert "can watch 3 feeds" in found[3].details[0]
         await line.send(
             Who(0, ["a", "b", "c"], []),

@@ -6,7 +6,7 @@ import anyio
 import pytest
 
 from clusterkit import aio
-from clusterkit.aio.callback_queue import CallbackQueue, Waiter
+from clusterkit.aio.callback_queue import CallbackQueue, RequestWaiter
 from tests.fronts.aio.running import HERE, Store, in_thread_and_loop, on_asyncio
 
 
@@ -38,7 +38,7 @@ async def test_a_cancellation_of_the_task_outranks_that_of_a_scope(order):
         scope.cancel()
         with pytest.raises(asyncio.CancelledError) as of_scope:
             await anyio.sleep_forever()
-    waiter = Waiter(CallbackQueue(asyncio.get_running_loop()))
+    waiter = RequestWaiter(CallbackQueue(asyncio.get_running_loop()))
     task = asyncio.create_task(waiter.wait_shielded())
     for message in (str(of_scope.value), "shutdown")[::order]:
         await asyncio.sleep(0)

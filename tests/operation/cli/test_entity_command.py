@@ -19,7 +19,7 @@ from clusterkit import (
     create_client,
 )
 from clusterkit.cli.entity.document import Edit, read_edit
-from clusterkit.cli.prompt.completion import Snapshot, offers
+from clusterkit.cli.prompt.completion import NameSnapshot, offers
 from clusterkit.cli.prompt.known_names import KnownNames
 from clusterkit.errors import ClusterError, ConfigError, Rejected
 from tests.hostile_text import HOSTILE, assert_is_only_text
@@ -395,7 +395,7 @@ async def test_the_prompt_completes_kinds_and_keys(foo, client, monkeypatch):
     for key in ("a b", "it's x", "n001", "n002", "n100", KEY):
         await foo.store.save_encoded("old", key, 0, b"\x01")
     names = KnownNames(SimpleNamespace(client=client, connected=True))
-    known = Snapshot(nodes={}, stored=names.stored)
+    known = NameSnapshot(nodes={}, stored=names.stored)
     for line, words in {
         "entity list o": ["old", "order"],
         "entity show ol": ["old/"],

@@ -10,7 +10,7 @@ import pytest
 from clusterkit import Config, DurableEntity, Middleware, Rejected
 from clusterkit.actors.durable import indexes_of
 from clusterkit.cli.entity.stored_names import stored_names
-from clusterkit.cli.prompt.completion import Snapshot, offers
+from clusterkit.cli.prompt.completion import NameSnapshot, offers
 from clusterkit.errors import ConfigError
 from clusterkit.inspection import operator_search
 from clusterkit.inspection.operations import OPERATIONS
@@ -190,7 +190,9 @@ async def test_a_key_that_middleware_hides_leaves_no_trace(find, guard):
 
 async def test_tab_offers_the_fields_and_constants_that_are_no_secret(client):
     words = await stored_names(client, "", 60, query_of="parcel")
-    known = Snapshot(nodes={}, stored=lambda _, query_of: {"parcel": words}[query_of])
+    known = NameSnapshot(
+        nodes={}, stored=lambda _, query_of: {"parcel": words}[query_of]
+    )
     for line, expected in {
         "entity find parcel p": ["paid=true", "paid=false"],
         "entity find parcel status=s": ["status=stuck"],

@@ -10,7 +10,7 @@ from prompt_toolkit.document import Document
 
 from clusterkit import Entity, GenServer, Rejected, call
 from clusterkit.cli.parsing.command_table import COMMANDS
-from clusterkit.cli.prompt.completion import Snapshot
+from clusterkit.cli.prompt.completion import NameSnapshot
 from clusterkit.cli.prompt.line_editor import TableCompleter
 from clusterkit.errors import RemoteFault
 from tests.hostile_text import HOSTILE, READABLE, assert_is_only_text
@@ -149,7 +149,7 @@ async def test_live_views_are_escaped(foo, line):
 
 def test_completion_offers_no_control_characters():
     handlers = {"call": ("add", f"a{HOSTILE}")}
-    known = Snapshot(nodes={"bar": (HOSTILE, 1)}, actors={"shop": handlers})
+    known = NameSnapshot(nodes={"bar": (HOSTILE, 1)}, actors={"shop": handlers})
     complete = TableCompleter(lambda: known).get_completions
     assert [c.text for c in complete(Document("call shop a"), None)] == ["add"]
     (node,) = complete(Document("get b"), None)

@@ -17,7 +17,7 @@ import trio
 from clusterkit.cli.output.printer import Output
 from clusterkit.cli.run.reloader import Reloader
 from clusterkit.cli.run.settings import run_settings
-from clusterkit.cli.run.supervisor import Supervisor
+from clusterkit.cli.run.supervisor import WorkerSupervisor
 from tests.operation.cli.workers import Run
 from tests.promises import Promise
 from tests.unit.nodes import virtual_with_io
@@ -52,7 +52,7 @@ class Process:
 @pytest.fixture
 def attended(home):
     @asynccontextmanager
-    async def attend(cls=Supervisor, address=None):
+    async def attend(cls=WorkerSupervisor, address=None):
         values = {"name": "foo", "workers": 1}
         supervisor = cls(run_settings(values, print), values, Output())
         [worker] = supervisor._workers
@@ -110,7 +110,7 @@ async def test_a_pause_of_the_machine_is_no_hang(attended, caplog, is_stopping):
 async def test_silence_that_is_no_hang(attended, caplog, monkeypatch, case):
     if case == "turned off":
         monkeypatch.setenv("CLUSTERKIT_CONFIG_STUCK_AFTER", str(inf))
-    async with attended(Reloader if case == "breakpoint" else Supervisor) as (
+    async with attended(Reloader if case == "breakpoint" else WorkerSupervisor) as (
         _,
         process,
     ):
@@ -140,7 +140,7 @@ async def test_a_restart_that_hangs_is_killed_and_the_next_has_longer(attended, 
 
 
 @Promise("A running task gets its grace before a shutdown or move cancels it")
-@pytest.mark.parametrize("cls", [Supervisor, Reloader])
+@pytest.mark.parametrize("cls", [WorkerSupervisor, Reloader])
 @pytest.mark.parametrize("grace", [None, 0, 120])
 @virtual_with_io
 async def test_a_shutdown_has_its_time_and_the_grace_of_tasks(attended, cls, grace):

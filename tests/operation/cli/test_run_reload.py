@@ -242,7 +242,7 @@ def test_only_the_users_modules_count(tmp_path):
         (project / name).parent.mkdir(parents=True, exist_ok=True)
         (project / name).touch()
     (project / "loop").symlink_to(project)
-    scan = watcher.Scan([project])
+    scan = watcher.ModuleScan([project])
     assert set(scan.stamps) == {project / name for name in modules}
     folders = {"", "shop", "my-src", "conda", "conda/lib"}
     assert scan.folders == {str(project.resolve() / name) for name in folders}

@@ -7,7 +7,7 @@ import pytest
 import trio
 
 from clusterkit import GenServer, Middleware, Rejected, call, cast, task
-from clusterkit.cli.prompt.completion import Snapshot, offers
+from clusterkit.cli.prompt.completion import NameSnapshot, offers
 from clusterkit.inspection import operations
 from tests.hostile_text import HOSTILE, assert_is_only_text
 from tests.waiting import TIMEOUT, until
@@ -73,5 +73,5 @@ async def test_an_actor_of_another_node_as_text_and_as_json(show, monkeypatch):
 
 
 def test_the_prompt_completes_actors_and_kinds():
-    known = Snapshot(nodes={}, actors={"shop": {}}, kinds={"shelf": {}})
+    known = NameSnapshot(nodes={}, actors={"shop": {}}, kinds={"shelf": {}})
     assert [offer.word for offer in offers("show sh", known)] == ["shop", "shelf/"]

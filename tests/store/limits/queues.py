@@ -7,7 +7,7 @@ from math import inf
 
 from clusterkit.store.dialect import Dialect
 from clusterkit.store.engine import Transaction
-from clusterkit.store.limits.rows import Hosts, Request, Times, Wait, Waiter
+from clusterkit.store.limits.rows import LiveHosts, SlotRequest, Times, Waiter, WaitRow
 from clusterkit.store.limits.transaction import serve
 from clusterkit.store.schema import LIMITS, prepare, prepare_addition
 
@@ -43,13 +43,13 @@ class Queue:
     def new(self, key="", kind="job"):
         n = next(self._steps)
         waiter = Waiter(kind, str(n), 1, "send", self.name)
-        return Request("ask", waiter, n, key, 1, self.numbers, is_first=True)
+        return SlotRequest("ask", waiter, n, key, 1, self.numbers, is_first=True)
 
     def send(self, *requests, node="a", after=0, behind=0):
         """Run transactions until none is due; return what they have handed out."""
         self.now += round(after * SECOND)
         times, served = Times(self.now, self.now, self.steady_for, behind), []
-        live = Hosts(NODES, self.kinds)
+        live = LiveHosts(NODES, self.kinds)
         self.batches = []  # how many slots each of them has handed out
         for _ in range(100):
             batch = {self.name: requests}
@@ -66,7 +66,7 @@ class Queue:
     def rows(self):
         query = "select * from ck_wait where name = :name order by ticket"
         rows = self.transaction.execute(query, name=self.name)
-        return [Wait(Waiter(*row[:5]), *row[5:]) for row in rows]
+        return [WaitRow(Waiter(*row[:5]), *row[5:]) for row in rows]
 
     def is_empty(self):
         tables = ("limit", "limit_line", "wait")
@@ -91,7 +91,7 @@ def steps(waits):
 
 def request(action, wait, **fields):
     """Return a request for the try of a row, or of another request."""
-    return Request(action, wait.waiter, wait.owner, wait.limit_key, 1)._replace(
+    return SlotRequest(action, wait.waiter, wait.owner, wait.limit_key, 1)._replace(
         **fields
     )
 

@@ -6,7 +6,7 @@ import pytest
 
 from clusterkit.store.limits import rule, usage
 from clusterkit.store.limits.pauses import PauseChange, change
-from clusterkit.store.limits.rows import Numbers, Request, digest
+from clusterkit.store.limits.rows import Numbers, SlotRequest, digest
 from clusterkit.store.migrations import QUEUES
 from tests.store.limits.queues import (
     SECOND,
@@ -160,7 +160,7 @@ async def test_a_stuck_step_stays_only_if_it_is_paused_and_has_no_offer(
         [offer] = queue.send(*(request("park", ask) for ask in asks))
         assert (steps([offer]), offer.state) == ([2], "offered")
         set_paused(queue, paused)
-        queue.send(*(Request("stuck", ask.waiter) for ask in asks))
+        queue.send(*(SlotRequest("stuck", ask.waiter) for ask in asks))
         assert (steps(queue.rows()), queue.recounts) == (left, 0)
 
     async with node_with(store_url) as node:

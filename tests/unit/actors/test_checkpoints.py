@@ -7,7 +7,7 @@ import trio
 
 from clusterkit import create_cluster
 from clusterkit.errors import ClusterError, EncodeError, NodeDown, NoSuchActor
-from clusterkit.trio_internals import DONE, FAILED, Run
+from clusterkit.trio_internals import DONE, FAILED, TrioRun
 from tests.sim.rings import Collector
 
 
@@ -18,7 +18,7 @@ def test_the_installed_trio_allows_every_shortcut():
 
 @pytest.mark.shortcuts
 async def test_trio_still_tells_whether_a_task_is_cancelled():
-    run, me = Run(), trio.lowlevel.current_task()
+    run, me = TrioRun(), trio.lowlevel.current_task()
     with trio.CancelScope() as scope:  # noqa: ASYNC100
         assert run.ready_task() is me
         scope.cancel()

@@ -10,8 +10,8 @@ from clusterkit.core.replica import (
     MAX_VERSION,
     NOTHING,
     Change,
+    KeyReplica,
     Part,
-    Replica,
     Summary,
 )
 from tests.promises import Promise
@@ -24,7 +24,7 @@ def owner(*writes, incarnation=1):
 
     Each argument is a write: `key=value`, or `-key` to delete the key.
     """
-    replica = Replica(incarnation)
+    replica = KeyReplica(incarnation)
     for word in writes:
         write(replica, word)
     return replica
@@ -40,7 +40,7 @@ def part(replica, known=NOTHING, room=ANY):
 
 
 def copy_of(replica):
-    copy = Replica()
+    copy = KeyReplica()
     copy.take(part(replica))
     return copy
 
@@ -91,7 +91,7 @@ def test_complete_reader_gets_nothing(known):
 
 
 def test_empty_copy_has_nothing_to_send():
-    assert part(Replica()) is None
+    assert part(KeyReplica()) is None
 
 
 def test_reader_with_an_earlier_incarnation_gets_everything():
@@ -150,7 +150,7 @@ def test_repeated_part_changes_nothing():
 @Promise("They see each node's changes in order")
 def test_part_after_a_gap_is_ignored():
     replica = owner("x=1", "y=2", "z=3")
-    copy = Replica(1)
+    copy = KeyReplica(1)
     copy.take(part(replica, room=1))
     assert not copy.fits(part(replica, Summary(1, 2, 0)))
     assert copy.take(part(replica, Summary(1, 2, 0))) == []
@@ -199,7 +199,7 @@ def test_copy_below_the_floor_drops_keys_deleted_meanwhile():
 def test_copy_that_receives_everything_again_ignores_senders_below_the_floor():
     replica = owner("x=1", "y=2", "z=3")
     stale = copy_of(replica)
-    copy = Replica(1)
+    copy = KeyReplica(1)
     write(replica, "-z")
     write(replica, "w=4")
     replica.raise_floor(4)
@@ -212,7 +212,7 @@ def test_copy_that_receives_everything_again_ignores_senders_below_the_floor():
 
 def test_deleting_an_absent_key_is_not_reported():
     replica = owner("x=1", "-x", "y=2")
-    assert Replica().take(part(replica)) == [Change("y", 3, b"2")]
+    assert KeyReplica().take(part(replica)) == [Change("y", 3, b"2")]
 
 
 # False claims.
@@ -221,7 +221,7 @@ def test_deleting_an_absent_key_is_not_reported():
 @pytest.mark.parametrize("claimed", [Summary(1, 50, 0), Summary(1, 50, 50)], ids=str)
 def test_owner_overrides_a_false_claim(claimed):
     replica = owner("x=1", "y=2")
-    liar = Replica(1)
+    liar = KeyReplica(1)
     liar.take(Part("a", 1, 0, 50, claimed.floor, [Change("evil", 50, b"!")]))
     replica.outgrow(claimed)
     changes = liar.take(part(replica, liar.summary))
@@ -268,7 +268,7 @@ def test_check_differs_if_the_contents_differ():
     for writes in (["x=1", "y=3", "-x"], ["x=1", "z=2", "-x"], ["x=1", "y=2", "x="]):
         assert owner(*writes).check != replica.check
     replica.raise_floor(3)
-    alive = Replica(1)
+    alive = KeyReplica(1)
     alive.take(Part("a", 1, 0, 3, 3, [Change("y", 2, b"2")]))
     assert alive.summary == replica.summary
 
@@ -285,7 +285,7 @@ def test_owner_overrides_a_false_claim_of_the_same_version():
 def test_part_has_a_bounded_number_of_changes():
     """A copy can have more keys than its owner ever had, if a peer has lied."""
     replica = owner(*(f"k{n}=1" for n in range(2 * MAX_CHANGES + 10)))
-    copy = Replica()
+    copy = KeyReplica()
     for _ in range(3):
         sent = part(replica, copy.summary)
         assert len(sent.changes) <= MAX_CHANGES

@@ -16,9 +16,9 @@ from clusterkit.core.swim import (
     MAX_RUMOUR,
     SUSPECT,
     UNHEARD,
-    Claim,
+    ClaimChange,
+    MemberClaim,
     SwimState,
-    Turn,
     plain_claims,
     read_claims,
 )
@@ -35,13 +35,13 @@ def liveness(*others, incarnation=5, now=0.0):
 
 
 def alive(known, name=OTHER, incarnation=7, now=0.0):
-    known.merge({name: Claim(incarnation, 0, ALIVE)}, now)
+    known.merge({name: MemberClaim(incarnation, 0, ALIVE)}, now)
     return known
 
 
 def test_new_view_has_this_node_alive_and_members_unheard():
     known = liveness(OTHER, now=3.0)
-    assert known.own == Claim(5, 0, ALIVE)
+    assert known.own == MemberClaim(5, 0, ALIVE)
     assert known.claim(OTHER) == UNHEARD
     assert known.state(OTHER) == "alive"
     assert known.since(OTHER) == 3.0
@@ -53,11 +53,11 @@ def test_new_view_has_this_node_alive_and_members_unheard():
 @pytest.mark.parametrize(
     ("weak", "strong"),
     [
-        (Claim(1, 9, LEFT), Claim(2, 0, ALIVE)),
-        (Claim(1, 1, DEAD), Claim(1, 2, ALIVE)),
-        (Claim(1, 1, ALIVE), Claim(1, 1, SUSPECT, ("a",))),
-        (Claim(1, 1, SUSPECT, ("a",)), Claim(1, 1, DEAD, ("b",))),
-        (Claim(1, 1, DEAD), Claim(1, 1, LEFT)),
+        (MemberClaim(1, 9, LEFT), MemberClaim(2, 0, ALIVE)),
+        (MemberClaim(1, 1, DEAD), MemberClaim(1, 2, ALIVE)),
+        (MemberClaim(1, 1, ALIVE), MemberClaim(1, 1, SUSPECT, ("a",))),
+        (MemberClaim(1, 1, SUSPECT, ("a",)), MemberClaim(1, 1, DEAD, ("b",))),
+        (MemberClaim(1, 1, DEAD), MemberClaim(1, 1, LEFT)),
     ],
     ids=["later_life", "refutation", "suspicion", "death", "farewell"],
 )
@@ -66,23 +66,23 @@ def test_claim_with_the_higher_rank_wins(weak, strong):
 
 
 def test_accusers_are_merged_up_to_a_bound():
-    merged = Claim(1, 0, SUSPECT)
+    merged = MemberClaim(1, 0, SUSPECT)
     for name in "fbdaec":
-        merged = merged.merge(Claim(1, 0, SUSPECT, (name,)))
+        merged = merged.merge(MemberClaim(1, 0, SUSPECT, (name,)))
     assert merged.by == tuple("abcdef"[:MAX_ACCUSERS])
 
 
 def test_new_claim_is_a_change_and_a_repeated_one_is_not():
     known = liveness(OTHER)
-    claim = Claim(7, 0, ALIVE)
-    assert known.merge({OTHER: claim}, 1.0) == [Turn(OTHER, UNHEARD, claim)]
+    claim = MemberClaim(7, 0, ALIVE)
+    assert known.merge({OTHER: claim}, 1.0) == [ClaimChange(OTHER, UNHEARD, claim)]
     assert known.merge({OTHER: claim}, 2.0) == []
     assert known.since(OTHER) == 0.0 or known.since(OTHER) == 1.0
 
 
 def test_claims_about_non_members_are_ignored():
     known = liveness(OTHER)
-    assert known.merge({"stranger": Claim(7, 0, ALIVE)}, 1.0) == []
+    assert known.merge({"stranger": MemberClaim(7, 0, ALIVE)}, 1.0) == []
     assert known.since("stranger") is None
 
 
@@ -100,30 +100,30 @@ def test_removed_member_is_reported_as_left_and_forgotten():
 @pytest.mark.parametrize("state", [SUSPECT, DEAD, LEFT])
 def test_node_refutes_claims_about_itself(state):
     known = liveness(OTHER)
-    (turn,) = known.merge({ME: Claim(5, 0, state, ("x",))}, 1.0)
-    assert turn.after == known.own == Claim(5, 1, ALIVE)
-    assert known.merge({ME: Claim(5, 0, state)}, 1.0) == []
+    (turn,) = known.merge({ME: MemberClaim(5, 0, state, ("x",))}, 1.0)
+    assert turn.after == known.own == MemberClaim(5, 1, ALIVE)
+    assert known.merge({ME: MemberClaim(5, 0, state)}, 1.0) == []
 
 
 def test_node_refutes_a_claim_of_a_later_incarnation():
     known = liveness()
-    known.merge({ME: Claim(9, 3, DEAD)}, 1.0)
-    assert known.own == Claim(10, 0, ALIVE)
+    known.merge({ME: MemberClaim(9, 3, DEAD)}, 1.0)
+    assert known.own == MemberClaim(10, 0, ALIVE)
 
 
 def test_highest_rumour_number_leads_to_a_new_incarnation():
     known = liveness()
-    known.merge({ME: Claim(5, MAX_RUMOUR, SUSPECT)}, 1.0)
-    assert known.own == Claim(6, 0, ALIVE)
+    known.merge({ME: MemberClaim(5, MAX_RUMOUR, SUSPECT)}, 1.0)
+    assert known.own == MemberClaim(6, 0, ALIVE)
 
 
 def test_node_that_leaves_keeps_claiming_that_it_left():
     known = liveness()
     known.depart(1.0)
-    assert known.merge({ME: Claim(5, 0, DEAD)}, 2.0) == []
-    assert known.own == Claim(5, 0, LEFT)
-    known.merge({ME: Claim(5, 3, SUSPECT)}, 3.0)
-    assert known.own == Claim(5, 4, LEFT)
+    assert known.merge({ME: MemberClaim(5, 0, DEAD)}, 2.0) == []
+    assert known.own == MemberClaim(5, 0, LEFT)
+    known.merge({ME: MemberClaim(5, 3, SUSPECT)}, 3.0)
+    assert known.own == MemberClaim(5, 4, LEFT)
 
 
 def test_suspect_is_declared_dead_at_its_deadline():
@@ -133,7 +133,7 @@ def test_suspect_is_declared_dead_at_its_deadline():
     assert known.deadline == 10.0 + LONGEST
     assert known.expire(known.deadline - 0.01) == []
     (turn,) = known.expire(known.deadline)
-    assert turn.after == Claim(7, 0, DEAD, (ME,))
+    assert turn.after == MemberClaim(7, 0, DEAD, (ME,))
     assert known.deadline == inf
     assert known.accuse(OTHER, 20.0) == []
 
@@ -143,7 +143,7 @@ def test_further_accusers_shorten_the_time_to_refute():
     times = []
     for count in range(CONFIRMATIONS + 1):
         by = tuple("abcdefgh"[: count + 1])
-        known.merge({OTHER: Claim(7, 0, SUSPECT, by)}, 10.0 + count / 10)
+        known.merge({OTHER: MemberClaim(7, 0, SUSPECT, by)}, 10.0 + count / 10)
         times.append(known.deadline - 10.0)
     assert times[0] == LONGEST
     assert times[-1] == 1.0
@@ -152,7 +152,7 @@ def test_further_accusers_shorten_the_time_to_refute():
 
 def test_time_to_refute_grows_with_the_logarithm_of_the_cluster():
     small, large = liveness(OTHER), liveness(OTHER, *(f"n{i}" for i in range(998)))
-    claim = Claim(7, 0, SUSPECT, ("x",))
+    claim = MemberClaim(7, 0, SUSPECT, ("x",))
     assert small.time_of(claim) == LONGEST
     assert large.time_of(claim) == pytest.approx(3 * LONGEST)
 
@@ -161,7 +161,7 @@ def test_time_to_refute_grows_with_the_logarithm_of_the_cluster():
 def test_refutation_makes_a_suspect_alive():
     known = alive(liveness(OTHER))
     known.accuse(OTHER, 10.0)
-    known.merge({OTHER: Claim(7, 1, ALIVE)}, 11.0)
+    known.merge({OTHER: MemberClaim(7, 1, ALIVE)}, 11.0)
     assert known.expire(100.0) == []
     assert known.state(OTHER) == "alive"
     assert known.since(OTHER) == 11.0
@@ -185,7 +185,10 @@ def test_equal_views_have_equal_hashes():
 
 
 def test_claims_survive_encoding():
-    claims = {"foo": Claim(7, 1, SUSPECT, ("a", "b")), "bar": Claim(0, 0, 0)}
+    claims = {
+        "foo": MemberClaim(7, 1, SUSPECT, ("a", "b")),
+        "bar": MemberClaim(0, 0, 0),
+    }
     assert read_claims(plain_claims(claims), 2) == claims
 
 

@@ -9,13 +9,13 @@ from clusterkit.httpcluster.peer_selection import (
     AT_START,
     FAREWELLS,
     MAX_FAREWELLS,
-    Candidate,
+    PeerCandidate,
     farewell_urls,
     select_peers,
 )
 
-MONITOR = Candidate("m", monitor=True)
-OTHERS = [Candidate(f"o{n}", monitor=False) for n in range(9)]
+MONITOR = PeerCandidate("m", monitor=True)
+OTHERS = [PeerCandidate(f"o{n}", monitor=False) for n in range(9)]
 
 
 def counts(alive, absent=(), times=10_000):
@@ -52,7 +52,7 @@ def test_several_urls_are_tried_at_once_while_no_member_is_alive():
 def test_a_shutdown_is_announced_to_monitors_and_some_others():
     urls = farewell_urls([MONITOR, *OTHERS], Random(1))
     assert (urls[0], len(urls), len(set(urls))) == ("m", 1 + FAREWELLS, 1 + FAREWELLS)
-    many = [Candidate(str(n), monitor=True) for n in range(99)]
+    many = [PeerCandidate(str(n), monitor=True) for n in range(99)]
     assert len(farewell_urls([*many, *OTHERS], Random(1))) == MAX_FAREWELLS
     assert farewell_urls([], Random(1)) == []
 

@@ -24,7 +24,7 @@ from clusterkit.net.handshake_throttle import (
 from clusterkit.net.refusal import REMEDIES
 from clusterkit.net.transport import StreamBroken
 from clusterkit.testing import MemoryNetwork
-from clusterkit.wire.handshake import Dialer, Refused, Welcomed
+from clusterkit.wire.handshake import Dialer, DialRefused, Welcomed
 from clusterkit.wire.handshake_messages import Challenge, Hello, Proof
 from tests.certificates import files
 from tests.unit.nodes import on_network, virtual
@@ -145,7 +145,7 @@ def test_a_throttled_proof_is_not_checked():
     play.rejects(Proof, "guessing")
     frame = machine.refuse("guessing", "too many")
     (refused,) = play.partner.receive_data(frame)
-    assert refused == Refused("guessing", "too many", authentic=False)
+    assert refused == DialRefused("guessing", "too many", authentic=False)
 
 
 # At a node

@@ -18,7 +18,7 @@ from clusterkit.errors import (
 from clusterkit.net.refusal import REMEDIES
 from clusterkit.net.transport import StreamBroken
 from clusterkit.testing import MemoryNetwork
-from clusterkit.wire.handshake import Refused
+from clusterkit.wire.handshake import DialRefused
 from tests.unit.nodes import on_network, pair, virtual
 
 from .strangers import stranger
@@ -106,7 +106,7 @@ async def test_an_unsupported_version_is_logged(lines):
     network = MemoryNetwork(Random(0))
     async with on_network(network, "a") as a:
         async with stranger(network, "a") as evil:
-            assert isinstance(await evil.hello_with_versions([7, 9]), Refused)
+            assert isinstance(await evil.hello_with_versions([7, 9]), DialRefused)
         assert a.statistics().rejected == {"version": 1}
     (line,) = lines.of("link_refused", "rejected")
     assert (line["event"], line["reason"]) == ("link_refused", "version")

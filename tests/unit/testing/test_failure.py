@@ -19,7 +19,7 @@ from clusterkit import GenServer, aio, call, cast, create_client, stream
 from clusterkit.errors import CallTimeout
 from clusterkit.testing import simulate, simulated
 from clusterkit.testing.diagram import draw
-from clusterkit.testing.recording import LAST, Kind, Recording, shown
+from clusterkit.testing.recording import LAST, MomentKind, Recording, shown
 from clusterkit.testing.runner import run
 from clusterkit.testing.sim import ClusterSimulation
 from tests.unit.testing.pytest_process import run_pytest
@@ -187,7 +187,7 @@ def test_casts_and_streams_are_recorded_where_they_arrive():
             assert await numbers.result() == 3
 
     recording = recorded(main)
-    arrivals = [m for m in recording.moments if m.kind is Kind.ARRIVAL]
+    arrivals = [m for m in recording.moments if m.kind is MomentKind.ARRIVAL]
     assert [m.text for m in arrivals] == [
         "inbox.note('a')",
         "inbox.note('a')",
@@ -325,7 +325,9 @@ def test_calls_that_asyncio_makes_at_once_each_get_their_arrows():
 
     recording = Recording()
     run(main, ClusterSimulation(0, recording))
-    arrivals = [moment for moment in recording.moments if moment.kind is Kind.ARRIVAL]
+    arrivals = [
+        moment for moment in recording.moments if moment.kind is MomentKind.ARRIVAL
+    ]
     assert len(arrivals) == 2
     for arrival in arrivals:
         assert arrival.text.startswith(arrival.cause.text)

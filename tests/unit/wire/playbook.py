@@ -24,7 +24,7 @@ from clusterkit.wire.handshake_messages import (
     Welcome,
     read_greeting,
 )
-from clusterkit.wire.outbox_entry import Entry
+from clusterkit.wire.outbox_entry import OutboxEntry
 from clusterkit.wire.resume import Conversations
 from clusterkit.wire.seal import Sealer
 from clusterkit.wire.session import Limits, Session
@@ -242,4 +242,4 @@ def call(id, *args, **kwargs):
 
 def entry(n, kind=m.CAST, size=10):
     """Return an entry of `size` bytes that differs from all others."""
-    return Entry(f"{n}".encode().ljust(size, b"."), kind, n)
+    return OutboxEntry(f"{n}".encode().ljust(size, b"."), kind, n)

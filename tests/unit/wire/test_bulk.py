@@ -9,7 +9,7 @@ import pytest
 
 from clusterkit.wire import messages as m
 from clusterkit.wire.bulk import MAX_UNDER_WAY, MAX_WHOLE, PIECE, Bulk
-from clusterkit.wire.outbox_entry import Entry
+from clusterkit.wire.outbox_entry import OutboxEntry
 
 ANY = 10**9
 
@@ -24,7 +24,7 @@ def bulk(*waiting, most=ANY):
 
 def entry(number, size, kind=m.CAST):
     data = msgpack.packb([kind, "sink", number]).ljust(size, b".")
-    return Entry(data, kind, f"sink{number}")
+    return OutboxEntry(data, kind, f"sink{number}")
 
 
 def take(lane, max_bytes=MAX_WHOLE, max_records=ANY, gone=0):
@@ -291,7 +291,7 @@ def test_withdrawing_the_records_before_it_releases_a_barrier():
 def test_unwanted_barriers_can_be_removed():
     lane = bulk((1, PIECE + 1, "a"))
     lane.put_barrier(2, (b"x", m.DOWN, "down"))
-    assert lane.barriers(bool) == [Entry(b"x", m.DOWN, "down")]
+    assert lane.barriers(bool) == [OutboxEntry(b"x", m.DOWN, "down")]
     take_all(lane)
     assert released(lane) == []
 

@@ -10,20 +10,20 @@ from clusterkit.errors import ConfigError, ProtocolError
 from clusterkit.wire.handshake import (
     Challenged,
     Dialer,
+    DialRefused,
     Greeted,
     Identity,
     Listener,
     Proved,
-    Refused,
     Resume,
     Welcomed,
 )
 from clusterkit.wire.handshake_messages import (
     MAX_GREETING,
     Challenge,
+    HandshakeRefusal,
     Hello,
     Proof,
-    Refusal,
     SealedRefusal,
     Welcome,
 )
@@ -194,7 +194,7 @@ def test_no_common_version_is_refused_with_both_ranges(versions, theirs):
     machine.receive_data(with_(HELLO, versions=versions))
     play = alone(dialer()).sends(Hello).receives(machine.challenge(0))
     play.reports(
-        Refused,
+        DialRefused,
         reason="version",
         detail=f"protocol 1 at bar, {theirs} at foo",
         authentic=False,
@@ -221,7 +221,7 @@ def test_a_version_that_was_not_offered_is_refused():
 def test_a_dialer_with_a_wrong_cookie_is_refused_without_detail():
     play = script(listener(), dialer(cookie=OTHER_COOKIE))
     play.receives(Hello).sends(Challenge).rejects(Proof, reason="cookie")
-    play.sends(Refusal, reason="cookie", detail="").is_refused()
+    play.sends(HandshakeRefusal, reason="cookie", detail="").is_refused()
 
 
 def test_the_dialer_learns_that_its_cookie_is_wrong():
@@ -229,8 +229,8 @@ def test_the_dialer_learns_that_its_cookie_is_wrong():
     play = script(dialer(), theirs).sends(Hello).receives(Challenge)
     with pytest.raises(ProtocolError):
         play.sends(Proof)
-    play.receives(Refusal, reason="cookie")
-    play.reports(Refused, reason="cookie", authentic=False).is_refused()
+    play.receives(HandshakeRefusal, reason="cookie")
+    play.reports(DialRefused, reason="cookie", authentic=False).is_refused()
 
 
 @pytest.mark.parametrize("cookie", [COOKIE, OTHER_COOKIE])
@@ -279,7 +279,9 @@ def test_a_refusal_after_a_proof_is_sealed():
 def test_a_sealed_refusal_is_authentic():
     play = script(dialer()).sends(Hello).receives(Challenge).sends(Proof)
     play.receives(SealedRefusal, reason="ring", detail="other")
-    play.reports(Refused, reason="ring", detail="other", authentic=True).is_refused()
+    play.reports(
+        DialRefused, reason="ring", detail="other", authentic=True
+    ).is_refused()
 
 
 def test_a_sealed_refusal_with_a_wrong_mac_is_rejected():
@@ -291,15 +293,15 @@ def test_a_sealed_refusal_with_a_wrong_mac_is_rejected():
 
 def test_a_refusal_without_a_mac_is_not_authentic():
     play = script(dialer()).sends(Hello).receives(Challenge).sends(Proof)
-    play.receives(Refusal(reason="stale", detail="").to_bytes())
-    play.reports(Refused, reason="stale", authentic=False)
+    play.receives(HandshakeRefusal(reason="stale", detail="").to_bytes())
+    play.reports(DialRefused, reason="stale", authentic=False)
 
 
 @pytest.mark.parametrize("detail", ["x" * 1_000, "é" * 1_000, "\ud800"])
 def test_a_long_or_invalid_detail_is_cut_to_fit(detail):
     play = script(dialer()).sends(Hello).receives(Challenge).sends(Proof)
     play.receives(SealedRefusal, reason="name", detail=detail)
-    play.reports(Refused, reason="name", authentic=True)
+    play.reports(DialRefused, reason="name", authentic=True)
 
 
 # Greetings out of turn, changed greetings, and garbage.
@@ -314,7 +316,7 @@ def test_a_long_or_invalid_detail_is_cut_to_fit(detail):
         [Hello, Hello],
         [Hello, Challenge, Welcome],
         [Hello, Challenge, Challenge],
-        [Hello, Challenge, Refusal],
+        [Hello, Challenge, HandshakeRefusal],
         [Hello, Challenge, Proof, Challenge],
         [Hello, Challenge, Proof, Proof],
     ],
@@ -332,7 +334,7 @@ def test_a_dialer_rejects_greetings_out_of_turn(steps):
     [
         [Challenge],
         [Proof],
-        [Refusal],
+        [HandshakeRefusal],
         [Hello, Hello],
         [Hello, Proof],
         [Hello, Challenge, Hello],
@@ -353,7 +355,7 @@ def example(kind):
     """Return a greeting of that kind, valid except for its MAC."""
     if kind in (Hello, Challenge):
         return (HELLO if kind is Hello else CHALLENGE).to_bytes()
-    if kind in (Refusal, SealedRefusal):
+    if kind in (HandshakeRefusal, SealedRefusal):
         greeting = kind(reason="tie", detail="")
     elif kind is Proof:
         greeting = Proof(**TERMS, mine=1, fresh=2, yours=0, received=0)

@@ -16,9 +16,9 @@ from clusterkit.wire.handshake_messages import (
     MAX_GREETING,
     MAX_TEXT,
     Challenge,
+    HandshakeRefusal,
     Hello,
     Proof,
-    Refusal,
     SealedRefusal,
     Welcome,
     cut,
@@ -58,7 +58,7 @@ GREETINGS = [
         held=2,
         received=4,
     ),
-    Refusal(reason="cookie", detail=""),
+    HandshakeRefusal(reason="cookie", detail=""),
     SealedRefusal(reason="ring", detail="other"),
 ]
 EACH = pytest.mark.parametrize("greeting", GREETINGS, ids=lambda g: g.kind)
@@ -236,7 +236,7 @@ def test_anything_but_a_greeting_is_a_protocol_error(body):
 )
 def test_a_text_is_cut_to_fit_into_a_refusal(text, expected):
     assert cut(text) == expected
-    assert Refusal(reason="", detail=cut(text)).detail == expected
+    assert HandshakeRefusal(reason="", detail=cut(text)).detail == expected
 
 
 @pytest.mark.parametrize("greeting", GREETINGS, ids=lambda greeting: greeting.kind)

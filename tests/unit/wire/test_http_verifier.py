@@ -14,10 +14,10 @@ from clusterkit.wire import http_verifier
 from clusterkit.wire.http_message import (
     MAX_HEAD,
     MAX_TIME,
-    Answer,
     HttpKeys,
-    Request,
-    Statement,
+    PeerAnswer,
+    PeerRequest,
+    PeerStatement,
     read_request,
 )
 from clusterkit.wire.http_verifier import (
@@ -33,7 +33,7 @@ KEYS = HttpKeys([OLD])
 LIFE, NONCE = b"L" * 16, b"N" * 16
 URL = "https://bar.example/x"
 NOW = 1_000.0
-REQUEST = Request("ring", "foo", "bar", LIFE, int(NOW * 1000), NONCE, b"body")
+REQUEST = PeerRequest("ring", "foo", "bar", LIFE, int(NOW * 1000), NONCE, b"body")
 NAMES = st.text("abcXYZ019_.-", min_size=1, max_size=128).filter(
     lambda t: t[0].isalnum()
 )
@@ -51,7 +51,7 @@ def heard(request=REQUEST, keys=KEYS, now=NOW, by=None):
 
 @given(NAMES, NAMES, NAMES | st.just(""), SIXTEEN, U64, SIXTEEN, st.binary())
 def test_every_request_survives_a_round_trip(ring, foo, bar, life, time, nonce, body):
-    request = Request(ring, foo, bar, life, time, nonce, body)
+    request = PeerRequest(ring, foo, bar, life, time, nonce, body)
     sealed = KEYS.seal(request)
     assert len(sealed) <= MAX_HEAD + len(body)
     signed, key = KEYS.open(sealed)
@@ -60,14 +60,20 @@ def test_every_request_survives_a_round_trip(ring, foo, bar, life, time, nonce, 
 
 @given(SIXTEEN, st.integers(0, MAX_TIME), st.binary(), SIXTEEN, NAMES)
 def test_every_reply_survives_a_round_trip(nonce, time, body, life, name):
-    for reply in (Answer(nonce, time, body), Statement(nonce, time, life, name, URL)):
+    for reply in (
+        PeerAnswer(nonce, time, body),
+        PeerStatement(nonce, time, life, name, URL),
+    ):
         assert KEYS.open_reply(KEYS.seal_reply(reply, 0), nonce) == reply
 
 
 @given(st.integers(0, 2**64 - 1), st.floats(0, 1e9))
 def test_no_time_in_a_reply_prevents_the_next_request(time, now):
     known = RemoteNode()
-    for reply in (Answer(NONCE, time, b""), Statement(NONCE, time, LIFE, "bar", "")):
+    for reply in (
+        PeerAnswer(NONCE, time, b""),
+        PeerStatement(NONCE, time, LIFE, "bar", ""),
+    ):
         with suppress(ConfigError):
             known.handle_reply(KEYS.open_reply(KEYS.seal_reply(reply, 0), NONCE), 0.0)
         assert KEYS.seal(known.request("ring", "foo", NONCE, b"", now))
@@ -111,13 +117,13 @@ def test_authentic_but_malformed_messages_raise_nothing_unexpected(body):
 
 
 def test_requests_and_answers_cannot_replace_each_other():
-    answer = KEYS.seal_reply(Answer(NONCE, 0, b""), 0)
+    answer = KEYS.seal_reply(PeerAnswer(NONCE, 0, b""), 0)
     assert verifier().verify(answer, KEYS, NOW) == Rejection("forged")
     assert KEYS.open_reply(KEYS.seal(REQUEST), NONCE) is None
 
 
 def test_an_answer_to_another_request_is_ignored():
-    answer = KEYS.seal_reply(Answer(b"M" * 16, 0, b""), 0)
+    answer = KEYS.seal_reply(PeerAnswer(b"M" * 16, 0, b""), 0)
     assert KEYS.open_reply(answer, NONCE) is None
 
 
@@ -148,7 +154,7 @@ def test_no_request_is_ever_accepted_twice(later, skew):
     ],
 )
 def test_a_request_with_a_wrong_receiver_life_or_time_gets_a_statement(mistake, reason):
-    statement = Statement(NONCE, int(NOW * 1000), LIFE, "bar", URL)
+    statement = PeerStatement(NONCE, int(NOW * 1000), LIFE, "bar", URL)
     assert heard(replace(REQUEST, **mistake)) == Rejection(reason, statement, 0)
 
 
@@ -186,7 +192,7 @@ def test_a_request_is_answered_under_the_cookie_that_signed_it():
     for keys, number in ((old, 1), (new, 0)):
         result = verifier().verify(keys.seal(REQUEST), both, NOW)
         assert result == Accepted(REQUEST, number)
-        answer = Answer(NONCE, 5, b"yes")
+        answer = PeerAnswer(NONCE, 5, b"yes")
         assert keys.open_reply(both.seal_reply(answer, result.key), NONCE) == answer
     assert verifier().verify(old.seal(REQUEST), new, NOW) == Rejection("forged")
 
@@ -205,7 +211,7 @@ def conversation(bar, remote_node, skew=0.0):
         request = remote_node.request("ring", "foo", nonce, b"body", NOW)
         result = bar.verify(KEYS.seal(request), KEYS, NOW + skew)
         if isinstance(result, Accepted):
-            answer = Answer(nonce, int((NOW + skew) * 1000), b"yes")
+            answer = PeerAnswer(nonce, int((NOW + skew) * 1000), b"yes")
             assert result.request.body == b"body"
             assert remote_node.handle_reply(answer, NOW) == b"yes"
             return reasons

@@ -19,7 +19,7 @@ import pytest
 
 from clusterkit import NodeInfo
 from clusterkit.actors.ref import ActorRef, take_ref
-from clusterkit.core.ring.registers import Entry, Record, Registers, Stamp
+from clusterkit.core.ring.registers import NameEntry, Record, Registers, Stamp
 from clusterkit.wire import messages as m
 from clusterkit.wire.codec import Codec
 from clusterkit.wire.frame import array_header
@@ -250,7 +250,7 @@ def test_the_digest_of_a_ring_matches_its_vector():
         name, *words = line.split()
         host, port, weight = words[5:8]
         record = Record(_stamp(words[8:]), host, int(port), int(weight))
-        entries[name] = Entry(_stamp(words[:5]), record)
+        entries[name] = NameEntry(_stamp(words[:5]), record)
     digest = Registers(entries).digest
     assert digest == int.from_bytes(VECTORS["ring_digest"], "big")
 

@@ -17,7 +17,7 @@ from clusterkit.errors import ClusterError
 from clusterkit.inspection.sender import ask
 from clusterkit.inspection.tasks.groups import urgency
 from clusterkit.node.messaging import runtime_of
-from clusterkit.web.dashboard.kind_page import REQUESTER, Answer
+from clusterkit.web.dashboard.kind_page import REQUESTER, QueryOutcome
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -40,7 +40,7 @@ MAX_PAUSE: Final = 15.0
 class _Read:
     """One request. Until it is `done`, it has the `answer` of the one before."""
 
-    answer: Answer
+    answer: QueryOutcome
     began: float
     expires: float = inf
     done: trio.Event = field(default_factory=trio.Event)
@@ -58,7 +58,7 @@ class TaskReader:
 
     async def answers(
         self, choices: Choices, kinds: Iterable[str]
-    ) -> dict[str, Answer]:
+    ) -> dict[str, QueryOutcome]:
         """Return the `timeline`, or the groups of each `kind/` and perhaps `group_tasks`.
 
         The page of the cluster also gets `paused_limits`.
@@ -100,7 +100,7 @@ class TaskReader:
         }
         read = self._reads.get(key)
         if read is None or read.expires <= now:
-            answer = read.answer if read else Answer(is_pending=True)
+            answer = read.answer if read else QueryOutcome(is_pending=True)
             read = self._reads[key] = _Read(answer, now)
             runtime_of(self._node).spawn(self._fill, read, operation, name, arguments)
         return read
@@ -114,15 +114,15 @@ class TaskReader:
             value = await ask(
                 *what, requester=REQUESTER, action=action, timeout=TIMEOUT
             )
-            read.answer = Answer(value)
+            read.answer = QueryOutcome(value)
         except ClusterError as error:
-            read.answer = Answer(error=error)
+            read.answer = QueryOutcome(error=error)
         now = trio.current_time()
         read.expires = now + min(PAUSE_FACTOR * (now - read.began), MAX_PAUSE)
         read.done.set()
 
 
-def chosen_groups(answers: Mapping[str, Answer], choices: Choices) -> list[Any]:
+def chosen_groups(answers: Mapping[str, QueryOutcome], choices: Choices) -> list[Any]:
     """Return the groups of all kinds that a page shows: failing, slow, failed, the others."""
     rows = [
         row

@@ -12,7 +12,7 @@ from anyio.from_thread import start_blocking_portal
 
 from clusterkit import ClusterNode, Entity, GenServer, Supervisor, call, task, web
 from clusterkit.core.replica import Part
-from clusterkit.core.swim import Claim
+from clusterkit.core.swim import MemberClaim
 from clusterkit.errors import ClusterError
 from clusterkit.node.overview.overview import overview_of
 from clusterkit.testing import simulate
@@ -66,7 +66,7 @@ async def formed(sim, count):
     options = {"rfactor": 8, "actors": {"pool": Pool}}
     nodes = [await sim.start(name, **options | APPLICATION) for name in names[:2]]
     nodes += [await sim.start(name, **options) for name in names[2:]]
-    claims = {node.name: Claim(node.incarnation, 0, 0) for node in nodes}
+    claims = {node.name: MemberClaim(node.incarnation, 0, 0) for node in nodes}
     parts = [Part(node.name, node.incarnation, 0, 0, 0, []) for node in nodes[2:]]
     for node in nodes:
         node.members._liveness.keep_to([n for n in names if n != node.name], sim.now)

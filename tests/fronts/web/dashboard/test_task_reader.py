@@ -7,10 +7,10 @@ import trio
 
 from clusterkit.errors import ClusterError
 from clusterkit.web.dashboard.choices import Choices
-from clusterkit.web.dashboard.kind_page import Answer
+from clusterkit.web.dashboard.kind_page import QueryOutcome
 from clusterkit.web.dashboard.tasks import reader
 
-PENDING, LATE = Answer(is_pending=True), ClusterError("no answer")
+PENDING, LATE = QueryOutcome(is_pending=True), ClusterError("no answer")
 
 
 class Host:
@@ -69,41 +69,41 @@ async def test_a_slow_request_is_repeated_less_often(
     host.seconds = seconds
     await host.page_at(100)
     host.seconds, due = 0, 100 + seconds + pause
-    assert await host.page_at(due - 0.01) == Answer(1)
-    assert await host.page_at(due) == Answer(2)
+    assert await host.page_at(due - 0.01) == QueryOutcome(1)
+    assert await host.page_at(due) == QueryOutcome(2)
 
 
-@pytest.mark.parametrize(("overdue", "shown"), [(14.5, Answer(1)), (15, PENDING)])
+@pytest.mark.parametrize(("overdue", "shown"), [(14.5, QueryOutcome(1)), (15, PENDING)])
 async def test_after_a_second_a_page_shows_the_last_answer_unless_that_is_old(
     host, overdue, shown, autojump_clock
 ):
-    assert await host.page_at(0) == Answer(1)
+    assert await host.page_at(0) == QueryOutcome(1)
     host.seconds = 3
     assert [await host.page_at(overdue) for _ in range(2)] == [shown] * 2
     assert trio.current_time() == overdue + 1
-    assert await host.page_at(overdue + 4) == Answer(2)
+    assert await host.page_at(overdue + 4) == QueryOutcome(2)
 
 
 async def test_a_silent_host_is_an_error_after_twenty_seconds(host, autojump_clock):
     host.seconds = 100
     assert await host.page_at(0) == await host.page_at(19.5) == PENDING
-    assert await host.page_at(20.5) == Answer(error=LATE)
+    assert await host.page_at(20.5) == QueryOutcome(error=LATE)
 
 
 async def test_a_change_ends_the_pause_but_doubles_no_request(host, autojump_clock):
     host.seconds = 3
     await host.page_at(0)
     host.reader.expire()
-    assert [await host.page_at(time) for time in (2, 4)] == [PENDING, Answer(1)]
+    assert [await host.page_at(time) for time in (2, 4)] == [PENDING, QueryOutcome(1)]
     host.seconds = 0
     host.reader.expire()
-    assert await host.page_at(4) == Answer(2)
+    assert await host.page_at(4) == QueryOutcome(2)
 
 
 def test_the_groups_of_all_kinds_are_filtered_and_sorted_together():
     def rows(**names):
         usual = {"slow": False, "age": None, "count": 1}
-        return Answer(
+        return QueryOutcome(
             {"rows": [usual | {"group": g, "name": n} for g, n in names.items()]}
         )
 

@@ -5,7 +5,7 @@ import trio
 from clusterkit.node.overview import overview
 from clusterkit.testing import simulate
 from clusterkit.web.dashboard.choices import Choices
-from clusterkit.web.dashboard.tables import Tables
+from clusterkit.web.dashboard.tables import DashboardTables
 from clusterkit.web.dashboard.timeline import Timeline
 from tests.fronts.web.dashboard.clusters import formed
 
@@ -32,4 +32,4 @@ def test_fifty_pages_see_a_death_without_another_gathering(monkeypatch):
 
     simulate(main)
     assert all(snapshot is seen[0] for snapshot in seen)
-    assert Tables(seen[0], Choices()).events()[0].event.name == "member_down"
+    assert DashboardTables(seen[0], Choices()).events()[0].event.name == "member_down"

@@ -4,7 +4,7 @@ import pytest
 
 from clusterkit.cli.live.board import SORTS, Board
 from clusterkit.cli.live.grid import width_of
-from clusterkit.cli.live.page import Page, Row, actors_page
+from clusterkit.cli.live.page import LivePage, LiveRow, actors_page
 from clusterkit.cli.parsing.command_table import COMMANDS
 
 HOSTILE = "\x1b]0;x\x07\x9b2J\u202e\n日本語" * 9
@@ -33,7 +33,7 @@ def test_keys_sort_scroll_filter_and_pause():
     assert first_after(board, *"/W1q", "c-h", "c-m") == "w19"
     assert not board.is_closed
     assert first_after(board, "escape", "p") == "w49"
-    board.page = Page("empty")
+    board.page = LivePage("empty")
     assert first_after(board) == "w49"
     assert first_after(board, "p") == ""
 
@@ -41,7 +41,7 @@ def test_keys_sort_scroll_filter_and_pause():
 @pytest.mark.long_cases
 @pytest.mark.parametrize("width", [1, 7, 40, 200])
 def test_any_text_fits_any_screen_and_cannot_control_it(width):
-    node = Row({"NODE": HOSTILE, "NOTE": HOSTILE}, {}, is_alarming=False)
+    node = LiveRow({"NODE": HOSTILE, "NOTE": HOSTILE}, {}, is_alarming=False)
     board = Board(page(HOSTILE)._replace(title=HOSTILE, nodes=[node] * 9))
     board.problem = HOSTILE
     for height in (1, 2, 3, 4, 9, 24):
@@ -52,8 +52,8 @@ def test_any_text_fits_any_screen_and_cannot_control_it(width):
 
 
 def test_of_many_nodes_those_in_trouble_are_shown():
-    nodes = [Row({"NODE": f"n{n:02}"}, {}, n == 77) for n in range(100)]
-    board = Board(Page("", nodes))
+    nodes = [LiveRow({"NODE": f"n{n:02}"}, {}, n == 77) for n in range(100)]
+    board = Board(LivePage("", nodes))
     assert first_after(board) == "n77"
     assert first_after(board, "n", "down") == "n01"
 

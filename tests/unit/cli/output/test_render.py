@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from clusterkit.cli.output.render import Result, Style, render, render_event
+from clusterkit.cli.output.render import CommandResult, Style, render, render_event
 from clusterkit.core import HashRing
 from clusterkit.node.commands.ring_shares import shares
 from clusterkit.node.commands.specs.command import View
@@ -27,7 +27,7 @@ LINK = {
 
 
 def shown(view, data, **more):
-    return render(view, Result(data=data, **more))
+    return render(view, CommandResult(data=data, **more))
 
 
 def columns(line):

@@ -6,9 +6,9 @@ from dataclasses import replace
 
 import pytest
 
-from clusterkit.cli.prompt.completion import NOTHING_KNOWN, Offer, Snapshot, offers
+from clusterkit.cli.prompt.completion import NOTHING_KNOWN, NameSnapshot, Offer, offers
 
-KNOWN = Snapshot(
+KNOWN = NameSnapshot(
     nodes={"bar": ("10.0.0.2", 7023), "baz": ("10.0.0.3", 7024), "foo": ("::1", 7022)},
     actors={
         "command": {"call": (), "cast": ()},

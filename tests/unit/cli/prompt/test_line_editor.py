@@ -9,10 +9,10 @@ from prompt_toolkit.history import InMemoryHistory
 from prompt_toolkit.input import create_pipe_input
 from prompt_toolkit.output import DummyOutput
 
-from clusterkit.cli.prompt.completion import Snapshot
+from clusterkit.cli.prompt.completion import NameSnapshot
 from clusterkit.cli.prompt.line_editor import Prompt, TableCompleter
 
-KNOWN = Snapshot(nodes={"bar": ("h", 1)})
+KNOWN = NameSnapshot(nodes={"bar": ("h", 1)})
 
 
 @pytest.fixture

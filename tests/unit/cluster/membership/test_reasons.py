@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from clusterkit.cluster.membership.reasons import MOST, Reasons, read_rows
-from clusterkit.core.swim import Claim, Turn
+from clusterkit.core.swim import ClaimChange, MemberClaim
 
 SILENT = {"age": 1.5, "what": "silent", "silence": 2.0, "phi": None, "through": ["b"]}
 TURN = {
@@ -21,7 +21,9 @@ TURN = {
 async def test_only_the_newest_rows_of_present_members_are_kept(autojump_clock):
     reasons = Reasons()
     for n in range(MOST + 5):
-        reasons.add_turn(Turn("x", Claim(1, n, 0), Claim(1, n, 1)), "b")
+        reasons.add_turn(
+            ClaimChange("x", MemberClaim(1, n, 0), MemberClaim(1, n, 1)), "b"
+        )
         reasons.add_silence("y", 0.0, 1.0, 3.0, ["b"])
     assert [row["rumour"] for row in reasons.of("x")] == list(range(5, MOST + 5))
     reasons.keep_to(["y"])
@@ -32,7 +34,9 @@ async def test_only_the_newest_rows_of_present_members_are_kept(autojump_clock):
 async def test_rows_can_be_read_as_they_were_recorded(autojump_clock):
     reasons = Reasons()
     reasons.add_silence("x", 0.0, 1.0, 3.0, ["b"])
-    reasons.add_turn(Turn("x", Claim(1, 0, 1), Claim(1, 0, 2, ("b",))), "c")
+    reasons.add_turn(
+        ClaimChange("x", MemberClaim(1, 0, 1), MemberClaim(1, 0, 2, ("b",))), "c"
+    )
     assert read_rows(reasons.of("x")) == reasons.of("x")
     assert read_rows([SILENT, TURN]) == [SILENT, TURN]
 

@@ -3,7 +3,15 @@
 from __future__ import annotations
 
 from clusterkit.cluster.membership.sync import events_of
-from clusterkit.core.swim import ALIVE, DEAD, LEFT, STATES, UNHEARD, Claim, Turn
+from clusterkit.core.swim import (
+    ALIVE,
+    DEAD,
+    LEFT,
+    STATES,
+    UNHEARD,
+    ClaimChange,
+    MemberClaim,
+)
 from clusterkit.events import (
     MemberBack,
     MemberDown,
@@ -33,12 +41,12 @@ event."""
 
 def claims():
     lives = [(0, 0), (1, 0), (1, 1), (1, 2), (2, 0), (2, 1)]
-    return [Claim(*life, state) for life in lives for state in range(4)]
+    return [MemberClaim(*life, state) for life in lives for state in range(4)]
 
 
 def follow(before, after, believed):
     """Return the state that a subscriber believes after a change."""
-    for event in events_of(Turn("x", before, after)):
+    for event in events_of(ClaimChange("x", before, after)):
         assert believed in MAY_FOLLOW[type(event)], (before, after, event)
         believed = BECOMES[type(event)]
     return believed
@@ -61,5 +69,5 @@ def test_events_are_in_a_valid_order_and_lead_to_the_present_state():
 
 
 def test_a_member_that_was_alive_between_two_claims_is_reported_as_back():
-    turn = Turn("x", Claim(1, 0, DEAD), Claim(1, 1, 1, ("y",)))
+    turn = ClaimChange("x", MemberClaim(1, 0, DEAD), MemberClaim(1, 1, 1, ("y",)))
     assert list(events_of(turn)) == [MemberBack("x"), MemberSuspect("x", ("y",))]

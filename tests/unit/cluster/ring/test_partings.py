@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from clusterkit.cluster.ring.partings import NEW, Partings
-from clusterkit.core.ring.state import Kind, Message
+from clusterkit.core.ring.state import Kind, RingMessage
 from tests.unit.core.ring.playbook import Playbook
 
 
@@ -31,9 +31,9 @@ def test_an_early_removal_means_this_process_only_if_its_remover_has_listed_it(
 
     for sender, kind in heard.items():
         state = play.nodes[sender].state
-        receive(sender, Message(kind, state, (state.entries.digest,)).to_plain())
+        receive(sender, RingMessage(kind, state, (state.entries.digest,)).to_plain())
     play.now = uptime
     play.call("a", "remove", "c")
-    receive("a", Message(Kind.STATE, play.a.state).to_plain())
+    receive("a", RingMessage(Kind.STATE, play.a.state).to_plain())
     assert play.c.alone
     assert partings.stays_alone is stays_alone

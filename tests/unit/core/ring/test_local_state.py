@@ -8,7 +8,7 @@ from random import Random
 import pytest
 
 from clusterkit.core.ring.local_state import MAX_OWED, LocalState
-from clusterkit.core.ring.registers import MAX_NAMES, Entry, Stamp
+from clusterkit.core.ring.registers import MAX_NAMES, NameEntry, Stamp
 from clusterkit.core.ring.state import RingState
 from clusterkit.names import NodeInfo
 
@@ -198,7 +198,7 @@ def test_waiting_state_with_this_node_removed_is_not_merged():
     local = make()
     local.add_members({B: 1})
     before = local.state
-    gone = Entry(stamp(9, name="b"), before.entries["a"].record)
+    gone = NameEntry(stamp(9, name="b"), before.entries["a"].record)
     last = replace(before, entries=before.entries.put({"a": gone}))
     ticket = local.depart(last, owe=True)
     local.set_state(before)

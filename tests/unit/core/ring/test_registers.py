@@ -6,7 +6,13 @@ from dataclasses import replace
 
 import pytest
 
-from clusterkit.core.ring.registers import MAX_NAMES, Entry, Record, Registers, Stamp
+from clusterkit.core.ring.registers import (
+    MAX_NAMES,
+    NameEntry,
+    Record,
+    Registers,
+    Stamp,
+)
 from clusterkit.errors import RingError
 from clusterkit.names import NodeInfo
 from tests.promises import Promise
@@ -18,7 +24,9 @@ def stamp(lamport=1, present=True, name="a", incarnation=1, tick=1):
 
 def entry(member=None, record=None, weight=3, removed_at=0.0):
     written = record or stamp()
-    return Entry(member or stamp(), Record(written, "host", 7022, weight), removed_at)
+    return NameEntry(
+        member or stamp(), Record(written, "host", 7022, weight), removed_at
+    )
 
 
 @Promise("come to agree on the ring")

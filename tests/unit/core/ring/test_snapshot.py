@@ -13,7 +13,7 @@ from clusterkit.config import TOMBSTONE_TTL
 from clusterkit.core.ring.effects import Changed, Persist
 from clusterkit.core.ring.membership import Membership
 from clusterkit.core.ring.registers import LATEST
-from clusterkit.core.ring.state import Kind, Message
+from clusterkit.core.ring.state import Kind, RingMessage
 from clusterkit.core.validation import U64
 from clusterkit.errors import StateError
 from tests.promises import Promise
@@ -39,7 +39,7 @@ def test_restored_node_has_its_state():
 @Promise("old data brings nobody back within tombstone_ttl of the removal")
 def test_restored_node_remembers_the_rings_it_left():
     play = Playbook("abc").ring("a", "b", "c")
-    stale = Message(Kind.STATE, play.b.state).to_plain()
+    stale = RingMessage(Kind.STATE, play.b.state).to_plain()
     play.call("c", "leave")
     play.run()
     play.restart("c")
@@ -196,7 +196,7 @@ def test_old_removal_is_forgotten_also_in_the_clock():
 @pytest.mark.parametrize("command", [("a", "remove", "c"), ("c", "leave")], ids=str)
 def test_old_state_brings_nobody_back_until_the_last_second(command):
     play = Playbook("abcd").ring("a", "b", "c")
-    stale = Message(Kind.STATE, play.b.state).to_plain()
+    stale = RingMessage(Kind.STATE, play.b.state).to_plain()
 
     def set_time(now):
         for name in "abcd":

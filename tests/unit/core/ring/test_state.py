@@ -7,14 +7,20 @@ from dataclasses import replace
 
 import pytest
 
-from clusterkit.core.ring.registers import MAX_NAMES, Entry, Record, Registers, Stamp
-from clusterkit.core.ring.state import MARKS, Kind, Message, RingState
+from clusterkit.core.ring.registers import (
+    MAX_NAMES,
+    NameEntry,
+    Record,
+    Registers,
+    Stamp,
+)
+from clusterkit.core.ring.state import MARKS, Kind, RingMessage, RingState
 from clusterkit.core.vector_clock import VectorClock
 
 
 def entry(lamport, writer, tick, present=True, weight=3):
     written = Stamp(lamport, present, writer, 1, tick)
-    return Entry(written, Record(written, "host", 7022, weight))
+    return NameEntry(written, Record(written, "host", 7022, weight))
 
 
 def state(ids=(1,), clock=(), lamport=5, **entries):
@@ -119,29 +125,29 @@ def test_malformed_state_is_refused(plain):
 
 @pytest.mark.parametrize("kind", Kind)
 def test_every_kind_of_message_survives_encoding(kind):
-    message = Message(kind, state(x=entry(1, "x", 1)), tuple(range(MARKS[kind])))
+    message = RingMessage(kind, state(x=entry(1, "x", 1)), tuple(range(MARKS[kind])))
     plain = json.loads(json.dumps(message.to_plain()))
-    assert Message.from_plain(plain) == (message, 0)
+    assert RingMessage.from_plain(plain) == (message, 0)
 
 
 @pytest.mark.parametrize("kind", Kind)
 def test_message_with_too_many_marks_is_refused(kind):
-    message = Message(kind, state(), tuple(range(MARKS[kind] + 1)))
+    message = RingMessage(kind, state(), tuple(range(MARKS[kind] + 1)))
     with pytest.raises(ValueError, match="a list of"):
-        Message.from_plain(message.to_plain())
+        RingMessage.from_plain(message.to_plain())
 
 
 @pytest.mark.parametrize("mark", [-1, 2**64, "1", None, 1.0])
 def test_mark_that_is_not_an_integer_is_refused(mark):
-    plain = [*Message(Kind.DIGEST, state()).to_plain()[:2], [mark]]
+    plain = [*RingMessage(Kind.DIGEST, state()).to_plain()[:2], [mark]]
     with pytest.raises(ValueError, match="a mark"):
-        Message.from_plain(plain)
+        RingMessage.from_plain(plain)
 
 
 @pytest.mark.parametrize("word", ["", "JOIN", None, 3, [], {}])
 def test_unknown_kind_is_refused(word):
     with pytest.raises(ValueError, match="is not a valid Kind"):
-        Message.from_plain([word, state().to_plain(), []])
+        RingMessage.from_plain([word, state().to_plain(), []])
 
 
 def test_has_more_than_compares_entries_and_ids():

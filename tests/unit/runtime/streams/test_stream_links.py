@@ -18,7 +18,7 @@ from clusterkit.net.peer import UNSENT_BULK
 from clusterkit.runtime.streams.end import SIGN_OF_LIFE
 from clusterkit.testing import MemoryNetwork
 from clusterkit.wire import messages as m
-from clusterkit.wire.outbox_entry import Entry
+from clusterkit.wire.outbox_entry import OutboxEntry
 from clusterkit.wire.resume import FailedRecords
 from clusterkit.wire.stream_flow_control import CHUNK_BYTES, CHUNK_COST
 from tests.unit.nodes import abandon, cut_off, on_network, pair, virtual
@@ -213,7 +213,7 @@ async def test_a_lost_record_fails_its_stream(where, kind, error):
             await until(lambda: server_of(nodes).log)
             link = nodes[0].kernel.peers["b"]
             failed = FailedRecords(
-                **{where: [Entry(b"x" * 99, kind, s._end.pending.id)]}
+                **{where: [OutboxEntry(b"x" * 99, kind, s._end.pending.id)]}
             )
             nodes[0]._runtime.inbound.records_failed(link, failed)
             with pytest.raises(error):

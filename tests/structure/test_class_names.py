@@ -1,0 +1,30 @@
+"""Each class has a name of its own, so that a search or a traceback leads to one place."""
+
+import re
+from collections import defaultdict
+from pathlib import Path
+
+import clusterkit
+
+ROOT = Path(clusterkit.__file__).parent
+
+SHARED = {
+    # A program moves its actors from trio to asyncio by changing only an import.
+    "DurableEntity": ["actors/durable.py", "aio/actors.py"],
+    "Entity": ["actors/entity.py", "aio/actors.py"],
+    "GenServer": ["actors/server.py", "aio/actors.py"],
+    "Supervisor": ["actors/supervisor.py", "aio/actors.py"],
+    # The fronts for asyncio and for threads mirror each other.
+    "Bridge": ["aio/bridge.py", "blocking/bridge.py"],
+    "_Scan": ["aio/store.py", "blocking/store.py"],
+    # Both are public: `clusterkit.Found` and `clusterkit.discovery.Found`.
+    "Found": ["actors/page.py", "discovery/source.py"],
+}
+
+
+def test_only_the_listed_classes_share_a_name():
+    modules = defaultdict(list)
+    for path in sorted(ROOT.rglob("*.py")):
+        for name in re.findall(r"\nclass (\w+)", path.read_text()):
+            modules[name].append(path.relative_to(ROOT).as_posix())
+    assert {name: paths for name, paths in modules.items() if len(paths) > 1} == SHARED
