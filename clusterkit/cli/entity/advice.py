@@ -35,7 +35,8 @@ class DeployOrder(Enum):
     """No order is safe."""
 
 
-HOSTS, CALLERS, EITHER, UNKNOWN, UNSAFE = DeployOrder
+HOSTS, CALLERS, EITHER = DeployOrder.HOSTS, DeployOrder.CALLERS, DeployOrder.EITHER
+UNKNOWN, UNSAFE = DeployOrder.UNKNOWN, DeployOrder.UNSAFE
 
 
 class Difference(NamedTuple):

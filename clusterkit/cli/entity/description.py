@@ -145,10 +145,12 @@ class _TypeParser:
 
 def alternatives_in(type_: Type) -> list[Alternative]:
     """Return the alternatives of a type, and those of its items and fields at any depth."""
-    found = [*type_]
+    found, seen = [*type_], set()
     for one in found:  # the list grows meanwhile
-        inner = one.items + [field.type for field in one.fields.values()]
-        found += [each for part in inner for each in part if each not in found]
+        found += [each for item in one.items for each in item]
+        if id(one.fields) not in seen:  # all uses of a class share its fields
+            seen.add(id(one.fields))
+            found += [each for field in one.fields.values() for each in field.type]
     return found
 
 

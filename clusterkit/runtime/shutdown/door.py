@@ -19,7 +19,7 @@ while no local cast is queued.
 from __future__ import annotations
 
 from contextlib import contextmanager
-from functools import cache, partial
+from functools import cache
 from itertools import chain
 from typing import TYPE_CHECKING, Any, Literal
 
@@ -65,8 +65,7 @@ class Door:
         self.terminating: set[Process] = set()
         self._entities: Literal["running", "stopping", "stopped"] = "running"
         self._calls: dict[int, Record] = {}  # from before the door has closed
-        # Returns the record of an actor, and creates it at the first use.
-        self._actor = cache(partial(EndingActor, terminating=self.terminating))
+        self._actors: dict[Process, EndingActor] = {}
         # These ordered sets spare a host with many entities a search of all records.
         self._busy: dict[Process, None] = {}
         self._with_local_casts: dict[Process, None] = {}  # or that had some
@@ -75,6 +74,12 @@ class Door:
         # Peers address a name, so their held casts are listed by name.
         self._of_peers = HeldCasts(runtime)
         self._barred: dict[str, set[Peer]] = {}  # the senders of those casts
+
+    def _actor(self, process: Process) -> EndingActor:
+        """Return the record of an actor, and create it at the first use."""
+        if process not in self._actors:
+            self._actors[process] = EndingActor(process, self.terminating)
+        return self._actors[process]
 
     def close(self) -> None:
         """Close the door, and note the promised answers and the work that are inside."""
@@ -172,7 +177,10 @@ class Door:
             self.return_backlog(process, "door_full", is_last=True)
 
     def _call_releases(self, process: Process, peer: Peer) -> bool:
-        """Return whether a call takes the held casts in: all are deferred, or it is awaited."""
+        """Return whether a peer's call releases the held casts.
+
+        It does if all of them came from the mailbox, or if a handler awaits that peer.
+        """
         held = len(self._of_peers.queue(process.name))
         return held == self._actor(process).deferred or self._answers_awaited(peer) > 0
 
@@ -254,13 +262,17 @@ class Door:
         """
         if process.name.startswith("_"):
             return False
-        return bool(self._actor(process).deferred) or any(
+        actor = self._actors.get(process)
+        return bool(actor and actor.deferred) or any(
             type(r) is not Own if r[m.KIND] == m.CAST else id(r) in self._calls
             for r in process.work()
         )
 
     def busy(self, but: Collection[trio.lowlevel.Task]) -> list[Process]:
-        """Return the actors that have work, except those of some tasks; forget the others."""
+        """Return the actors that have work, and stop tracking all others.
+
+        An actor does not count if one of the tasks in `but` runs in its tree.
+        """
         others = (p for p in self._busy if not any(map(p.has_in_tree, but)))
         self._busy = dict.fromkeys(filter(self.has_work, others))
         return list(self._busy)
@@ -300,7 +312,7 @@ class Door:
 
     def admit_next(self, process: Process) -> bool:
         """Let an actor begin a deferred cast if it has no other; return whether it had some."""
-        if not (actor := self._actor(process)).deferred:
+        if not ((actor := self._actors.get(process)) and actor.deferred):
             return False
         if actor.is_between_casts():
             actor.deferred -= 1
@@ -312,10 +324,14 @@ class Door:
     # Held work enters.
 
     def release(self, process: Process, what: HeldWork) -> None:
-        """Let in work that is held for an actor; if it has ended, to be returned or counted."""
+        """Let in work that is held for an actor.
+
+        If the actor has ended, the caller then returns these messages or counts them as lost.
+        """
         if not self.is_closed:
             return
-        actor = self._actor(process)
+        # Each entity comes here when it stops. A stored record would keep it in memory.
+        actor = self._actors.get(process) or EndingActor(process, self.terminating)
         if what != "peers":
             self._with_own.pop(process, None)
             actor.release_own()
@@ -331,8 +347,8 @@ class Door:
     def release_awaited(self) -> None:
         """Let in what is held for actors that may now be waiting for it.
 
-        An idle actor also gets a peer's casts if handlers await as many answers of that peer,
-        since the casts may be callbacks.
+        An idle actor also gets a peer's casts if handlers await at least one answer from that
+        peer for each held cast, since the casts may be callbacks.
         """
         awaited = cache(self._answers_awaited)
         for actor in self._with_held_work():

@@ -85,7 +85,10 @@ class EndingActor:
         return goes_on and bool(self._terminating)
 
     def awaits_message(self, event: str = "") -> bool:
-        """Return whether it may wait for a message. A concurrent one would only add work."""
+        """Return whether it may wait for a message.
+
+        A message for a concurrent handler never counts, because it only adds work.
+        """
         handler = self.process.declared_handlers.get(event)
         if (handler and handler.concurrent) or self.is_cut_off():
             return False
@@ -124,7 +127,7 @@ class EndingActor:
         return chain(self.process.mailbox.queue, handlers.waiting() if handlers else ())
 
     def defer(self) -> list[Item]:
-        """Remove and return the peers' casts at the end of its mailbox, the first time."""
+        """Remove and return the peers' casts at the end of its mailbox; none if it defers already."""
         process, is_named = self.process, is_named_actor(self.process.name)
         if self.deferred is not None or process.stop_request or not is_named:
             return []

@@ -57,7 +57,8 @@ class StepGuard:
     """Declares the undo of one step, and shields its tries.
 
     Attributes:
-        is_final: Whether the step is marked, or will be. A child stays as it was started.
+        is_final: Whether the step is marked, or will be. Changing `final=` does not affect a
+            child that has started.
     """
 
     def __init__(self, runner: StepRunner, policy: UndoPolicy, name: str) -> None:
