@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final, cast as typed
 import trio
 
 from clusterkit.entities.passivation import update_usage
-from clusterkit.sagas.waits.rest import SETTLED
+from clusterkit.sagas.waits.waiting_verbs import SETTLED
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator

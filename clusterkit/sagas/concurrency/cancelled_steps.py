@@ -19,7 +19,7 @@ import trio
 from clusterkit.clock import SECOND
 from clusterkit.sagas.children.outbox import cancel_child, is_given_up
 from clusterkit.sagas.lifecycle import ASK, HURRY
-from clusterkit.sagas.waits.rest import SETTLED
+from clusterkit.sagas.waits.waiting_verbs import SETTLED
 from clusterkit.store.tasks.step_notes import Notes
 from clusterkit.store.tasks.step_rows import CANCELLED, Step
 
@@ -97,7 +97,7 @@ class CancelledSteps:
         """Store the cancellations before the task can be parked."""
 
         def check() -> None:
-            if self._new and self._waits.rest.is_waiting:
+            if self._new and self._waits.verbs.is_waiting:
                 self._commits.queue(self.take())
             elif self._new:
                 self._store_when_waiting()

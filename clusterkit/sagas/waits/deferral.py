@@ -14,7 +14,7 @@ from clusterkit.sagas import attempts
 
 if TYPE_CHECKING:
     from clusterkit.sagas.steps.commits import StepCommits
-    from clusterkit.sagas.waits.rest import WaitingVerbs
+    from clusterkit.sagas.waits.waiting_verbs import WaitingVerbs
 
 
 class MoveDeferral:
@@ -24,8 +24,8 @@ class MoveDeferral:
         has_deferred: Whether a verb is left to the next host.
     """
 
-    def __init__(self, commits: StepCommits, rest: WaitingVerbs) -> None:
-        self._commits, self._rest, self._runtime = commits, rest, commits.runtime
+    def __init__(self, commits: StepCommits, verbs: WaitingVerbs) -> None:
+        self._commits, self._verbs, self._runtime = commits, verbs, commits.runtime
         self.has_deferred = False
         self._woken: trio.Event | None = None
 
@@ -36,14 +36,14 @@ class MoveDeferral:
             Only the end of the run ends the wait. Otherwise a deploy would make a timeout
             around the step expire.
         """
-        self._rest.waiting[name] = None
-        self._rest.note_change()
+        self._verbs.waiting[name] = None
+        self._verbs.note_change()
         self.has_deferred = True
         try:
             await self._outlast_move()
         finally:
             self.has_deferred = self._commits.is_entity_leaving
-        self._rest.resume(name)
+        self._verbs.resume(name)
 
     async def defer_end(self) -> None:
         """Leave the method's end to the next host, if a timer may have beaten a deferred verb."""

@@ -103,7 +103,7 @@ async def test_a_try_begins_only_until_the_deadline_of_its_block(
 @pytest.mark.long
 async def test_no_deadline_passes_early_on_postgres(postgres_url, monkeypatch):
     """The parked tasks get near deadlines by SQL, and wake before them."""
-    monkeypatch.setattr("clusterkit.sagas.waits.rest.SETTLED", 0.01)
+    monkeypatch.setattr("clusterkit.sagas.waits.waiting_verbs.SETTLED", 0.01)
     slack, deadlines, ends = SECOND // 20, {}, {}
 
     async def now():

@@ -61,7 +61,7 @@ async def expect(node, counts):
 @Promise("A stored step never runs again under its name")
 @pytest.mark.long
 async def test_parked_tasks_outlast_a_host_and_leave_no_rows(store_url, monkeypatch):
-    monkeypatch.setattr("clusterkit.sagas.waits.rest.SETTLED", 0.01)
+    monkeypatch.setattr("clusterkit.sagas.waits.waiting_verbs.SETTLED", 0.01)
     CALLS.clear()
     keys = [KEY, "removed", "erased", "cancelled", "due"]
     async with node_with(store_url, entities=[Parcel]) as node:
@@ -136,7 +136,7 @@ class OtherKind(Parcel, kind="letter"):
 async def test_a_deletion_removes_the_tasks_that_its_class_lacks(
     store_url, monkeypatch, classes
 ):
-    monkeypatch.setattr("clusterkit.sagas.waits.rest.SETTLED", 0.01)
+    monkeypatch.setattr("clusterkit.sagas.waits.waiting_verbs.SETTLED", 0.01)
     async with node_with(store_url, entities=[Parcel]) as node:
         for key in KEY, "kept":
             await node.entity(Parcel, key).call(Parcel.send, 600)
