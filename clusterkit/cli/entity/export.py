@@ -46,9 +46,7 @@ async def export_rows(invocation: Invocation) -> None:
         progress.is_shown &= not sys.stdout.isatty()
         with progress:
             try:
-                await _write_pages(
-                    invocation, progress, LineWriter(sys.stdout.fileno())
-                )
+                await _write_pages(progress, LineWriter(sys.stdout.fileno()))
             except OSError as error:
                 if isinstance(error, BrokenPipeError | ClusterError):
                     raise
@@ -60,7 +58,7 @@ async def export_rows(invocation: Invocation) -> None:
             await check_replaceable(path, invocation.name)
             with opened(path) as descriptor:
                 writer = LineWriter(descriptor, compresses=path.suffix.lower() == ".gz")
-                await _write_pages(invocation, progress, writer)
+                await _write_pages(progress, writer)
                 await writer.finish()
         except OSError as error:
             if isinstance(error, ClusterError):  # a timeout is both
@@ -69,18 +67,16 @@ async def export_rows(invocation: Invocation) -> None:
     progress.report(f"{file} lacks those that failed" * bool(progress.counts["failed"]))
 
 
-async def _write_pages(
-    invocation: Invocation, progress: Progress, writer: LineWriter
-) -> None:
-    kind = invocation.name
-    async for page in TablePages(invocation, progress):
+async def _write_pages(progress: Progress, writer: LineWriter) -> None:
+    kind = progress.invocation.name
+    async for page in TablePages(progress):
         lines = {key: line_of(kind, key, row) for key, row in page["rows"]}
         for key, line in lines.items():
             if has_big_integer(line):
                 progress.warn(f"{kind}/{key}", ROUNDED)
         await writer.write([*lines.values()])
         progress.add("exported", len(page["rows"]))
-        await _write_logs(invocation, progress, writer, page)
+        await _write_logs(progress, writer, page)
         if not (progress.counts.total() or page["is_hosted"]):
             raise NoSuchActor(
                 f"the kind {kind} has neither a host nor a stored key; `entities` lists "
@@ -89,11 +85,11 @@ async def _write_pages(
 
 
 async def _write_logs(
-    invocation: Invocation, progress: Progress, writer: LineWriter, page: dict[str, Any]
+    progress: Progress, writer: LineWriter, page: dict[str, Any]
 ) -> None:
     """Write the logs of a page's keys, up to the last numbers that their states had."""
-    kind, current, expected = invocation.name, None, 0
-    async for key, log, last, part in EntryPages(invocation, progress, page):
+    kind, current, expected = progress.invocation.name, None, 0
+    async for key, log, last, part in EntryPages(progress, page):
         lines = [entry_line_of(kind, EntryLine(key, log, *e)) for e in part["entries"]]
         if any(map(has_big_integer, lines)):
             progress.warn(f"{kind}/{key}: log {log:.100}", ROUNDED)

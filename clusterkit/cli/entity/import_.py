@@ -123,7 +123,7 @@ async def _send(invocation: Invocation, spool: Spool, total: int) -> None:
 
         batches = _batches(spool, room)
         while batch := await _next_of(batches):
-            logs = LogImport(invocation, spool, progress, [*batch], room)
+            logs = LogImport(spool, progress, [*batch], room)
             await logs.stage()
             for key, (line, why) in logs.failures.items():
                 fail(line, key, why)

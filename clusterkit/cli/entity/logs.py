@@ -15,7 +15,6 @@ from clusterkit.inspection.operations import EarlierRelease
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from clusterkit.cli.entity.invocation import Invocation
     from clusterkit.cli.entity.progress import Progress
     from clusterkit.cli.entity.row_lines import LogLine
     from clusterkit.cli.entity.spool import Spool
@@ -38,14 +37,8 @@ class LogImport:
     """
 
     def __init__(
-        self,
-        invocation: Invocation,
-        spool: Spool,
-        progress: Progress,
-        keys: list[str],
-        room: int,
+        self, spool: Spool, progress: Progress, keys: list[str], room: int
     ) -> None:
-        self._invocation = invocation
         self._spool = spool
         self._progress = progress
         self._room = room
@@ -101,7 +94,7 @@ class LogImport:
         return log.key not in self.failures and differs == is_staging
 
     async def _send(self, parts: Parts, *, is_staging: bool) -> None:
-        invocation = self._invocation
+        invocation = self._progress.invocation
         try:
             results = await invocation.ask(
                 "import",

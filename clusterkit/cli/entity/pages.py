@@ -10,7 +10,6 @@ from clusterkit.config import Config
 from clusterkit.inspection.operations import EarlierRelease
 
 if TYPE_CHECKING:
-    from clusterkit.cli.entity.invocation import Invocation
     from clusterkit.cli.entity.progress import Progress
 
 MOST_LOGS: Final = 50
@@ -20,10 +19,8 @@ MOST_LOGS: Final = 50
 class TablePages:
     """Iterates over the pages of a table, and counts the keys that they leave out."""
 
-    def __init__(
-        self, invocation: Invocation, progress: Progress, table: str = "states"
-    ) -> None:
-        self._invocation = invocation
+    def __init__(self, progress: Progress, table: str = "states") -> None:
+        self._invocation = progress.invocation
         self._progress = progress
         self._request = {"table": table, "room": Config().max_message}
         self._is_over = False
@@ -54,10 +51,8 @@ class EntryPages:
     a part as `inspection.logs.pages.entry_page` returns it. Each log has at least one part.
     """
 
-    def __init__(
-        self, invocation: Invocation, progress: Progress, page: dict[str, Any]
-    ) -> None:
-        self._invocation = invocation
+    def __init__(self, progress: Progress, page: dict[str, Any]) -> None:
+        self._invocation = progress.invocation
         self._progress = progress
         logs = page["logs"]
         self._wanted = deque([key, *log] for key in logs for log in logs[key])

@@ -26,6 +26,7 @@ class Progress(ProgressLine):
         if_stopped: What a user has to know after an early end.
 
     Attributes:
+        invocation: The command whose outcomes it counts.
         counts: How many there are of each outcome.
         total: What their sum will be; 0 if that is unknown.
     """
@@ -36,14 +37,14 @@ class Progress(ProgressLine):
         super().__init__()
         self.counts = Counter(dict.fromkeys((*outcomes, "failed"), 0))
         self.total = 0
-        self._invocation = invocation
+        self.invocation = invocation
         self._if_stopped = if_stopped
         self._failures: list[dict[str, Any]] = []
         self._warnings: dict[str, int] = {}  # how often each has been repeated
 
     def __str__(self) -> str:
         counts = [counted(n, name) for name, n in self.counts.items() if n]
-        return f"{self._invocation.name}: {', '.join(counts) or 'no keys'}"
+        return f"{self.invocation.name}: {', '.join(counts) or 'no keys'}"
 
     def __enter__(self) -> Self:
         return self
@@ -52,12 +53,12 @@ class Progress(ProgressLine):
         self.close()
         for text, count in self._warnings.items():
             if count:
-                self._invocation.output.note(f"and {count:,} more like this: {text}")
+                self.invocation.output.note(f"and {count:,} more like this: {text}")
         is_expected = isinstance(error, ClusterError) or not isinstance(
             error, Exception
         )
         if error is not None and is_expected and self.counts.total():
-            self._invocation.output.note(f"stopped at {self}; {self._if_stopped}")
+            self.invocation.output.note(f"stopped at {self}; {self._if_stopped}")
 
     def add(self, outcome: str, count: int = 1) -> None:
         """Count an outcome."""
@@ -77,7 +78,7 @@ class Progress(ProgressLine):
         if len(self._failures) < MOST_NAMED:
             self._failures.append({**fields, "error": error})
             self.close()
-            self._invocation.output.note(f"{place}: {error}")
+            self.invocation.output.note(f"{place}: {error}")
         self.add("failed")
 
     def warn(self, place: str, text: str) -> None:
@@ -86,16 +87,16 @@ class Progress(ProgressLine):
             text = "there is a warning beyond those that are shown"
         if text not in self._warnings:
             self.close()
-            self._invocation.output.note(f"{place}: {text}")
+            self.invocation.output.note(f"{place}: {text}")
         self._warnings[text] = self._warnings.get(text, -1) + 1
 
     def fail_key(self, key: str, error: str) -> None:
         """Count and name the failure of a key."""
-        self.fail(f"{self._invocation.name}/{key}", error, key=key)
+        self.fail(f"{self.invocation.name}/{key}", error, key=key)
 
     def skip_key(self, key: str, what: str, reason: str) -> None:
         """Count something of a key that cannot be checked, and name each reason once."""
-        self.warn(f"{self._invocation.name}/{key}", f"did not check {what}: {reason}")
+        self.warn(f"{self.invocation.name}/{key}", f"did not check {what}: {reason}")
         self.add("unchecked")
 
     def report(
@@ -117,7 +118,7 @@ class Progress(ProgressLine):
         Raises:
             Incomplete: There were failures.
         """
-        invocation, failed = self._invocation, self.counts["failed"]
+        invocation, failed = self.invocation, self.counts["failed"]
         if failed > MOST_NAMED:
             invocation.output.note(f"and {failed - MOST_NAMED:,} more")
         text = f"{self}; {remark}" if remark else str(self)

@@ -21,7 +21,7 @@ async def rewrite_rows(invocation: Invocation) -> None:
     """
     outcomes, if_stopped = ("rewritten", "current"), "repeat the command for the rest"
     with Progress(invocation, outcomes, if_stopped) as progress:
-        async for page in TablePages(invocation, progress):
+        async for page in TablePages(progress):
             progress.add("current", page["current"])
             for start in range(0, len(page["keys"]), BATCH):
                 keys = page["keys"][start : start + BATCH]
@@ -31,6 +31,6 @@ async def rewrite_rows(invocation: Invocation) -> None:
                         progress.add(outcome)
                     else:
                         progress.fail_key(key, error)
-            async for *_, part in EntryPages(invocation, progress, page):
+            async for *_, part in EntryPages(progress, page):
                 progress.add("entries", part["rewritten"])
     progress.report("the entries are stored anew" * bool(progress.counts["entries"]))

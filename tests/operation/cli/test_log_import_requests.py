@@ -19,7 +19,7 @@ class Run:
 
     def __init__(self):
         self.values, self.sent, self.shown = {}, [], []
-        self.show = self.shown.append
+        self.invocation, self.show = self, self.shown.append
 
     async def ask(self, _, parts, **values):
         self.sent.append(
@@ -46,7 +46,7 @@ class Run:
         with closing(Spool()) as spool:
             for number, line in enumerate(lines, 1):
                 spool.add(number, line)
-            logs = LogImport(self, spool, self, [*"abc"], room)
+            logs = LogImport(spool, self, [*"abc"], room)
             await logs.stage()
         return logs
 
