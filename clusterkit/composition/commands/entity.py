@@ -1,7 +1,8 @@
-"""The node's part of the command `entity`: one function for each request of a tool."""
+"""The node's part of the command `entity`: it passes a tool's requests on to the hosts."""
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.composition.commands import entity_bulk
@@ -12,13 +13,18 @@ from clusterkit.node.commands.paging import limit_in
 from clusterkit.store.pages import read_kinds
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Mapping
+    from collections.abc import Mapping
 
     from clusterkit.inspection.requester import Requester
     from clusterkit.runtime.runtime import Runtime
     from clusterkit.store.store import Store
 
-    Handler = Callable[[Runtime, Requester, Mapping[str, Any]], Awaitable[Any]]
+_BULK: Final = {
+    "export": entity_bulk.read_page,
+    "check": entity_bulk.read_page,
+    "import": entity_bulk.import_batch,
+    "rewrite": entity_bulk.rewrite_batch,
+}
 
 
 async def run_entity(
@@ -38,10 +44,40 @@ async def run_entity(
     """
     if values["action"] == "kinds":
         return await _kinds(runtime, store, values["name"])
-    handler = _HANDLERS.get(values["action"])
-    if handler is None:
-        raise ConfigError(f"this node does not have `entity {values['action']:.100}`")
-    return await handler(runtime, requester, values)
+    if handler := _BULK.get(values["action"]):
+        return await handler(entity_bulk.KindAsker(runtime, requester, values), values)
+    return await _relay(runtime, requester, values)
+
+
+async def _relay(runtime: Runtime, who: Requester, values: Mapping[str, Any]) -> Any:
+    """Ask a host for the one operation that an action needs."""
+    action, name = values["action"], values["name"]
+    send = partial(ask, runtime, requester=who, timeout=values["timeout"])
+    match action:
+        case "list":
+            page = {
+                "prefix": prefix_in(values),
+                "after": values.get("after"),
+                "limit": limit_in(values),
+            }
+            return await send("list_keys", f"{name}/", page, action=action)
+        case "find":
+            query = {each: values.get(each) for each in ("where", "after")}
+            page = {"limit": limit_in(values), **query}
+            return await send("find_keys", f"{name}/", page, action=action)
+        case "query_words":
+            return await send("query_words", f"{name}/", {}, action="list")
+        case "show":
+            if values.get("is_for_edit"):  # a guard refuses it before the editor opens
+                action = "edit"
+            given = {"whole": values.get("whole")}
+            return await send("show_stored", name, given, action=action)
+        case "edit":
+            given = {n: values.get(n) for n in ("state", "version", "revision")}
+            return await send("edit_stored", name, given, action=action)
+        case "delete" | "end":
+            return await send(action, name, {}, action=action)
+    raise ConfigError(f"this node does not have `entity {action:.100}`")
 
 
 async def _kinds(runtime: Runtime, store: Store, prefix: str) -> list[str]:
@@ -50,75 +86,3 @@ async def _kinds(runtime: Runtime, store: Store, prefix: str) -> list[str]:
     if store.is_configured:
         kinds.update(await store.database().read_in_background(read_kinds))
     return sorted(kind for kind in kinds if kind.startswith(prefix))
-
-
-async def _list(runtime: Runtime, who: Requester, values: Mapping[str, Any]) -> Any:
-    page = {
-        "prefix": prefix_in(values),
-        "after": values.get("after"),
-        "limit": limit_in(values),
-    }
-    values = {**values, "name": f"{values['name']}/"}
-    return await _relay(runtime, who, values, "list_keys", **page)
-
-
-async def _find(runtime: Runtime, who: Requester, values: Mapping[str, Any]) -> Any:
-    page = {name: values.get(name) for name in ("where", "after")}
-    values = {**values, "name": f"{values['name']}/"}
-    return await _relay(
-        runtime, who, values, "find_keys", limit=limit_in(values), **page
-    )
-
-
-async def _words(runtime: Runtime, who: Requester, values: Mapping[str, Any]) -> Any:
-    values = {**values, "name": f"{values['name']}/", "action": "list"}
-    return await _relay(runtime, who, values, "query_words")
-
-
-async def _show(runtime: Runtime, who: Requester, values: Mapping[str, Any]) -> Any:
-    if values.get("is_for_edit"):  # a guard refuses it before the editor opens
-        values = {**values, "action": "edit"}
-    return await _relay(runtime, who, values, "show_stored", whole=values.get("whole"))
-
-
-async def _edit(runtime: Runtime, who: Requester, values: Mapping[str, Any]) -> Any:
-    given = {name: values.get(name) for name in ("state", "version", "revision")}
-    return await _relay(runtime, who, values, "edit_stored", **given)
-
-
-async def _as_it_is(runtime: Runtime, who: Requester, values: Mapping[str, Any]) -> Any:
-    return await _relay(runtime, who, values, values["action"])
-
-
-async def _relay(
-    runtime: Runtime,
-    who: Requester,
-    values: Mapping[str, Any],
-    operation: str,
-    **arguments: Any,
-) -> Any:
-    name, action, timeout = values["name"], values["action"], values["timeout"]
-    return await ask(
-        runtime,
-        operation,
-        name,
-        arguments,
-        requester=who,
-        action=action,
-        timeout=timeout,
-    )
-
-
-_HANDLERS: Final[dict[str, Handler]] = {
-    "list": _list,
-    "find": _find,
-    "query_words": _words,
-    "show": _show,
-    "edit": _edit,
-    "delete": _as_it_is,
-    "end": _as_it_is,
-    "export": entity_bulk.read_page,
-    "check": entity_bulk.read_page,
-    "import": entity_bulk.import_batch,
-    "rewrite": entity_bulk.rewrite_batch,
-}

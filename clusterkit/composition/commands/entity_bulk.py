@@ -34,49 +34,46 @@ _NOT_OF_ONE_KEY: Final = (EarlierRelease, NodeDown, NoSuchActor, StoreDown, Stor
 """Errors that end an action, because further keys would fail alike."""
 
 
-class _Asker:
+class KindAsker:
     """Sends the requests of one command about a kind, in the name of its tool."""
 
     def __init__(
         self, runtime: Runtime, requester: Requester, values: Mapping[str, Any]
     ) -> None:
         self._runtime = runtime
+        self.max_message = runtime.config.max_message
         self._kind = check_name(values["name"], "kind")
         self._terms = {n: values[n] for n in ("action", "timeout")}
         self._terms["requester"] = requester
 
     async def kind(self, operation: str, **arguments: Any) -> Any:
+        """Run an operation on the kind as a whole."""
         name = f"{self._kind}/"
         return await ask(self._runtime, operation, name, arguments, **self._terms)
 
     async def key(self, operation: str, key: str, **arguments: Any) -> Any:
+        """Run an operation on the entity with this key."""
         name = entity_name(self._kind, key)
         return await ask(self._runtime, operation, name, arguments, **self._terms)
 
 
-async def read_page(
-    runtime: Runtime, requester: Requester, values: Mapping[str, Any]
-) -> Any:
+async def read_page(asker: KindAsker, values: Mapping[str, Any]) -> Any:
     """Return a page for `export` or `check`; see `inspection.export_pages.page`."""
-    room = runtime.config.max_message
+    room = asker.max_message
     if type(values.get("room")) is int:
         room = min(room, values["room"])
-    asker, table = _Asker(runtime, requester, values), values.get("table")
-    return await asker.kind(
-        "page_with_logs", table=table, after=values.get("after"), room=room
-    )
+    table, after = values.get("table"), values.get("after")
+    return await asker.kind("page_with_logs", table=table, after=after, room=room)
 
 
-async def import_batch(
-    runtime: Runtime, requester: Requester, values: Mapping[str, Any]
-) -> list[list[Any]]:
+async def import_batch(asker: KindAsker, values: Mapping[str, Any]) -> list[list[Any]]:
     """Write `rows`, a map from keys to data; return the outcome and the error of each.
 
     A key that was written has its warnings in place of an error, one in each line.
     `logs` has the staged logs of these keys. With `parts` it compares or stages entries
     instead; see `inspection.logs.import_`. With neither it only passes middleware for the kind.
     """
-    asker, rows = _Asker(runtime, requester, values), values.get("rows")
+    rows = values.get("rows")
     parts, logs = values.get("parts", {}), values.get("logs", {})
     if not (isinstance(rows, dict) and type(parts) is type(logs) is dict):
         raise ConfigError("`rows`, `parts` and `logs` must map keys to their data")
@@ -113,11 +110,9 @@ async def import_batch(
     ]
 
 
-async def rewrite_batch(
-    runtime: Runtime, requester: Requester, values: Mapping[str, Any]
-) -> Any:
+async def rewrite_batch(asker: KindAsker, values: Mapping[str, Any]) -> Any:
     """Rewrite `keys`, with a result as for `import_batch`; without them, find the next."""
-    asker, keys = _Asker(runtime, requester, values), values.get("keys")
+    keys = values.get("keys")
     if values.get("table") == "entries":
         return await asker.kind("rewrite_entries", wanted=values.get("after"))
     if not isinstance(keys, list):
