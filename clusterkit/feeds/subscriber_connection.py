@@ -186,11 +186,8 @@ class SubscriberConnection:
         found: list[tuple[items.ToWatcher, int]] = []
         for item in cursor.take(room):
             if (size := size_of(item)) > self.item_limit:
-                what = (
-                    "the snapshot"
-                    if isinstance(item, items.FeedSnapshot)
-                    else "an event"
-                )
+                is_snapshot = isinstance(item, items.FeedSnapshot)
+                what = "the snapshot" if is_snapshot else "an event"
                 cursor.end(
                     MessageTooLarge(
                         f"{what} of this feed takes {size:,} bytes, and at most "

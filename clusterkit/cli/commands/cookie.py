@@ -108,7 +108,7 @@ def carry_out_cookie(request: Request, output: Output) -> int:
         raise UsageError("rotate changes a cookie file: give its path instead of -a")
     before = read_cookie_file(path)
     to = destination({**options, "cookie_file": path}, output.note)
-    result = trio.run(_rotate, path, before, to, values, Commands.like(request))
+    result = trio.run(_rotate, request, path, before, to)
     for line in [result_line(result)] if output.as_json else _as_lines(result):
         output.line(line)
     return OK
@@ -121,13 +121,10 @@ def _default_file() -> str:
 
 
 async def _rotate(
-    path: str,
-    before: CookieFile,
-    to: Destination,
-    values: dict[str, Any],
-    commands: Commands,
+    request: Request, path: str, before: CookieFile, to: Destination
 ) -> dict[str, Any]:
     """Take one step of the rotation; return its result."""
+    values, commands = request.values, Commands.like(request)
     after = before.rotated(fresh_cookie())
     step = before.step + 1
     async with open_client(to) as client:

@@ -332,10 +332,7 @@ class RingEffects:
             log(logger, logging.ERROR, "ring_effect_failed", error, effect=kind)
 
     def _send(self, effect: effects.Send, batch: EffectBatch) -> None:
-        self._send_message(effect.to, effect.message)
-
-    def _send_message(self, to: str, message: tuple[Any, ...]) -> bool:
-        return self._sender.send(self.name, to, message)
+        self._sender.send(self.name, effect.to, effect.message)
 
     def _offer_message(self, to: str, message: tuple[Any, ...]) -> bool:
         """Send a state that is handed over, also to members of a former ring."""

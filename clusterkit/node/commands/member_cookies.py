@@ -30,7 +30,11 @@ async def cookie_rows(
         members: Their names.
         timeout: Seconds for each reply.
     """
-    return [_row(a) for a in await _call_all(runtime, members, "cookies", timeout)]
+
+    async def call(member: str) -> Any:
+        return await runtime.call(member, NODE, "cookies", (), {}, timeout)
+
+    return [_row(answer) for answer in await gather(members, call)]
 
 
 async def reload_all(
@@ -48,24 +52,15 @@ async def reload_all(
         NotAllReached: Some members failed, or did not answer; the text names them. The
             others have reloaded.
     """
-    answers = await _call_all(runtime, members, "reload", timeout, force=force)
+
+    async def call(member: str) -> Any:
+        return await runtime.call(member, NODE, "reload", (), {"force": force}, timeout)
+
+    answers = await gather(members, call)
     failures = {a.node: a.error for a in answers if a.error is not None}
     if failures:
         what = [f"{name} ({_reason(error)})" for name, error in failures.items()]
         raise NotAllReached(f"not reloaded: {', '.join(what)}", failures)
-
-
-async def _call_all(
-    runtime: Runtime,
-    members: Sequence[str],
-    event: str,
-    timeout: float,
-    **values: object,
-) -> list[Answer[Any]]:
-    async def call(member: str) -> Any:
-        return await runtime.call(member, NODE, event, (), values, timeout)
-
-    return await gather(members, call)
 
 
 def _row(answer: Answer[Any]) -> dict[str, Any]:
