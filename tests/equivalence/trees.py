@@ -51,10 +51,12 @@ class Tree:
 def playing(folder, world, ignored=(), cache=None):
     """Play a world of the tree in a folder. `cache` keeps its digests, if that tree never changes."""
     scripts = [(HERE / name).read_text() for name in ("recorder.py", "worlds.py")]
+    # Some worlds unpack an old release, and an unpacked tree has no history of its own.
+    variables = {"PYTHONPATH": ROOT, "PYTHONHASHSEED": "0", "GIT_DIR": f"{TOP}/.git"}
     with subprocess.Popen(
         [sys.executable, HERE / "recorder.py", world, *ignored],
         cwd=folder,
-        env=os.environ | {"PYTHONPATH": ROOT, "PYTHONHASHSEED": "0"},
+        env=os.environ | variables,
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         text=True,
