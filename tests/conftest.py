@@ -24,10 +24,12 @@ from tests import builds
 from tests.marks import FULL, LONG
 
 pytest_plugins = [
+    "tests.durations",
     "tests.fronts.kinds.plugin",
     "tests.registrations",
     "tests.remainder",
     "tests.seeds",
+    "tests.selection",
     "tests.store.fixtures",
 ]
 
@@ -56,23 +58,6 @@ if PROFILE == "house":
         providers.is_local_module_file = lambda _path: False
 
 UNIT = Path(__file__).parent / "unit"
-FIRST_CASES = pytest.StashKey()
-
-LONGEST = [
-    "tests/integration/test_guides.py",
-    "tests/durable/releases/test_release_schedules.py",
-    "tests/durable/test_rules.py",
-    "tests/durable/test_upgrade.py",
-    "tests/durable/transactions/test_refunds.py",
-    "tests/durable/batches/test_batch_schedules.py",
-    "tests/store/test_query_plans.py",
-    "tests/durable/test_real_hosts.py",
-    "tests/fronts/tour/test_tour.py",
-    "tests/durable/batches/test_real_batches.py",
-    "tests/durable/test_schedules.py",
-    "tests/docs/test_examples.py",
-]
-"""Files that take minutes in the full run. Those that wait stand between those that compute."""
 
 
 def pytest_addoption(parser):
@@ -122,36 +107,9 @@ def pytest_make_collect_report(collector):
         return (yield)
 
 
-def pytest_itemcollected(item):
-    """Under a mark `…_cases`, move all cases but the first to the next larger run."""
-    has = item.get_closest_marker
-    if has("release_cases") and not _is_first(item, "ci"):
-        item.add_marker("release")
-    if has("full"):
-        item.add_marker("long")
-        return
-    if has("long_cases") and not has("long") and not _is_first(item, "default"):
-        item.add_marker("long")
-    if has("full_cases") and has("long") and not _is_first(item, "long"):
-        item.add_marker("full")
-
-
-def _is_first(item, run):
-    firsts = item.parent.stash.setdefault(FIRST_CASES, {})
-    return firsts.setdefault((item.originalname, run), item) is item
-
-
 def pytest_collection_modifyitems(config, items):
-    """Skip the tests that are marked as long or full, unless they are asked for.
-
-    Workers begin with the longest files, and go on with the others that have long tests,
-    so that all end at the same time.
-    """
+    """Skip the tests that are marked as long or full, unless they are asked for."""
     long = [item for item in items if item.get_closest_marker("long")]
-    if hasattr(config, "workerinput"):
-        places = {item.path: len(LONGEST) for item in long}
-        places |= {config.rootpath / file: n for n, file in enumerate(LONGEST)}
-        items.sort(key=lambda item: places.get(item.path, len(LONGEST) + 1))
     for item in long:
         if item.get_closest_marker("full") and not FULL:
             item.add_marker(pytest.mark.skip(reason="set CLUSTERKIT_TEST_FULL=1"))
@@ -200,8 +158,7 @@ def pytest_runtest_makereport(item):
 def pytest_generate_tests(metafunc):
     """In the full run, run the tests of actors both ways."""
     if FULL and _runs_both_ways(metafunc.definition):
-        marks = [pytest.mark.long, pytest.mark.release]  # a long test has no twin
-        general = pytest.param("general", marks=marks)
+        general = pytest.param("general", marks=pytest.mark.release)
         usual = pytest.param("shortcuts", id=pytest.HIDDEN_PARAM)  # as in the quick run
         metafunc.parametrize("_way", [usual, general], indirect=True)
 

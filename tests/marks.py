@@ -1,12 +1,7 @@
-"""Which tests, cases and seeds belong only to the long run, or only to the full one.
+"""Says whether this is a long or a full run, and gives tests their seeds and stores.
 
-The full run, which CI has, adds what repeats the long run in other ways.
-
-`@pytest.mark.long_cases` keeps the first case of a parametrized test in the default
-run, and makes the others long. `@pytest.mark.full_cases` likewise keeps the first long
-case in the long run, and `@pytest.mark.release_cases` the first case in `.ci/run`.
-`SIMULATED_SEEDS=0-99` gives the tests under `few_seeds`
-more seeds.
+`selection.py` decides which cases each run has.
+`SIMULATED_SEEDS=0-99` gives the tests under `few_seeds` more seeds.
 """
 
 from __future__ import annotations
@@ -35,27 +30,7 @@ def schedule_seeds(sim_seed, count):
     return range(sim_seed * count, (sim_seed + 1) * count)
 
 
-def some_long(cases, *long):
-    """Return the cases, those among `long` marked as long."""
-    assert set(long) < set(cases), "name existing cases, and leave one unmarked"
-    return [
-        pytest.param(case, marks=pytest.mark.long) if case in long else case
-        for case in cases
-    ]
-
-
-def some_full(cases, *full):
-    """Return the cases, those among `full` only for the full run."""
-    assert set(full) < set(cases), "name existing cases, and leave one unmarked"
-    return [
-        pytest.param(case, marks=pytest.mark.full) if case in full else case
-        for case in cases
-    ]
-
-
 also_pooled = pytest.mark.parametrize(
-    "store_url",
-    some_long(["sqlite", "postgres", "pgbouncer"], "pgbouncer"),
-    indirect=True,
+    "store_url", ["sqlite", "postgres", "pgbouncer"], indirect=True
 )
 """Runs a test with `store_url` behind PgBouncer too."""

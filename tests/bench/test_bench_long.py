@@ -13,8 +13,6 @@ import subprocess
 import sys
 from typing import TYPE_CHECKING
 
-import pytest
-
 from . import saga_cost
 from .smoke import RUN, measured
 from .table import times, with_range
@@ -25,7 +23,6 @@ if TYPE_CHECKING:
 SUMMARY = (sys.executable, RUN.with_name("summary.py"))
 
 
-@pytest.mark.full
 def test_benchmark_measures_overload_and_heartbeat(tmp_path: Path) -> None:
     samples = measured("overload,heartbeat", "0.003", tmp_path / "numbers.json")
     assert samples["ov_lost"] == [0]
@@ -34,7 +31,6 @@ def test_benchmark_measures_overload_and_heartbeat(tmp_path: Path) -> None:
     )
 
 
-@pytest.mark.full
 def test_summary_has_a_figure_of_clusterkit_in_each_row(tmp_path: Path) -> None:
     run = subprocess.run(
         [*SUMMARY, "--scale=0.002", "--runs=1", "--rounds=1"],
@@ -58,7 +54,6 @@ def test_summary_has_a_figure_of_clusterkit_in_each_row(tmp_path: Path) -> None:
     assert "musts hold" in verdicts
 
 
-@pytest.mark.long
 def test_summary_writes_no_figure_of_fewer_than_three_runs() -> None:
     run = subprocess.run(
         [*SUMMARY, "--write", "--runs=2"], check=False, capture_output=True, text=True
@@ -72,7 +67,6 @@ def test_a_figure_is_the_median_of_its_runs_with_their_range() -> None:
     assert with_range([838, 838, 838]) == "838"
 
 
-@pytest.mark.long
 def test_the_saga_whose_cost_is_counted_ends(tmp_path: Path) -> None:
     url = f"sqlite:///{tmp_path}/store.db"
     asyncio.run(asyncio.wait_for(saga_cost.run(url, sagas=1, steps=3), 60))

@@ -7,8 +7,6 @@ import sys
 from importlib.util import find_spec
 from pathlib import Path
 
-import pytest
-
 from .smoke import measured
 
 FRONTS = Path(__file__).with_name("fronts.py")
@@ -16,7 +14,6 @@ PEERS = "clusterkit,-seal,-resume,-lanes,-poll,+tls"
 WORKLOADS = "W1,W2,W3,W4,W5,W6"
 
 
-@pytest.mark.full
 def test_benchmark_prints_every_workload_of_clusterkit(tmp_path: Path) -> None:
     samples = measured(WORKLOADS, "0.01", tmp_path / "numbers.json", PEERS)
     assert {key[:2] for key in samples} == {
@@ -24,7 +21,6 @@ def test_benchmark_prints_every_workload_of_clusterkit(tmp_path: Path) -> None:
     }
 
 
-@pytest.mark.full
 def test_fronts_are_measured_beside_trio() -> None:
     run = subprocess.run(
         [sys.executable, FRONTS, "--rounds=1", "--calls=64"],
@@ -45,7 +41,6 @@ def test_fronts_are_measured_beside_trio() -> None:
     assert ({*callers.values()}, {*handlers.values()}) == ({4}, {6})
 
 
-@pytest.mark.full
 def test_benchmark_of_entities_prints_its_rows():
     command = [
         sys.executable,

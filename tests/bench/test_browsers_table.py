@@ -3,12 +3,9 @@
 import subprocess
 import sys
 
-import pytest
-
 from tests.bench.processes import ROOT
 
 
-@pytest.mark.full
 def test_connections_of_one_worker_are_measured():
     options = ["--tabs=20", "--events=10", "--rounds=1"]
     words = [sys.executable, "-m", "tests.bench.browsers", *options]

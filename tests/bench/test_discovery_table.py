@@ -10,12 +10,9 @@ import subprocess
 import sys
 from pathlib import Path
 
-import pytest
-
 HERE = Path(__file__).parent
 
 
-@pytest.mark.full
 def test_two_and_ten_nodes_find_each_other_as_they_must(tmp_path):
     numbers = tmp_path / "discovery.json"
     done = subprocess.run(

@@ -3,12 +3,9 @@
 import subprocess
 import sys
 
-import pytest
-
 from tests.bench.processes import ROOT
 
 
-@pytest.mark.long
 def test_durable_calls_are_measured_both_ways():
     options = ["--sqlite", "--seconds", "0.02", "--rounds", "1"]
     options += ["--only", "D2k,reads,transfers"]

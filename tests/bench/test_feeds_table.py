@@ -3,12 +3,9 @@
 import subprocess
 import sys
 
-import pytest
-
 from tests.bench.processes import ROOT
 
 
-@pytest.mark.full
 def test_feeds_are_measured_beside_streams():
     options = ["--seconds", "0", "--rounds", "1", "--watchers", "4", "--keys", "20"]
     words = [sys.executable, "-m", "tests.bench.feeds", *options, "--only", "rate,keys"]

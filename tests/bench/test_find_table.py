@@ -1,10 +1,7 @@
 """The table of indexes, in its shortest form."""
 
-import pytest
-
 from tests.bench.find import measure
 
 
-@pytest.mark.long
 def test_pages_and_commits_are_measured():
     assert len(measure("sqlite", 1_000, 0, rounds=1)) == 8

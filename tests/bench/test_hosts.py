@@ -1,13 +1,10 @@
 """The benchmark of many hosts, in a small ring with a partial mesh. Its times are virtual."""
 
-import pytest
-
 from clusterkit.testing import simulate
 from tests.bench.hosts import Cluster
 from tests.sim.partial_mesh import PARTIAL
 
 
-@pytest.mark.full
 def test_twice_the_hosts_join_with_at_most_five_times_the_bytes():
     sent = {}
     for size in 12, 24:
@@ -22,7 +19,6 @@ def test_twice_the_hosts_join_with_at_most_five_times_the_bytes():
     assert sent[24] <= 5 * sent[12]
 
 
-@pytest.mark.full
 def test_hosts_keep_their_counters_through_a_partition_and_restarts():
     async def main(sim):
         cluster = Cluster(sim, 8, PARTIAL)

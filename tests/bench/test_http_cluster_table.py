@@ -7,10 +7,7 @@ import sys
 from math import log2
 from pathlib import Path
 
-import pytest
 
-
-@pytest.mark.long
 def test_a_small_cluster_is_as_fast_as_it_is_said_to_be():
     program = Path(__file__).with_name("http_cluster.py")
     words = [sys.executable, str(program), "--sizes", "8", "--monitors", "0,1"]

@@ -15,7 +15,6 @@ import pytest
 HERE = Path(__file__).parent
 
 
-@pytest.mark.full
 def test_six_nodes_hold_what_membership_must(tmp_path):
     picture, numbers = tmp_path / "membership.svg", tmp_path / "membership.json"
     done = subprocess.run(

@@ -6,10 +6,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-import pytest
 
-
-@pytest.mark.full
 def test_each_worker_takes_calls():
     program = Path(__file__).with_name("workers.py")
     options = ["--workers", "2", "--rounds", "1", "--calls", "40"]

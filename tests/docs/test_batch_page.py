@@ -71,20 +71,17 @@ def test_the_page_shows_the_whole_file(block):
     assert block.text == (ROOT / block.file).read_text()
 
 
-@pytest.mark.long
 @pytest.mark.usefixtures("folder")
 def test_the_public_task_prints_its_result():
     assert output_of("mail.py") == "sent to ann@example.com\n"
 
 
-@pytest.mark.long
 @pytest.mark.timeout(300)
 @pytest.mark.usefixtures("folder")
 def test_the_test_of_the_page_passes():
     assert "1 passed" in output_of("-m", "pytest")
 
 
-@pytest.mark.long
 @simulated(seeds=[0])
 async def test_the_model_sees_the_rate_the_pause_and_the_cancel(sim, example):
     asked, refused = [], []
@@ -164,7 +161,6 @@ def summaries(page):
     return sorted((row["name"], row["text"]) for row in rows)
 
 
-@pytest.mark.long
 @pytest.mark.timeout(300)
 @pytest.mark.skipif(
     PROGRAM is None and not os.environ.get("CI"),

@@ -149,7 +149,6 @@ def test_pip_gets_the_pins_to_install_and_to_build(checkout: Checkout) -> None:
     assert checkout.uses("hatchling==") == 2
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("name", ["pyproject.toml", ".ci/constraints.txt"])
 def test_changed_requirements_are_installed(checkout: Checkout, name: str) -> None:
     checkout.cli("ping")
@@ -171,7 +170,6 @@ def test_set_up_for_tests_serves_the_command_line(checkout: Checkout) -> None:
     assert (checkout.uses("-m venv"), checkout.uses("-m pip")) == (1, 1)
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("machine", ["flock", "no flock"])
 def test_two_first_runs_at_once_make_one_environment(
     checkout: Checkout, tmp_path: Path, machine: str

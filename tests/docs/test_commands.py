@@ -38,34 +38,29 @@ LANGUAGES = {"sh", "console", "ini"}
 LINES = [b for page in PAGES for b in blocks(page) if b.language in LANGUAGES]
 
 
-@pytest.mark.long
 def test_without_a_network_the_remedy_is_named(first_run: FirstRun) -> None:
     assert first_run.offline.returncode == 2
     assert "PIP_INDEX_URL" in first_run.offline.stderr
     assert first_run.offline.stdout == ""
 
 
-@pytest.mark.long
 def test_two_first_runs_at_once_both_succeed(first_run: FirstRun) -> None:
     printed = [(run.returncode, run.stdout) for run in first_run.together]
     assert printed == [(0, f"{VERSION}\n")] * 2
 
 
-@pytest.mark.long
 def test_the_package_has_the_version_of_the_code(first_run: FirstRun) -> None:
     show = "from importlib.metadata import version; print(version('clusterkit'))"
     run = first_run.checkout.run(".venv/bin/python", "-c", show)
     assert run.stdout == f"{clusterkit.__version__}\n"
 
 
-@pytest.mark.long
 def test_set_up_runs_the_checkout_itself(first_run: FirstRun) -> None:
     where = "import clusterkit; print(clusterkit.__file__)"
     run = first_run.checkout.run(".venv/bin/python", "-c", where)
     assert run.stdout.startswith(str(first_run.checkout.path))
 
 
-@pytest.mark.long
 def test_the_page_of_the_package_has_no_relative_links(first_run: FirstRun) -> None:
     text = "metadata('clusterkit')['Description']"
     show = f"from importlib.metadata import metadata; print({text})"
@@ -77,7 +72,6 @@ def test_the_page_of_the_package_has_no_relative_links(first_run: FirstRun) -> N
     assert [t for t in targets if not t.startswith("https://")] == []
 
 
-@pytest.mark.long
 def test_the_first_screen_of_the_readme_works(
     first_run: FirstRun, tmp_path: Path
 ) -> None:
@@ -86,8 +80,6 @@ def test_the_first_screen_of_the_readme_works(
         newcomer.follow(screen)
 
 
-@pytest.mark.full_cases
-@pytest.mark.long
 @pytest.mark.parametrize("page", FOLLOWED)
 def test_newcomer_can_follow(page: str, first_run: FirstRun, tmp_path: Path) -> None:
     newcomer = Follower(first_run.checkout, tmp_path)

@@ -30,7 +30,6 @@ class Cart(DurableEntity[int], kind="cart"):
         raise NotImplementedError
 
 
-@pytest.mark.long
 @pytest.mark.timeout(240)
 async def test_workers_restart_one_by_one_under_load(run, home):  # noqa: F811
     code = home / "shop.py"

@@ -15,7 +15,6 @@ from .releases import opened, release
 DEPLOY = "how-to/deploy-a-change.md"
 
 
-@pytest.mark.long
 @few_seeds
 async def test_rollback_reads_unchanged_keys_and_the_next_version_all(sim, load):
     page = load(DEPLOY, "class OldWallet")
@@ -64,7 +63,6 @@ class OldCart(Entity, kind="cart"):
         await self.save()
 
 
-@pytest.mark.long
 @few_seeds
 async def test_entity_becomes_durable(sim, load):
     cart = opened(load("reference/stored-data.md", "class Basket").Cart)

@@ -6,8 +6,6 @@ import re
 
 import pytest
 
-from tests.marks import some_long
-
 from .checkouts import ROOT, run_python
 from .pages import PAGES, name_of
 
@@ -150,24 +148,13 @@ PROGRAMS = sorted(p for p in EXAMPLES.glob("*.py") if p.name not in IMPORTED)
 
 STORED = ["bank_day.py", "cart.py"]
 
-SLOW = [
-    EXAMPLES / f"{name}.py"
-    for name in ("cart", "master", "orders", "pressure", "simulate", "outage")
-]
-SLOW += [
-    EXAMPLES / f"{n}.py" for n in ("bank_crashes", "checkout_outage", "trip_cancels")
-]
 
-
-@pytest.mark.long
-@pytest.mark.parametrize("example", some_long(PROGRAMS, *SLOW), ids=lambda p: p.name)
+@pytest.mark.parametrize("example", PROGRAMS, ids=lambda p: p.name)
 def test_example_prints_what_it_should(example) -> None:
     check_printed(example)
 
 
-@pytest.mark.full_cases
-@pytest.mark.long_cases
-@pytest.mark.parametrize("name", some_long(["limiter.py", *STORED], *STORED))
+@pytest.mark.parametrize("name", ["limiter.py", *STORED])
 def test_example_runs_on_each_store(name, store_url) -> None:
     check_printed(EXAMPLES / name, store_url)
 
@@ -188,7 +175,6 @@ def check_printed(example, *arguments) -> None:
     assert re.fullmatch(expected, run.stdout), run.stdout
 
 
-@pytest.mark.long
 def test_commands_that_run_an_example_use_the_virtual_environment() -> None:
     commands = [
         (name_of(page), command)

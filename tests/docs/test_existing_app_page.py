@@ -19,7 +19,6 @@ PAGE = ROOT / "docs" / "how-to" / "sqlalchemy-and-django.md"
 REFERENCE = ROOT / "docs" / "reference" / "transactions.md"
 SHOP = ROOT / "docs" / "examples" / "web" / "shop"
 
-pytestmark = pytest.mark.long
 
 MODELS = """
 import uuid

@@ -102,7 +102,6 @@ def test_the_picture_of_the_floors_has_every_package():
     assert drawn() == packages - {"."}
 
 
-@pytest.mark.long
 def test_the_shares_of_a_ring_are_as_told():
     text = (DOCS / "explanation" / "ring.md").read_text()
     table = re.findall(r"^\| (\d+) \| ([\d.]+) % \| ([\d.]+) % \|$", text, re.MULTILINE)

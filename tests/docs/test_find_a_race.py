@@ -42,7 +42,6 @@ def texts(picture):
     return {without_numbers(text.text) for text in found}
 
 
-@pytest.mark.long
 def test_race_is_found_and_drawn(tmp_path):
     save(tmp_path, PROGRAM, TEST)
     printed = run_test(tmp_path)
@@ -52,13 +51,11 @@ def test_race_is_found_and_drawn(tmp_path):
     assert texts(picture) == texts(PICTURE), f"copy {picture} to {PICTURE}"
 
 
-@pytest.mark.long
 def test_mended_program_passes(tmp_path):
     save(tmp_path, PROGRAM, TEST, MENDED)
     assert "1 passed" in run_test(tmp_path)
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("program", [PROGRAM, MENDED], ids=str)
 def test_program_type_checks(program, tmp_path):
     save(tmp_path, program, TEST)

@@ -5,7 +5,6 @@ from functools import partial
 from pathlib import Path
 from runpy import run_path
 
-import pytest
 import trio
 
 from clusterkit import Rejected
@@ -15,7 +14,6 @@ EXAMPLE = run_path(str(Path(__file__).parents[2] / "docs/examples/inbox.py"))
 Inbox = EXAMPLE["Inbox"]
 
 
-@pytest.mark.long
 @simulated(seeds=[0, 1])
 async def test_a_message_is_sent_wherever_it_meets_the_end_of_a_run(sim):
     sent, expected = {}, []

@@ -33,7 +33,6 @@ async def numbers(ref, log, **arguments):
     return [entry.number for entry in await ref.read(log, **arguments)]
 
 
-@pytest.mark.long
 @simulated
 async def test_pages_and_trim(sim, statement):
     cls = statement.Account
@@ -50,7 +49,6 @@ async def test_pages_and_trim(sim, statement):
     assert await numbers(ann, cls.movements) == [5, 6, 7]
 
 
-@pytest.mark.long
 @simulated
 async def test_an_old_entry_migrates_and_an_old_caller_refuses_a_new_one(
     sim,
@@ -76,7 +74,6 @@ async def test_an_old_entry_migrates_and_an_old_caller_refuses_a_new_one(
         await caller.entity(old, "ann").read(old.movements)
 
 
-@pytest.mark.long
 @simulated
 async def test_a_list_moves_into_a_log_once(sim, load):
     page = load("reference/stored-data.md", "class Ticket")
@@ -93,7 +90,6 @@ async def test_a_list_moves_into_a_log_once(sim, load):
         await sim.crash(name)
 
 
-@pytest.mark.long
 async def test_the_report_in_sql(store_url, statement):
     if "://" not in store_url and sqlite3.sqlite_version_info < (3, 38):
         pytest.skip("this SQLite lacks ->>")

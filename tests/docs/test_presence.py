@@ -6,7 +6,6 @@ import trio
 from tests.marks import few_seeds
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("end", ["stop", "crash"])
 @few_seeds
 async def test_names_stay_through_a_move_and_the_absent_go(sim, load, end):

@@ -81,7 +81,6 @@ def mode(path):
     return stat.S_IMODE(path.stat().st_mode)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("written", "saved", "other"),
     [
@@ -129,7 +128,6 @@ async def test_postgres_is_restored(postgres, tmp_path, written, saved, other):
     assert [await get(url) for url in urls] == ["backed up"] * len(urls)
 
 
-@pytest.mark.long
 @pytest.mark.skipif(
     not shutil.which("sqlite3") and not os.environ.get("CI"),
     reason="apt-get install sqlite3",
@@ -209,7 +207,6 @@ def servers(postgres):
         yield three
 
 
-@pytest.mark.long
 async def test_a_failover_under_load_loses_no_answered_call(servers, tmp_path, caplog):
     db1, db2, db3 = servers
     hosts = (f"{quote(str(db.folder), safe='')}:{PORT}" for db in servers)
@@ -256,8 +253,6 @@ async def test_a_failover_under_load_loses_no_answered_call(servers, tmp_path, c
             assert await host.entity(Till, key).call(Till.add) > totals[-1]
 
 
-@pytest.mark.full_cases
-@pytest.mark.long
 @pytest.mark.parametrize("poolers", ["one for each server", "only one"])
 async def test_a_failover_behind_poolers(postgres, pgbouncer_program, poolers):
     with (
@@ -278,7 +273,6 @@ async def test_a_failover_behind_poolers(postgres, pgbouncer_program, poolers):
             assert await node.store.table("t").get("a") == {1, 2}
 
 
-@pytest.mark.long
 async def test_nodes_work_behind_the_pooler(postgres, pgbouncer_program):
     parser = configparser.ConfigParser()
     parser.read_string(POOLER)

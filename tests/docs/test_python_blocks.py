@@ -11,8 +11,6 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.marks import some_long
-
 from .checkouts import ROOT, run_python
 from .pages import PAGES, blocks
 
@@ -26,9 +24,6 @@ QUOTED = [block for block in BLOCKS if block.file]
 PYTHON = [block for block in BLOCKS if not block.saved_as]
 RUN = [b for b in PYTHON if not b.file and (b.is_program or b.is_test_file)]
 FRAGMENTS = [block for block in PYTHON if not block.file and block not in RUN]
-SLOW = [
-    b for b in RUN if b.page.endswith(("background-tasks.md", "deploy-a-change.md"))
-]
 
 EXAMPLES = ROOT / "docs" / "examples"
 CACHE = ROOT / ".mypy_cache" / "docs"
@@ -53,8 +48,7 @@ def test_quoted_block_is_in_its_file(block: Block) -> None:
     assert block.text in (ROOT / block.file).read_text()
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("block", some_long(RUN, *SLOW), ids=str)
+@pytest.mark.parametrize("block", RUN, ids=str)
 def test_whole_program_runs(block: Block, tmp_path: Path) -> None:
     file = tmp_path / "test_program.py"
     file.write_text(block.text)
@@ -71,7 +65,6 @@ def test_fragment_compiles(block: Block) -> None:
     compile(block.text, str(block), "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT)
 
 
-@pytest.mark.long
 @pytest.mark.timeout(360)
 def test_newcomers_code_type_checks(tmp_path: Path) -> None:
     module = tmp_path / "fragments.py"

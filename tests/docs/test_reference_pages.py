@@ -30,7 +30,6 @@ def test_the_committed_page_is_what_the_code_says(file):
     )
 
 
-@pytest.mark.full
 @pytest.mark.timeout(360)
 def test_the_plain_api_is_what_the_code_says(tmp_path):
     run = run_python("docs/_site/plain_api.py", str(tmp_path))

@@ -7,8 +7,6 @@ import sqlite3
 import sys
 from contextlib import closing
 
-import pytest
-
 from .checkouts import ROOT, Checkout, script
 from .follower import Follower, commands
 from .pages import blocks
@@ -16,7 +14,6 @@ from .pages import blocks
 PAGE = ROOT / "docs" / "how-to" / "repair-an-entity.md"
 
 
-@pytest.mark.long
 def test_a_stuck_order_is_repaired_and_its_customer_erased(tmp_path):
     typed = [c for b in blocks(PAGE) if b.language == "sh" for c in commands(b.text)]
     assert all(" 7022 " in command for command in typed)  # the follower replaces it

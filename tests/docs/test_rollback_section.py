@@ -6,8 +6,6 @@ import trio
 from clusterkit import DurableEntity, TaskRun, call, saga
 from clusterkit.testing import simulated
 
-pytestmark = pytest.mark.long
-
 
 def release(acted, *steps, version=1):
     """Return a class whose saga does these steps, waits for an hour, and ships."""

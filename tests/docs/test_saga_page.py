@@ -54,7 +54,6 @@ def shop(load):
     return SimpleNamespace(Order=example.Order, Payments=example.FlakyPayments)
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("delay", [timedelta(0), DAY], ids=["early", "parked"])
 @pytest.mark.parametrize(
     ("verdict", "status", "booked"),
@@ -105,7 +104,6 @@ async def test_outage_logs_retries_and_no_crash(sim, shop, caplog):
 WHOLE = ["car", "hotel", "seat", "ticket"]
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("seconds", "status", "booked"),
     [(1, "undone", []), (3, "booked", WHOLE), (5, "booked", WHOLE)],
@@ -127,7 +125,6 @@ async def test_cancel_undoes_a_trip_until_its_ticket(
     assert not warnings_in(caplog)
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("failing", "error"),
     [("car", Rejected), ("car", ConnectionError), ("ticket", Rejected)],
@@ -153,7 +150,6 @@ async def test_a_trip_that_fails_is_undone(sim, load, failing, error):
     assert len(agency.voided) >= 2
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("seconds", [3, 1, 5, 60])
 @one_seed
 async def test_a_cancelled_parcel_is_paid_or_never_shipped(sim, load, seconds, caplog):
@@ -185,7 +181,6 @@ def test_adapter_has_under_a_hundred_lines() -> None:
     assert len((EXAMPLES / "agent" / "adapter.py").read_text().splitlines()) < 100
 
 
-@pytest.mark.long
 def test_agent_outlives_two_kills() -> None:
     example = EXAMPLES / "agent" / "support_crashes.py"
     run = run_python(example, PYDANTIC_AI_NO_VERSION_CHECK="1")
@@ -226,7 +221,6 @@ def agent(load):
 REFUND = ("refund", {"order": "7", "cents": 500})
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("is_denied", [True, False], ids=["denied", "expired"])
 @one_seed
 async def test_agent_refunds_nothing_without_an_approval(sim, agent, is_denied):
@@ -241,7 +235,6 @@ async def test_agent_refunds_nothing_without_an_approval(sim, agent, is_denied):
     assert shop.refunds == []
 
 
-@pytest.mark.long
 @one_seed
 async def test_agent_keeps_parallel_results_and_errors_while_parked(sim, agent, load):
     busy = load("pydantic_ai").ModelHTTPError(503, "script")
@@ -257,7 +250,6 @@ async def test_agent_keeps_parallel_results_and_errors_while_parked(sim, agent, 
     assert shop.refunds == [("7", 500)]
 
 
-@pytest.mark.long
 @one_seed
 async def test_agent_fails_on_a_request_that_no_retry_mends(sim, agent, load):
     too_long = load("pydantic_ai").ModelHTTPError(400, "script")

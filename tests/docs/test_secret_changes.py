@@ -19,7 +19,7 @@ from .checkouts import ROOT, Checkout, clean_environment
 from .follower import RUN, Follower, commands, steps
 from .terminal import TIMEOUT, Terminal
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.timeout(300)
 
 PYTHON = shlex.quote(sys.executable)
 CLIENTS = shlex.quote(str(Path(__file__).with_name("lasting_clients.py")))

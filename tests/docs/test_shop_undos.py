@@ -12,8 +12,6 @@ from clusterkit.testing import simulated
 
 from .checkouts import ROOT
 
-pytestmark = pytest.mark.long
-
 
 @pytest.fixture
 def shop(monkeypatch, own_names):

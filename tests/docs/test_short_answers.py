@@ -27,7 +27,6 @@ def readable(cls):
     return Readable
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("end", ["stop", "crash"])
 @once
 async def test_all_nodes_share_one_lobby_that_outlives_its_host(sim, load, end):
@@ -43,7 +42,6 @@ async def test_all_nodes_share_one_lobby_that_outlives_its_host(sim, load, end):
     assert await page.enter(other, "cy") == ["ann", "bob", "cy"]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("store", ["db", None])
 @once
 async def test_a_plain_entity_ends_when_idle_or_finished(sim, load, store):
@@ -80,7 +78,6 @@ async def test_a_timer_repeats(sim, load, capsys):
     assert capsys.readouterr().out == "tick\n" * 3
 
 
-@pytest.mark.long
 @once
 async def test_a_renewal_returns_to_the_31st(sim, load):
     cls = readable(load(REMINDERS, "class Membership").Membership)
@@ -118,7 +115,6 @@ async def test_only_the_last_day_is_in_each_month(sim, line, days):
     assert due == days
 
 
-@pytest.mark.long
 @once
 async def test_a_burst_of_edits_is_indexed_once(sim, load, capsys):
     cls = load(REMINDERS, "class Draft").Draft

@@ -39,7 +39,6 @@ def test_the_pages_name_the_errors_that_use_up_tries():
     assert {page: parts for page, parts in found.items() if parts} == {}
 
 
-@pytest.mark.long
 def test_the_examples_docstrings_and_the_demo_name_them():
     paths = [*(ROOT / "docs").rglob("*.py"), *(ROOT / "clusterkit").rglob("*.py")]
     sources = [path.read_text("utf-8") for path in paths]

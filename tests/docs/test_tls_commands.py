@@ -28,7 +28,6 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return made
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("name", ["foo", "tool"])
 def test_strict_verification_accepts_the_certificates(folder: Path, name: str) -> None:
     """Python 3.13 verifies like this by default."""

@@ -19,7 +19,7 @@ from .checkouts import ROOT, Checkout, clean_environment, run_python
 from .follower import Follower, commands
 from .pages import blocks
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.timeout(300)
 
 README = ROOT / "README.md"
 STEPS = [
@@ -70,7 +70,6 @@ def test_the_nodes_of_the_readme_meet_and_answer_a_call_at_the_prompt(reader):
     reader.follow(actors)
 
 
-@pytest.mark.full
 @pytest.mark.parametrize(
     "reader", [{"PYTEST_PLUGINS": "pytest_trio.plugin"}], indirect=True
 )

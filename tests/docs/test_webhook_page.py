@@ -85,7 +85,6 @@ def test_the_page_states_the_bounds_of_a_line():
     assert f"When {MAX_BACKLOG:,} wait" in text
 
 
-@pytest.mark.long
 @once
 async def test_each_endpoint_has_its_own_order_and_rate(sim, service):
     await service.start(sim, "acme", "zeta")
@@ -99,7 +98,6 @@ async def test_each_endpoint_has_its_own_order_and_rate(sim, service):
         assert min(service.gaps(key)) >= 0.2
 
 
-@pytest.mark.long
 @once
 async def test_an_urgent_event_passes_those_of_all_endpoints(sim, service, monkeypatch):
     limit = Limit("hooks", concurrency=1, per_key=1)
@@ -115,7 +113,6 @@ async def test_an_urgent_event_passes_those_of_all_endpoints(sim, service, monke
     assert service.events() == [*"Xab"]
 
 
-@pytest.mark.full
 @once
 async def test_an_event_is_tried_for_three_days(sim, service):
     await service.start(sim, "acme", "zeta")
@@ -135,7 +132,6 @@ async def test_an_event_is_tried_for_three_days(sim, service):
     assert service.events()[-1] == "new"
 
 
-@pytest.mark.long
 @once
 async def test_retry_after_holds_until_the_endpoint_is_enabled(sim, service):
     await service.start(sim, "acme")
@@ -149,7 +145,6 @@ async def test_retry_after_holds_until_the_endpoint_is_enabled(sim, service):
     assert service.events("mended") == [*"ab"]
 
 
-@pytest.mark.long
 @once
 async def test_a_disabled_endpoint_keeps_its_backlog_through_a_crash(sim, service):
     await service.start(sim, "acme", "zeta")
@@ -173,7 +168,6 @@ async def test_a_disabled_endpoint_keeps_its_backlog_through_a_crash(sim, servic
     assert await service.call("acme", "backlog") == 0
 
 
-@pytest.mark.long
 @once
 async def test_a_disabled_line_fills_up_and_expires(sim, service, monkeypatch):
     monkeypatch.setattr(lines, "MAX_WAITING", 2)
@@ -194,7 +188,6 @@ class Customer(BaseHTTPRequestHandler):
         self.end_headers()
 
 
-@pytest.mark.full
 def test_an_operator_pauses_and_resumes_a_real_node(tmp_path):
     folder = tmp_path / "hooks"
     (folder / "bin").mkdir(parents=True)

@@ -389,7 +389,6 @@ def test_entity_in_threads():
 # The names of a durable entity, in a turn
 
 
-@pytest.mark.long_cases
 @both
 @few_seeds
 async def test_names_of_a_durable_entity_reach_its_turn(sim, base):
@@ -415,7 +414,6 @@ async def test_names_of_a_durable_entity_reach_its_turn(sim, base):
     assert one != other
 
 
-@pytest.mark.long_cases
 @both
 @pytest.mark.parametrize(
     ("event", "remedy"),

@@ -14,8 +14,6 @@ from tests.store.nodes import node_with, together
 
 from .diaries import Diary, plain
 
-pytestmark = pytest.mark.long
-
 PARTS = {
     "ck_state": "kind = 'diary' and key = 'k' and value is not null",
     "ck_log_entry": "true",

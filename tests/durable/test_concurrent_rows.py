@@ -52,7 +52,6 @@ async def test_a_post_that_is_hurried_meanwhile_is_postponed(postgres, postgres_
         assert await database.read("select due, tries from ck_post") == [(99, 1)]
 
 
-@pytest.mark.long
 async def test_posts_are_taken_by_the_index_among_dead_rows(postgres, postgres_url):
     async with opened(postgres_url) as (_, database):
         prefix = database.location.prefix
@@ -72,7 +71,6 @@ async def test_posts_are_taken_by_the_index_among_dead_rows(postgres, postgres_u
 
 
 @Promise("A durable entity's reminder takes effect once")
-@pytest.mark.long
 @pytest.mark.parametrize("cleared", [False, True])
 async def test_a_reminder_that_is_claimed_meanwhile_ends(
     postgres, postgres_url, cleared
@@ -87,7 +85,6 @@ async def test_a_reminder_that_is_claimed_meanwhile_ends(
 
 
 @Promise("A durable entity's reminder takes effect once")
-@pytest.mark.long
 @pytest.mark.parametrize(
     "change",
     [partial(renewed, DAILY), partial(postponed, DAILY, 1, 5.0)],

@@ -27,7 +27,6 @@ class Plain(Asks, Entity, kind="plain"):
     pass
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("path", "remedy"),
     [

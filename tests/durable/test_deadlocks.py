@@ -41,7 +41,6 @@ def deadlocks(postgres):
     return lambda: log.read_bytes()[before:].count(b"deadlock detected")
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("knows_a", [True, False])
 async def test_batches_of_two_hosts(postgres, postgres_url, deadlocks, knows_a):
     async with (

@@ -113,7 +113,6 @@ async def look(member, cls):
 EFFECTS = ("default", "state", "reminder", "post", "task")
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("effect", EFFECTS)
 @once
 async def test_a_watcher_creates_no_row_and_a_call_does(sim, effect):
@@ -130,7 +129,6 @@ async def test_a_watcher_creates_no_row_and_a_call_does(sim, effect):
 
 @pytest.mark.parametrize("by", ["handler", "store"])
 @pytest.mark.parametrize("effect", EFFECTS[:3] + EFFECTS[4:])
-@pytest.mark.long
 @once
 async def test_no_read_revives_a_deleted_key_and_a_change_does(sim, effect, by):
     cls = member_with(effect)
@@ -198,7 +196,6 @@ async def test_watchers_get_a_snapshot_of_the_deleted_state(sim):
 
 
 @Promise("A post takes effect once")
-@pytest.mark.long
 @pytest.mark.parametrize("latency", [0, 0.05])
 @simulated(seeds=range(3))
 async def test_own_posts_end_wherever_they_are_when_the_key_is_deleted(sim, latency):
@@ -215,7 +212,7 @@ async def test_own_posts_end_wherever_they_are_when_the_key_is_deleted(sim, late
     assert rows(sim) == [0, 0, 0, 0]
 
 
-@pytest.fixture(params=["sqlite", pytest.param("postgres", marks=pytest.mark.long)])
+@pytest.fixture(params=["sqlite", "postgres"])
 def store(request, tmp_path):
     if request.param == "sqlite":
         return str(tmp_path / "app.db")
@@ -223,7 +220,6 @@ def store(request, tmp_path):
 
 
 @Promise("A post takes effect once")
-@pytest.mark.long
 async def test_a_deletion_removes_own_and_set_aside_posts_and_no_others(store, caplog):
     cls = member_with(seen=(seen := []))
     options = {"port": 0, "cookie": "x", "entities": [cls], "store": store}
@@ -268,7 +264,6 @@ async def test_posts_that_wait_for_another_try_end_only_if_they_are_its_own(sim)
     assert await member.call(cls.note, "end") == ["other", "end"]
 
 
-@pytest.mark.long
 @once
 async def test_a_second_deletion_leaves_nothing_of_init(sim):
     class Eager(member_with("reminder", "task"), kind="member"):

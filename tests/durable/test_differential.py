@@ -1,6 +1,6 @@
 """The simulator, real nodes and a plain model agree on random programs.
 
-For more programs: `CLUSTERKIT_TEST_LONG=1 bin/test tests/durable/test_differential.py --seeds 50`.
+For more programs: `CLUSTERKIT_TEST_FULL=1 bin/test tests/durable/test_differential.py --seeds 50`.
 """
 
 import pytest
@@ -20,7 +20,7 @@ from .differential import (
     program,
 )
 
-LONG = [pytest.param(n, 80, marks=pytest.mark.long) for n in range(1, 5)]
+PARTS = [(0, 30), *((n, 80) for n in range(1, 5))]
 
 
 def forget_the_watchers(activation, *_):
@@ -65,9 +65,7 @@ FAULTS = {
 """Each has a patch that puts the fault back, and what the test says then."""
 
 
-@pytest.mark.long
-@pytest.mark.full_cases
-@pytest.mark.parametrize(("part", "length"), [(0, 30), *LONG])
+@pytest.mark.parametrize(("part", "length"), PARTS)
 def test_all_places_agree(sim_seed, part, length, sqlite_url, postgres):
     seed = 10 * sim_seed + part
     steps = program(seed, length)
@@ -76,8 +74,6 @@ def test_all_places_agree(sim_seed, part, length, sqlite_url, postgres):
     compare(steps, simulated, on_postgres(steps, postgres))
 
 
-@pytest.mark.full_cases
-@pytest.mark.long_cases
 @pytest.mark.parametrize("fault", FAULTS)
 def test_the_programs_reveal_a_fault(fault, monkeypatch):
     patch, message = FAULTS[fault]
@@ -87,7 +83,6 @@ def test_the_programs_reveal_a_fault(fault, monkeypatch):
             in_simulator(program(seed, 80), seed)
 
 
-@pytest.mark.long
 def test_a_simulator_that_copies_each_state_differs(sqlite_url, monkeypatch):
     monkeypatch.setattr(dispatch, "has_alias", lambda _: True)
     steps = [("assign_leaf", ("id", "ann"), 0)]

@@ -34,14 +34,12 @@ async def use_restored(url):
 
 
 @pytest.mark.parametrize("edit", EDITS.values(), ids=EDITS)
-@pytest.mark.long
 async def test_an_edited_dump_loses_no_entry(postgres, edit):
     postgres.execute("drop schema if exists kept_logs cascade")
     postgres.execute(edit((KEPT / "postgres.sql").read_text(encoding="utf-8")))
     await use_restored(f"{postgres.url()}&schema=kept_logs")
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("edit", EDITS.values(), ids=EDITS)
 async def test_the_same_edit_in_sqlite_loses_no_entry(sqlite_url, edit):
     with closing(sqlite3.connect(shutil.copy(KEPT / "store.db", sqlite_url))) as file:

@@ -401,7 +401,6 @@ async def test_a_direct_effect_waits_for_the_earlier_commits(sim, way):
 
 
 @Promise("committed() waits until the store confirms the earlier turns")
-@pytest.mark.long_cases
 @pytest.mark.parametrize("way", WAYS)
 @once
 async def test_nobody_sees_a_value_that_never_counts(sim, way, caplog):

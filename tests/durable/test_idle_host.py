@@ -48,7 +48,6 @@ def kind(name, rung):
     return type(Base)(name, (Base,), {"handle_reminder": handle_reminder}, kind=name)
 
 
-@pytest.mark.long
 @once
 async def test_all_kinds_share_their_periodic_reads(sim, modes):
     rung = []

@@ -6,8 +6,6 @@
 import shutil
 import sys
 
-import pytest
-
 from tests.durable.kept_stores import (
     KEPT,
     main,
@@ -22,7 +20,6 @@ async def test_a_kept_file_works(sqlite_url):
 
 
 @Promise("Stored data of every release opens")
-@pytest.mark.long
 async def test_a_kept_dump_works(postgres):
     postgres.execute("drop schema if exists kept_durable cascade")
     postgres.execute((KEPT / "postgres.sql").read_text(encoding="utf-8"))

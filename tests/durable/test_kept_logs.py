@@ -8,7 +8,6 @@ import sys
 from datetime import UTC, datetime
 from unittest.mock import patch
 
-import pytest
 import trio
 
 from tests.durable.kept_logs import KEPT, NOTES, LaterShop, Shop, stored_entries
@@ -50,7 +49,6 @@ async def test_a_kept_file_works(sqlite_url):
 
 
 @Promise("Stored data of every release opens")
-@pytest.mark.long
 async def test_a_kept_dump_works(postgres):
     postgres.execute("drop schema if exists kept_logs cascade")
     postgres.execute((KEPT / "postgres.sql").read_text(encoding="utf-8"))

@@ -74,7 +74,6 @@ async def test_other_types_are_refused(sim, key):
         ref.idempotent(key)
 
 
-@pytest.mark.long
 def test_the_other_fronts_take_them(tmp_path):
     async def on_asyncio(address):
         async with aio.create_client("c", nodes=[address], cookie="t") as client:

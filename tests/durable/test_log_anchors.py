@@ -28,7 +28,6 @@ async def notes(node):
 
 
 @Promise("A log has each committed append once, in order")
-@pytest.mark.long_cases
 @pytest.mark.parametrize("damage", DAMAGE.values(), ids=DAMAGE)
 async def test_a_living_key_keeps_its_entries(store_url, damage):
     await leave_store(store_url, damage)
@@ -41,7 +40,6 @@ async def test_a_living_key_keeps_its_entries(store_url, damage):
 
 
 @Promise("What trim or delete removes leaves the store within minutes")
-@pytest.mark.long_cases
 @pytest.mark.parametrize("new", [["new"], []], ids=["used again", "unused"])
 @pytest.mark.parametrize(
     "deletion", ["update ck_state set value = null", "delete from ck_state"]
@@ -58,7 +56,6 @@ async def test_a_deletion_that_has_left_the_head_holds(store_url, deletion, new)
 
 
 @Promise("A log has each committed append once, in order")
-@pytest.mark.long_cases
 async def test_a_log_that_was_begun_anew_keeps_the_rows_of_both_heads(store_url):
     second = "insert into ck_log values ('shop', 'k', 'notes', 7, 1, 0, 'notes')"
     await leave_store(store_url, LOSE, second)

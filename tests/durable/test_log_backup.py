@@ -2,14 +2,11 @@
 
 import subprocess
 
-import pytest
-
 from clusterkit import create_cluster
 from tests.operation.cli.chats import Chat, texts
 from tests.store.backups import documented_pattern
 
 
-@pytest.mark.long
 async def test_the_documented_backup_restores_a_log(postgres):
     pattern = documented_pattern()
     schema = postgres.fresh_name()

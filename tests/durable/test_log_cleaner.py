@@ -33,7 +33,6 @@ def fill(url, ranges, width, size, transaction):
 
 
 @Promise("What trim or delete removes leaves the store within minutes")
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("ranges", "width", "size"), [(600, 1, 10), (2, 300, 10), (2, 3, 100_000)]
 )
@@ -66,7 +65,6 @@ async def test_a_transaction_is_bounded_in_statements_entries_and_bytes(
 
 
 @Promise("What trim or delete removes leaves the store within minutes")
-@pytest.mark.long_cases
 @pytest.mark.parametrize("long_id", [-1, 0], ids=["import", "deletion"])
 async def test_a_long_range_takes_turns_with_later_ones(store_url, long_id):
     long = f"""insert into ck_log_removal values ({long_id}, 0, 'chat', 'k', 'history', 3, 1, 3000)"""
@@ -153,7 +151,6 @@ def times_of(monkeypatch):
     return watch
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("ranges", "width", "size", "expected"),
     [
@@ -257,7 +254,6 @@ async def test_an_erasure_during_the_work_gets_a_round_of_its_own(sim, times_of)
     assert len(times) == 2
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("erases", [True, False])
 @once
 async def test_a_long_erasure_removes_copies_after_each_ten_seconds(

@@ -96,7 +96,6 @@ async def assert_no_garbage(node, ref):
     assert len(await read("select 1 from ck_reminder")) == 2 * len(heads)
 
 
-@pytest.mark.long
 @simulated(seeds=range(3))
 async def test_pages_match_a_copy_while_commits_are_slow_or_in_doubt(sim):
     node = await host(sim, Journal)
@@ -110,7 +109,6 @@ async def test_pages_match_a_copy_while_commits_are_slow_or_in_doubt(sim):
     await assert_no_garbage(node, ref)
 
 
-@pytest.mark.long
 async def test_pages_match_a_copy_on_both_engines(store_url):
     async with node_with(store_url, entities=[Journal]) as node:
         ref = node.entity(Journal, "k")
@@ -130,7 +128,6 @@ async def test_a_read_skips_what_an_unconfirmed_turn_has_trimmed(sim):
 
 
 @Promise("A log has each committed append once, in order")
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     "rows", ["true", "kind like 'diary%'", "kind = 'diary/next'", "key like 'k%'"]
 )

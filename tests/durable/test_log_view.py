@@ -44,7 +44,6 @@ def old_host(release_without_sagas):
 
 @Promise("Stored data of every release opens")
 @Promise("Neighbouring releases work together")
-@pytest.mark.long
 async def test_a_host_replaces_the_view_and_the_release_goes_on(store_url, old_host):
     old_host(store_url)
     async with node_with(store_url) as node:
@@ -60,7 +59,6 @@ async def test_a_host_replaces_the_view_and_the_release_goes_on(store_url, old_h
             assert await database.read(LAST) == [(2,), (1,)]
 
 
-@pytest.mark.long
 async def test_a_user_without_ddl_is_told_what_to_run(postgres, old_host, caplog):
     name = postgres.fresh_name()
     old_host(f"{postgres.url()}&schema={name}")

@@ -166,7 +166,6 @@ async def test_each_deletion_removes_the_entries_also_after_a_crash(
 
 
 @Promise("What trim or delete removes leaves the store within minutes")
-@pytest.mark.long
 @pytest.mark.parametrize("step", [3, "delete"], ids=["trim", "delete"])
 @once
 async def test_another_host_removes_hidden_entries_within_five_minutes(sim, step):

@@ -56,7 +56,6 @@ async def test_entries_are_read_hidden_and_removed(store_url):
 
 @Promise("A log has each committed append once, in order")
 @Promise("What trim or delete removes leaves the store within minutes")
-@pytest.mark.long
 async def test_turns_that_share_a_commit_append_once_and_in_order(store_url):
     async def fill(ref):
         await ref.call(Journal.add, "a")
@@ -99,7 +98,6 @@ async def test_a_page_has_no_entry_of_another_generation(store_url):
         assert [row[0] for row in page] == [1, 2]
 
 
-@pytest.mark.long
 async def test_a_page_is_bounded_in_bytes(store_url):
     async with node_with(store_url, entities=[Journal]) as node:
         ref = node.entity(Journal, "k")
@@ -113,7 +111,6 @@ async def test_a_page_is_bounded_in_bytes(store_url):
         assert [[row[0] for row in page] for page in pages] == [[5, 6, 7], []]
 
 
-@pytest.mark.long
 @on_asyncio
 async def test_an_entity_on_asyncio_has_a_log(store_url):
     options = {"entities": [AioJournal], "store": store_url}
@@ -123,7 +120,6 @@ async def test_an_entity_on_asyncio_has_a_log(store_url):
         assert await ref.call(AioJournal.do, "c", 2) == [(2, "b"), (3, "c")]
 
 
-@pytest.mark.long
 async def test_a_user_who_may_create_nothing_needs_an_administrator(postgres):
     name = postgres.fresh_name()
     grant = f"grant select, insert, update, delete on all tables in schema {name} to "

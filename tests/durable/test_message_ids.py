@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections import defaultdict
 from contextlib import suppress
 
-import pytest
 import trio
 
 from clusterkit import DurableEntity, call, task
@@ -63,7 +62,6 @@ def desk_with(ids):
 @Promise(
     "message_id is the same in each run of one message, step, update or hook, and no other message, step, update or hook has that id"
 )
-@pytest.mark.long
 async def test_work_that_another_host_repeats_keeps_an_id_of_its_own(
     store_url, monkeypatch
 ):

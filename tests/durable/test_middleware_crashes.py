@@ -51,7 +51,6 @@ async def test_the_caller_gets_a_fault_and_the_key_stays_free(sim):
 
 
 @Promise("Neighbouring releases work together")
-@pytest.mark.long
 @once
 async def test_the_rejection_of_an_earlier_host_is_a_fault(sim):
     web, a = await cluster(sim, "a")

@@ -97,7 +97,6 @@ async def assert_missing(order):
             await use()
 
 
-@pytest.mark.long
 @once
 async def test_an_entity_exists_from_its_assignment_until_its_deletion(sim):
     await host(sim, Order)
@@ -134,7 +133,6 @@ async def test_a_post_and_an_idempotency_key_may_overtake_the_creation(sim):
 
 
 @Promise("A failing step is retried")
-@pytest.mark.long
 @once
 async def test_a_step_and_an_update_are_tried_until_the_entity_exists(sim, caplog):
     node = await host(sim, Order)
@@ -158,7 +156,6 @@ def test_a_caller_without_the_class_gets_a_rejection_with_the_status():
     assert sent == ["rejected", ["no_such_entity", ["gone"]], {"http_status": 404}]
 
 
-@pytest.mark.long
 def test_a_programs_own_class_with_that_code_keeps_it():
     program = """from clusterkit import Rejected
 from clusterkit.runtime.faults import from_fault, to_fault

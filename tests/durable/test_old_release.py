@@ -54,7 +54,6 @@ async def mid_deploy(sim):
     return old, alert, new, f"till/{key}"
 
 
-@pytest.mark.long
 @once
 async def test_it_says_so_at_its_start_and_no_caller_waits(sim, caplog):
     await released(sim, New, "k")
@@ -89,7 +88,6 @@ async def test_a_rollback_before_any_change_is_quiet(sim, caplog):
     assert (alert(), SAID in caplog.text) == (0, False)
 
 
-@pytest.mark.long
 @once
 async def test_a_row_without_a_pointer_is_known_from_its_first_load_on(sim):
     await released(sim, New, "k")
@@ -118,7 +116,6 @@ async def test_the_alert_ends_with_the_last_newer_row(sim):
         assert alert() == expected
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("end", ["stop", "crash"])
 @once
 async def test_calls_wait_for_a_newer_host_that_restarts(sim, end):
@@ -135,7 +132,6 @@ async def test_calls_wait_for_a_newer_host_that_restarts(sim, end):
     assert found == [2, None]
 
 
-@pytest.mark.long
 @once
 async def test_calls_stop_waiting_for_a_newer_host_that_stays_away(sim):
     old, alert, _, name = await mid_deploy(sim)
@@ -147,7 +143,6 @@ async def test_calls_stop_waiting_for_a_newer_host_that_stays_away(sim):
     assert alert() == 1
 
 
-@pytest.mark.long
 @once
 async def test_old_hosts_raise_the_alert_without_a_call(sim):
     _, alert, _, _ = await mid_deploy(sim)
@@ -157,7 +152,6 @@ async def test_old_hosts_raise_the_alert_without_a_call(sim):
 
 
 @Promise("A call changes nothing if it raises Rejected")
-@pytest.mark.long
 @once
 async def test_a_call_in_doubt_does_not_claim_to_have_changed_nothing(sim):
     old, _, _, name = await mid_deploy(sim)
@@ -167,7 +161,6 @@ async def test_a_call_in_doubt_does_not_claim_to_have_changed_nothing(sim):
     assert "NewerState" in str(error)
 
 
-@pytest.mark.long
 @once
 async def test_only_a_host_without_announced_versions_is_waited_for(sim):
     await released(sim, New, "k")
@@ -193,7 +186,6 @@ async def test_a_commit_leaves_a_pointer_for_a_store_with_many_rows(sim):
     assert alert() == 1
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("patience", [RESTART, RESTART / 2])
 @once
 async def test_the_banks_audit_notices_an_early_refusal(sim, monkeypatch, patience):

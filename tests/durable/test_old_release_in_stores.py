@@ -1,7 +1,6 @@
 """An old release on the newer rows of real stores, called through FastAPI."""
 
 import httpx
-import pytest
 from fastapi import FastAPI
 
 from clusterkit import Config, aio
@@ -37,13 +36,11 @@ async def roll_back(url, caplog):
         assert (await http.post("/other")).json() == 1
 
 
-@pytest.mark.long
 @on_asyncio
 async def test_requests_are_refused_at_once(store_url, caplog):
     await roll_back(store_url, caplog)
 
 
-@pytest.mark.long
 @on_asyncio
 async def test_a_user_who_may_create_nothing_keeps_the_pointers(postgres, caplog):
     name = postgres.fresh_name()

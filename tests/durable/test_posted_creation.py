@@ -120,7 +120,6 @@ async def reads(batch):
 USES = calls, calls_with_key, watches, reads
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("use", USES)
 @once
 async def test_a_request_waits_for_the_creation(sim, use):
@@ -134,7 +133,6 @@ async def test_a_request_waits_for_the_creation(sim, use):
     assert await batch.result(Batch.process) == 7
 
 
-@pytest.mark.long
 @once
 async def test_posts_that_create_nothing_leave_the_entity_missing(sim):
     node = await host(sim, Batch)
@@ -148,7 +146,6 @@ async def test_posts_that_create_nothing_leave_the_entity_missing(sim):
             await use(batch)
 
 
-@pytest.mark.long
 @once
 async def test_a_request_that_ends_before_the_creation_may_be_repeated(sim):
     batch = (await host(sim, Batch)).entity(Batch, 1).within(5)
@@ -160,7 +157,6 @@ async def test_a_request_that_ends_before_the_creation_may_be_repeated(sim):
     await calls_with_key(batch)
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("is_parked", [False, True])
 @pytest.mark.parametrize("method", [Batch.process, Batch.delegate])
 @once
@@ -178,7 +174,6 @@ async def test_a_request_does_not_wait_for_a_long_wait(
             await use(batch)
 
 
-@pytest.mark.long
 @once
 async def test_a_request_waits_for_a_new_child_and_for_a_step_beside_a_sleep(sim):
     node = await host(sim, Batch)
@@ -187,7 +182,6 @@ async def test_a_request_waits_for_a_new_child_and_for_a_step_beside_a_sleep(sim
         await calls(batch)
 
 
-@pytest.mark.long
 async def test_a_request_waits_for_a_post_from_sql(store_url):
     url, _, prefix = store_url.partition("&prefix=")
     engine = "postgresql" if prefix else "sqlite"

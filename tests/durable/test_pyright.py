@@ -30,7 +30,6 @@ FILES = [
 ]
 
 
-@pytest.mark.long
 @pytest.mark.skipif(
     not (find_spec("pyright") and which("node")) and not os.environ.get("CI"),
     reason="needs pyright and Node.js",

@@ -119,7 +119,6 @@ async def snapshot(ref, which):
         return (await anext(updates)).value
 
 
-@pytest.mark.long_cases
 @both_loops
 @pytest.mark.parametrize("check_arguments", [False, True])
 @once
@@ -141,7 +140,6 @@ async def test_a_real_node_encodes_the_state_only_for_a_sample(
     assert (written, row(sim)) == ([], before)
 
 
-@pytest.mark.long
 @both_loops
 @once
 async def test_each_write_raises_and_names_the_remedy(sim, cls):
@@ -163,7 +161,6 @@ async def test_each_write_raises_and_names_the_remedy(sim, cls):
     assert await ref.call(cls.read) == stored(sim) == ["a"]
 
 
-@pytest.mark.long_cases
 @both_loops
 @pytest.mark.parametrize("then", [None, "reject", "feed"])
 @once
@@ -176,7 +173,6 @@ async def test_the_simulator_fails_and_undoes_a_change_in_place(sim, cls, then):
     assert stored(sim) == ["a", "b"]
 
 
-@pytest.mark.long_cases
 @both_loops
 @pytest.mark.parametrize("then", [None, "reject", "feed"])
 @once
@@ -227,7 +223,6 @@ async def test_it_answers_only_what_the_store_has(sim):
     assert await ref.call(OnTrio.read) == ["of another host"]
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("key", [None, "request"])
 @once
 async def test_it_creates_no_state(sim, key):

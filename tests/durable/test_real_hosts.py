@@ -19,7 +19,7 @@ from tests.store.pgbouncer import PgBouncer
 from tests.store.postgres import PORT, replicated
 from tests.waiting import until
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.timeout(600)
 
 ROUNDS = int(os.environ.get("CLUSTERKIT_TEST_STORE_FAULTS", "1"))
 NAMES = ("one", "two", "three")

@@ -16,7 +16,7 @@ from trio.to_thread import run_sync
 from clusterkit import DurableEntity, Log, call
 from tests.durable.hosts import Hosts, environment, until_hosted_by
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.timeout(600)
 
 OLD = """
 from clusterkit import DurableEntity, call
@@ -139,7 +139,6 @@ class Chats:
                 await trio.sleep(0.1)
 
 
-@pytest.mark.full_cases
 async def test_its_deletions_hold_in_a_store_that_it_has_used(
     tmp_path, store, release_without_logs
 ):

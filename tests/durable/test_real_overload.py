@@ -15,7 +15,7 @@ from .hosts import Hosts, busy_bank, until_hosted_by
 from .spikes import BOOKS, Crowd, meter_class
 from .workshop import FileLog
 
-pytestmark = [pytest.mark.full, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.timeout(600)
 
 NAMES = ("one", "two")
 TIMEOUT = 1.5

@@ -14,7 +14,7 @@ from tests.waiting import until
 from .hosts import Hosts, until_hosted_by
 from .orders import JOURNAL
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.timeout(600)
 
 CLASSES = {
     "one": "tests.durable.orders:OnTrio",

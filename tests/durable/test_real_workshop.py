@@ -16,7 +16,7 @@ from .hosts import Hosts, until_hosted_by
 from .workshop import UNFINISHED, Customers, FileLog, workshop_class
 from .workshop_audit import Audit
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.timeout(600)
 
 ROUNDS = int(os.environ.get("CLUSTERKIT_TEST_STORE_FAULTS", "1"))
 NAMES = ("one", "two")

@@ -159,7 +159,6 @@ async def test_a_turn_that_does_not_await_its_post_commits_with_it(sim):
     assert await a.call("till/bob", "add", 0) == 5
 
 
-@pytest.mark.long
 @once
 async def test_a_turn_cannot_post_to_hosts_with_another_store(sim):
     class Safe(Till, kind="safe"):
@@ -178,7 +177,6 @@ async def test_a_turn_cannot_post_to_hosts_with_another_store(sim):
 
 
 @Promise("A durable call takes effect once")
-@pytest.mark.long
 @once
 async def test_each_run_of_a_node_is_another_caller(sim):
     web, a = await cluster(sim, "a", seeds=["a@a:7022"])

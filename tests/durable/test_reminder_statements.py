@@ -36,7 +36,6 @@ async def test_one_look_finds_the_first_claim_of_each_kind(url):
     assert [first for first, _ in found] == [5, None, 7]
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("cron", ["", "UTC 0 0 * * *"])
 async def test_the_search_after_a_jump_of_the_clock_reads_pages(url, cron):
     async with opened(url) as (_, database):

@@ -120,7 +120,6 @@ async def test_a_delivery_does_nothing_just_before_the_time_or_again_after_it(si
 
 
 @Promise("A durable entity's reminder takes effect once")
-@pytest.mark.long
 @once
 async def test_a_crash_around_the_commit_neither_loses_nor_doubles_a_reminder(sim):
     alarm = await Script().start(sim)
@@ -236,7 +235,6 @@ async def test_a_hook_that_fails_is_undone_and_runs_again_with_the_same_id(sim):
 
 
 @Promise("A durable entity's reminder takes effect once")
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("hook", "rung", "left"),
     [
@@ -257,7 +255,6 @@ async def test_a_hook_decides_what_follows_it(sim, hook, rung, left):
 
 
 @Promise("A durable entity's reminder takes effect once when due")
-@pytest.mark.long
 @once
 async def test_a_cron_line_goes_on_to_its_next_time(sim):
     alarm = await Script().start(sim)
@@ -311,7 +308,6 @@ async def test_bad_arguments_are_refused_as_for_any_entity(sim):
 
 
 @Promise("A durable entity's reminder takes effect once")
-@pytest.mark.long_cases
 @pytest.mark.parametrize("engine", ["sqlite", "postgres", "pgbouncer"])
 async def test_reminders_are_set_handled_and_deleted(engine, request):
     alarm = Script()
@@ -330,7 +326,6 @@ async def test_reminders_are_set_handled_and_deleted(engine, request):
 
 @Promise("A durable entity's reminder takes effect once when due")
 @Promise("A periodic reminder arrives once for all its missed periods")
-@pytest.mark.long
 async def test_each_store_delivers_what_is_due_once(store_url):
     alarm, hour = Script(hooks=[["reject"]]), timedelta(hours=1)
     async with node_with(store_url, entities=[alarm.Alarm]) as node:

@@ -223,7 +223,6 @@ class Bank:
         return self.node.entity(self.cls, "ann")
 
 
-@pytest.mark.long
 @once
 async def test_a_post_waits_with_those_behind_it_until_a_rollback(sim, caplog):
     bank = Bank(sim)
@@ -250,7 +249,6 @@ async def test_a_post_waits_with_those_behind_it_until_a_rollback(sim, caplog):
     assert bank.paid == [bank.refund(500), "later"]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("end", ["done", "cancelled"])
 @once
 async def test_a_task_waits_until_a_rollback_or_a_cancel(sim, caplog, end):
@@ -337,7 +335,6 @@ class Till:
         return self
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("make", MAKERS)
 @once
 async def test_a_post_from_an_old_sender_is_refused_on_arrival(sim, make):
@@ -387,7 +384,6 @@ async def test_an_old_sender_may_lack_a_field_or_have_one_more(sim, fields):
     assert await eventually(lambda: till.seen) == [new(500) if fields else new()]
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("size", [0, 2**20])
 @pytest.mark.parametrize("make", [plain, model, aliased])
 @once
@@ -402,7 +398,6 @@ async def test_the_call_of_an_old_sender_gets_the_default_with_a_warning(
     assert "lacks 'cents', and has 'amount'" in warning.fields["reason"]
 
 
-@pytest.mark.long
 @once
 async def test_a_cast_and_an_answer_warn_but_an_added_field_does_not(sim, caplog):
     shorter, old, new = plain("id"), plain("id", "amount"), plain("id", "cents")
@@ -430,7 +425,6 @@ async def test_a_cast_and_an_answer_warn_but_an_added_field_does_not(sim, caplog
     assert [e.fields["peer"] for e in events(caplog, "field_renamed")] == ["b", "a"]
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("form", ["turn", "child", "keyword"])
 @once
 async def test_what_an_old_host_has_posted_waits(sim, form):

@@ -56,7 +56,6 @@ async def assert_loads(node, cls):
     assert await node.entity(cls, "cold").call(cls.add) == 2
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("options", [{}, {"name": "Entry"}, {"version": 2}])
 @once
 async def test_a_cold_key_loads_after_a_removal_and_an_addition(sim, options):
@@ -65,7 +64,6 @@ async def test_a_cold_key_loads_after_a_removal_and_an_addition(sim, options):
     await assert_loads(await sim.start("new", entities=[cls], store=STORE), cls)
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     "history",
     [
@@ -86,7 +84,6 @@ async def test_a_rename_stays_refused(sim, history):
         await node.entity(cls, "cold").within(1).call(cls.add)
 
 
-@pytest.mark.long
 @once
 async def test_each_kind_has_its_own_history(sim):
     await deploy(sim, release("a euros"))
@@ -97,7 +94,6 @@ async def test_each_kind_has_its_own_history(sim):
         await node.find(cls, {"user": "ann"})
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(("stays", "leaves"), [("a", "a badge"), ("a badge", "a")])
 @once
 async def test_the_release_that_stays_counts(sim, stays, leaves):
@@ -130,7 +126,6 @@ async def test_a_check_follows_the_history_for_states_and_posts(sim):
     check.bind_post(post, checks_types=False)
 
 
-@pytest.mark.long
 @on_asyncio
 async def test_a_real_store_keeps_the_history(store_url):
     for n, cls in enumerate(map(release, ["a badge", "a", "a streak"])):
@@ -143,7 +138,6 @@ async def test_a_real_store_keeps_the_history(store_url):
                 await assert_loads(node, cls)
 
 
-@pytest.mark.long
 @pytest.mark.usefixtures("own_names")
 @once
 async def test_a_waiting_post_and_a_task_run_after_a_removal_and_an_addition(sim):
@@ -186,7 +180,6 @@ async def test_a_waiting_post_and_a_task_run_after_a_removal_and_an_addition(sim
     assert got == [500, 500]
 
 
-@pytest.mark.long
 @once
 async def test_a_host_whose_store_fails_at_the_start_records_before_a_load(
     sim, monkeypatch

@@ -2,8 +2,6 @@
 
 import pytest
 
-from tests.marks import some_full
-
 from .rules import RULES
 
 SEEDS = 16
@@ -12,9 +10,7 @@ SEEDS = 16
 NAMES = list(RULES)
 
 
-@pytest.mark.long
-@pytest.mark.release_cases
-@pytest.mark.parametrize("name", some_full(NAMES, *NAMES[1:]))
+@pytest.mark.parametrize("name", NAMES)
 def test_a_promise_breaks_without_the_rule(name):
     assert any(RULES[name].is_missed(seed) for seed in range(SEEDS))
 
@@ -25,8 +21,6 @@ def test_each_rule_can_be_switched_off():
             rule.switch_off(patch)
 
 
-@pytest.mark.full
-@pytest.mark.release_cases
 @pytest.mark.parametrize("name", RULES)
 def test_no_promise_breaks_with_the_rule(name, sim_seed):
     violations, story = RULES[name].play_intact(sim_seed)

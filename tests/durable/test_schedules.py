@@ -4,7 +4,6 @@ from dataclasses import replace
 
 import pytest
 
-from tests.marks import some_long
 from tests.promises import STRICT, judge
 
 from . import workshop_world
@@ -15,8 +14,7 @@ EACH = 5
 """Schedules for each seed. The odd ones have their accounts on asyncio."""
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("number", some_long(range(EACH), *range(2, EACH)))
+@pytest.mark.parametrize("number", range(EACH))
 def test_the_bank_keeps_its_promises_through_random_faults(sim_seed, number):
     audit, story = play(Schedule.draw(sim_seed * EACH + number))
     judge(audit.violations, BANK, story)
@@ -24,8 +22,7 @@ def test_the_bank_keeps_its_promises_through_random_faults(sim_seed, number):
         assert any(operation.answers for operation in audit.operations), story
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("number", some_long(range(EACH), *range(4, EACH)))
+@pytest.mark.parametrize("number", range(EACH))
 def test_slow_work_runs_once_and_gets_done_through_random_faults(sim_seed, number):
     schedule = workshop_world.Schedule.draw(sim_seed * EACH + number)
     violations, counts, story = workshop_world.play(schedule)
@@ -34,19 +31,16 @@ def test_slow_work_runs_once_and_gets_done_through_random_faults(sim_seed, numbe
         assert counts["runs"], story
 
 
-@pytest.mark.long
 def test_the_audit_allows_the_pause_after_two_sides_collide_over_a_post():
     violations, _, story = workshop_world.play(workshop_world.Schedule.draw(138842977))
     assert not violations, story
 
 
-@pytest.mark.full
 def test_a_deploy_in_a_spike_uses_up_no_attempt():
     violations, _, story = workshop_world.play(workshop_world.Schedule.draw(17068041))
     assert not violations, story
 
 
-@pytest.mark.full
 def test_the_audit_knows_that_no_read_stores_the_init_of_a_deleted_key(sim_seed):
     mix = {"close": 3, "read": 3, "refuse": 1, "report": 1, "browse": 1}
     options = {"faults": ("crash",), "accounts": 6, "has_init": True, "seconds": 4}

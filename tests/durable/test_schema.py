@@ -43,7 +43,6 @@ async def checked(url):
 
 @Promise("Stored data of every release opens")
 @Promise("Neighbouring releases work together")
-@pytest.mark.long
 async def test_only_hosts_add_the_tables_and_the_format_stays(store_url):
     async def host():
         async with opened(store_url):
@@ -58,7 +57,6 @@ async def test_only_hosts_add_the_tables_and_the_format_stays(store_url):
         ]
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("change", "text"),
     [
@@ -75,7 +73,6 @@ async def test_newer_or_incomplete_tables_stop_only_hosts(store_url, change, tex
     assert re.search(text, warning)
 
 
-@pytest.mark.long
 async def test_an_administrator_adds_the_tables_for_a_user_without_the_right(postgres):
     name = postgres.fresh_name()
     url = f"{postgres.url(user=name)}&schema={name}&prefix=p_"
@@ -96,7 +93,6 @@ async def test_an_administrator_adds_the_tables_for_a_user_without_the_right(pos
     await start(url)
 
 
-@pytest.mark.long
 async def test_the_documented_backup_has_all_tables(postgres):
     pattern = documented_pattern()
     assert re.findall(r"ck_(\w+)", pattern) == [

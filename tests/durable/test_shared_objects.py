@@ -75,7 +75,6 @@ async def boxes(sim, cls=Mailbox, hosted=None):
     return node.entity(cls, "ann"), node.entity(cls, "bob")
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("how", "place"),
     [
@@ -153,7 +152,6 @@ async def real_box(sim):
     return node.entity(Mailbox, "ann")
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("message", "place"),
     [

@@ -41,7 +41,6 @@ OUTCOMES = {
 
 
 @Promise("A durable call takes effect once")
-@pytest.mark.long_cases
 @pytest.mark.parametrize("how", OUTCOMES)
 @once
 async def test_a_slow_handler_runs_once(sim, how):
@@ -54,7 +53,6 @@ async def test_a_slow_handler_runs_once(sim, how):
 @Promise("A durable call takes effect once")
 @pytest.mark.parametrize("caller", ["client", "node"])
 @pytest.mark.parametrize("how", OUTCOMES)
-@pytest.mark.long
 @once
 async def test_a_repeat_joins_the_try_that_is_running(sim, how, caller):
     cls = desk_with(seen := Seen())
@@ -81,7 +79,6 @@ async def test_a_repeat_joins_the_try_that_is_running(sim, how, caller):
 
 
 @Promise("A post takes effect once")
-@pytest.mark.long_cases
 @pytest.mark.parametrize("how", OUTCOMES)
 @once
 async def test_posts_pass_slow_handlers_and_outlast_their_undo(sim, how):
@@ -193,7 +190,6 @@ async def test_a_stale_entity_ends_without_a_turn_and_without_an_error(sim, capl
     assert "entity_store_failed" not in caplog.text
 
 
-@pytest.mark.long
 @once
 async def test_a_slow_handler_does_not_keep_stale_tasks_running(sim):
     cls = desk_with(seen := Seen())
@@ -207,7 +203,6 @@ async def test_a_slow_handler_does_not_keep_stale_tasks_running(sim):
     await eventually(lambda: seen.tasks == ["begun", "cut", "begun"], 120)
 
 
-@pytest.mark.long
 @once
 async def test_a_host_that_was_frozen_cuts_its_stale_tasks_soon(sim):
     cls = desk_with(seen := Seen())
@@ -237,7 +232,6 @@ async def test_a_crash_restarts_the_instance_after_its_tasks(sim):
     assert seen.tasks == ["begun", "begun", "done", "done"]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(("wait", "grace"), [(LONGEST_WAIT, 0), (30, 60)])
 @simulated(seeds=[0], limit=2000)
 async def test_a_restart_waits_for_ten_minutes_or_the_grace(

@@ -19,8 +19,6 @@ from tests.waiting import until
 
 from .tills import Money
 
-pytestmark = pytest.mark.long
-
 
 class Till(DurableEntity[Money], kind="till", index=["cents"]):
     sums = Log(int)

@@ -25,9 +25,7 @@ from tests.promises import Promise
 from tests.store.nodes import node_with, together
 
 
-@pytest.fixture(
-    params=["sqlite", "postgres", pytest.param("pgbouncer", marks=pytest.mark.long)]
-)
+@pytest.fixture(params=["sqlite", "postgres", "pgbouncer"])
 def url(request):
     return request.getfixturevalue(f"{request.param}_url")
 

@@ -29,7 +29,7 @@ from .hosts import ROOT, Hosts, environment, until_hosted_by
 ANSWERS = int(os.environ.get("CLUSTERKIT_TEST_UPGRADE") or 1000)
 """Stored answers that the store has at the start."""
 
-pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
+pytestmark = pytest.mark.timeout(900)
 
 RELEASES = OLD, NEW = "0.6.0", __version__
 FORMAT = "reference/store-format.md"

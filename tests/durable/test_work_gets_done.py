@@ -7,7 +7,6 @@ import trio
 
 from clusterkit import Config, DurableEntity, Entity, call
 from clusterkit.testing import simulated
-from tests.marks import some_long
 from tests.promises import Promise
 from tests.sim.rings import form
 
@@ -154,9 +153,7 @@ async def split(sim):
 
 @Promise("A post takes effect once")
 @Promise("A durable entity's reminder takes effect once when due")
-@pytest.mark.long_cases
-@pytest.mark.full_cases
-@pytest.mark.parametrize("seconds", some_long([25, 600], 600))
+@pytest.mark.parametrize("seconds", [25, 600])
 @pytest.mark.parametrize("way", WAYS)
 @once
 async def test_slow_work_runs_once(sim, way, seconds):
@@ -169,8 +166,6 @@ async def test_slow_work_runs_once(sim, way, seconds):
 
 
 @Promise("Work that keeps failing pauses between its tries")
-@pytest.mark.full_cases
-@pytest.mark.long
 @pytest.mark.parametrize("hosts", ["a", "abc"])
 @pytest.mark.parametrize("way", WAYS)
 @once
@@ -187,7 +182,6 @@ async def test_a_killer_slows_down_and_its_neighbours_get_through(sim, way, host
 
 
 @Promise("Work that kills hosts is held")
-@pytest.mark.long_cases
 @pytest.mark.parametrize("way", ["reminder", "plain"])
 @once
 async def test_the_claimer_counts_the_death_of_the_owner(sim, way):
@@ -205,8 +199,7 @@ async def test_the_claimer_counts_the_death_of_the_owner(sim, way):
 @Promise("A post takes effect once")
 @Promise("A durable entity's reminder takes effect once")
 @Promise("a plain entity's at least once")
-@pytest.mark.long
-@pytest.mark.parametrize("way", some_long(WAYS, "reminder", "plain"))
+@pytest.mark.parametrize("way", WAYS)
 @once
 async def test_one_side_of_a_partition_finishes_slow_work(sim, way):
     a, b = await start(sim, way, "ab")
@@ -221,7 +214,6 @@ async def test_one_side_of_a_partition_finishes_slow_work(sim, way):
 
 
 @Promise("A post takes effect once")
-@pytest.mark.long
 @once
 async def test_a_slow_post_gets_through_on_the_only_side_that_writes(sim):
     a, b = await start(sim, "post", "ab")
@@ -243,8 +235,6 @@ async def test_a_slow_post_gets_through_on_the_only_side_that_writes(sim):
     assert await a.call("job/k", "done") == ["slow 25"]
 
 
-@pytest.mark.full_cases
-@pytest.mark.long
 @pytest.mark.parametrize("way", WAYS)
 @once
 async def test_lost_races_slow_down_and_do_not_count(sim, way):
@@ -275,7 +265,6 @@ async def test_lost_races_slow_down_and_do_not_count(sim, way):
 
 
 @Promise("does not give up, reorder or compensate stored work")
-@pytest.mark.long
 @pytest.mark.parametrize("fault", ["shutdown", "outage"])
 @pytest.mark.parametrize("way", WAYS)
 @once
@@ -309,7 +298,6 @@ async def test_a_post_that_ends_during_a_shutdown_takes_effect_once(sim):
 
 
 @Promise("A durable entity's reminder takes effect once when due")
-@pytest.mark.long_cases
 @pytest.mark.parametrize("has_value", [False, True])
 @pytest.mark.parametrize("way", ["post", "reminder"])
 @once
@@ -337,7 +325,6 @@ async def test_a_post_outlives_the_deletion_of_its_sender(sim):
     assert (len(World.begun), await a.call("job/k", "done")) == (1, ["slow 2"])
 
 
-@pytest.mark.long
 @once
 async def test_a_host_that_was_taken_for_dead_does_not_back_off(sim):
     a, *_ = await start(sim, "post", "abc")

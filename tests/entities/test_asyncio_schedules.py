@@ -197,7 +197,6 @@ async def bank(sim):
                 assert len(confirmed[key]) > 3
 
 
-@pytest.mark.long
 def test_confirmed_entries_survive_faults_and_a_deploy(sim_seed):
     simulate(bank, seed=sim_seed)
 
@@ -225,7 +224,6 @@ def hashes(seed):
     return " ".join(with_other_addresses(main, seed).hash for main in mains)
 
 
-@pytest.mark.long
 def test_another_process_has_the_same_run(sim_seed):
     other = subprocess.run(
         [sys.executable, "-m", "tests.entities.test_asyncio_schedules", str(sim_seed)],

@@ -143,7 +143,6 @@ class Cluster:
         await trio.sleep(self.rng.uniform(0, 4))
 
 
-@pytest.mark.long
 @simulated(seeds=range(3 if FULL else 2))
 async def test_a_killed_host_is_dead_within_a_second_and_no_live_one(sim, monkeypatch):
     cluster, rng = Cluster(sim, monkeypatch), sim.rng
@@ -165,7 +164,6 @@ async def test_a_killed_host_is_dead_within_a_second_and_no_live_one(sim, monkey
         await cluster.settle()
 
 
-@pytest.mark.long
 @simulated(seeds=[17, *range(3 if FULL else 1)])  # in 17 both hosts dial at once
 async def test_of_two_hosts_one_outlasts_a_closed_port_but_not_a_kill(sim, monkeypatch):
     cluster = Cluster(sim, monkeypatch)
@@ -180,7 +178,6 @@ async def test_of_two_hosts_one_outlasts_a_closed_port_but_not_a_kill(sim, monke
         assert await cluster.pause_at_kill(client, sim.rng.choice(list(sim.nodes))) < 1
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("raised", ["down_after", "dead_after", "probe_timeout"])
 @pytest.mark.parametrize("hosts", [3, 2])
 @simulated(seeds=[0])
@@ -197,7 +194,6 @@ async def test_with_a_raised_timeout_a_host_outlasts_its_sidecar(
         assert await cluster.pause_at_kill(client, "h1") < 15
 
 
-@pytest.mark.full
 @simulated(seeds=[1])
 async def test_a_large_ring_finds_a_killed_host_at_once_just_after_a_heal(sim):
     """The members doubt each other's verdicts then, unless they see the closed port."""

@@ -21,7 +21,7 @@ from .carts import Cart, cart, counts, hosts, key_at
 
 once = simulated(seeds=[0])
 STORE = "app.db"
-SILENT = [False, pytest.param(True, marks=pytest.mark.long)]
+SILENT = [False, True]
 
 
 def owner(node, key, kind="cart"):
@@ -33,7 +33,6 @@ def events(caplog):
 
 
 @Promise("A move that ends in time loses no value or cast")
-@pytest.mark.long
 @pytest.mark.parametrize("silent", SILENT)
 @once
 async def test_keys_move_with_their_unsaved_changes_and_come_back(sim, caplog, silent):
@@ -84,7 +83,6 @@ async def test_an_idle_host_notices_it_and_clients_and_metrics_follow(sim):
         assert await cart(client, key).call(Cart.buy, 1) == [1]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("silent", [False, True])
 @few_seeds
 async def test_nothing_moves_if_nobody_reaches_the_store(sim, silent):
@@ -123,7 +121,6 @@ class Alarm(Entity):
         self.rung.append(self.node.name)
 
 
-@pytest.mark.long
 @once
 async def test_it_gives_up_only_kinds_that_need_the_store_and_have_another_host(sim):
     Alarm.rung = []
@@ -140,7 +137,6 @@ async def test_it_gives_up_only_kinds_that_need_the_store_and_have_another_host(
     assert Alarm.rung == ["b"]
 
 
-@pytest.mark.long
 @once
 async def test_a_connection_that_comes_and_goes_moves_the_keys_throttle(sim):
     web, a, _ = await hosts(sim, "ab", store=STORE)
@@ -154,7 +150,6 @@ async def test_a_connection_that_comes_and_goes_moves_the_keys_throttle(sim):
         await until(lambda: a.is_ready, 10)
 
 
-@pytest.mark.long
 @once
 async def test_the_last_host_takes_its_keys_back_without_the_store(sim):
     web, a, _ = await hosts(sim, "ab", store=STORE)
@@ -168,7 +163,6 @@ async def test_the_last_host_takes_its_keys_back_without_the_store(sim):
 
 
 @Promise("A move that ends in time loses no value or cast")
-@pytest.mark.long
 @pytest.mark.parametrize("other", ["earlier release", "another store", "no store"])
 @once
 async def test_it_gives_nothing_to_a_host_that_would_lose_changes(sim, other):
@@ -184,7 +178,6 @@ async def test_it_gives_nothing_to_a_host_that_would_lose_changes(sim, other):
     assert a.is_ready
 
 
-@pytest.mark.long
 @once
 async def test_a_full_node_state_only_delays_the_return(sim, caplog):
     kinds = {f"{n:040}": Cart for n in range(40)}

@@ -30,9 +30,7 @@ async def assert_kept(node, keys=KEYS):
     assert found == {key: [key] for key in keys}
 
 
-@pytest.mark.full_cases
-@pytest.mark.long
-@pytest.mark.parametrize("n", [1_200, pytest.param(10_000, marks=pytest.mark.long)])
+@pytest.mark.parametrize("n", [1_200, 10_000])
 @once
 async def test_a_drain_hands_over_thousands_of_keys(sim, n):
     web, a, b = await hosts(sim, "ab")
@@ -47,7 +45,6 @@ async def test_a_drain_hands_over_thousands_of_keys(sim, n):
 
 @Promise("A move that ends in time loses no value or cast")
 @Promise("A key has one running entity while all hosts reach each other")
-@pytest.mark.long
 @pytest.mark.parametrize("seeds", [[], [at("dead"), at("web")]])
 @once
 async def test_a_new_host_that_calls_at_once_gets_the_values(sim, seeds):
@@ -63,7 +60,6 @@ async def test_a_new_host_that_calls_at_once_gets_the_values(sim, seeds):
 
 
 @Promise("A move that ends in time loses no value or cast")
-@pytest.mark.long
 @once
 async def test_a_dead_seed_or_a_silent_member_fails_no_call(sim):
     alone = await sim.start("alone", entities={"cart": Cart}, seeds=[at("dead")])
@@ -88,7 +84,6 @@ async def test_settled_hosts_are_not_asked(sim):
 @Promise(
     "An accepted cast is begun at most once, in its sender's order, and handled to its end"
 )
-@pytest.mark.long
 @once
 async def test_a_move_waits_for_the_handler_and_takes_the_mailbox_along(sim):
     ends = []
@@ -106,7 +101,6 @@ async def test_a_move_waits_for_the_handler_and_takes_the_mailbox_along(sim):
 
 
 @Promise("A move that ends in time loses no value or cast")
-@pytest.mark.long
 @once
 async def test_a_move_takes_along_more_casts_than_fit_into_one_message(sim):
     class Heavy(Cart):
@@ -129,7 +123,6 @@ async def test_a_move_takes_along_more_casts_than_fit_into_one_message(sim):
 
 @Promise("A key has one running entity while all hosts reach each other")
 @Promise("A move that ends in time loses no value or cast")
-@pytest.mark.long
 @pytest.mark.parametrize("store", [None, "app.db"])
 @once
 async def test_the_next_host_starts_an_entity_only_after_its_end(sim, store):
@@ -181,7 +174,6 @@ async def after(seconds, function, *args):
 
 @Promise("A move that ends in time loses no value or cast")
 @Promise("A key has one running entity while all hosts reach each other")
-@pytest.mark.long
 @once
 async def test_a_lost_answer_neither_loses_nor_doubles_a_value(sim, monkeypatch):
     web, a, b = await hosts(sim, "ab", config=Config(down_after=0.2))
@@ -206,7 +198,6 @@ async def test_a_lost_answer_neither_loses_nor_doubles_a_value(sim, monkeypatch)
 
 
 @Promise("A move that ends in time loses no value or cast")
-@pytest.mark.long
 @once
 async def test_a_value_outlives_a_failed_start_at_its_new_host(sim):
     class Picky(Cart):
@@ -226,7 +217,6 @@ async def test_a_value_outlives_a_failed_start_at_its_new_host(sim):
 
 
 @Promise("A move that ends in time loses no value or cast")
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("value", "reason"),
     [(object(), "cannot travel"), ("x" * 99_000, "max_message of b")],
@@ -254,7 +244,6 @@ async def test_a_value_that_cannot_travel_is_reported_and_costs_itself(
     await assert_kept(web)
 
 
-@pytest.mark.long
 @once
 async def test_without_merge_the_owner_keeps_its_value_after_a_partition(sim):
     web, a, b = await hosts(sim, "ab")
@@ -276,7 +265,6 @@ class Merging(Cart):
 
 
 @Promise("merge gets the other's unsaved value")
-@pytest.mark.long
 @pytest.mark.parametrize("names", ["ab", "abc"])
 @once
 async def test_the_owner_merges_the_value_of_each_other_side_once(sim, names):
@@ -297,7 +285,6 @@ async def test_the_owner_merges_the_value_of_each_other_side_once(sim, names):
     assert [counts(node).lost for node in (a, *others)] == [0] * len(names)
 
 
-@pytest.mark.long
 @once
 async def test_messages_after_a_crash_wait_for_the_next_owner(sim):
     web, *_ = await hosts(sim, "abc")
@@ -311,7 +298,6 @@ async def test_messages_after_a_crash_wait_for_the_next_owner(sim):
 
 
 @Promise("A move that ends in time loses no value or cast")
-@pytest.mark.long
 @once
 async def test_hosts_without_standing_links_lose_nothing(sim):
     config = Config(full_mesh=2, idle_close=1)
@@ -345,7 +331,6 @@ async def test_actors_of_the_last_host_use_its_entities_until_they_end(sim, capl
     assert "entities_lost kind=cart n=1" in caplog.text
 
 
-@pytest.mark.long
 @once
 async def test_a_drain_that_reaches_no_host_ends_in_time_and_says_so(sim, caplog):
     web, a, _ = await hosts(sim, "ab")

@@ -18,8 +18,6 @@ from .entity_world import (
 )
 
 
-@pytest.mark.full_cases
-@pytest.mark.long
 @pytest.mark.parametrize("store", [None, STORE])
 def test_joins_drains_and_weights_lose_nothing_and_double_nothing(sim_seed, store):
     world = played(sim_seed, CALM, store=store, casts=True)
@@ -34,7 +32,6 @@ def test_joins_drains_and_weights_lose_nothing_and_double_nothing(sim_seed, stor
         assert world.errors == {}
 
 
-@pytest.mark.long
 def test_a_store_keeps_what_was_acknowledged_through_all_faults(sim_seed):
     world = played(sim_seed, ALL, store=STORE)
     with SAVED:
@@ -45,8 +42,6 @@ def test_a_store_keeps_what_was_acknowledged_through_all_faults(sim_seed):
         )  # no version is acknowledged twice
 
 
-@pytest.mark.full_cases
-@pytest.mark.long
 @pytest.mark.parametrize("saves", [False, True])
 def test_hosts_that_lose_the_store_lose_nothing_and_double_nothing(sim_seed, saves):
     world = played(
@@ -59,14 +54,12 @@ def test_hosts_that_lose_the_store_lose_nothing_and_double_nothing(sim_seed, sav
             assert world.lost == {}
 
 
-@pytest.mark.long
 def test_partitions_lose_nothing_if_values_merge(sim_seed):
     world = played(sim_seed, PARTITIONS)
     with Promise("merge gets the other's unsaved value"):
         assert world.lost == {}
 
 
-@pytest.mark.long
 def test_after_crashes_each_key_has_one_entity_and_nothing_ran_twice(sim_seed):
     world = played(sim_seed, CRASHES, casts=True)
     with Promise(
@@ -76,7 +69,6 @@ def test_after_crashes_each_key_has_one_entity_and_nothing_ran_twice(sim_seed):
 
 
 @Promise("The simulator repeats the run of a seed")
-@pytest.mark.long
 def test_a_seed_repeats_its_run():
     first, second = (played(3, ALL, 4, store=STORE, keys=10) for _ in range(2))
     assert first.sim.lines == second.sim.lines

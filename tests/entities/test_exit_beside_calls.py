@@ -26,7 +26,6 @@ class Closing(Cart):
         self.exit()
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(("seconds", "is_cut"), [(2.4, False), (2.6, True)])
 @simulated(seeds=[0])
 async def test_an_exit_cuts_a_slow_concurrent_call(sim, seconds, is_cut):

@@ -7,7 +7,6 @@ import trio
 
 from clusterkit import call
 from clusterkit.testing import simulated
-from tests.marks import some_long
 from tests.sim.rings import until
 
 from .carts import Cart, cart
@@ -47,7 +46,6 @@ async def test_a_host_compares_versions_as_soon_as_it_learns_that_it_was_away(si
     assert await at_b.call(Cart.get) == [1, 2]
 
 
-@pytest.mark.long
 @once
 async def test_it_compares_again_after_a_late_save_of_the_other_host(sim):
     at_a, at_b = await take_over_from_frozen_host(sim)
@@ -59,8 +57,7 @@ async def test_it_compares_again_after_a_late_save_of_the_other_host(sim):
     assert await at_b.call(Cart.get) == [1, 2]
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("silent", some_long([False, True], True))
+@pytest.mark.parametrize("silent", [False, True])
 @once
 async def test_a_comparison_that_the_store_has_failed_is_repeated(sim, silent):
     at_a, at_b = await take_over_from_frozen_host(sim)

@@ -7,10 +7,7 @@ import pytest
 
 from tests.equivalence.trees import ROOT, TOP, difference, playing
 
-pytestmark = [
-    pytest.mark.release,
-    pytest.mark.skipif(not Path(ROOT).exists(), reason="needs Linux"),
-]
+pytestmark = pytest.mark.skipif(not Path(ROOT).exists(), reason="needs Linux")
 
 CHANGES = {
     "a changed share": (

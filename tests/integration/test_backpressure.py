@@ -44,7 +44,6 @@ async def test_with_raise_a_sender_gets_an_error_at_once():
         await until(lambda: got(b) == [*range(17), "again"])
 
 
-@pytest.mark.long
 async def test_with_drop_oldest_the_newest_messages_are_kept():
     async with linked(actors={"sink": Dropping}, config=QUICK) as (a, b):
         async with b.events(Dropped, Refused) as events:
@@ -63,7 +62,6 @@ async def test_with_drop_oldest_the_newest_messages_are_kept():
         assert b.statistics().dropped == {"mailbox_oldest": 5_000 - 16}
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("policy", ["wait", "raise", "drop_oldest"])
 async def test_a_full_outbox_follows_its_policy(policy):
     # A short timeout, since messages for an unreachable node remain at the end.

@@ -72,7 +72,6 @@ CHANGES = {
     "renamed generator": ({r"\b_r\b": "_random"}, [], False),
     "no switch for a fixed order": ({BATCH: "pass"}, [], False),
 }  # fmt: skip
-FIRST = next(iter(CHANGES))
 
 
 def changed_copy(folder, replacements):
@@ -90,12 +89,7 @@ def changed_copy(folder, replacements):
         pytest.skip(f"the source of this trio does not have {unused}")
 
 
-@pytest.mark.long
-@pytest.mark.full_cases
-@pytest.mark.parametrize(
-    "change",
-    [c if c == FIRST else pytest.param(c, marks=pytest.mark.long) for c in CHANGES],
-)
+@pytest.mark.parametrize("change", CHANGES)
 def test_nodes_work_and_the_simulator_works_or_says_why_not(change, tmp_path):
     replacements, ended, simulates = CHANGES[change]
     changed_copy(tmp_path, replacements)

@@ -24,7 +24,6 @@ MANY = int(os.environ.get("CLUSTERKIT_TEST_CHAOS", "5000"))
 """Messages in each direction for the long test."""
 
 
-@pytest.mark.long
 async def test_no_message_is_lost_despite_random_faults(sim_seed):
     async with chaotic(plan(sim_seed, FAULTS, REACH)) as chaos:
         to_a, to_b = chaos.wires
@@ -55,7 +54,6 @@ async def converse(chaos, a, b, seed):
     assert a.kernel.links()[0].reconnects >= FAULTS // 2
 
 
-@pytest.mark.full
 @pytest.mark.timeout(300 + MANY // 100)
 async def test_no_message_is_lost_between_two_processes_in_the_long_form(sim_seed):
     """Run it with `-s` to see how long the outages were."""

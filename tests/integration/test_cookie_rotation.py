@@ -97,7 +97,6 @@ async def take_step(nodes, wires):
     await until(lambda: all(n.kernel.is_connected(o) for n in nodes for o in others[n]))
 
 
-@pytest.mark.long
 async def test_three_nodes_rotate_the_cookie_under_load_and_cuts(tmp_path):
     sent, stop = {}, trio.Event()
     async with ring(tmp_path) as (nodes, wires):

@@ -19,7 +19,6 @@ from .processes import process
 FAST = Config(ping_after=0.1, dead_after=0.3, down_after=5.0)
 
 
-@pytest.mark.long
 async def test_a_client_outlives_the_nodes_that_it_was_connected_to():
     async with process("b") as b, process("c") as c, running("a") as a:
         for other in (b, c):
@@ -61,7 +60,6 @@ async def test_a_client_with_another_cookie_is_refused():
                 pass
 
 
-@pytest.mark.long
 async def test_a_client_of_encrypted_nodes():
     async with running("a", tls=files("a")) as a:
         given = {"nodes": [a.address], "cookie": COOKIE}

@@ -63,7 +63,6 @@ WAYS = {
 }
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("way", WAYS)
 async def test_two_nodes_find_each_other(way, port):
     beacons = Beacons(port=port, **WAYS[way])
@@ -141,7 +140,6 @@ def flood(reach, number):
             sock.sendto(b"noise" * 40, reach.destinations[0])
 
 
-@pytest.mark.long
 async def test_calls_are_answered_during_a_flood_of_beacons(port, monkeypatch):
     # On a busy machine, the node reads too slowly to reach the usual limit.
     monkeypatch.setattr(rate_limit, "RATE", rate := 40)
@@ -293,7 +291,6 @@ async def line_of(stream):
     return line
 
 
-@pytest.mark.long
 async def test_two_processes_find_each_other(port):
     words = [sys.executable, "-c", PROGRAM]
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
@@ -362,7 +359,6 @@ async def test_a_hanging_resolver_does_not_delay_the_shutdown(monkeypatch, hangi
     assert not hanging.timed_out
 
 
-@pytest.mark.long
 async def test_unresolvable_names_do_not_use_up_the_threads(
     monkeypatch, hanging, tmp_path
 ):
@@ -404,7 +400,6 @@ async def test_beacons_start_when_another_program_releases_the_port(
     assert f"is UDP port {port} free" in caplog.text
 
 
-@pytest.mark.long
 async def test_one_live_host_among_ten_thousand_dead_ones_is_found(tmp_path):
     async with create_cluster("a", "127.0.0.1", 0, cookie="monster") as a:
         # Closed ports of this machine: all of 127.0.0.0/8 is loopback.

@@ -1,6 +1,5 @@
 """A loop over events inside the node's block: it ends with the node."""
 
-import pytest
 import trio
 import trio.testing
 
@@ -28,7 +27,6 @@ async def test_a_loop_over_events_ends_with_a_node():
     await _ends_inside_the_block(create_cluster("foo", port=0, cookie="x"))
 
 
-@pytest.mark.long
 async def test_a_loop_over_events_ends_with_a_node_over_http():
     url = "http://127.0.0.1:9"
     await _ends_inside_the_block(web.create_http_cluster("foo", url, cookie="x"))

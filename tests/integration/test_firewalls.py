@@ -33,7 +33,6 @@ def can_reject():
     return done.returncode == 0
 
 
-@pytest.mark.full
 @pytest.mark.timeout(300)
 @pytest.mark.skipif(not can_reject(), reason="it needs rights, iproute2 and nftables")
 async def test_calls_go_on_and_run_once_behind_a_firewall_that_rejects(tmp_path):

@@ -102,8 +102,6 @@ trio.run(globals()[sys.argv[1]], sys.argv[2])
 """
 
 
-@pytest.mark.full_cases
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     "what",
     [

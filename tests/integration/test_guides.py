@@ -17,14 +17,9 @@ from .machines import ALONE, can_be_alone
 
 ROOT = Path(__file__).parents[2]
 QUIET = os.environ.get("CLUSTERKIT_TEST_GUIDES", "0")
-FURTHER = [
-    *("empty-dir", "leave"),
-    *("program", "beacons", "seed-file", "master-list", "dns", "srv"),
-]
 GUIDES = [
-    "deploy",
-    "kubernetes",
-    *(pytest.param(guide, marks=pytest.mark.release) for guide in FURTHER),
+    *("deploy", "kubernetes", "empty-dir", "leave"),
+    *("program", "beacons", "seed-file", "master-list", "dns", "srv"),
 ]
 
 pytestmark = pytest.mark.skipif(
@@ -42,7 +37,6 @@ async def follow(guide, folder, *arguments):
     return done.stdout.decode().splitlines()
 
 
-@pytest.mark.full
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("guide", GUIDES)
 async def test_a_guide_holds_through_restarts_moves_and_scaling(guide, tmp_path):
@@ -50,9 +44,7 @@ async def test_a_guide_holds_through_restarts_moves_and_scaling(guide, tmp_path)
     assert lines[-1].startswith("up to three:")
 
 
-@pytest.mark.full
 @pytest.mark.timeout(3600)
-@pytest.mark.release_cases
 @pytest.mark.parametrize("guide", ["workers", "uvicorn", "ipv6-tls"])
 async def test_a_variant_holds_through_a_rolling_restart(guide, tmp_path):
     lines = await follow(guide, tmp_path, QUIET, "roll")

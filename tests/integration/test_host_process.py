@@ -7,9 +7,6 @@ from pathlib import Path
 
 import pytest
 
-pytestmark = pytest.mark.long
-
-FULL = pytest.mark.full
 MODES = "plain", "tick", "real_asyncio"
 
 
@@ -22,7 +19,6 @@ def run(name, *args):
     return done.stdout.splitlines()
 
 
-@FULL
 @pytest.mark.parametrize(
     ("front", "store"),
     [
@@ -47,8 +43,8 @@ def test_timers_work_if_freezegun_is_imported_after_the_start():
     ("package", "front"),
     [
         ("nest_asyncio2", "loop"),
-        pytest.param("nest_asyncio2", "blocking", marks=FULL),
-        pytest.param("nest_asyncio", "loop", marks=FULL),
+        ("nest_asyncio2", "blocking"),
+        ("nest_asyncio", "loop"),
     ],
 )
 def test_a_nested_loop_works_or_gets_the_remedy(package, front, sqlite_url):
@@ -82,7 +78,6 @@ PATCHES = {
 }
 
 
-@FULL
 @pytest.mark.parametrize("front", PATCHES)
 def test_each_patch_ends_with_the_last_node(front, tmp_path):
     seen = json.loads(*run("overlapping", front, tmp_path))

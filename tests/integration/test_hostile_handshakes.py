@@ -91,7 +91,6 @@ async def test_a_version_range_changed_on_the_way_is_refused(versions):
         assert set(b.statistics().rejected) == {"cookie"}
 
 
-@pytest.mark.long
 async def test_a_proof_changed_on_the_way_is_refused():
     async with running("a") as a, running("b") as b, between(b) as middle:
         middle.rewrite = lambda data: data.replace(b"max_message", b"max_massage")
@@ -133,7 +132,6 @@ async def test_an_old_frame_repeated_on_its_connection_is_refused():
 # Many dialers
 
 
-@pytest.mark.long
 async def test_an_honest_node_gets_in_despite_many_slow_handshakes():
     """Each of them sends a byte often enough for a timeout per read."""
     hello = Dialer(Identity(name="drip", incarnation=1), b"x", bytes(32)).hello()
@@ -167,7 +165,6 @@ async def guess(node):
         return refused.reason
 
 
-@pytest.mark.long
 async def test_guessing_the_cookie_is_throttled_without_harm_to_others():
     """The attacker, the connected node and the new node all have the same address."""
     async with linked() as (a, b), trio.open_nursery() as nursery:

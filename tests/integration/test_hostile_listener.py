@@ -52,7 +52,6 @@ GARBAGE = {
 }
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("name", GARBAGE)
 async def test_garbage_is_refused_and_counted(name):
     async with running("b") as b:
@@ -66,7 +65,6 @@ async def test_garbage_is_refused_and_counted(name):
         await is_well(b)
 
 
-@pytest.mark.long
 async def test_random_garbage_is_refused():
     rng = Random(1)
     async with running("b") as b:
@@ -82,7 +80,6 @@ async def test_random_garbage_is_refused():
         await is_well(b)
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("length", [1025, 1 << 20, 1 << 30, 0xFFFFFFFF])
 async def test_a_frame_over_the_limit_is_refused_by_its_length(length):
     async with running("b") as b:
@@ -93,7 +90,6 @@ async def test_a_frame_over_the_limit_is_refused_by_its_length(length):
         await is_well(b)
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("part", [0, 1, 4, 20, -1])
 async def test_an_incomplete_greeting_leaves_nothing_behind(part):
     async with running("b") as b:
@@ -123,7 +119,6 @@ async def test_a_connection_that_is_silent_after_its_hello_is_closed():
         await is_well(b)
 
 
-@pytest.mark.long
 async def test_a_slow_greeting_has_one_deadline():
     async with running("b", config=QUICK) as b:
         data, _ = hello()
@@ -177,7 +172,6 @@ async def test_a_wrong_proof_is_refused_without_details():
         assert b.kernel.links() == ()
 
 
-@pytest.mark.long
 async def test_an_honest_node_gets_in_despite_a_thousand_silent_connections():
     async with running("b") as b:
         async with crowded(b):
@@ -210,7 +204,6 @@ async def test_an_honest_node_gets_in_despite_many_unfinished_handshakes():
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.long
 async def test_refused_connections_leave_no_socket_open():
     def open_files():
         return len(list(Path("/proc/self/fd").iterdir()))
@@ -242,7 +235,6 @@ async def impostor(behave):
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("name", [*GARBAGE, "silence", "hang up"])
 async def test_dialling_a_listener_that_is_no_node_does_no_harm(name):
     async def behave(stream):
@@ -285,7 +277,6 @@ async def test_a_node_does_not_accept_its_own_reflected_greetings():
         await is_well(b)
 
 
-@pytest.mark.long
 async def test_a_node_answers_its_peers_while_it_is_attacked():
     async with linked() as (a, b), trio.open_nursery() as nursery:
         rng = Random(3)

@@ -17,8 +17,6 @@ from pathlib import Path
 import pytest
 import trio
 
-from tests.marks import some_long
-
 PROGRAM = Path(__file__).with_name("lan_program.py")
 
 
@@ -145,7 +143,6 @@ async def node(space, name, **options):
         await process.stdout.aclose()
 
 
-@pytest.mark.long
 async def test_two_hosts_find_each_other_without_configuration(lan):
     lan.join("lan", "10.77.0")
     lan.lead_out("10.77.0")
@@ -161,7 +158,6 @@ WAYS = pytest.mark.parametrize(
 )
 
 
-@pytest.mark.long
 @WAYS
 async def test_a_network_without_a_default_route_is_enough(lan, way):
     lan.join("lan", "10.77.0")
@@ -171,7 +167,6 @@ async def test_a_network_without_a_default_route_is_enough(lan, way):
             await each.says("ring a b")
 
 
-@pytest.mark.long
 @WAYS
 async def test_beacons_use_the_configured_interface(lan, way):
     lan.join("lan", "10.77.0")
@@ -186,10 +181,8 @@ async def test_beacons_use_the_configured_interface(lan, way):
             await each.says("ring a b")
 
 
-@pytest.mark.full_cases
-@pytest.mark.long
 @WAYS
-@pytest.mark.parametrize("named", some_long([True, False], True), ids=["named", "any"])
+@pytest.mark.parametrize("named", [True, False], ids=["named", "any"])
 async def test_an_interface_that_comes_back_is_used_again(lan, way, named):
     lan.plug("lan", "10.77.0")
     lan.lead_out("10.77.0")
@@ -210,7 +203,6 @@ async def test_an_interface_that_comes_back_is_used_again(lan, way, named):
             await each.says("ring a b")
 
 
-@pytest.mark.long
 async def test_without_a_network_the_error_asks_for_a_host(lan):
     program = [sys.executable, str(PROGRAM), "a", "{}"]
     words = ["ip", "netns", "exec", lan.x, *program]
@@ -220,7 +212,6 @@ async def test_without_a_network_the_error_asks_for_a_host(lan):
     )
 
 
-@pytest.mark.long
 async def test_with_several_networks_the_error_lists_their_addresses(lan):
     lan.plug("lan", "10.77.0")
     lan.plug("other", "10.78.0")

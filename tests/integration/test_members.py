@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import signal
 
-import pytest
 import trio
 
 from clusterkit.events import MemberBack, MemberDown, MemberLeft, MemberSuspect
@@ -32,7 +31,6 @@ async def wait_for(events, wanted):
     return before
 
 
-@pytest.mark.long
 async def test_a_killed_member_is_dead_and_comes_back_with_new_state():
     async with running("a", config=FAST) as a, a.events(*KINDS) as events:
         async with process("b") as b:
@@ -51,7 +49,6 @@ async def test_a_killed_member_is_dead_and_comes_back_with_new_state():
             await wait_for(events, MemberLeft("b"))
 
 
-@pytest.mark.long
 async def test_a_frozen_member_refutes_the_suspicion_when_it_continues():
     async with running("a", config=FAST) as a, a.events(*KINDS) as events:
         async with process("b") as b:

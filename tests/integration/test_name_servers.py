@@ -28,7 +28,6 @@ def can_be_alone():
     return subprocess.run([*ALONE, "true"], check=False).returncode == 0
 
 
-@pytest.mark.long
 @pytest.mark.skipif(not can_be_alone(), reason="namespaces need rights, and iproute2")
 async def test_nodes_and_tools_reach_names_despite_a_silent_name_server(tmp_path):
     servers = tmp_path / "resolv.conf"

@@ -39,7 +39,6 @@ async def test_a_call_to_a_killed_node_fails_before_its_timeout():
         assert errors == ["unknown"] * 3
 
 
-@pytest.mark.long
 async def test_a_frozen_process_is_dead_and_continues_its_session():
     async with process("b") as b, running("a", config=FAST) as a:
         await a.kernel.connect(b.address)
@@ -54,7 +53,6 @@ async def test_a_frozen_process_is_dead_and_continues_its_session():
         assert await a.call("worker@b", "read") == list(range(10))
 
 
-@pytest.mark.long
 async def test_a_frozen_process_ends_if_another_has_taken_its_name():
     async with process("b") as old, running("a", config=FAST) as a:
         await a.meet(old.address)
@@ -68,7 +66,6 @@ async def test_a_frozen_process_ends_if_another_has_taken_its_name():
             assert await a.call("worker@b", "pid") == new.process.pid
 
 
-@pytest.mark.long
 async def test_a_restarted_process_gets_unsent_casts():
     async with running("a", config=FAST) as a, a.events(Undelivered) as events:
         async with process("b") as b:
@@ -88,7 +85,6 @@ async def test_a_restarted_process_gets_unsent_casts():
             assert await anext(events) == Undelivered("b", "worker", 5)
 
 
-@pytest.mark.long
 async def test_a_terminated_process_stops_its_actors_and_says_bye():
     async with process("b") as b, running("a", config=FAST) as a:
         await a.kernel.connect(b.address)
@@ -106,7 +102,6 @@ async def test_a_terminated_process_stops_its_actors_and_says_bye():
         assert b.process.returncode == 0
 
 
-@pytest.mark.long
 async def test_a_second_signal_ends_a_hanging_shutdown():
     async with process("b") as b, running("a", config=FAST) as a:
         await a.kernel.connect(b.address)

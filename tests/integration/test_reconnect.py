@@ -8,7 +8,6 @@ import pytest
 import trio
 
 from clusterkit.errors import NodeDown
-from tests.marks import some_long
 from tests.waiting import until
 
 from .cuts import FAST, burn_fuses
@@ -25,9 +24,7 @@ async def ask(node, target, answers, callers, count):
         answers.append(await node.call(target, "add", (callers, i), timeout=60))
 
 
-@pytest.mark.full_cases
-@pytest.mark.long
-@pytest.mark.parametrize("seed", some_long(range(3), 1, 2))
+@pytest.mark.parametrize("seed", range(3))
 async def test_casts_both_ways_survive_cuts_at_any_byte(seed):
     count = 10_000
     async with wired(config=FAST) as (a, b, wires):
@@ -41,7 +38,6 @@ async def test_casts_both_ways_survive_cuts_at_any_byte(seed):
         assert a.statistics().undelivered == b.statistics().undelivered == {}
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 async def test_calls_survive_cuts_at_any_byte_and_run_once(seed):
     async with wired(config=FAST) as (a, b, wires):
@@ -58,7 +54,6 @@ async def test_calls_survive_cuts_at_any_byte_and_run_once(seed):
             assert mine == list(range(100))
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("seed", range(2))
 async def test_large_messages_survive_cuts_in_the_middle_of_a_frame(seed):
     rng = Random(seed)
@@ -76,7 +71,6 @@ async def test_large_messages_survive_cuts_in_the_middle_of_a_frame(seed):
         assert got(b) == blobs
 
 
-@pytest.mark.long
 async def test_a_half_open_connection_loses_nothing():
     """Both ends believe that the connection is open, but all bytes are lost."""
     async with wired(config=FAST) as (a, b, wires):
@@ -111,7 +105,6 @@ async def test_a_connection_silent_in_one_direction_loses_nothing():
         assert got(b) == list(range(1000))
 
 
-@pytest.mark.long
 async def test_a_pending_call_survives_a_cut():
     async with wired(config=FAST) as (a, _, wires), trio.open_nursery() as nursery:
         answers = []
@@ -126,7 +119,6 @@ async def test_a_pending_call_survives_a_cut():
         await until(lambda: answers)
 
 
-@pytest.mark.long
 async def test_an_unreachable_peer_is_down_and_comes_back():
     """Only `a` is impatient, so no handshake has to fit into its `down_after`."""
     async with (
@@ -163,7 +155,6 @@ async def test_an_unreachable_peer_is_down_and_comes_back():
         await until(lambda: got(b) == ["kept"])
 
 
-@pytest.mark.long
 async def test_a_cut_link_reconnects_at_once():
     """The first pauses between dials are at most some hundredths of a second."""
     async with wired() as (a, b, wires):

@@ -5,7 +5,6 @@ from __future__ import annotations
 import struct
 from random import Random
 
-import pytest
 import trio
 import trio.lowlevel
 
@@ -27,7 +26,6 @@ async def test_a_duplicated_frame_is_delivered_once():
         assert await a.call("sink@b", "read") == list(range(10))
 
 
-@pytest.mark.long
 async def test_a_reflected_frame_is_refused():
     async with wired() as (a, b, (_, to_b)):
         to_b.reflects = True
@@ -36,7 +34,6 @@ async def test_a_reflected_frame_is_refused():
         assert await a.call("sink@b", "read") == [1]
 
 
-@pytest.mark.long
 async def test_a_replayed_connection_delivers_nothing():
     async with wired() as (a, b, (_, to_b)):
         for i in range(5):
@@ -77,7 +74,6 @@ async def test_a_replayed_proof_is_refused():
         assert await a.call("sink@b", "read") == [0]
 
 
-@pytest.mark.long
 async def test_garbage_on_a_connection_ends_only_the_connection():
     rng = Random(2)
     for junk in (bytes(100), rng.randbytes(1000), struct.pack(">I", 1 << 31)):

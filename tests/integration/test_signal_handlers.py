@@ -106,7 +106,6 @@ FRONTS = {
 }
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("front", FRONTS)
 def test_each_signal_reaches_only_its_own_process_and_handler(front):
     done = subprocess.run(

@@ -173,8 +173,6 @@ class StatefulSet:
             )
 
 
-@pytest.mark.long
-@pytest.mark.full_cases
 @pytest.mark.parametrize(
     "form",
     [
@@ -196,7 +194,6 @@ def test_a_rollout_costs_callers_only_a_pause(kubernetes, form, sim_seed):
     kubernetes(main, sim_seed, **form)
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("form", ["of the page", "of a file"])
 def test_rollouts_rotate_the_cookie_in_the_secret(kubernetes, form, sim_seed):
     steps = [f"{OLD}\n{NEW}\n", f"{NEW}\n{OLD}\n", f"{NEW}\n"]
@@ -217,8 +214,6 @@ def test_rollouts_rotate_the_cookie_in_the_secret(kubernetes, form, sim_seed):
     kubernetes(main, sim_seed)
 
 
-@pytest.mark.long
-@pytest.mark.full_cases
 @pytest.mark.parametrize("was_removed", [True, False])
 def test_a_pod_returns_with_its_volume_after_eight_days(
     kubernetes, was_removed, sim_seed, caplog

@@ -61,7 +61,6 @@ def expected(seed, size):
     return Random(seed).randbytes(size)
 
 
-@pytest.mark.long
 async def test_large_streams_in_both_directions_arrive_complete():
     async with linked(actors=DISKS) as (a, b):
         data = expected(1, SIZE)
@@ -83,7 +82,6 @@ async def test_large_streams_in_both_directions_arrive_complete():
         assert server(b).ended == [SIZE]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("seed", range(2))
 async def test_streams_survive_cuts_at_any_byte(seed):
     rng = Random(seed)
@@ -116,7 +114,6 @@ async def test_a_slow_reader_does_not_delay_other_messages():
         await until(lambda: server(b).ended)
 
 
-@pytest.mark.long
 async def test_a_shutdown_ends_the_node_s_streams():
     async with linked(actors=DISKS) as (a, b):
         async with a.stream("sink@b", "read", 1, 10**9) as s:

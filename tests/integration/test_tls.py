@@ -71,7 +71,6 @@ async def is_refused(a, b, error=TlsRefused):
     return str(caught.value)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("made", [files, contexts], ids=["files", "contexts"])
 async def test_calls_and_casts_both_ways(made):
     async with two(made) as (a, b):
@@ -82,7 +81,6 @@ async def test_calls_and_casts_both_ways(made):
         assert got(b) == list(range(100))
 
 
-@pytest.mark.long
 async def test_nodes_join_and_leave_a_ring():
     async with two() as (a, b):
         await a.meet(b.address)
@@ -91,7 +89,6 @@ async def test_nodes_join_and_leave_a_ring():
         await until(lambda: sorted(b.ring.weights()) == ["b"])
 
 
-@pytest.mark.long
 async def test_large_messages_both_ways():
     data = Random(0).randbytes(1 << 20)
     async with two() as (a, b), trio.open_nursery() as nursery:
@@ -122,7 +119,6 @@ async def wired(made=files):
                 wire.fuse, wire.frozen = None, False
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("seed", range(2))
 async def test_casts_survive_cuts_at_any_byte(seed):
     count, rng = 3_000, Random(seed)
@@ -148,7 +144,6 @@ async def test_casts_survive_cuts_at_any_byte(seed):
         assert a.kernel.links()[0].reconnects >= 3
 
 
-@pytest.mark.long
 async def test_no_plaintext_is_on_the_wire():
     async with wired() as (a, _, (_, to_b)):
         for _ in range(20):
@@ -159,7 +154,6 @@ async def test_no_plaintext_is_on_the_wire():
             assert word not in carried
 
 
-@pytest.mark.long
 async def test_garbage_between_two_records_ends_only_the_connection():
     async with wired() as (a, b, (_, to_b)):
         await a.cast("sink@b", "put", 1)
@@ -170,7 +164,6 @@ async def test_garbage_between_two_records_ends_only_the_connection():
         await until(lambda: got(b) == [1, 2])
 
 
-@pytest.mark.long
 async def test_a_killed_peer_is_down_and_comes_back():
     tls = files("b")
     words = tls.certificate, tls.key, tls.ca
@@ -229,7 +222,6 @@ async def test_a_node_with_tls_never_falls_back_to_plaintext():
         assert b"hello" not in received
 
 
-@pytest.mark.long
 async def test_a_certificate_of_another_ca_is_refused_at_both_ends():
     async with (
         running("b", tls=files("b")) as b,
@@ -242,7 +234,6 @@ async def test_a_certificate_of_another_ca_is_refused_at_both_ends():
         await is_well(b)
 
 
-@pytest.mark.long
 async def test_a_certificate_that_expires_while_its_node_runs_is_refused(monkeypatch):
     async with AsyncExitStack() as stack:
         with monkeypatch.context() as patch:
@@ -264,7 +255,6 @@ def as_if_it_were_valid(listener, dialer, host):
     return _shake_hands(listener, dialer, host)
 
 
-@pytest.mark.long
 async def test_a_node_with_tls_and_one_with_tls_contexts_cannot_connect():
     async with (
         running("b", tls=files("b")) as b,
@@ -286,7 +276,6 @@ async def dialled(node, tls, cookie=SECRET):
     return stream, dialer, await next_event(stream, dialer)
 
 
-@pytest.mark.long
 async def test_a_valid_certificate_without_the_cookie_is_refused():
     async with running("b", tls=files("b")) as b:
         stream, dialer, event = await dialled(b, files("evil"), b"guessed")
@@ -376,7 +365,6 @@ async def relay(made, target):
     listener.close()
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("made", [files, contexts], ids=["files", "contexts"])
 async def test_a_relay_with_its_own_valid_certificate_is_detected(made):
     """Both ends see a valid certificate, but not that of the other node."""
@@ -395,7 +383,6 @@ async def test_a_relay_with_its_own_valid_certificate_is_detected(made):
         await is_well(b, made)
 
 
-@pytest.mark.long
 async def test_the_log_says_that_there_may_be_a_relay(caplog):
     async with (
         running("b", tls=files("b")) as b,
@@ -419,7 +406,6 @@ GARBAGE = {
 }
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("name", GARBAGE)
 async def test_garbage_is_refused_and_counted(name):
     async with running("b", tls=files("b")) as b:
@@ -435,7 +421,6 @@ async def test_garbage_is_refused_and_counted(name):
         await is_well(b)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("after", [0, 1, 5, 200])
 async def test_an_unfinished_handshake_ends_at_its_deadline(after):
     async with running("b", tls=files("b"), config={"handshake_timeout": 0.3}) as b:
@@ -450,7 +435,6 @@ async def test_an_unfinished_handshake_ends_at_its_deadline(after):
         assert b.statistics().rejected == {"timeout": 1}
 
 
-@pytest.mark.long
 async def test_a_dial_ends_if_the_listener_stops_the_handshake():
     config = {"down_after": 0.4, "dial_timeout": 0.1}
     async with running("a", tls=files("a"), config=config) as a:
@@ -465,7 +449,6 @@ async def test_a_dial_ends_if_the_listener_stops_the_handshake():
         await listener.aclose()
 
 
-@pytest.mark.long
 async def test_an_honest_node_gets_in_despite_a_thousand_silent_connections():
     async with running("b", tls=files("b")) as b:
         async with crowded(b):

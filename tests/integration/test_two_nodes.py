@@ -46,7 +46,6 @@ async def test_answers_use_the_connection_of_their_call():
         assert await b.ping("a") == "pong"
 
 
-@pytest.mark.long
 async def test_many_callers_share_one_connection():
     async with linked() as (a, b):
         answers = set()
@@ -62,7 +61,6 @@ async def test_many_callers_share_one_connection():
         assert len(a.kernel.links()) == 1
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     "size", [0, 1, 65_535, 65_536, 65_537, 131_072, 1_000_000, 16_000_000]
 )
@@ -73,7 +71,6 @@ async def test_messages_of_all_sizes_arrive_complete(size):
         assert await a.call("sink@b", "add", data, timeout=30) == data
 
 
-@pytest.mark.long
 async def test_large_messages_both_ways_at_once_do_not_block_each_other():
     async with linked() as (a, b):
         data = b"x" * 4_000_000
@@ -88,7 +85,6 @@ async def test_large_messages_both_ways_at_once_do_not_block_each_other():
                 nursery.start_soon(ask, b, "sink@a")
 
 
-@pytest.mark.long
 async def test_a_burst_to_a_paused_actor_is_neither_refused_nor_lost():
     async with linked() as (a, b):
         b.pause("sink")
@@ -111,7 +107,6 @@ async def test_a_burst_to_a_paused_actor_is_neither_refused_nor_lost():
             assert node.statistics().dropped == node.statistics().busy == {}
 
 
-@pytest.mark.long
 async def test_a_burst_to_a_slow_actor_is_neither_refused_nor_lost():
     class Slow(Sink):
         @call
@@ -166,7 +161,6 @@ async def test_unknown_actors_and_events_are_answered_at_once():
             await a.call("sink@b", "nonsense")
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     "name", ["_stop", "_ready", "_node", "error", "command", "ring"]
 )
@@ -288,7 +282,6 @@ async def test_three_nodes_talk_to_each_other():
             assert got(node) == ["a", "b", "c"]
 
 
-@pytest.mark.long
 async def test_simultaneous_dials_settle_on_one_connection():
     for _ in range(20):
         async with wired(connected=False) as (a, b, wires):

@@ -120,10 +120,7 @@ CASES = [
 ]
 
 
-@pytest.mark.full_cases
-@pytest.mark.parametrize(
-    "numbers", [[0], pytest.param([1, 2, 3], marks=pytest.mark.long)]
-)
+@pytest.mark.parametrize("numbers", [[0], [1, 2, 3]])
 @pytest.mark.parametrize(("target", "fault"), CASES)
 def test_an_awaited_cast_is_handled_in_order_or_counted(
     sim_seed, target, fault, numbers
@@ -213,7 +210,6 @@ async def nodes(target, notes, pause, options):
             yield a, a
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("policy", ["wait", "raise"])
 @pytest.mark.parametrize("mark", [1, 5, 300])
 @virtual
@@ -279,7 +275,6 @@ async def test_a_loop_of_casts_waits_at_times(keeps_up):
         assert MAX_AHEAD // 2 < ahead < MAX_AHEAD
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("is_taken", [True, False])
 @pytest.mark.parametrize("target", ["notes", "notes@b", "kind/key"])
 @pytest.mark.parametrize("is_cut", [True, False])

@@ -154,7 +154,6 @@ def test_random_values_fare_alike(ways, sim_seed, make, count):
     assert min(sent[True], sent[False]) > count / 20
 
 
-@pytest.mark.long
 @given(value=ANYTHING)
 def test_any_value_fares_alike(value):
     register(Pair)
@@ -265,7 +264,6 @@ print(codec.is_shallow(body))
 """
 
 
-@pytest.mark.long
 def test_without_native_code_the_walks_remain():
     said = subprocess.check_output([sys.executable, "-c", WITHOUT_NATIVE_CODE])
     assert said.split() == [b"930301919101", b"False"]

@@ -156,7 +156,6 @@ def test_adding_a_node_moves_keys_only_to_it(ring, node, weight, keys):
         assert added.find(key) in (ring.find(key), node)
 
 
-@pytest.mark.long
 @given(RINGS, NODES, NODES, WEIGHTS, st.lists(KEYS, max_size=20))
 def test_removing_a_node_moves_only_its_own_keys(ring, other, node, weight, keys):
     assume(other.id != node.id)
@@ -176,7 +175,6 @@ def test_removing_a_node_keeps_the_order_of_the_other_owners(ring, id, keys):
 
 
 # CH20
-@pytest.mark.long
 @pytest.mark.parametrize("n", [4, 19, 50])
 def test_added_node_gets_about_its_share_of_the_keys(n):
     nodes = [NodeInfo(f"node-{i}", "here", 7022) for i in range(n + 1)]
@@ -264,7 +262,6 @@ def test_ring_survives_json_in_any_order(ring, rng):
     assert read.to_json() == ring.to_json()
 
 
-@pytest.mark.long
 @given(RINGS, st.data())
 @settings(max_examples=50)
 def test_json_without_a_position_is_refused_unless_it_was_the_last(ring, data):

@@ -13,7 +13,7 @@ import pytest
 
 from clusterkit.core.heartbeats import Heartbeats
 from clusterkit.httpcluster.peer_selection import PeerCandidate, select_peers
-from tests.marks import schedule_seeds, some_long
+from tests.marks import schedule_seeds
 from tests.promises import OVERTIME, STRICT, Promise
 
 SCHEDULES = int(os.environ.get("CLUSTERKIT_TEST_SCHEDULES", "200"))
@@ -110,8 +110,7 @@ class World:
         )
 
 
-@pytest.mark.full_cases
-@pytest.mark.parametrize("part", some_long(range(4), 0, 1, 2))
+@pytest.mark.parametrize("part", range(4))
 def test_a_node_that_has_ended_is_never_alive_again(sim_seed, part):
     for seed in schedule_seeds(sim_seed, SCHEDULES)[part::4]:
         world = World(seed)

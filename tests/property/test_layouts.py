@@ -186,7 +186,6 @@ def record(name, content):
     return msgpack.ExtType(ext.RECORD, msgpack.packb([name, content]))
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("is_model", [False, True])
 def test_each_type_takes_its_codec_and_other_values_fare_alike(
     ways, monkeypatch, is_model
@@ -239,8 +238,7 @@ def torn(rng, data):
     return bytes(damaged)
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("classes", [25, pytest.param(250, marks=pytest.mark.long)])
+@pytest.mark.parametrize("classes", [25, 250])
 def test_random_classes_and_their_damaged_bytes_fare_alike(ways, sim_seed, classes):
     rng, taken = Random(sim_seed), 0
     for _ in range(classes):
@@ -255,7 +253,6 @@ def test_random_classes_and_their_damaged_bytes_fare_alike(ways, sim_seed, class
     assert taken > classes / 4
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("wrap", [lambda v: [v], lambda v: (v,), Point])
 def test_the_levels_of_a_codec_count_towards_the_limit(ways, wrap):
     for annotation, values in (TYPES[0], TYPES[-4], TYPES[-6]):

@@ -47,7 +47,6 @@ def test_a_pending_meeting_may_win_over_its_peers_leave_and_removal(answers):
     assert world.views() in {"a bc", "abc"}
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("pair", ["ac", "ca"])
 @pytest.mark.parametrize("exits", ["leave", "remove", "leave remove", "leave update"])
 def test_a_meeting_does_not_bring_back_a_node_that_left_both_rings(pair, exits):
@@ -58,7 +57,6 @@ def test_a_meeting_does_not_bring_back_a_node_that_left_both_rings(pair, exits):
     assert_faultless(world.play("b.insert(e) settle()"), "abcde")
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("pair", ["ac", "ca"])
 @pytest.mark.parametrize("when", ["before", "after"])
 def test_a_meeting_keeps_an_insert_that_its_node_has_not_heard_of(pair, when):
@@ -70,7 +68,6 @@ def test_a_meeting_keeps_an_insert_that_its_node_has_not_heard_of(pair, when):
     assert_faultless(world.play("settle()"), "abcde")
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("messages", range(5))
 def test_a_node_that_left_both_rings_can_meet_their_union_at_any_moment(messages):
     meets_union(messages)
@@ -89,13 +86,11 @@ def test_a_farewell_is_confirmed_only_when_it_is_saved():
     assert not b.state.entries["a"].present
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("seed", range(60))
 def test_members_with_equal_states_exchange_only_digests(seed):
     only_digests(seed)
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("seed", range(20))
 def test_sequential_changes_are_not_a_conflict(seed):
     no_conflicts(seed)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from random import Random
 
-import pytest
 from hypothesis import given, strategies as st
 
 from clusterkit.core.ring.membership import Membership
@@ -60,13 +59,11 @@ def test_merge_of_maps_is_commutative(one, other):
     assert exact(one.merge(other)) == exact(other.merge(one))
 
 
-@pytest.mark.long
 @given(maps, maps, maps)
 def test_merge_of_maps_is_associative(one, two, three):
     assert exact(one.merge(two).merge(three)) == exact(one.merge(two.merge(three)))
 
 
-@pytest.mark.long
 @given(maps, maps)
 def test_merge_of_maps_is_idempotent_and_includes_both(one, other):
     merged = one.merge(other)
@@ -75,19 +72,16 @@ def test_merge_of_maps_is_idempotent_and_includes_both(one, other):
     assert one.merge(one) is one
 
 
-@pytest.mark.long
 @given(states, states)
 def test_merge_of_states_is_commutative(one, other):
     assert one.merge(other) == other.merge(one)
 
 
-@pytest.mark.long
 @given(states, states, states)
 def test_merge_of_states_is_associative(one, two, three):
     assert one.merge(two).merge(three) == one.merge(two.merge(three))
 
 
-@pytest.mark.long
 @given(states, states)
 def test_merge_of_states_is_idempotent_and_includes_both(one, other):
     merged = one.merge(other)
@@ -96,7 +90,6 @@ def test_merge_of_states_is_idempotent_and_includes_both(one, other):
         assert merged.clock.descends(part.clock)
 
 
-@pytest.mark.long
 @given(states, states)
 def test_patch_has_the_same_entries_as_merge(one, other):
     patched, merged = one.patch(other), one.merge(other)
@@ -105,7 +98,6 @@ def test_patch_has_the_same_entries_as_merge(one, other):
     assert patched.clock.descends(one.clock)
 
 
-@pytest.mark.long
 @given(maps, maps)
 def test_digests_and_canonical_bytes_are_equal_exactly_if_the_maps_are(one, other):
     assert (one.digest == other.digest) == (one == other)
@@ -119,7 +111,6 @@ def test_digest_does_not_depend_on_the_order_of_names(order, data):
     assert Registers(entries).digest == Registers(mixed).digest
 
 
-@pytest.mark.long
 @given(states)
 def test_state_survives_encoding(state):
     back, dropped = RingState.from_plain(state.to_plain(NOW), NOW)
@@ -134,7 +125,6 @@ def test_both_sides_find_the_same_conflicts(one, other):
     )
 
 
-@pytest.mark.long
 @given(maps, maps)
 def test_older_map_merged_with_the_changes_equals_the_newer(one, other):
     newer = one.merge(other)
@@ -182,7 +172,6 @@ def member_of_a_ring():
     return membership
 
 
-@pytest.mark.long
 @given(names, st.lists(messages() | broken() | junk, max_size=4))
 def test_no_message_raises_or_removes_the_node_from_its_own_state(sender, received):
     membership = member_of_a_ring()
@@ -194,7 +183,6 @@ def test_no_message_raises_or_removes_the_node_from_its_own_state(sender, receiv
         assert again.state.entries == membership.state.entries
 
 
-@pytest.mark.long
 @given(st.lists(messages(), min_size=1, max_size=4), st.data())
 def test_lamport_time_never_falls(received, data):
     membership = member_of_a_ring()

@@ -27,22 +27,18 @@ HISTORIES = {History: 400, Meetings: 100, Storm: 400, Split: 400}
 """How many of each family one `sim_seed` has."""
 
 
-@pytest.mark.full
 @pytest.mark.timeout(600)
-@pytest.mark.release_cases
 @pytest.mark.parametrize("rings", ["abcd", "abc d", "ab cd"])
 def test_four_nodes_keep_the_promises_for_any_two_commands_and_four_steps(rings):
     for world in all_histories(rings.split(), steps=4):
         assert_faultless(world)
 
 
-@pytest.mark.long
 def test_three_nodes_keep_the_promises_for_any_two_commands_and_one_step():
     for world in all_histories(["ab", "c"], steps=1):
         assert_faultless(world)
 
 
-@pytest.mark.full
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("family", HISTORIES)
 def test_random_histories_keep_the_promises(family, sim_seed):
@@ -50,7 +46,6 @@ def test_random_histories_keep_the_promises(family, sim_seed):
         assert_faultless(family(seed).play())
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("family", FAMILIES)
 def test_a_history_can_be_repeated(family):
     once, again = (family(2).play() for _ in range(2))
@@ -67,7 +62,6 @@ def test_a_history_fails_without_the_rule(name, monkeypatch):
         rule.check()
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("error", ["discovery undoes removals", "forgets departures"])
 def test_the_histories_reveal_an_error(error, monkeypatch):
     if error == "forgets departures":

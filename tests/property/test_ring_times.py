@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from random import Random
 
-import pytest
 from hypothesis import given, strategies as st
 
 from clusterkit.core.ring import effects
@@ -51,7 +50,6 @@ def messages(draw, ids):
     return message_of_b(draw(st.sampled_from(Kind)), state, draw(numbers))
 
 
-@pytest.mark.long
 @given(st.data())
 def test_node_still_works_after_any_times_from_a_peer(data):
     node = fresh()

@@ -141,7 +141,6 @@ class World:
         raise AssertionError("the copies do not become equal")
 
 
-@pytest.mark.long
 @pytest.mark.timeout(120 + SCHEDULES // 10)
 def test_all_nodes_get_the_keys_of_all(sim_seed):
     for seed in schedule_seeds(sim_seed, SCHEDULES):

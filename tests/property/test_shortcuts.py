@@ -14,7 +14,6 @@ import trio
 from clusterkit import shortcuts
 from clusterkit.runtime import fastpath
 from tests import builds
-from tests.marks import some_long
 from tests.property.message_programs import (
     START,
     Program,
@@ -52,15 +51,13 @@ def expect_agreement(seed, off=""):
         pytest.fail("\n".join([f"seed {seed}: {short}", *differences(short, off)]))
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("group", some_long(GROUPS, *GROUPS[1:]))
+@pytest.mark.parametrize("group", GROUPS)
 def test_a_program_has_the_same_outcome_both_ways(sim_seed, group):
     first = (sim_seed * len(GROUPS) + group) * GROUP
     for seed in range(first, first + GROUP):
         expect_agreement(seed)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     "name",
     [
@@ -91,7 +88,6 @@ def modules_that_run(off):
     return found
 
 
-@pytest.mark.long
 def test_with_the_switch_off_no_shortcut_handles_a_message():
     compiled = {
         f"{name.removeprefix(f'{fastpath.__name__}.')}.py" for name in builds.compiled()
@@ -116,7 +112,6 @@ def test_a_misspelt_name_is_an_error(monkeypatch):
         shortcuts.is_on("loop")
 
 
-@pytest.mark.long
 def test_the_switch_reaches_a_child_process_and_the_shortcuts_through_trio(monkeypatch):
     monkeypatch.setenv(shortcuts.VARIABLE, "all")
     code = "import clusterkit.trio_internals as t; print(*t.FAILED, t.park.__name__)"

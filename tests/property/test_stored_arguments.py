@@ -158,7 +158,7 @@ def stays_with_its_name(deploy, pairs):
     )
 
 
-SEEDS = [range(400), pytest.param(range(400, 6000), marks=pytest.mark.release)]
+SEEDS = [range(400), range(400, 6000)]
 
 
 @Promise("Stored arguments keep their parameters")
@@ -225,9 +225,7 @@ def undo_takers(slots, row):
 
 
 @Promise("Stored arguments keep their parameters")
-@pytest.mark.parametrize(
-    "seeds", [range(100), pytest.param(range(100, 2000), marks=pytest.mark.release)]
-)
+@pytest.mark.parametrize("seeds", [range(100), range(100, 2000)])
 def test_an_undo_gets_its_arguments_or_fails(seeds):
     seen = Counter()
     for deploy in (Deploy(seed, stars=()) for seed in seeds):

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from functools import reduce
 
-import pytest
 from hypothesis import given, strategies as st
 
 from clusterkit.core.swim import ALIVE, MemberClaim, SwimState
@@ -26,7 +25,6 @@ def test_merging_is_commutative_associative_and_idempotent(one, two, three):
     assert one.merge(one) == one
 
 
-@pytest.mark.long
 @given(st.lists(st.tuples(names, claims)), st.randoms(use_true_random=False))
 def test_views_do_not_depend_on_the_order_of_claims(received, random):
     views = []

@@ -51,13 +51,11 @@ def assert_faultless(seed: int, names: str) -> None:
         promises.judge(world.journal.faults, PROMISES, story)
 
 
-@pytest.mark.long
 def test_two_processes_lose_and_duplicate_nothing(sim_seed):
     for seed in schedule_seeds(sim_seed, SCHEDULES):
         assert_faultless(seed, "ab")
 
 
-@pytest.mark.long
 def test_three_processes_lose_and_duplicate_nothing(sim_seed):
     for seed in schedule_seeds(sim_seed, SCHEDULES // 10):
         assert_faultless(seed, "abc")

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import json
 
-import pytest
 from hypothesis import assume, given, strategies as st
 
 from clusterkit.core import VectorClock
@@ -135,7 +134,6 @@ def test_incremented_clock_strictly_descends_the_old_one(a, actor, now):
     assert not a.descends(later)
 
 
-@pytest.mark.long
 @given(CLOCKS, ACTORS, TIMES)
 def test_remove_undoes_the_insert_of_a_new_actor(a, actor, now):
     assume(actor not in a)
@@ -201,7 +199,6 @@ def trimmed_by_the_rule(clock, now, lower_bound, young_bound, upper_bound, old_b
     return set(left)
 
 
-@pytest.mark.long
 @given(CLOCKS, st.integers(0, 8), BOUNDS)
 def test_trim_follows_its_rule(a, now, bounds):
     assert a.trim(now, **bounds).nodes() == trimmed_by_the_rule(a, now, **bounds)

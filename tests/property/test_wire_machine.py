@@ -12,7 +12,6 @@ import sys
 from dataclasses import dataclass
 from random import Random
 
-import pytest
 from hypothesis import settings, strategies as st
 from hypothesis.stateful import (
     RuleBasedStateMachine,
@@ -376,7 +375,7 @@ def call_ended(message):
 
 ENDS = {False: cast_ended, True: call_ended}
 
-TestWireMachine = pytest.mark.long(WireMachine.TestCase)
+TestWireMachine = WireMachine.TestCase
 TestWireMachine.settings = settings(
     max_examples=4 * settings.default.max_examples, stateful_step_count=50
 )

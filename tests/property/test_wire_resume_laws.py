@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from random import Random
 
-import pytest
 from hypothesis import given, settings, strategies as st
 
 from .wire_world import World, run_schedule
@@ -12,7 +11,6 @@ from .wire_world import World, run_schedule
 SEEDS = st.integers(0, 2**64)
 
 
-@pytest.mark.long
 @settings(max_examples=10 * settings.default.max_examples)
 @given(SEEDS, st.integers(10, 300))
 def test_broken_connections_lose_and_repeat_nothing(seed, steps):

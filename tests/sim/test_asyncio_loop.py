@@ -236,7 +236,6 @@ async def has_children(done):
 
 
 @Promise("can crash a node at any moment")
-@pytest.mark.long_cases
 @pytest.mark.parametrize("work", [cleans_up_slowly, ignores_cancellation, has_children])
 @pytest.mark.parametrize("way", ["begin", "spawn"])
 @pytest.mark.parametrize("is_paused", [False, True])
@@ -268,7 +267,6 @@ async def test_a_crash_ends_all_tasks_at_once(sim, work, way, is_paused, caplog)
     assert work is ignores_cancellation or "actor_crashed" not in caplog.text
 
 
-@pytest.mark.long
 @once
 async def test_a_node_that_stops_lets_its_tasks_clean_up(sim):
     done = []
@@ -397,7 +395,6 @@ def port():
             server.accept()
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("name", REFUSED)
 def test_what_cannot_be_simulated_says_so_at_once(name, port):
     function, what = REFUSED[name]

@@ -8,7 +8,6 @@ import asyncio  # noqa: TID251 - actors of both kinds
 from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass
 
-import pytest
 import trio
 
 from clusterkit import (
@@ -212,7 +211,6 @@ FEATURES = [
 
 
 @Promise("can crash a node at any moment")
-@pytest.mark.long
 def test_a_crash_at_any_moment_raises_nothing(sim_seed):
     async def main(sim):
         rng, seeds = sim.generator("crashes"), []

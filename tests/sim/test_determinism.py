@@ -122,21 +122,18 @@ def hash_in_new_process(seed, hash_seed):
 
 
 @Promise("The simulator repeats the run of a seed")
-@pytest.mark.long
 def test_two_processes_give_the_same_trace():
     hashes = {hash_in_new_process(7, hash_seed) for hash_seed in (1, 2)}
     assert hashes == {simulate(everything, seed=7).hash}
 
 
 @Promise("The simulator repeats the run of a seed")
-@pytest.mark.long
 def test_the_same_seed_gives_the_same_lines(sim_seed):
     first, second = (simulate(everything, seed=sim_seed) for _ in range(2))
     assert first.lines == second.lines
     assert first == second
 
 
-@pytest.mark.long
 def test_another_seed_gives_another_trace():
     assert len({simulate(everything, seed=seed).hash for seed in range(5)}) == 5
 
@@ -313,7 +310,6 @@ def test_a_host_that_crashes_keeps_its_disk():
     simulate(main)
 
 
-@pytest.mark.long
 @given(st.integers())
 def test_a_simulation_can_run_in_a_hypothesis_test(seed):
     async def main(sim):

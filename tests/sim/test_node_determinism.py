@@ -126,8 +126,6 @@ def trace_in_new_process(seed, hash_seed):
 
 
 @Promise("The simulator repeats the run of a seed")
-@pytest.mark.full_cases
-@pytest.mark.long
 @pytest.mark.parametrize("seed", [1, 2])
 def test_nodes_give_the_same_trace_in_every_process(seed):
     here = list(simulate(everything, seed=seed).lines)
@@ -136,7 +134,6 @@ def test_nodes_give_the_same_trace_in_every_process(seed):
 
 
 @Promise("The simulator repeats the run of a seed")
-@pytest.mark.long
 def test_nodes_give_the_same_trace_for_the_same_seed(sim_seed):
     first, second = (simulate(everything, seed=sim_seed) for _ in range(2))
     assert first.lines == second.lines
@@ -161,7 +158,6 @@ def test_meeting_a_node_of_the_same_name_depends_on_the_seed_only():
     assert traces[0] == traces[1] == traces[2]
 
 
-@pytest.mark.full
 def test_nodes_give_another_trace_for_another_seed():
     assert len({simulate(everything, seed=seed).hash for seed in range(4)}) == 4
 

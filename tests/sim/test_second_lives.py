@@ -10,7 +10,6 @@ from clusterkit.testing import simulate, simulated
 from tests.promises import Promise
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("end", ["stop", "crash"])
 @simulated
 async def test_each_life_of_a_name_stores_its_writes(sim, end):
@@ -41,7 +40,6 @@ async def generated_names(sim, options):
 
 
 @Promise("The simulator repeats the run of a seed")
-@pytest.mark.long_cases
 @pytest.mark.parametrize("options", [{}, {"disk": False}])
 def test_a_generated_name_never_comes_back_but_a_seed_repeats_it(options):
     async def main(sim):
@@ -54,7 +52,6 @@ def test_a_generated_name_never_comes_back_but_a_seed_repeats_it(options):
     assert runs[0] == runs[1]
 
 
-@pytest.mark.long
 @simulated
 async def test_so_does_a_node_on_a_platform(sim):
     for price in range(3):
@@ -64,7 +61,6 @@ async def test_so_does_a_node_on_a_platform(sim):
             assert await node.store.table("prices").get("tea") == price
 
 
-@pytest.mark.long
 @simulated
 async def test_a_new_life_does_not_get_the_lock_of_a_crashed_one(sim):
     tokens = []

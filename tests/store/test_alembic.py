@@ -81,7 +81,7 @@ def postgresql(postgres):
     return Database(postgres.url(name).replace("://", "+psycopg://"))
 
 
-@pytest.fixture(params=["sqlite", pytest.param("postgresql", marks=pytest.mark.long)])
+@pytest.fixture(params=["sqlite", "postgresql"])
 def database(request):
     return request.getfixturevalue(request.param)
 
@@ -157,7 +157,6 @@ def test_a_filter_of_the_app_does_not_hide_the_store_from_the_plugin(sqlite):
     assert sqlite.changes(include_name=lambda name, *_: name != "ck_format") == []
 
 
-@pytest.mark.long
 def test_each_schema_has_its_own_stores(postgresql):
     postgresql.add_store(schema="actors")
     postgresql.add_store("shop_", "actors")
@@ -187,7 +186,6 @@ def test_an_extension_drops_only_the_views_of_the_app(sqlite, monkeypatch, caplo
     assert caplog.messages[-1].endswith("ck_wait, main.ck_entity, main.ck_json")
 
 
-@pytest.mark.long
 def test_a_new_project_needs_no_setting_and_imports_no_clusterkit(sqlite, tmp_path):
     def alembic(*arguments):
         command = [sys.executable, "-X", "importtime", "-m", "alembic", *arguments]

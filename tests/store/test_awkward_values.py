@@ -42,7 +42,6 @@ def logged(caplog, event):
     return [r.fields for r in caplog.records if getattr(r, "event", None) == event]
 
 
-@pytest.mark.long_cases
 async def test_values_and_tables_load_equal(store_url, caplog):
     async with node_with(store_url) as node:
         await node.store.save("k", "a", 0, values())
@@ -95,7 +94,6 @@ def fingerprints():
     return [content["=#"].hex() for _, content in filter(None, parts)]
 
 
-@pytest.mark.long
 def test_another_process_has_the_same_fingerprints():
     code = f"from {__name__} import fingerprints; print(*fingerprints())"
     printed = subprocess.check_output(

@@ -20,7 +20,7 @@ from tests.store.nodes import node_with, together
 from tests.waiting import until
 
 
-@pytest.fixture(params=["sqlite", pytest.param("postgres", marks=pytest.mark.long)])
+@pytest.fixture(params=["sqlite", "postgres"])
 def store(request, tmp_path):
     if request.param == "sqlite":
         return str(tmp_path / "app.db")
@@ -98,7 +98,6 @@ async def test_loads_that_do_not_fit_come_with_the_next_batches(store, monkeypat
         assert loads.batches - before >= 5
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("durable", [False, True])
 @simulated(seeds=[0])
 async def test_a_batch_that_has_timed_out_comes_again_smaller(

@@ -35,7 +35,6 @@ async def test_an_idempotency_key_counts(sim, ahead):
         await trio.sleep(10)
 
 
-@pytest.mark.long
 @both_ways
 @once
 async def test_exactly_once_keeps_its_ids(sim, ahead):
@@ -49,7 +48,6 @@ async def test_exactly_once_keeps_its_ids(sim, ahead):
     assert await sql("select n from stock") == 8
 
 
-@pytest.mark.long
 @both_ways
 @once
 async def test_exactly_once_holds_no_young_step(sim, ahead, own_names):
@@ -92,7 +90,6 @@ async def test_a_young_tombstone_stays(sim, monkeypatch):
     assert sim.store(DB).execute("select key from ck_state where kind = 'k'")
 
 
-@pytest.mark.long_cases
 @both_ways
 @pytest.mark.parametrize("every", ["00:00", 5])
 @once
@@ -104,7 +101,6 @@ async def test_a_job_runs_only_for_times_of_the_right_clock(sim, ahead, every):
     assert {due for due, _, _ in work.runs} == minutes
 
 
-@pytest.mark.long
 @once
 async def test_no_reminder_comes_early_behind_a_backlog(sim, monkeypatch, own_names):
     monkeypatch.setattr("clusterkit.entities.reminders.scheduler.BATCH", 2)

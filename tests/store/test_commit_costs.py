@@ -108,10 +108,9 @@ def cost(store, session, statement, rows):
     return max(buffers, *entries)
 
 
-@pytest.mark.full
 @pytest.mark.parametrize(
     "statistics",
-    ["fresh", "of an old snapshot", pytest.param("none", marks=pytest.mark.release)],
+    ["fresh", "of an old snapshot", "none"],
 )
 def test_no_statement_of_a_commit_grows_with_the_backlog(store, statistics):
     session = store.session()

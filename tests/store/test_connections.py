@@ -36,7 +36,6 @@ async def open_four(node):
     assert sorted(place for place, _ in results) == [0, 1, 2, 3]
 
 
-@pytest.mark.long
 async def test_spare_connections_close_and_later_the_last_one(postgres, monkeypatch):
     monkeypatch.setattr("clusterkit.store.pool.SPARE", 0.05)
     user = new_user(postgres)
@@ -83,7 +82,6 @@ async def test_a_node_that_gets_one_connection_does_all_its_work_on_it(postgres)
         assert await together(*map(work, "abcd")) == [1] * 4
 
 
-@pytest.mark.long
 async def test_a_full_server_is_a_pause_for_a_node_that_starts(postgres):
     url = limited_url(postgres, 4)
     async with node_with(url) as first:
@@ -152,7 +150,6 @@ async def crowd(url, size, period, inspect, plain=0):
         done.set()
 
 
-@pytest.mark.long
 async def test_nodes_at_rest_have_one_connection_each_and_few_listen(
     postgres, monkeypatch
 ):
@@ -167,7 +164,6 @@ async def test_nodes_at_rest_have_one_connection_each_and_few_listen(
     await crowd(postgres.url(user=user), 10, 2, inspect)
 
 
-@pytest.mark.full
 @pytest.mark.timeout(600 + CROWD)
 @pytest.mark.parametrize("size", [50, 200])
 async def test_a_crowd_fits_into_a_server_with_100_connections(

@@ -2,7 +2,6 @@
 
 from contextlib import asynccontextmanager, suppress
 
-import pytest
 import trio
 from psycopg.conninfo import conninfo_to_dict
 
@@ -55,7 +54,6 @@ class Proxy:
         scope.cancel()
 
 
-@pytest.mark.long
 async def test_its_keys_move_with_their_changes_and_come_back(postgres, monkeypatch):
     monkeypatch.setattr(store_watch, "WITNESS_INTERVAL", 0.5)
     monkeypatch.setattr(store_watch, "MIN_TRIAL", 1.0)

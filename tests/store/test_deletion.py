@@ -14,7 +14,6 @@ from tests.store.nodes import node_with
 GONE = msgpack.ExtType(11, msgpack.packb(["NoLongerRegistered", {}]))
 
 
-@pytest.mark.long
 async def test_a_value_that_cannot_be_decoded_is_listed_and_deleted(store_url):
     async with node_with(store_url) as node:
         store = node.store

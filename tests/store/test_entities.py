@@ -1,7 +1,5 @@
 """Entities on real engines."""
 
-import pytest
-
 from clusterkit.entities.saving.revalidation import close_stale
 from tests.entities.carts import Cart, cart, counts, each
 from tests.marks import also_pooled
@@ -13,7 +11,6 @@ KEYS = ["alice@example.com", 'a/b "c" \\ %s :kind', "鍵 🙂", "007", "null"]
 
 
 @Promise("What save has committed is never lost")
-@pytest.mark.long_cases
 @also_pooled
 async def test_values_outlive_their_node_and_stale_entities_end(store_url):
     async with node_with(store_url, entities={"cart": Cart}) as node:

@@ -181,7 +181,6 @@ async def test_a_value_larger_than_the_buffers_goes_there_and_back(database):
         assert (await database.request(work, "read"))[0][0] == [(value,)]
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("mode", ["read", "save", "transaction"])
 @pytest.mark.parametrize(
     "change", ["deallocate all", "alter table {} alter n type int8"]

@@ -31,7 +31,6 @@ def refuse_large_writes(store):
 
 
 @Promise("Work that keeps failing pauses between its tries")
-@pytest.mark.long
 @on_both_loops
 @once
 async def test_a_step_whose_result_finds_no_room_pauses(sim, loop):
@@ -55,7 +54,6 @@ async def test_a_step_whose_result_finds_no_room_pauses(sim, loop):
     assert len({*ids}) == 1
 
 
-@pytest.mark.long
 @simulated(seeds=[0])
 async def test_store_up_falls_and_rises_but_no_key_moves(sim, caplog):
     metrics = Metrics()
@@ -83,7 +81,6 @@ async def test_store_up_falls_and_rises_but_no_key_moves(sim, caplog):
     assert (total(metrics, "store_up"), await own.call(Till.add)) == (1, 2)
 
 
-@pytest.mark.long
 async def test_on_postgres_a_write_that_fits_does_not_raise_it(postgres, monkeypatch):
     name, metrics = postgres.fresh_name(), Metrics()
     url = f"{postgres.url()}&prefix={name}_"

@@ -56,8 +56,7 @@ async def contender(url, seconds):
         await process.stdin.aclose()
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("seconds", [3600, pytest.param(-20, marks=pytest.mark.long)])
+@pytest.mark.parametrize("seconds", [3600, -20])
 async def test_a_process_in_a_time_namespace_takes_no_held_lock(sqlite_url, seconds):
     url = f"sqlite:///{sqlite_url}?prefix=shop_"
     async with (
@@ -68,7 +67,6 @@ async def test_a_process_in_a_time_namespace_takes_no_held_lock(sqlite_url, seco
         assert (was_free, await is_free(node, "inner")) == ("False", False)
 
 
-@pytest.mark.long
 async def test_a_lock_that_was_first_taken_in_a_time_namespace_holds(sqlite_url):
     async with node_with(sqlite_url) as node:
         async with contender(sqlite_url, 3600) as was_free:

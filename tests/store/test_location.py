@@ -85,7 +85,6 @@ def test_refused_without_the_password(typed):
     assert "hunter2" not in "".join(traceback.format_exception(caught.value))
 
 
-@pytest.mark.long
 @given(*[st.text("@/?&=:%#[], 1a", max_size=3)] * 2)
 def test_no_part_of_an_unescaped_password_is_taken_for_something_else(before, after):
     from psycopg.conninfo import conninfo_to_dict
@@ -209,7 +208,6 @@ async def test_a_node_creates_no_file_by_mistake(empty_folder):
     assert not list(empty_folder.iterdir())
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("words", ["run a --port 0 --store", "store check"])
 def test_the_command_line_names_the_cause(words, empty_folder):
     command = [

@@ -41,7 +41,6 @@ def play(transaction, seed, kind, company):
         yield bool(saved), transaction.execute(ROWS, kind=kind)
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("seed", range(3))
 async def test_random_saves_leave_the_same_rows(postgres_url, seed):
     def work(transaction):

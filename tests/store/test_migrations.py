@@ -112,7 +112,6 @@ def test_migrations_are_in_order_and_only_add():
             assert Dialect("postgresql", "", "s").qualified(table) == f'"s".{table}'
 
 
-@pytest.mark.long
 async def test_a_later_release_adds_a_migration(store_url, monkeypatch):
     async with node_with(store_url) as node:
         database = await with_limits(node)
@@ -130,7 +129,6 @@ async def test_a_later_release_adds_a_migration(store_url, monkeypatch):
     assert not await warning(store_url)
 
 
-@pytest.mark.long
 async def test_a_failed_migration_leaves_nothing(store_url):
     broken = QUEUES._replace(changes=(*QUEUES.changes, "drop table nowhere"))
     async with node_with(store_url) as node:
@@ -141,7 +139,6 @@ async def test_a_failed_migration_leaves_nothing(store_url):
         assert await number(node) == 0
 
 
-@pytest.mark.long
 async def test_two_hosts_migrate_a_file_and_its_sql_can_be_repeated(sqlite_url):
     async with node_with(sqlite_url) as a, node_with(sqlite_url, "b") as b:
         databases = await with_limits(a), await with_limits(b)
@@ -151,7 +148,6 @@ async def test_two_hosts_migrate_a_file_and_its_sql_can_be_repeated(sqlite_url):
         assert await number(a) == 1
 
 
-@pytest.mark.long
 async def test_two_hosts_migrate_behind_a_pooler_whatever_their_role_presets(
     old, postgres, pgbouncer_program, monkeypatch
 ):
@@ -181,7 +177,6 @@ async def test_two_hosts_migrate_behind_a_pooler_whatever_their_role_presets(
             assert other.execute("show lock_timeout").fetchall() == [("0",)]
 
 
-@pytest.mark.full
 async def test_a_migration_gives_way_to_a_long_reader(old, postgres, pgbouncer):
     async with node_with(pgbouncer.url() + old.place, entities=[Mail]) as node:
         with postgres.connect() as backup:
@@ -194,7 +189,6 @@ async def test_a_migration_gives_way_to_a_long_reader(old, postgres, pgbouncer):
         assert await number(node) == 1
 
 
-@pytest.mark.full
 async def test_a_user_without_rights_works_and_is_told_what_the_owner_runs(old, caplog):
     async with node_with(old.user_url, entities=[Mail]) as node:
         assert await send(node, "ann") == "sent"
@@ -213,7 +207,6 @@ async def test_a_user_without_rights_works_and_is_told_what_the_owner_runs(old, 
     assert "denied for table p_limit_pause" in await warning(old.user_url)
 
 
-@pytest.mark.long
 async def test_an_older_backup_is_restored_under_a_host(old):
     dump = old.dump()
     async with node_with(old.url, entities=[Mail]) as node:
@@ -225,7 +218,6 @@ async def test_an_older_backup_is_restored_under_a_host(old):
         assert (await node.limit_usage(SMTP["cy"])).paused  # its table has stayed
 
 
-@pytest.mark.release
 async def test_steps_wait_after_a_backup_that_has_left_out_the_pauses(old, caplog):
     async with node_with(old.url, entities=[Mail]) as node:
         await node.pause_limit(SMTP["ann"])
@@ -243,7 +235,6 @@ async def test_steps_wait_after_a_backup_that_has_left_out_the_pauses(old, caplo
         assert (await result(node, "ann"), await number(node)) == ("sent", 1)
 
 
-@pytest.mark.long
 async def test_check_notices_a_lost_column(store_url):
     async with node_with(store_url) as node:
         await migrate(database := await with_limits(node))
@@ -254,13 +245,9 @@ async def test_check_notices_a_lost_column(store_url):
         assert await database.read("select priority from ck_wait") == []
 
 
-@pytest.mark.full
 @pytest.mark.parametrize(
     "engine",
-    [
-        "postgres",
-        *(pytest.param(e, marks=pytest.mark.release) for e in ("sqlite", "pgbouncer")),
-    ],
+    ["postgres", "sqlite", "pgbouncer"],
 )
 async def test_0_6_0_runs_through_a_migration_and_starts_after_it(
     engine, request, release_without_names
@@ -292,7 +279,6 @@ async def test_0_6_0_runs_through_a_migration_and_starts_after_it(
         assert await send(node, "ed") == "sent"
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("is_split", [False, True])
 def test_new_tables_join_those_of_limits_whatever_the_search_path(old, is_split):
     """In a split store, the tables of limits have another schema than the earlier ones."""
@@ -308,7 +294,6 @@ def test_new_tables_join_those_of_limits_whatever_the_search_path(old, is_split)
         assert admin.execute("select current_schema").fetchall() == [(own,)]
 
 
-@pytest.mark.full
 async def test_a_first_pause_succeeds_if_another_has_migrated_meanwhile(
     old, monkeypatch
 ):

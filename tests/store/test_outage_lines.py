@@ -5,7 +5,6 @@ from collections import Counter
 from contextlib import suppress
 from random import Random
 
-import pytest
 import trio
 
 from clusterkit import DurableEntity, Entity, TaskRun, call, saga
@@ -40,7 +39,6 @@ class Note(Entity, kind="outage_note"):
         pass
 
 
-@pytest.mark.long
 @simulated(seeds=range(2))
 async def test_no_line_says_that_the_store_is_down_after_store_up(
     sim, caplog, monkeypatch

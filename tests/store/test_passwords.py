@@ -102,7 +102,6 @@ async def until(condition):
             await trio.sleep(0.01)
 
 
-@pytest.mark.long
 async def test_each_kind_of_connection_gets_the_present_password(vault, caplog):
     server = vault.server
     dead_first = vault.url.replace("host=", f"host={server.data},")
@@ -124,7 +123,6 @@ async def test_each_kind_of_connection_gets_the_present_password(vault, caplog):
     assert failures(caplog) == []
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("front", ["asyncio", "blocking"])
 def test_other_fronts(vault, front):
     options = {"port": 0, "cookie": "test", "store": vault.url + FUNCTION}
@@ -156,7 +154,6 @@ if "STORE" in os.environ:
 """
 
 
-@pytest.mark.full
 def test_a_command_and_a_module_that_is_being_imported_find_the_function(
     vault, tmp_path
 ):
@@ -171,7 +168,6 @@ def test_a_command_and_a_module_that_is_being_imported_find_the_function(
         assert said.startswith((b"ok", b'{"ok": true'))
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("change", "remedy"),
     [
@@ -194,7 +190,6 @@ async def test_a_refusal_is_logged_while_an_older_connection_works(
     assert remedy in error
 
 
-@pytest.mark.long
 async def test_each_login_reads_the_passfile(vault, tmp_path):
     file = tmp_path / "pgpass"
     file.touch(0o600)
@@ -213,7 +208,6 @@ async def test_each_login_reads_the_passfile(vault, tmp_path):
             await node.store.database().run_alone(print)
 
 
-@pytest.mark.long
 async def test_a_pooler_gets_the_password(vault, pgbouncer_program, caplog):
     rules = vault.server.data / "pg_hba.conf"
     with PgBouncer(
@@ -241,7 +235,6 @@ def raises():
     raise SystemExit(SECRET)
 
 
-@pytest.mark.full
 async def test_a_start_raises_the_cause(vault, monkeypatch, caplog):
     use(monkeypatch, raises)
     with pytest.raises(StoreDown, match="raised SystemExit") as raised:
@@ -251,7 +244,6 @@ async def test_a_start_raises_the_cause(vault, monkeypatch, caplog):
     assert failures(caplog) == []
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("mistake", "text"),
     [
@@ -298,7 +290,6 @@ def test_a_slow_call_serves_a_later_login_and_a_hung_one_is_replaced(
     go.set()
 
 
-@pytest.mark.long
 def test_a_function_that_always_hangs_takes_few_threads(monkeypatch):
     def log_in(at):
         clock.monotonic = lambda: at
@@ -340,7 +331,6 @@ def test_a_wrong_name_is_refused_before_any_login(place, text):
     assert raised is None or SECRET not in str(raised.value)
 
 
-@pytest.mark.long
 async def test_a_standby_is_not_blamed_on_the_password(vault, monkeypatch):
     monkeypatch.setenv("PGSERVICEFILE", str(file := vault.server.folder / "services"))
     file.write_text("[db]\n")  # with a service, libpq itself refuses a standby

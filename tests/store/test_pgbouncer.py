@@ -3,7 +3,6 @@
 import gc
 
 import psycopg
-import pytest
 import trio
 
 from tests.store.locks.holders import holding, take, waiting
@@ -11,7 +10,6 @@ from tests.store.nodes import node_with
 from tests.store.pgbouncer import PgBouncer
 
 
-@pytest.mark.long
 async def test_a_restart_of_the_pooler_is_a_pause(pgbouncer, pgbouncer_url):
     async with node_with(pgbouncer_url) as node:
         version = await node.store.save("k", "a", 0, 1)
@@ -49,7 +47,6 @@ async def test_nodes_leave_nothing_in_a_shared_session(pgbouncer_program, postgr
         assert "when not linked" not in pooler.log()
 
 
-@pytest.mark.long
 async def test_notices_for_the_session_of_another_client_are_not_kept(
     pgbouncer_program, postgres
 ):
@@ -67,7 +64,6 @@ async def test_notices_for_the_session_of_another_client_are_not_kept(
             assert kept() <= before
 
 
-@pytest.mark.long
 async def test_an_idle_node_leaves_a_full_pooler_to_others(
     pgbouncer_program, postgres, monkeypatch
 ):

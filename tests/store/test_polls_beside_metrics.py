@@ -74,7 +74,6 @@ def stalled(monkeypatch, owner, name):
         ended.set()
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     "metric",
     [(scan.PostScan, "read"), (StuckCount, "advanced"), (poller, "busiest")],

@@ -63,7 +63,6 @@ async def count_probes(node, number):
     await until(lambda: len(ended) >= number)
 
 
-@pytest.mark.long
 async def test_all_work_that_meets_only_a_standby_pauses(servers):
     primary, standby = servers
     url = url_of(primary.folder, standby.folder)
@@ -85,7 +84,6 @@ async def test_all_work_that_meets_only_a_standby_pauses(servers):
         assert results == [None] * 5
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("through", ["name", "pooler"])
 async def test_loads_follow_an_address_that_moves_late(
     servers, through, pgbouncer_program
@@ -107,7 +105,6 @@ async def test_loads_follow_an_address_that_moves_late(
             ) == [(version, 100), None]
 
 
-@pytest.mark.long
 async def test_a_pooler_that_has_met_a_standby_serves_it_once_promoted(
     servers, pgbouncer_program
 ):
@@ -119,7 +116,6 @@ async def test_a_pooler_that_has_met_a_standby_serves_it_once_promoted(
             assert await node.store.save("k", "a", 0, 1)
 
 
-@pytest.mark.long
 async def test_a_silent_primary_is_left_for_good_by_all_connections(servers):
     old, new = servers
     # libpq alone would wait for the first host for longer than the time limit.
@@ -141,7 +137,6 @@ async def test_a_silent_primary_is_left_for_good_by_all_connections(servers):
         assert await table.get("a") == 1
 
 
-@pytest.mark.long
 async def test_a_replaced_primary_is_not_used_while_its_successor_restarts(servers):
     old, new = servers
     old.execute("create user app; grant create on schema public to app")
@@ -166,7 +161,6 @@ async def test_a_user_who_may_not_read_the_timeline_has_a_store(postgres):
         assert await node.store.save("k", "a", 0, 1)
 
 
-@pytest.mark.long
 async def test_an_address_may_move_to_another_database_with_a_lower_timeline(
     servers, postgres
 ):
@@ -182,7 +176,6 @@ async def test_an_address_may_move_to_another_database_with_a_lower_timeline(
         assert await node.store.load("k", "a") == (version, 1)
 
 
-@pytest.mark.long
 async def test_one_lost_connection_ends_the_idle_ones(postgres, postgres_url):
     async with node_with(postgres_url) as node:
         database, table = node.store.database(), node.store.table("t")
@@ -194,7 +187,6 @@ async def test_one_lost_connection_ends_the_idle_ones(postgres, postgres_url):
             await until(lambda: set(postgres.execute(LISTENING)) - set(before))
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("url", ["postgres_url", "pgbouncer_url"])
 async def test_slow_work_is_not_repeated(request, postgres, url):
     async with node_with(request.getfixturevalue(url), timeout=300) as node:
@@ -219,7 +211,6 @@ async def test_slow_work_is_not_repeated(request, postgres, url):
             ) == [[(1,)], [(1,)], None]
 
 
-@pytest.mark.long
 async def test_a_slow_read_that_was_given_up_frees_its_place(postgres, postgres_url):
     sleeping = "select pid from pg_stat_activity where wait_event = 'PgSleep'"
     async with node_with(postgres_url) as node:
@@ -235,7 +226,6 @@ async def test_a_slow_read_that_was_given_up_frees_its_place(postgres, postgres_
             )
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("through", ["direct", "pooler"])
 async def test_without_the_standby_no_write_returns_and_no_backends_pile_up(
     servers, through, pgbouncer_program
@@ -265,7 +255,6 @@ async def test_without_the_standby_no_write_returns_and_no_backends_pile_up(
             assert await store.save("k", "a", version, 2) > version
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("through", ["direct", "pooler"])
 async def test_a_commit_that_only_the_primary_has_is_not_acknowledged(
     servers, through, pgbouncer_program, request
@@ -298,7 +287,6 @@ async def test_a_commit_that_only_the_primary_has_is_not_acknowledged(
             await run_sync(standby.start)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("url", ["postgres_url", "pgbouncer_url"])
 async def test_saves_that_wait_for_a_lock_leave_no_backends_behind(
     request, postgres, url
@@ -317,7 +305,6 @@ async def test_saves_that_wait_for_a_lock_leave_no_backends_behind(
             assert await node.store.database().read("show lock_timeout") == [("10s",)]
 
 
-@pytest.mark.long
 async def test_a_server_that_is_set_to_read_only_is_a_pause_and_then_an_error(postgres):
     async with node_with(postgres.fresh_url()) as node:
         set_to = partial(postgres.set, "default_transaction_read_only")

@@ -15,13 +15,12 @@ from tests.waiting import until
 
 
 @Promise("What save has committed is never lost")
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("fault", "how"),
     [
         ("kill_backends", signal.SIGTERM),
         ("kill_backends", signal.SIGKILL),
-        pytest.param("restart", signal.SIGINT, marks=pytest.mark.long),
+        ("restart", signal.SIGINT),
         ("restart", signal.SIGQUIT),
     ],
 )
@@ -81,8 +80,6 @@ async def test_only_the_save_that_finds_no_room_fails(postgres):
         assert list(map(type, results)) == [int, StoreFull, int]
 
 
-@pytest.mark.long_cases
-@pytest.mark.long
 async def test_nodes_with_the_same_keys_lose_no_update(store_url):
     async with (
         node_with(store_url) as a,

@@ -42,7 +42,6 @@ class Notes(DurableEntity[list[str]], kind="presets_notes"):
         return self.state
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("through", ["direct", "pooler"])
 @pytest.mark.parametrize(
     ("owner", "isolation"), [("database", "serializable"), ("role", "repeatable read")]

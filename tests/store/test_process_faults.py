@@ -38,7 +38,6 @@ def killed_savers(url, names):
     return {name: set(map(str.strip, lines)) for name, lines in printed.items()}
 
 
-@pytest.mark.long
 @pytest.mark.timeout(120 + 10 * ROUNDS)
 async def test_killed_processes_lose_no_acknowledged_save(sqlite_url):
     acknowledged = {}
@@ -50,7 +49,6 @@ async def test_killed_processes_lose_no_acknowledged_save(sqlite_url):
         assert await node.store.database().read("pragma integrity_check") == [("ok",)]
 
 
-@pytest.mark.long
 def test_a_full_disk_loses_nothing_and_a_read_only_one_is_refused(tmp_path):
     trial = [*OWN_MOUNTS, "mount", "-t", "tmpfs", "tmpfs", tmp_path]
     if not shutil.which("unshare") or subprocess.call(trial):
@@ -58,7 +56,6 @@ def test_a_full_disk_loses_nothing_and_a_read_only_one_is_refused(tmp_path):
     subprocess.run([*OWN_MOUNTS, *PROGRAM, "fill", tmp_path], check=True, cwd=ROOT)
 
 
-@pytest.mark.long
 def test_a_forked_child_and_its_parent_both_keep_their_saves(store_url):
     subprocess.run([*PROGRAM, "fork", store_url], check=True, cwd=ROOT, timeout=90)
 

@@ -88,7 +88,6 @@ def explain_all(server):
         server.execute(f"alter database postgres set {name} = '{value}'")
 
 
-@pytest.mark.long
 @pytest.mark.timeout(300)
 async def test_no_statement_needs_statistics(
     postgres,
@@ -112,7 +111,6 @@ async def test_no_statement_needs_statistics(
         pytest.fail("\n\n".join(faults), pytrace=False)
 
 
-@pytest.mark.long
 @pytest.mark.timeout(300)
 async def test_no_statement_grows_with_the_tables(
     postgres,

@@ -34,7 +34,6 @@ def transact_in(session):
     return transact
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("statement", "rows", "given"),
     [

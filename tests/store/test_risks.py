@@ -22,7 +22,6 @@ def logged(caplog, event):
     return [r.fields for r in caplog.records if getattr(r, "event", "") == event]
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("version", "count"), [("1.9.4", 1), ("1.17.2", 1), ("1.18.0", 0), ("2.0b1", 0)]
 )
@@ -38,7 +37,6 @@ async def test_an_alembic_without_plugins(
     assert (await check(parse_location(sqlite_url), 60))["warnings"] == remedies
 
 
-@pytest.mark.full
 async def test_an_asynchronous_standby(postgres_server, monkeypatch, caplog):
     monkeypatch.setattr(risks, "CHECK_AGAIN", 0.02)
     with replicated(find_programs()) as (primary, _), trio.fail_after(60):
@@ -109,7 +107,6 @@ async def warnings_for(server, user):
     return [text for text in found["warnings"] if "fsync" not in text]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(("user", "name"), [("app", ""), ("postgres", "archive")])
 async def test_an_archiver_that_is_named_as_a_standby(own_server, tmp_path, user, name):
     url = own_server.url() + f"&application_name={name}" * bool(name)
@@ -126,7 +123,6 @@ async def test_an_archiver_that_is_named_as_a_standby(own_server, tmp_path, user
     assert f"'{name or 'pg_receivewal'}' confirms commits" in warning
 
 
-@pytest.mark.long
 async def test_the_check_names_what_holds_an_old_snapshot(own_server, monkeypatch):
     async def holder(user="app"):
         for _ in range(20):
@@ -166,7 +162,6 @@ async def test_the_check_names_what_holds_an_old_snapshot(own_server, monkeypatc
     assert "slot 'gone'" in await holder()
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("replication", "name", "count"),
     [
@@ -189,7 +184,6 @@ async def test_a_backup_or_a_logical_reader_is_no_standby(
     server.wait_for(f"select where not exists ({senders})")
 
 
-@pytest.mark.long
 async def test_a_copy_of_a_file_is_another_store_and_a_link_is_not(tmp_path, caplog):
     first, link, copy = (tmp_path / name for name in ("a.db", "link.db", "copy.db"))
     async with node_with(str(first)):
@@ -210,7 +204,6 @@ async def test_a_copy_of_a_file_is_another_store_and_a_link_is_not(tmp_path, cap
     }
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("cls", "handler", "event"),
     [

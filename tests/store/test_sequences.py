@@ -15,7 +15,6 @@ from tests.store.nodes import node_with
 from tests.store.postgres import Postgres
 from tests.waiting import until
 
-pytestmark = pytest.mark.long
 ARRIVED = []
 REMOVAL = f"""insert into ck_log_removal (due, kind, key, name, generation, first, last)
 select {2**62}, 'ledger', 'a', 'lines', 1, 1, 1 from generate_series(1, 20)"""

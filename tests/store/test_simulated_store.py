@@ -56,7 +56,6 @@ async def test_a_lost_answer_is_never_stale_and_never_applied_twice(sim):
 
 
 @Promise("What save has committed is never lost")
-@pytest.mark.long
 @few_seeds
 async def test_a_late_commit_arrives_after_its_node_has_given_up_and_crashed(sim):
     a = await sim.start("a", store="app.db", config=Config(store_timeout=0.1))
@@ -80,7 +79,6 @@ async def test_a_late_commit_needs_a_probability_and_a_finite_delay(sim, fault):
         sim.store("app.db").delay_commits(fault[0], up_to=fault[1])
 
 
-@pytest.mark.long
 @few_seeds
 async def test_an_outage_of_a_minute_fails_callers_in_time_and_logs_once(sim, caplog):
     caplog.clear()
@@ -158,7 +156,6 @@ async def test_versions_grow_across_sweeps_and_a_clock_that_goes_back(sim, monke
     assert await store.save("k", "a", deleted, 3) > second > first
 
 
-@pytest.mark.long
 @few_seeds
 async def test_a_member_with_another_store_is_reported_once(sim, caplog):
     def reported():
@@ -235,7 +232,6 @@ async def appends_under_faults(sim):
 
 
 @Promise("The simulator repeats the run of a seed")
-@pytest.mark.long
 def test_updates_take_effect_as_reported_and_a_seed_repeats_its_run(sim_seed):
     first, second = (simulate(appends_under_faults, seed=sim_seed) for _ in range(2))
     assert first.lines == second.lines

@@ -40,7 +40,6 @@ both_statements = pytest.mark.parametrize("run", [alone, with_company])
 
 
 @Promise("its save is stale: it is refused, and stores nothing")
-@pytest.mark.long_cases
 @both_statements
 async def test_a_save_of_another_version_changes_no_row(store_url, run):
     async with node_with(store_url) as node:
@@ -64,7 +63,6 @@ async def test_a_save_of_another_version_changes_no_row(store_url, run):
 
 @Promise("its save is stale: it is refused, and stores nothing")
 @Promise("What save has committed is never lost")
-@pytest.mark.long
 @both_statements
 async def test_a_save_that_has_waited_for_another_writer_is_stale(postgres, run):
     """Its statement still sees the expected version, and only the locked row has another."""
@@ -114,7 +112,6 @@ class Replacing(Cart):
 
 @Promise("If the store no longer has the value that the entity last read or wrote")
 @Promise("What save has committed is never lost")
-@pytest.mark.long_cases
 @pytest.mark.parametrize("last", ["read", "wrote"])
 async def test_an_entity_saves_nothing_over_the_change_of_another(store_url, last):
     changes = [([], ["theirs"]), (["first"], ["theirs"]), (["first"], [])]

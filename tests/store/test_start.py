@@ -24,14 +24,12 @@ async def start(url):
         return node.store.database().id
 
 
-@pytest.mark.long
 async def test_nodes_that_start_together_create_one_store(store_url):
     assert set(await together(*(start(store_url) for _ in range(6)))) == {
         await start(store_url)
     }
 
 
-@pytest.mark.long
 async def test_prefixes_and_schemas_keep_clusters_apart(postgres, sqlite_url):
     base = postgres.fresh_url()
     urls = [base, postgres.fresh_url(), f"{base}&schema=user", f"{base}&schema=ck_b"]
@@ -62,7 +60,6 @@ async def test_a_path_that_is_no_database_is_refused_and_left_alone(tmp_path):
     assert (tmp_path / "text").read_text() == "words " * 100
 
 
-@pytest.mark.long
 async def test_a_user_needs_only_the_rights_to_the_rows(postgres):
     name = postgres.fresh_name()
     url = f"{postgres.url(user=name)}&schema={name}"
@@ -104,7 +101,6 @@ async def test_a_kept_file_of_format_1_works(sqlite_url):
 
 
 @Promise("Stored data of every release opens")
-@pytest.mark.long
 async def test_a_kept_dump_of_format_1_works(postgres):
     postgres.execute("drop schema if exists kept cascade")
     postgres.execute((KEPT / "postgres.sql").read_text(encoding="utf-8"))

@@ -160,7 +160,6 @@ async def test_a_transaction_that_raises_leaves_nothing(store_url):
         assert (total, type(total), heard) == (0, int, [])
 
 
-@pytest.mark.long
 async def test_notices_reach_other_nodes_also_after_a_restart(
     postgres, postgres_url, monkeypatch
 ):

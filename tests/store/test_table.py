@@ -62,7 +62,6 @@ async def test_mistakes_change_nothing(store):
     assert await table.delete("damaged")
 
 
-@pytest.mark.long
 async def test_updates_of_two_nodes_all_count(store, store_url):
     def append(items):
         items.append(len(items))

@@ -63,7 +63,6 @@ async def test_a_quick_statement_has_no_deadline(database, monkeypatch):
     assert found == trio.current_effective_deadline()
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("kind", "text", "patience"),
     [(OneStatement, SILENT, 0), (OneStatement, TRICKLING, inf), (partial, SILENT, inf)],

@@ -5,8 +5,6 @@ import sys
 
 import pytest
 
-pytestmark = pytest.mark.long
-
 PROGRAM = """
 import sys
 import trio

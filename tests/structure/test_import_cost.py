@@ -7,8 +7,6 @@ import sys
 from dataclasses import fields
 from pathlib import Path
 
-import pytest
-
 import clusterkit
 from clusterkit.frozen import frozen
 
@@ -110,7 +108,6 @@ print(*sys.modules)
 """
 
 
-@pytest.mark.long
 def test_the_command_line_loads_neither_store_nor_entities_for_a_listing():
     done = subprocess.run(
         [sys.executable, "-c", LISTINGS], capture_output=True, text=True, check=True

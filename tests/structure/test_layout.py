@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.conftest import LONGEST
 from tests.fronts.kinds.plugin import IN_EVERY_RUN, IN_THE_LONG_RUN
+from tests.selection import ESSENTIAL
 
 TOP = Path(__file__).parents[2]
 PACKAGE = TOP / "clusterkit"
@@ -86,7 +86,8 @@ def test_the_table_of_tests_has_every_folder():
 
 
 def test_each_file_that_the_run_treats_apart_exists():
-    listed = [*LONGEST, *(f"tests/{file}" for file in IN_EVERY_RUN + IN_THE_LONG_RUN)]
+    listed = [f"tests/{file}" for file in IN_EVERY_RUN + IN_THE_LONG_RUN]
+    listed += ESSENTIAL
     assert [file for file in listed if not any(TOP.glob(file))] == []
 
 

@@ -79,7 +79,6 @@ def test_a_released_path_can_be_imported(path):
 @Promise(
     "Programs keep working. Documented names, arguments and settings keep their meaning, even deprecated ones. The changelog lists what programs can notice"
 )
-@pytest.mark.long
 def test_names_and_arguments_stay_and_the_changelog_has_each_new_default(
     previous_release,
 ):

@@ -6,8 +6,6 @@ import subprocess
 import sys
 from pathlib import Path
 
-import pytest
-
 from clusterkit import load_settings
 from tests.remainder import GROWS
 
@@ -49,7 +47,6 @@ def test_the_full_run_knows_each_way_in_which_a_test_grows():
     }
 
 
-@pytest.mark.long
 def test_the_full_run_leaves_out_only_what_has_passed_at_its_full_size(tmp_path):
     def passed(*options, **environ):
         command = [sys.executable, "-m", "pytest", "-p", "tests.remainder", *options]

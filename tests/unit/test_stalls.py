@@ -20,7 +20,6 @@ def stall(seconds):
     trio.lowlevel.current_clock().jump(seconds)
 
 
-@pytest.mark.long
 @virtual_with_io
 async def test_without_a_stall_a_timeout_is_exact():
     rng = Random(0)
@@ -32,7 +31,6 @@ async def test_without_a_stall_a_timeout_is_exact():
         assert trio.current_time() - began == pytest.approx(seconds)
 
 
-@pytest.mark.long
 @virtual_with_io
 async def test_an_answer_in_time_counts_after_any_stall():
     rng = Random(0)
@@ -64,7 +62,6 @@ async def test_no_work_goes_on_after_the_longest_stall(monkeypatch):
     assert scope.cancelled_caught
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("passes", range(0, 12, 2))
 @virtual_with_io
 async def test_a_handshake_outlasts_a_stall(passes):
@@ -121,7 +118,6 @@ async def test_a_host_that_keeps_stalling_finds_its_store_down_but_not_at_once(s
     assert database.is_down
 
 
-@pytest.mark.long
 @few_seeds
 async def test_a_host_that_keeps_stalling_finds_a_dead_peer(sim):
     a, b = await sim.start("a"), await sim.start("b")

@@ -70,7 +70,6 @@ async def failing(error, node, *message):
 
 
 @Promise("Within its timeout it returns the handler's value, or an error")
-@pytest.mark.long_cases
 @to_each
 @from_each
 @once
@@ -87,7 +86,6 @@ async def test_a_call_has_its_whole_timeout_and_no_more(sim, kind, sender):
 
 
 @Promise("an error that says whether it may have run")
-@pytest.mark.long_cases
 @pytest.mark.parametrize("is_sent", [True, False])
 @once
 async def test_a_timeout_says_not_sent_only_if_the_call_never_runs(sim, is_sent):
@@ -105,7 +103,6 @@ async def test_a_timeout_says_not_sent_only_if_the_call_never_runs(sim, is_sent)
 
 
 @Promise("Within its timeout it returns the handler's value, or an error")
-@pytest.mark.long
 @once
 async def test_the_wait_for_a_host_counts_towards_the_timeout(sim):
     node, to, ran = await start(sim, "entity")
@@ -126,7 +123,6 @@ async def test_the_wait_for_a_host_counts_towards_the_timeout(sim):
 
 @Promise("A call to a plain actor or entity runs at most once")
 @Promise("an error that says whether it may have run")
-@pytest.mark.long
 @to_each
 @once
 async def test_a_call_whose_host_is_killed_is_not_repeated(sim, kind):
@@ -140,7 +136,6 @@ async def test_a_call_whose_host_is_killed_is_not_repeated(sim, kind):
 
 @Promise("A call to a plain actor or entity runs at most once")
 @Promise("an error that says whether it may have run")
-@pytest.mark.long_cases
 @to_each
 @from_each
 @once
@@ -155,7 +150,6 @@ async def test_the_calls_that_a_crash_ends_are_not_repeated(sim, kind, sender):
 
 @Promise("runs at most once, in its sender's order")
 @Promise("An accepted cast is begun at most once, in its sender's order")
-@pytest.mark.long_cases
 @to_each
 @from_each
 @once

@@ -20,7 +20,6 @@ REGISTER = {
 }
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("kind", REGISTER)
 @pytest.mark.parametrize("first", ["returns", "hangs", "fails"])
 def test_only_the_current_instance_is_called(kind, first):
@@ -65,7 +64,6 @@ def test_only_the_current_instance_is_called(kind, first):
     simulate(main)
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("every", [None, 2])
 @pytest.mark.parametrize("end", ["stop", "crash"])
 def test_a_job_outlives_the_instance_that_began_it(end, every):

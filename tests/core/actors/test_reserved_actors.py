@@ -10,7 +10,6 @@ from clusterkit.testing.sim import simulate
 from tests.sim.rings import at, form, members, quiet
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("name", ["ring", "_ring", "_node", "command"])
 def test_reserved_actors_cannot_be_stopped_or_paused(name):
     async def main(sim):

@@ -11,7 +11,6 @@ from tests.core.casts.judge import judge
 from tests.core.casts.rings import draw_ring
 from tests.core.casts.threaded import play_with_threads
 from tests.core.casts.world import breaches_of, report
-from tests.marks import some_long
 
 PROGRAMS = 10
 """For each seed of the test run."""
@@ -20,37 +19,31 @@ RINGS = 3
 """Programs of `rings.py` for each seed. Most have ten nodes, and take seconds."""
 
 
-@pytest.mark.parametrize("number", some_long(range(PROGRAMS), *range(1, PROGRAMS)))
+@pytest.mark.parametrize("number", range(PROGRAMS))
 @pytest.mark.parametrize("keep", [False, True], ids=["plain", "keep"])
 def test_ordinary_programs_keep_the_law_of_casts(keep, number, sim_seed):
     program = draw(PROGRAMS * sim_seed + number, keep=keep)
     assert not breaches_of(program), report(program)
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("number", some_long(range(PROGRAMS), *range(1, PROGRAMS)))
+@pytest.mark.parametrize("number", range(PROGRAMS))
 def test_work_that_is_due_at_an_end_keeps_the_law_of_casts(number, sim_seed):
     program = draw_ending(PROGRAMS * sim_seed + number)
     assert not breaches_of(program), report(program)
 
 
-@pytest.mark.long
-@pytest.mark.release_cases
 @pytest.mark.parametrize("number", range(PROGRAMS))
 def test_deploys_keep_the_law_of_casts(number, sim_seed):
     program = draw_deploy(PROGRAMS * sim_seed + number)
     assert not breaches_of(program), report(program)
 
 
-@pytest.mark.full
-@pytest.mark.release_cases
 @pytest.mark.parametrize("number", range(RINGS))
 def test_partial_meshes_and_removed_hosts_keep_the_law_of_casts(number, sim_seed):
     program = draw_ring(RINGS * sim_seed + number)
     assert not breaches_of(program), report(program)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("number", range(2))
 def test_blocking_senders_keep_the_law_of_casts(number, sim_seed, tmp_path):
     program = draw_for_threads(2 * sim_seed + number)

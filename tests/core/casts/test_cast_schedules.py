@@ -15,7 +15,6 @@ import trio
 from clusterkit import Config, Entity, GenServer, cast, create_client
 from clusterkit.errors import MailboxFull, NodeDown, NodeUnknown, OutboxFull
 from clusterkit.testing import simulate
-from tests.marks import some_long
 from tests.promises import OVERTIME, STRICT
 from tests.sim.promised import DELIVERED, MOVED, REPORTED
 from tests.waiting import until
@@ -145,11 +144,9 @@ def total(numbers):
     return sum(map(len, numbers.values()))
 
 
-SCHEDULES = some_long(range(6), 0, 1, 2, 3, 5)
+SCHEDULES = range(6)
 
 
-@pytest.mark.full_cases
-@pytest.mark.long
 @pytest.mark.parametrize("number", SCHEDULES)
 def test_no_accepted_cast_is_lost_while_all_processes_live(number, sim_seed):
     async def main(sim):
@@ -165,7 +162,6 @@ def test_no_accepted_cast_is_lost_while_all_processes_live(number, sim_seed):
     simulate(main, seed=100 * sim_seed + number)
 
 
-@pytest.mark.full_cases
 @pytest.mark.parametrize("number", SCHEDULES)
 def test_each_cast_is_handled_dropped_or_undelivered(number, sim_seed):
     async def main(sim):
@@ -185,6 +181,5 @@ def test_each_cast_is_handled_dropped_or_undelivered(number, sim_seed):
     simulate(main, seed=100 * sim_seed + number)
 
 
-@pytest.mark.long
 def test_a_node_out_of_time_reports_the_casts_that_it_has_not_returned_to_a_client():
     test_each_cast_is_handled_dropped_or_undelivered(3, 84004)

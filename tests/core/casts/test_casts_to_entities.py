@@ -9,7 +9,6 @@ from clusterkit import Config, Entity, call, cast, create_client
 from clusterkit.entities import waiting_list
 from clusterkit.errors import MailboxFull, RemoteFault
 from clusterkit.testing import simulate
-from tests.marks import some_long
 from tests.promises import Promise
 from tests.waiting import until
 
@@ -49,7 +48,6 @@ def journal(got, *, in_init=None):
 @Promise(
     "An accepted cast is begun at most once, in its sender's order, and handled to its end"
 )
-@pytest.mark.long
 @pytest.mark.parametrize("silent", [False, True])
 def test_casts_wait_while_the_store_is_away(silent, sim_seed):
     got = {}
@@ -86,7 +84,6 @@ async def remind(entity):
 @Promise(
     "An accepted cast is begun at most once, in its sender's order, and handled to its end"
 )
-@pytest.mark.long_cases
 @pytest.mark.parametrize("in_init", [save, remind])
 def test_casts_wait_while_init_cannot_write(in_init, sim_seed):
     got = {}
@@ -169,7 +166,6 @@ def test_casts_wait_for_room_on_a_full_host(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_casts_from_the_full_host_itself_wait_until_its_list_is_full(
     sim_seed, monkeypatch
 ):
@@ -191,7 +187,6 @@ def test_casts_from_the_full_host_itself_wait_until_its_list_is_full(
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_a_full_waiting_list_stops_casts_to_the_whole_kind(sim_seed, monkeypatch):
     monkeypatch.setattr(waiting_list, "LIMIT", 10)
 
@@ -218,8 +213,7 @@ def test_a_full_waiting_list_stops_casts_to_the_whole_kind(sim_seed, monkeypatch
 @Promise(
     "An accepted cast is begun at most once, in its sender's order, and handled to its end"
 )
-@pytest.mark.long
-@pytest.mark.parametrize("max_entities", some_long([1, 100], 100))
+@pytest.mark.parametrize("max_entities", [1, 100])
 def test_a_host_that_shuts_down_passes_on_held_casts(max_entities, sim_seed):
     class Slow(Entity):
         mailbox = 1
@@ -248,7 +242,6 @@ def test_a_host_that_shuts_down_passes_on_held_casts(max_entities, sim_seed):
 @Promise(
     "An accepted cast is begun at most once, in its sender's order, and handled to its end"
 )
-@pytest.mark.long
 @pytest.mark.parametrize("sender", ["node", "client"])
 def test_casts_that_wait_for_room_find_the_next_host(sender, sim_seed):
     async def main(sim):

@@ -29,7 +29,6 @@ def comparison():
         yield Comparison(worse, [better])
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("number", "actor", "failure"),
     [

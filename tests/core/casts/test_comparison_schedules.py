@@ -16,13 +16,11 @@ PROGRAMS = 8 if STRICT else 60
 """For each seed of the test run. `bin/explore` plays more, since its seeds are new."""
 
 
-@pytest.mark.long
 @pytest.mark.timeout(600)
 def test_the_checkout_loses_no_more_than_the_releases(sim_seed):
     compare(schedule_seeds(sim_seed, PROGRAMS))
 
 
-@pytest.mark.long
 def test_programs_that_have_shown_a_regression_show_none():
     compare([14, 122, 328, 132_001_258, 142_001_471])
 

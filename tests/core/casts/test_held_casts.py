@@ -76,7 +76,6 @@ async def choked(a):
 @Promise(
     "An accepted cast is begun at most once, in its sender's order, and handled to its end"
 )
-@pytest.mark.long_cases
 @pytest.mark.parametrize("size", [0, 70_000, 300_000])
 @once
 async def test_a_backlog_waits_in_the_outbox_and_others_pass_it(sim, size):
@@ -96,7 +95,6 @@ async def test_a_backlog_waits_in_the_outbox_and_others_pass_it(sim, size):
 @Promise(
     "An accepted cast is begun at most once, in its sender's order, and handled to its end"
 )
-@pytest.mark.long
 @once
 async def test_a_mailbox_that_is_full_by_bytes_holds_casts_too(sim):
     a, b = await two(sim, Config(mailbox_bytes=1000, window_bytes=200_000))
@@ -131,7 +129,6 @@ async def test_a_call_does_not_overtake_held_casts(sim):
 
 
 @Promise("A monitor fires once")
-@pytest.mark.long_cases
 @pytest.mark.parametrize("is_held", [False, True])
 @once
 async def test_a_down_follows_only_the_held_casts_of_its_watcher(sim, is_held):
@@ -151,7 +148,6 @@ async def test_a_down_follows_only_the_held_casts_of_its_watcher(sim, is_held):
 
 
 @Promise("refuses no cast while it makes progress")
-@pytest.mark.long
 @once
 async def test_a_surplus_fails_no_cast_while_the_actor_makes_progress(sim):
     a, b = await two(sim, Config(busy_wait=0.05, refused_interval=0.01))
@@ -219,7 +215,6 @@ async def test_nodes_and_clients_together_lose_no_cast(sim):
 @Promise(
     "An accepted cast is begun at most once, in its sender's order, and handled to its end"
 )
-@pytest.mark.long
 @once
 async def test_a_sender_that_shuts_down_sends_its_held_casts(sim):
     a, b = await two(sim)
@@ -234,7 +229,6 @@ async def test_a_sender_that_shuts_down_sends_its_held_casts(sim):
 @Promise(
     "An accepted cast is begun at most once, in its sender's order, and handled to its end"
 )
-@pytest.mark.long
 @once
 async def test_held_casts_go_to_the_next_process_of_their_node(sim):
     a, b = await two(sim)
@@ -271,7 +265,6 @@ async def test_a_peer_that_holds_nothing_is_refused_beyond_its_allowance(
     assert queued(b) == 150
 
 
-@pytest.mark.long
 @once
 async def test_clients_that_come_and_go_cannot_fill_the_memory(sim):
     b = await sim.start("b", actors={"tiny": Tiny})

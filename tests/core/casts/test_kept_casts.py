@@ -75,7 +75,6 @@ async def test_the_keyword_decides_whether_queued_casts_survive(sim, end, keeps)
     "Such an entity or actor is not given up if a few waiting casts crash it again"
 )
 @Promise("Entities and actors with keep_casts=True keep waiting casts through a crash")
-@pytest.mark.long_cases
 @pytest.mark.parametrize("base", [GenServer, Entity, DurableEntity[int]])
 @pytest.mark.parametrize("sender", ["a", "b"])
 @once
@@ -249,7 +248,6 @@ async def outlasts(sim, error, seconds, intensity=(3, 5.0)):
 
 
 @Promise("or if it crashes because another actor is briefly down")
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     "error",
     [ActorDown, CallTimeout, MailboxFull, NodeDown, NodeUnknown, OutboxFull, passed_on],
@@ -314,7 +312,6 @@ async def test_a_restarting_actor_begins_no_concurrent_cast(sim):
 
 
 @Promise("keep waiting casts through a crash")
-@pytest.mark.long
 def test_they_survive_an_exit_beside_a_loop_of_casts_while_the_node_leaves():
     worker = Actor("w0", "c", calls="desk@a", loop="init", keep=True, exits=(2,))
     sources = Source(via="c", to="w0", count=3), Source(via="a", to="w0", count=1)

@@ -10,7 +10,6 @@ import trio
 
 from clusterkit import Entity, GenServer, call, cast, create_client, later
 from clusterkit.errors import ClusterError
-from tests.marks import some_long
 from tests.promises import Promise
 
 from .scenes import once, relay, sink, until
@@ -75,8 +74,7 @@ async def readings_of(web, keys):
 
 
 @Promise("Work that fits into a shutdown's time is not lost")
-@pytest.mark.long
-@pytest.mark.parametrize("gap", some_long([0.01, 0.0, 0.3], 0.0, 0.3))
+@pytest.mark.parametrize("gap", [0.01, 0.0, 0.3])
 @once
 async def test_hosts_that_end_together_lose_no_cast_and_no_change(sim, gap):
     web = await start_hosts(sim, "abc", meter(0.05))
@@ -91,7 +89,6 @@ async def test_hosts_that_end_together_lose_no_cast_and_no_change(sim, gap):
 @Promise(
     "An accepted cast is begun at most once, in its sender's order, and handled to its end"
 )
-@pytest.mark.long_cases
 @pytest.mark.parametrize("next_host", ["b", "new", "sender", "client"])
 @pytest.mark.parametrize("disk", [True, False])
 @once
@@ -128,7 +125,6 @@ async def test_returned_casts_go_to_the_next_owner_of_their_key(sim, next_host, 
 
 
 @Promise("Work that fits into a shutdown's time is not lost")
-@pytest.mark.long
 @once
 async def test_a_host_beside_an_offline_one_finishes_its_work_itself(sim):
     kinds = {"meter": meter(0.02, to="total/all"), "total": meter()}
@@ -144,7 +140,6 @@ async def test_a_host_beside_an_offline_one_finishes_its_work_itself(sim):
 
 
 @Promise("Work that fits into a shutdown's time is not lost")
-@pytest.mark.long
 @once
 async def test_hosts_that_end_together_under_a_client_keep_each_answer(sim, caplog):
     class Closer(GenServer):
@@ -187,7 +182,6 @@ async def test_hosts_that_end_together_under_a_client_keep_each_answer(sim, capl
 @Promise(
     "An accepted cast is begun at most once, in its sender's order, and handled to its end"
 )
-@pytest.mark.long
 @pytest.mark.parametrize("concurrent", [False, 2])
 @once
 async def test_the_only_host_returns_what_it_has_no_time_for(sim, concurrent):
@@ -200,7 +194,6 @@ async def test_the_only_host_returns_what_it_has_no_time_for(sim, concurrent):
     assert sorted(await readings_of(web, "k")) == list(range(50))
 
 
-@pytest.mark.long
 @once
 async def test_a_local_backlog_that_is_too_long_costs_no_handled_change(sim):
     web = await start_hosts(sim, "a", meter(0.1))
@@ -213,7 +206,6 @@ async def test_a_local_backlog_that_is_too_long_costs_no_handled_change(sim):
 
 
 @Promise("Work that fits into a shutdown's time is not lost")
-@pytest.mark.long
 @once
 async def test_entities_finish_before_the_actors_that_they_cast_to(sim):
     actors = {"sink": sink(done := []), "relay": relay("meter/k")}
@@ -226,7 +218,6 @@ async def test_entities_finish_before_the_actors_that_they_cast_to(sim):
 
 
 @Promise("Work that fits into a shutdown's time is not lost")
-@pytest.mark.long
 @once
 async def test_a_terminate_may_cast_to_an_entity_of_the_only_host(sim):
     class Closer(GenServer):
@@ -268,7 +259,6 @@ async def test_an_entity_gets_the_timer_for_an_answer_that_it_has_promised(sim):
 @Promise(
     "A handler or init that was already hanging when the shutdown began does not prevent that"
 )
-@pytest.mark.long_cases
 @pytest.mark.parametrize("names", ["a", "ab"])
 @pytest.mark.parametrize("concurrent", [False, True])
 @once
@@ -298,7 +288,6 @@ async def test_an_entity_that_hangs_delays_no_terminate_and_no_save(
 @Promise(
     "An accepted cast is begun at most once, in its sender's order, and handled to its end"
 )
-@pytest.mark.long
 @once
 async def test_an_entity_that_crashes_in_a_shutdown_returns_its_casts(sim):
     class Order(Entity):
@@ -318,7 +307,6 @@ async def test_an_entity_that_crashes_in_a_shutdown_returns_its_casts(sim):
 
 
 @Promise("a terminate that needs little time runs within drain_timeout")
-@pytest.mark.long
 @once
 async def test_a_given_timeout_leaves_a_move_time_for_terminate(sim):
     class Slow(meter(concurrent=True)):
@@ -335,7 +323,6 @@ async def test_a_given_timeout_leaves_a_move_time_for_terminate(sim):
 
 
 @Promise("Work that fits into a shutdown's time is not lost")
-@pytest.mark.long
 @once
 async def test_a_concurrent_cast_finishes_if_the_next_host_ends_too(sim):
     web = await start_hosts(sim, "ab", meter(3, concurrent=True))

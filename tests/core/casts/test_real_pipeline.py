@@ -20,8 +20,6 @@ from clusterkit import aio, cast, task
 from tests.integration.processes import process
 from tests.waiting import eventually
 
-pytestmark = pytest.mark.full
-
 MAILBOX = 40
 WORK = 0.005
 SLOW_WORK = 0.6  # half a mailbox then takes longer than `drain_timeout`

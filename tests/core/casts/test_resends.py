@@ -126,7 +126,6 @@ async def test_a_restarting_callee_answers_when_it_is_back(sim, disk):
 
 
 @Promise("a call from a cast's handler waits for a full or restarting callee")
-@pytest.mark.long_cases
 @pytest.mark.parametrize("disk", [True, False])
 @once
 async def test_a_timeout_of_30_s_covers_a_restart_that_is_nearly_as_long(sim, disk):

@@ -12,7 +12,6 @@ import trio
 from clusterkit import Config, GenServer, aio, call, cast
 from clusterkit.bridge.credit import _mailbox_takes
 from clusterkit.errors import MailboxFull
-from tests.marks import some_long
 from tests.promises import Promise
 
 from .scenes import once, relay, restart, restarts, sink, two_nodes, until
@@ -226,7 +225,7 @@ async def test_cancelled_senders_leave_the_line_and_shortcuts_open_again(sim, pl
 
 
 @PLACES
-@pytest.mark.parametrize("senders", some_long([300, 10_000], 10_000))
+@pytest.mark.parametrize("senders", [300, 10_000])
 @once
 async def test_a_long_line_costs_each_cast_a_few_tries(
     sim, place, senders, monkeypatch

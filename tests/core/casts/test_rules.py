@@ -13,7 +13,6 @@ from tests.core.casts.simulated import play
 from tests.core.casts.world import breaches_of
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("name", RULES)
 def test_a_program_breaks_the_law_without_a_rule(name):
     rule = RULES[name]

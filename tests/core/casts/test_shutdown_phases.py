@@ -40,7 +40,6 @@ def supervising(actors):
 
 
 @Promise("Work that fits into a shutdown's time is not lost")
-@pytest.mark.long_cases
 @pytest.mark.parametrize("disk", [True, False])
 @pytest.mark.parametrize(("count", "seconds"), [(3, 1.2), (70, 0.1), (2, 4.0)])
 @once
@@ -58,7 +57,6 @@ async def test_a_node_that_never_returns_finishes_a_backlog_that_fits(
 @Promise(
     "An accepted cast is begun at most once, in its sender's order, and handled to its end"
 )
-@pytest.mark.long_cases
 @pytest.mark.parametrize("disk", [True, False])
 @pytest.mark.parametrize("seconds", [0.3, 2.4, 3.7])
 @once
@@ -83,7 +81,6 @@ async def test_the_last_cast_of_a_long_backlog_reaches_the_next_stage(
 
 
 @Promise("Work that fits into a shutdown's time is not lost")
-@pytest.mark.long
 @pytest.mark.parametrize("disk", [True, False])
 @once
 async def test_a_backlog_that_can_go_back_does_not_become_a_local_one(sim, disk):
@@ -134,7 +131,6 @@ async def test_a_crash_returns_the_casts_of_peers(sim):
 
 
 @Promise("Work that fits into a shutdown's time is not lost")
-@pytest.mark.long
 @pytest.mark.parametrize("order", [1, -1])
 @once
 async def test_the_casts_of_answered_calls_are_handled(sim, order):
@@ -196,7 +192,6 @@ async def test_steady_calls_and_local_casts_do_not_keep_a_node(sim):
 @Promise(
     "A handler or init that was already hanging when the shutdown began does not prevent that"
 )
-@pytest.mark.long_cases
 @pytest.mark.parametrize("supervised", [False, True])
 @pytest.mark.parametrize("concurrent", [False, True])
 @once
@@ -218,7 +213,6 @@ async def test_a_quick_terminate_runs_in_time_beside_a_handler_that_hangs(
 
 
 @Promise("or init that was already hanging")
-@pytest.mark.long_cases
 @pytest.mark.parametrize("work", [0, 7.4])
 @pytest.mark.parametrize("start", ["supervised", "restart", "first", "entity"])
 @once
@@ -265,7 +259,6 @@ async def test_a_quick_terminate_runs_in_time_beside_an_init_that_hangs(
 
 @Promise("Work that fits into a shutdown's time is not lost")
 @Promise("a terminate that needs little time runs within drain_timeout")
-@pytest.mark.long_cases
 @pytest.mark.parametrize("supervised", [False, True])
 @pytest.mark.parametrize(("sender", "count"), [("a", 15), ("b", 18)])
 @once
@@ -344,7 +337,6 @@ async def test_a_given_timeout_covers_both_phases(sim, timeout):
 
 @Promise("Work that fits into a shutdown's time is not lost")
 @pytest.mark.parametrize("supervised", [False, True])
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("count", "seconds"), [(70, 0.08), (6, 1.2), (1, 6.5), (300, 0.0)]
 )
@@ -397,7 +389,6 @@ async def test_a_slow_terminate_gets_an_answer_behind_held_casts(sim):
     assert heard == ["held", "bye", "done"]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("seconds", [0.001, 1000])
 @once
 async def test_the_cost_of_a_shutdown_is_linear_in_its_busy_actors(

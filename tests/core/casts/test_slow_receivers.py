@@ -83,15 +83,12 @@ async def refusals(
 
 
 @PROGRESS
-@pytest.mark.long_cases
 @EDGES
 @once
 async def test_a_handler_just_below_busy_wait_refuses_no_cast(sim, form, busy_wait):
     assert await refusals(sim, busy_wait, busy_wait - 0.01, **FORMS[form]) == []
 
 
-@pytest.mark.long_cases
-@pytest.mark.release_cases
 @EDGES
 @once
 async def test_a_handler_just_above_busy_wait_is_a_standstill(sim, form, busy_wait):
@@ -100,7 +97,6 @@ async def test_a_handler_just_above_busy_wait_is_a_standstill(sim, form, busy_wa
 
 
 @PROGRESS
-@pytest.mark.long
 @once
 async def test_the_casts_of_a_long_handler_keep_remote_senders_waiting(sim):
     done = []
@@ -128,7 +124,6 @@ async def test_the_casts_of_a_long_handler_keep_remote_senders_waiting(sim):
     assert done.count("part") == 4
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("seconds", [4.9, 5.1])
 def test_the_judge_and_the_nodes_agree_on_what_a_standstill_is(seconds):
     worker = Actor("w", "b", mailbox=4, seconds=seconds)

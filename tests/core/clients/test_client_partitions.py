@@ -16,7 +16,6 @@ from tests.marks import few_seeds
 from tests.sim.rings import form, listening, until
 
 STORE = "app.db"
-LONG = pytest.mark.long
 
 
 class Tally(DurableEntity[int], kind="tally"):
@@ -80,8 +79,6 @@ def asked(monkeypatch):
     return found
 
 
-@pytest.mark.full_cases
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("names", "given", "side", "fault", "contacts"),
     [
@@ -132,7 +129,6 @@ async def test_calls_and_feeds_go_to_the_healthy_side_and_back(
             assert client.connected_to == contact
 
 
-@LONG
 @few_seeds
 async def test_it_stays_in_a_tie_until_its_side_loses_the_store(sim):
     async with cluster(sim, "ab", "ab") as (client, _):
@@ -146,7 +142,6 @@ async def test_it_stays_in_a_tie_until_its_side_loses_the_store(sim):
         assert client.connected_to == "b"
 
 
-@LONG
 @few_seeds
 async def test_a_feed_says_why_it_is_silent_until_a_better_node_answers(sim):
     async with cluster(sim, "abc", "abc") as (client, nodes):
@@ -163,7 +158,6 @@ async def test_a_feed_says_why_it_is_silent_until_a_better_node_answers(sim):
             assert (await last(updates, 20), updates.error) == (1, None)
 
 
-@LONG
 @pytest.mark.parametrize("given", ["a", "abc"])
 @few_seeds
 async def test_it_comes_to_rest_in_a_cluster_that_has_shrunk(sim, asked, given):
@@ -182,7 +176,6 @@ async def test_it_comes_to_rest_in_a_cluster_that_has_shrunk(sim, asked, given):
             assert (client.connected_to, updates.error) == ("a", None)
 
 
-@LONG
 @few_seeds
 async def test_a_client_of_the_healthy_side_asks_no_other_node(sim, asked):
     async with cluster(sim, "abc", "abc") as (client, _):
@@ -192,7 +185,6 @@ async def test_a_client_of_the_healthy_side_asks_no_other_node(sim, asked):
         assert (asked, events, client.connected_to) == ([], [MemberDown("c")], "a")
 
 
-@LONG
 @pytest.mark.parametrize("crashes", [False, True])
 @few_seeds
 async def test_a_stand_in_that_is_lost_or_cut_off_is_replaced(sim, crashes):
@@ -209,7 +201,6 @@ async def test_a_stand_in_that_is_lost_or_cut_off_is_replaced(sim, crashes):
         assert await client.entity(Tally, "x").call(Tally.add) == 1
 
 
-@LONG
 @few_seeds
 async def test_it_leaves_a_stand_in_that_is_cut_off_while_no_given_node_runs(sim):
     async with cluster(sim, "abcd", "a") as (client, _):
@@ -220,7 +211,6 @@ async def test_it_leaves_a_stand_in_that_is_cut_off_while_no_given_node_runs(sim
         await until(lambda: owners(client) == set("bcd") - {stand_in}, 40)
 
 
-@LONG
 @few_seeds
 async def test_it_looks_again_if_the_better_node_fails_at_once(sim, monkeypatch):
     def move_and_lose(self, node):
@@ -235,7 +225,6 @@ async def test_it_looks_again_if_the_better_node_fails_at_once(sim, monkeypatch)
         await until(lambda: owners(client) == set("bc"), 40)
 
 
-@LONG
 @pytest.mark.parametrize(("names", "side"), [("abc", "a"), ("abcde", "abc")])
 @few_seeds
 async def test_late_failures_of_the_side_that_it_has_left_do_not_bring_it_back(

@@ -10,7 +10,6 @@ from clusterkit.errors import NodeDown, NodeUnknown
 from clusterkit.events import MemberBack, MemberDown, Undelivered
 from clusterkit.testing.sim import simulate
 from tests.entities.carts import Cart, cart, key_at
-from tests.marks import some_long
 from tests.promises import Promise
 from tests.sim.rings import at, form, listening, until
 
@@ -41,7 +40,7 @@ async def end(sim, name, how):
 
 @Promise("A client reconnects by itself")
 @pytest.mark.parametrize("address", [None, "elsewhere"])
-@pytest.mark.parametrize("how", some_long(["stop", "kill", "power"], "stop", "kill"))
+@pytest.mark.parametrize("how", ["stop", "kill", "power"])
 def test_an_idle_client_reaches_a_host_that_was_away(sim_seed, how, address):
     async def main(sim):
         a, _ = await hosts(sim, "ac")
@@ -61,7 +60,6 @@ def test_an_idle_client_reaches_a_host_that_was_away(sim_seed, how, address):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_a_link_with_queued_casts_does_not_wait_for_its_next_dial(sim_seed):
     async def main(sim):
         await hosts(sim, "ac")
@@ -81,7 +79,6 @@ def test_a_link_with_queued_casts_does_not_wait_for_its_next_dial(sim_seed):
 
 
 @Promise("A client reconnects by itself, to its nodes")
-@pytest.mark.long
 @pytest.mark.parametrize("how", ["stop", "kill"])
 def test_a_member_stands_in_for_the_only_given_node(sim_seed, how):
     async def main(sim):
@@ -101,7 +98,6 @@ def test_a_member_stands_in_for_the_only_given_node(sim_seed, how):
 
 
 @Promise("A client reconnects by itself, to its nodes")
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("back", "target"), [("ab", "counter"), ("ab", "counter@b"), ("b", "counter@b")]
 )
@@ -126,7 +122,6 @@ def test_the_first_call_after_a_long_outage_of_all_hosts_dials(sim_seed, back, t
 
 
 @Promise("A client reconnects by itself")
-@pytest.mark.long
 def test_a_given_node_is_dialled_where_it_has_moved_last(sim_seed):
     async def main(sim):
         await hosts(sim, "ab")
@@ -209,7 +204,6 @@ def test_a_call_that_crosses_the_bye_of_a_node_was_not_sent(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_a_node_reaches_a_member_that_was_dead_and_is_no_neighbour(sim_seed):
     async def main(sim):
         names = [f"n{n}" for n in range(12)]
@@ -227,7 +221,6 @@ def test_a_node_reaches_a_member_that_was_dead_and_is_no_neighbour(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("is_back", [True, False])
 def test_casts_wait_drain_timeout_for_a_node_without_a_state_file(sim_seed, is_back):
     async def main(sim):
@@ -257,7 +250,6 @@ def test_casts_wait_drain_timeout_for_a_node_without_a_state_file(sim_seed, is_b
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_no_cast_waits_for_ever_for_a_former_member(sim_seed):
     async def main(sim):
         await hosts(sim, "ac", disk=False)

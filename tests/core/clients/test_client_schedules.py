@@ -6,7 +6,6 @@ import pytest
 
 from clusterkit.testing.sim import simulate
 from tests.core.discovery.rejoin_run import report
-from tests.marks import some_long
 from tests.promises import judge
 
 from .client_world import PROMISES, ClientSchedule, ClientWorld
@@ -15,8 +14,7 @@ EACH = 6
 """Schedules for each seed."""
 
 
-@pytest.mark.full_cases
-@pytest.mark.parametrize("number", some_long(range(EACH), *range(1, EACH)))
+@pytest.mark.parametrize("number", range(EACH))
 def test_clients_reach_every_host_again_after_random_faults(sim_seed, number):
     schedule = ClientSchedule.draw(sim_seed * EACH + number)
 

@@ -98,7 +98,6 @@ def test_the_members_never_notice_a_client(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_owners_are_those_that_the_members_know(sim_seed):
     async def main(sim):
         a, *_ = await cluster(sim)
@@ -119,7 +118,6 @@ def test_owners_are_those_that_the_members_know(sim_seed):
 
 
 @Promise("A client reconnects by itself, to its nodes")
-@pytest.mark.long
 def test_another_node_takes_over_when_the_connected_one_crashes(sim_seed):
     async def main(sim):
         await cluster(sim)
@@ -160,7 +158,6 @@ def test_a_node_that_shuts_down_hands_its_clients_over_first(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("how", ["leaves", "is removed"])
 def test_a_node_outside_the_ring_is_replaced(sim_seed, how):
     async def main(sim):
@@ -221,7 +218,6 @@ def test_a_call_that_was_sent_fails_with_the_outcome_unknown(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_each_call_runs_once_or_says_whether_it_may_have(sim_seed):
     """While connections break and the nodes that connect the client come and go."""
 
@@ -307,7 +303,6 @@ def test_casts_that_may_be_lost_are_reported(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_events_of_members_and_of_published_state(sim_seed):
     async def main(sim):
         a, b = await cluster(sim, "ab")
@@ -335,7 +330,6 @@ def test_events_of_members_and_of_published_state(sim_seed):
 
 
 @Promise("A client reconnects by itself, to its nodes and channels")
-@pytest.mark.long
 def test_subscriptions_go_on_at_the_next_node(sim_seed):
     async def main(sim):
         nodes = {node.name: node for node in await cluster(sim)}
@@ -368,7 +362,6 @@ def test_subscriptions_go_on_at_the_next_node(sim_seed):
 
 
 @Promise("A client reconnects by itself, to its nodes and channels")
-@pytest.mark.long
 @pytest.mark.parametrize(("outage", "seconds"), [("crash", 0), ("partition", 40)])
 def test_an_idle_client_returns_to_its_only_node_and_its_channels(
     sim_seed, outage, seconds
@@ -436,7 +429,6 @@ def test_channels_between_clients_and_members(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_a_wrong_cookie_is_an_error_at_the_start(sim_seed):
     async def main(sim):
         await cluster(sim, "ab")
@@ -471,7 +463,6 @@ def test_a_client_may_start_before_the_nodes(sim_seed):
 
 
 @Promise("A client reconnects by itself, to its nodes")
-@pytest.mark.long
 def test_an_idle_client_still_dials_after_ten_minutes_without_any_node(sim_seed):
     async def main(sim):
         await sim.start("a")
@@ -512,7 +503,6 @@ def test_what_was_cast_before_the_end_arrives(sim_seed, cancelled):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_a_slow_client_costs_its_node_little_memory(sim_seed):
     """Messages and events beyond the limits are dropped, and the newest state counts."""
 

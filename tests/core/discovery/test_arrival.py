@@ -20,7 +20,6 @@ async def listening(sim, names, **options):
     return heard
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     "options",
     [

@@ -23,7 +23,6 @@ async def back_in_time(sim, host, end, seconds=HOUR):
     return await sim.restart(host)
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("directory", "end", "disk"),
     # Each way has both ends, one of them with a state file.
@@ -46,7 +45,6 @@ def test_a_node_whose_clock_was_set_back_rejoins(sim_seed, directory, end, disk)
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("end", ["stop", "crash"])
 def test_a_seed_whose_clock_was_set_back_is_met_again(sim_seed, end):
     async def main(sim):
@@ -61,7 +59,6 @@ def test_a_seed_whose_clock_was_set_back_is_met_again(sim_seed, end):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("end", ["stop", "crash"])
 def test_a_node_with_its_clock_set_back_meets_first_who_does_not_know_it(sim_seed, end):
     async def main(sim):
@@ -100,7 +97,6 @@ def links_of_others_end(sim, name):
 
 
 @Promise("A process ends when it learns that a newer one")
-@pytest.mark.long
 @pytest.mark.parametrize("source", ["seeds", "state_file"])
 @pytest.mark.parametrize("restarts", [False, True], ids=["alone", "while_c_restarts"])
 def test_a_former_process_that_wakes_ends(sim_seed, source, restarts):
@@ -128,7 +124,6 @@ def test_a_former_process_that_wakes_ends(sim_seed, source, restarts):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("source", ["seeds", "beacons", "command"])
 def test_a_second_process_of_a_name_displaces_no_live_one(sim_seed, source):
     async def main(sim):

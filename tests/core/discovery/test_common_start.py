@@ -62,7 +62,6 @@ def over_http(main, seed):
     simulate(in_world, seed=seed)
 
 
-@pytest.mark.long_cases
 def test_nodes_that_are_listed_just_after_their_start_meet(sim_seed, directory):
     async def main(sim):
         await directory.start(sim, "")
@@ -80,7 +79,6 @@ def test_nodes_that_are_listed_just_after_their_start_meet(sim_seed, directory):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_two_groups_meet_before_their_srv_records_expire(sim_seed):
     class Records(DnsSrv):
         async def _ask(self):
@@ -105,7 +103,6 @@ def test_two_groups_meet_before_their_srv_records_expire(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("former", [0, 300])
 @pytest.mark.parametrize("status", [200, 503])
 def test_nodes_that_list_themselves_meet(sim_seed, server, former, status):
@@ -139,7 +136,7 @@ def test_the_reads_of_a_list_slow_down_to_its_interval(server):
     simulate(main)
 
 
-@pytest.mark.parametrize("former", [0, 100, pytest.param(1500, marks=pytest.mark.long)])
+@pytest.mark.parametrize("former", [0, 100, 1500])
 def test_nodes_that_list_themselves_meet_over_http(sim_seed, server, former):
     async def main(world):
         names = [f"old{n}" for n in range(former)]
@@ -152,7 +149,6 @@ def test_nodes_that_list_themselves_meet_over_http(sim_seed, server, former):
     over_http(main, sim_seed)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("end", ["stop", "crash"])
 def test_a_seed_over_http_is_found_after_many_members_have_gone(sim_seed, end):
     async def main(world):

@@ -39,7 +39,6 @@ def test_two_nodes_find_each_other_within_the_goal(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_two_nodes_find_each_other_if_datagrams_are_lost(sim_seed):
     took = []
 
@@ -54,7 +53,6 @@ def test_two_nodes_find_each_other_if_datagrams_are_lost(sim_seed):
     assert sorted(took)[-2] < GOAL, took
 
 
-@pytest.mark.long
 def test_many_nodes_that_start_together_form_one_ring(sim_seed):
     names = "abcdefghijklmnop"
 
@@ -66,7 +64,6 @@ def test_many_nodes_that_start_together_form_one_ring(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_a_removed_node_stays_out_until_it_is_met_or_restarted(sim_seed):
     async def main(sim):
         (a, b), _ = await together(sim, "a", "b")
@@ -79,7 +76,6 @@ def test_a_removed_node_stays_out_until_it_is_met_or_restarted(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_a_node_that_has_left_is_not_found_until_it_joins_again(sim_seed):
     async def main(sim):
         (a, b), _ = await together(sim, "a", "b")
@@ -92,7 +88,6 @@ def test_a_node_that_has_left_is_not_found_until_it_joins_again(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_other_rings_and_other_cookies_are_not_met(sim_seed):
     async def main(sim):
         a = await sim.start("a", discover=True)
@@ -158,7 +153,6 @@ def test_clocks_that_are_hours_apart_are_logged_with_the_difference(sim_seed, ca
     assert "NTP" in logged[0]
 
 
-@pytest.mark.long
 def test_nodes_find_each_other_after_a_partition(sim_seed):
     async def main(sim):
         sim.partition({"a"}, {"b"})
@@ -188,7 +182,6 @@ def test_a_node_meets_an_unnamed_address_but_not_its_own(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_dead_hosts_are_dialled_a_few_at_a_time(sim_seed):
     class Once(Listed):
         async def run(self, found, node):
@@ -215,7 +208,6 @@ def test_dead_hosts_are_dialled_a_few_at_a_time(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_a_source_that_fails_is_logged_and_restarted(sim_seed, caplog):
     class Broken(Listed):
         async def run(self, found, node):
@@ -234,7 +226,6 @@ def test_a_source_that_fails_is_logged_and_restarted(sim_seed, caplog):
     assert "source_failed source=listed" in caplog.text
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     "address",
     ["b@b:7022", "b:7022", ("b", 7022), {"id": "b", "host": "b", "port": 7022}],
@@ -249,7 +240,6 @@ def test_a_source_may_give_an_address_in_any_form(address):
     simulate(main)
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     "address", ["nonsense", None, 5, ("b",), NodeInfo("b", "b", 0)]
 )
@@ -319,7 +309,6 @@ def test_a_host_name_that_is_known_only_later_is_not_reported(sim_seed, monkeypa
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_lost_datagrams_remove_no_member(sim_seed):
     async def main(sim):
         sim.network.everywhere(delay=0.0002, spread=0.0003, loss=0.1)

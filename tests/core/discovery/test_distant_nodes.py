@@ -14,7 +14,6 @@ from .directory import united
 DELAYS = pytest.mark.parametrize("delay", [0.05, 0.1, 0.2, 0.35])
 
 
-@pytest.mark.long
 @DELAYS
 def test_nodes_meet_over_any_distance(sim_seed, delay):
     async def main(sim):
@@ -30,7 +29,6 @@ def test_nodes_meet_over_any_distance(sim_seed, delay):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long_cases
 def test_distant_nodes_find_each_other_in_any_way(sim_seed, directory):
     async def main(sim):
         sim.network.everywhere(delay=0.35, spread=0.03)
@@ -64,7 +62,6 @@ def dials(monkeypatch):
     return made
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("end", ["shut_down", "leave"])
 def test_workers_that_leave_together_are_not_dialled_any_more(sim_seed, dials, end):
     async def main(sim):
@@ -88,7 +85,6 @@ def test_workers_that_leave_together_are_not_dialled_any_more(sim_seed, dials, e
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("who", ["a", "b"])
 @pytest.mark.parametrize("pause", [0.01, 0.03, 0.06])
 def test_a_node_that_connects_during_a_disconnect_stays_connected(sim_seed, who, pause):

@@ -24,9 +24,8 @@ async def restart_beside_master(sim, end, away, patience=1.0):
     assert again.masters.all() == master.masters.all() == (epoch,)
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("patience", [0, 1])
-@pytest.mark.parametrize("away", [0.1, 7, pytest.param(80, marks=pytest.mark.long)])
+@pytest.mark.parametrize("away", [0.1, 7, 80])
 @pytest.mark.parametrize("end", ["stop", "crash", "silent"])
 def test_a_seed_that_restarts_does_not_replace_the_master(
     sim_seed, end, away, patience
@@ -41,7 +40,7 @@ def test_a_seed_that_restarts_does_not_replace_the_master(
 
 
 @pytest.mark.parametrize("end", ["stop", "crash"])
-@pytest.mark.parametrize("away", [1, pytest.param(25, marks=pytest.mark.long)])
+@pytest.mark.parametrize("away", [1, 25])
 def test_a_member_that_is_no_seed_does_not_replace_the_master(sim_seed, end, away):
     async def main(sim):
         await sim.start("a", on_exit="stay")
@@ -58,7 +57,6 @@ class Slow(Listed):
         await super().run(found, node)
 
 
-@pytest.mark.long
 def test_a_node_waits_for_a_slow_source(sim_seed):
     async def main(sim):
         for name in "abc":

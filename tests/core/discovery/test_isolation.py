@@ -42,7 +42,6 @@ def block(sim, *, up=True):
     sim.network.wall("b", "a", up=up)
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("knows", "fault"),
     [
@@ -76,7 +75,6 @@ async def test_a_node_that_restarts_into_a_split_is_not_ready(
     assert b.kernel.is_connected("a") or knows == "addresses"
 
 
-@pytest.mark.long
 @once
 async def test_the_wait_is_bounded_and_the_log_lines_get_rarer(sim, caplog):
     await stopped_b(sim, "members")
@@ -88,7 +86,6 @@ async def test_the_wait_is_bounded_and_the_log_lines_get_rarer(sim, caplog):
     assert len(warnings(caplog)) == 3
 
 
-@pytest.mark.long_cases
 @KNOWS
 @pytest.mark.parametrize("other", ["runs", "has ended"])
 @once
@@ -100,7 +97,6 @@ async def test_an_ordinary_start_is_ready_soon(sim, knows, other):
     await until(lambda: b.is_ready, 1.5 if knows == "addresses" else 0.3)
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("knows", ["seeds", "addresses"])
 @once
 async def test_silence_does_not_hold_a_node_that_knows_no_member(sim, caplog, knows):
@@ -124,7 +120,6 @@ async def test_a_node_does_not_wait_for_another_ring(sim):
     await until(lambda: b.is_ready, 1.5)
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("end", ["stop", "crash"])
 @once
 async def test_the_last_node_stays_ready_and_restarts_without_a_wait(sim, caplog, end):
@@ -172,7 +167,6 @@ class Slow:
                     found(address)
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("sources", "seconds"),
     [

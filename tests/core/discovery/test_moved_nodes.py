@@ -16,7 +16,6 @@ from .directory import move, united
 PAUSES = pytest.mark.parametrize("pause", [0.0, 20.0], ids=["together", "in_turn"])
 
 
-@pytest.mark.long
 def test_nodes_that_all_move_find_each_other_through_a_source(sim_seed, directory):
     async def main(sim):
         await directory.start(sim, "abc", disk=True)
@@ -26,7 +25,6 @@ def test_nodes_that_all_move_find_each_other_through_a_source(sim_seed, director
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_two_nodes_that_move_find_each_other_if_the_third_is_gone(sim_seed, directory):
     async def main(sim):
         await directory.start(sim, "abc", disk=True)
@@ -37,7 +35,6 @@ def test_two_nodes_that_move_find_each_other_if_the_third_is_gone(sim_seed, dire
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long_cases
 @PAUSES
 def test_two_nodes_without_a_source_can_swap_addresses(sim_seed, pause):
     async def main(sim):
@@ -48,7 +45,6 @@ def test_two_nodes_without_a_source_can_swap_addresses(sim_seed, pause):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 @PAUSES
 def test_three_nodes_without_a_source_can_swap_addresses(sim_seed, pause):
     async def main(sim):
@@ -59,7 +55,6 @@ def test_three_nodes_without_a_source_can_swap_addresses(sim_seed, pause):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 @PAUSES
 def test_two_nodes_can_swap_addresses_while_a_third_runs(sim_seed, pause):
     async def main(sim):
@@ -80,7 +75,6 @@ def test_nodes_that_move_one_after_the_other_stay_in_the_ring(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("source", ["seed", "list"])
 @pytest.mark.parametrize("host", ["a.lan", "A.LAN", "fd00::a", "fd00:0:0:0:0:0:0:a"])
 def test_a_node_is_found_however_its_address_is_written(sim_seed, caplog, source, host):

@@ -34,7 +34,6 @@ def test_a_node_that_restarts_at_another_port_is_found(sim_seed, silent):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_a_node_that_restarts_with_its_clock_set_back_is_found(sim_seed):
     async def main(sim):
         wall = sim.wall
@@ -66,7 +65,6 @@ def test_a_node_that_leaves_at_shutdown_is_found_after_a_restart(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_a_dead_member_that_was_removed_is_found_after_a_restart(sim_seed):
     async def main(sim):
         config = Config(forget_after=20.0, remove_after=40.0)
@@ -80,7 +78,6 @@ def test_a_dead_member_that_was_removed_is_found_after_a_restart(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_a_member_removed_during_a_partition_stays_out(sim_seed):
     async def main(sim):
         a, b, c = await found(sim, "abc")
@@ -94,7 +91,6 @@ def test_a_member_removed_during_a_partition_stays_out(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_clusters_on_one_lan_stay_apart(sim_seed):
     async def main(sim):
         one = await found(sim, "ab", cookie="x")
@@ -138,7 +134,6 @@ def test_encrypted_and_plain_beacons_do_not_mix(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("named", [True, False], ids=["named", "address"])
 def test_a_node_that_has_left_is_not_met_by_a_node_that_finds_it(sim_seed, named):
     async def main(sim):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.marks import schedule_seeds, some_long
+from tests.marks import schedule_seeds
 
 from .rejoin_run import play, report
 from .rejoin_schedule import SOURCES, Schedule, Step
@@ -13,8 +13,6 @@ EACH = 2
 """Schedules for each seed and source."""
 
 
-@pytest.mark.full_cases
-@pytest.mark.long
 @pytest.mark.parametrize("source", SOURCES)
 def test_nodes_find_each_other_again_after_random_faults(sim_seed, source):
     for seed in schedule_seeds(sim_seed, EACH):
@@ -23,7 +21,6 @@ def test_nodes_find_each_other_again_after_random_faults(sim_seed, source):
         assert not faults, report(schedule, faults, story)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("seed", [5_039, 27_768_587])
 def test_a_removal_may_be_void_if_its_remover_is_removed_too(seed):
     schedule = Schedule.draw(seed, "named")
@@ -31,12 +28,8 @@ def test_a_removal_may_be_void_if_its_remover_is_removed_too(seed):
     assert not faults, report(schedule, faults, story)
 
 
-@pytest.mark.parametrize(
-    "source", some_long(["seeds", "named", "nameless"], "named", "nameless")
-)
-@pytest.mark.parametrize(
-    "first", some_long(["remove", "remove_down", "leave"], "remove_down", "leave")
-)
+@pytest.mark.parametrize("source", ["seeds", "named", "nameless"])
+@pytest.mark.parametrize("first", ["remove", "remove_down", "leave"])
 def test_a_node_that_has_come_back_stays_out_after_the_next_removal(source, first):
     kinds = first, "restart", "remove"
     steps = tuple(Step(15.0, kind, "c", "a", 5.0) for kind in kinds)
@@ -46,7 +39,6 @@ def test_a_node_that_has_come_back_stays_out_after_the_next_removal(source, firs
     assert story[-1].endswith("a:ab b:ab c:c")
 
 
-@pytest.mark.long
 def test_two_nodes_that_have_moved_need_not_find_each_other_without_a_source():
     steps = [("crash", "a"), ("hang", "b"), ("move", "a")]
     steps = tuple(Step(3.0, kind, name, "", 0.0) for kind, name in steps)
@@ -55,7 +47,6 @@ def test_two_nodes_that_have_moved_need_not_find_each_other_without_a_source():
     assert not faults, report(schedule, faults, story)
 
 
-@pytest.mark.long
 def test_a_removed_node_need_not_find_members_that_have_moved_without_a_source():
     steps = Step(15.0, "remove_down", "a", "b", 0.5), Step(0.0, "hang", "b", "a", 5.0)
     schedule = Schedule(19200000, "files", "ab", "ab", steps)
@@ -64,7 +55,6 @@ def test_a_removed_node_need_not_find_members_that_have_moved_without_a_source()
     assert story[-1].endswith("a:ab b:b")
 
 
-@pytest.mark.long
 def test_a_former_process_on_the_other_side_of_a_partition_may_go_on():
     steps = (
         Step(0.0, "partition", "c", "a", 0.0),

@@ -24,7 +24,6 @@ class Slow(GenServer):
 BY = pytest.mark.parametrize("disk", [True, False], ids=["file", "no_file"])
 
 
-@pytest.mark.long
 @BY
 def test_a_node_removed_while_it_was_down_comes_back(sim_seed, directory, disk):
     async def main(sim):
@@ -39,8 +38,6 @@ def test_a_node_removed_while_it_was_down_comes_back(sim_seed, directory, disk):
 
 
 @Promise("A change of the ring holds until a later one")
-@pytest.mark.full_cases
-@pytest.mark.long
 @BY
 def test_a_removed_node_stays_alone_until_it_is_restarted(sim_seed, directory, disk):
     async def main(sim):
@@ -55,8 +52,6 @@ def test_a_removed_node_stays_alone_until_it_is_restarted(sim_seed, directory, d
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.full_cases
-@pytest.mark.long_cases
 @BY
 def test_a_node_removed_while_it_was_cut_off_stays_alone_until_it_is_restarted(
     sim_seed, directory, disk
@@ -76,8 +71,6 @@ def test_a_node_removed_while_it_was_cut_off_stays_alone_until_it_is_restarted(
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.full_cases
-@pytest.mark.long_cases
 @pytest.mark.parametrize("command", ["leave", "remove"])
 def test_a_call_that_keeps_a_link_open_does_not_bring_a_node_back(
     sim_seed, directory, command
@@ -110,7 +103,6 @@ def test_an_operator_can_meet_a_node_that_has_just_left(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_a_removed_node_without_a_source_stays_alone(sim_seed):
     async def main(sim):
         a, *_ = await form(sim, "abc", disk=True)
@@ -126,7 +118,6 @@ def test_a_removed_node_without_a_source_stays_alone(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("directory", "command"),
     [
@@ -154,7 +145,6 @@ def test_a_removed_node_comes_back_by_a_command(sim_seed, directory, command):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("restarts", [False, True], ids=["runs", "restarts"])
 def test_a_member_removed_by_remove_after_comes_back(sim_seed, restarts):
     async def main(sim):
@@ -171,7 +161,6 @@ def test_a_member_removed_by_remove_after_comes_back(sim_seed, restarts):
 
 
 @Promise("A change of the ring holds until a later one")
-@pytest.mark.long
 def test_a_node_that_left_stays_alone_until_it_is_restarted(sim_seed, directory):
     async def main(sim):
         _, _, c = await directory.start(sim, "abc")
@@ -184,7 +173,6 @@ def test_a_node_that_left_stays_alone_until_it_is_restarted(sim_seed, directory)
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("end", ["stop", "crash"])
 def test_a_seed_that_restarts_without_a_state_file_is_met_again(sim_seed, end):
     async def main(sim):

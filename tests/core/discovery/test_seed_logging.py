@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import pytest
 import trio
 
 from clusterkit.testing import simulated
@@ -10,7 +9,6 @@ from clusterkit.testing import simulated
 once = simulated(seeds=[0])
 
 
-@pytest.mark.long
 @once
 async def test_a_missing_seed_is_logged_at_growing_intervals(sim, caplog):
     await sim.start("a", seeds=["ghost@a:7999"])
@@ -19,7 +17,6 @@ async def test_a_missing_seed_is_logged_at_growing_intervals(sim, caplog):
     assert 5 <= len(logged) <= 11
 
 
-@pytest.mark.long
 @once
 async def test_a_seed_that_refuses_does_not_fill_either_log(sim, caplog):
     b = await sim.start("b", cookie="other")

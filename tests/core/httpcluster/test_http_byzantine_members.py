@@ -82,7 +82,6 @@ def test_another_node_at_a_members_url_does_not_keep_it_alive():
     run_world(scenario)
 
 
-@pytest.mark.long
 def test_slow_and_endless_answers_do_not_delay_others():
     async def scenario(world):
         a, b = await formed(world, 2, monitors=0)
@@ -109,7 +108,6 @@ def test_slow_and_endless_answers_do_not_delay_others():
     run_world(scenario)
 
 
-@pytest.mark.long
 def test_a_thousand_invented_names_keep_no_node_out():
     async def scenario(world):
         nodes = await formed(world, 3, monitors=0)
@@ -130,7 +128,6 @@ def test_a_thousand_invented_names_keep_no_node_out():
     run_world(scenario)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     "claim", [[1, 2**62], [2**50, 1], [2**62 - 1, 2**62], [2**62, 1], [2**62, 2**62]]
 )
@@ -153,7 +150,6 @@ def test_false_heartbeats_of_others_are_corrected(sim_seed, claim):
     run_world(scenario, sim_seed)
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("incarnation", [2**50, 2**62 - 1, 2**62])
 @pytest.mark.parametrize("version", [1, 2**61 + 5, 2**62])
 def test_false_keys_of_others_are_corrected(sim_seed, incarnation, version):

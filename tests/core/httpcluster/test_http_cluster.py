@@ -15,7 +15,6 @@ from clusterkit.events import (
     StateUpdated,
 )
 from clusterkit.httpcluster.creation import create_http_cluster
-from tests.marks import some_long
 from tests.promises import Promise
 from tests.sim.rings import listening
 
@@ -24,7 +23,6 @@ from .http_world import formed, run_world, sees, until, url
 DAY = 86_400.0
 
 
-@pytest.mark.long
 def test_ten_nodes_learn_of_each_other_and_of_all_keys(sim_seed):
     async def scenario(world):
         began = trio.current_time()
@@ -52,7 +50,6 @@ def test_ten_nodes_learn_of_each_other_and_of_all_keys(sim_seed):
 
 
 @Promise("who is alive, published keys")
-@pytest.mark.long
 def test_all_nodes_notice_a_crash_and_a_restart(sim_seed):
     async def scenario(world):
         nodes = await formed(world, 10, interval=1.0)
@@ -79,7 +76,6 @@ def test_all_nodes_notice_a_crash_and_a_restart(sim_seed):
     run_world(scenario, sim_seed)
 
 
-@pytest.mark.long
 def test_a_node_stays_offline_until_it_is_set_online(sim_seed):
     async def scenario(world):
         nodes = await formed(world, 5)
@@ -101,7 +97,6 @@ def test_a_node_stays_offline_until_it_is_set_online(sim_seed):
     run_world(scenario, sim_seed)
 
 
-@pytest.mark.long
 def test_a_shutdown_is_announced_to_monitors_first(sim_seed):
     async def scenario(world):
         nodes = await formed(world, 10)
@@ -132,9 +127,7 @@ def test_a_node_sends_no_requests_after_its_shutdown(sim_seed):
     run_world(scenario, sim_seed)
 
 
-@pytest.mark.full_cases
-@pytest.mark.long
-@pytest.mark.parametrize("monitors", some_long([0, 1], 1))
+@pytest.mark.parametrize("monitors", [0, 1])
 def test_a_partitioned_cluster_heals(sim_seed, monitors):
     async def scenario(world):
         nodes = await formed(world, 10, monitors=monitors)
@@ -166,7 +159,6 @@ def test_a_partitioned_cluster_heals(sim_seed, monitors):
     run_world(scenario, sim_seed)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("end", ["crash", "stop"])
 def test_a_node_that_ended_beyond_a_partition_is_not_alive_after_the_heal(
     sim_seed, end
@@ -184,7 +176,6 @@ def test_a_node_that_ended_beyond_a_partition_is_not_alive_after_the_heal(
     run_world(scenario, sim_seed)
 
 
-@pytest.mark.full
 def test_lost_requests_make_no_node_dead(sim_seed):
     async def scenario(world):
         nodes = await formed(world, 6)
@@ -196,7 +187,6 @@ def test_lost_requests_make_no_node_dead(sim_seed):
     run_world(scenario, sim_seed)
 
 
-@pytest.mark.full
 def test_a_node_that_is_dead_for_a_day_is_forgotten_for_good():
     async def scenario(world):
         nodes = await formed(world, 4, interval=60.0, within=3600.0)
@@ -217,7 +207,6 @@ def test_a_node_that_is_dead_for_a_day_is_forgotten_for_good():
     run_world(scenario, limit=3 * DAY)
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("wall", [3 * 3600.0, -3 * 3600.0, -9e8])
 def test_clocks_may_be_hours_apart(sim_seed, wall):
     async def scenario(world):
@@ -265,7 +254,6 @@ def test_clusters_with_another_cookie_or_ring_are_ignored(sim_seed):
     run_world(scenario, sim_seed)
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("wrong", [{"cookie": "another"}, {"ring": "another"}])
 def test_a_node_that_every_seed_rejects_logs_the_reason(caplog, wrong):
     async def scenario(world):
@@ -282,7 +270,6 @@ def test_a_node_that_every_seed_rejects_logs_the_reason(caplog, wrong):
     run_world(scenario)
 
 
-@pytest.mark.long
 def test_a_node_with_members_does_not_log_missing_seeds(caplog):
     async def scenario(world):
         caplog.set_level(logging.WARNING, "clusterkit.http")
@@ -296,7 +283,6 @@ def test_a_node_with_members_does_not_log_missing_seeds(caplog):
     run_world(scenario)
 
 
-@pytest.mark.long
 def test_a_cookie_rotation_loses_no_member(sim_seed):
     async def scenario(world):
         nodes = await formed(world, 4, cookie="old")
@@ -432,7 +418,6 @@ def test_a_node_can_be_shut_down_twice():
     run_world(scenario)
 
 
-@pytest.mark.long
 def test_a_new_process_takes_over_when_the_old_one_ends(sim_seed):
     async def scenario(world):
         nodes = await formed(world, 5)

@@ -80,7 +80,6 @@ class RandomMessages:
         return DEEP if whole < 0.02 else encoded(self.any() if whole < 0.05 else answer)
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("run", range(3))
 def test_nodes_survive_random_requests_and_answers(sim_seed, run):
     async def scenario(world):

@@ -25,7 +25,6 @@ class Balancer:
         return nodes[name].gossip(body, source)
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("at_random", [False, True])
 @pytest.mark.parametrize("count", [1, 2, 10])
 def test_a_node_can_join_through_a_load_balancer(sim_seed, at_random, count):
@@ -39,7 +38,6 @@ def test_a_node_can_join_through_a_load_balancer(sim_seed, at_random, count):
     run_world(scenario, sim_seed)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("at_random", [False, True])
 def test_nodes_with_only_a_load_balancer_as_seed_form_a_cluster(sim_seed, at_random):
     async def scenario(world):

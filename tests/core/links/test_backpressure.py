@@ -66,7 +66,6 @@ async def cast_all(node, sim):
     return raised
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.parametrize("outbox", POLICIES)
 @pytest.mark.parametrize("mailbox", POLICIES)

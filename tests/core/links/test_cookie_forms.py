@@ -8,7 +8,6 @@ from clusterkit.testing.sim import simulate
 from tests.sim.rings import at
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("one", "other"),
     [("monster\n", "monster"), ("monster", "monster\r\n"), ('"monster"', "monster\n")],

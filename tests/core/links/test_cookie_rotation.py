@@ -31,8 +31,6 @@ async def rotate(sim, cookies):
     await trio.sleep(2)
 
 
-@pytest.mark.full_cases
-@pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
 def test_a_rotation_loses_no_message_under_load(seed):
     async def main(sim):

@@ -301,7 +301,6 @@ def test_only_senders_of_large_casts_wait_for_room():
     simulate(main)
 
 
-@pytest.mark.long
 def test_peers_that_crash_free_the_room_of_their_large_messages():
     async def main(sim):
         nodes = await form(sim, "abcdef", actors={"desk": Desk})

@@ -15,7 +15,6 @@ from tests.sim.rings import Collector, form, links, until
 @Promise(
     "An accepted cast is begun at most once, in its sender's order, and handled to its end"
 )
-@pytest.mark.long
 def test_links_broken_at_any_byte_lose_no_message(sim_seed):
     async def main(sim):
         async with pair(sim) as ledger:
@@ -42,7 +41,6 @@ def test_links_broken_with_a_full_window_lose_no_message(sim_seed):
 
 
 @Promise("A call to a plain actor or entity runs at most once")
-@pytest.mark.long
 def test_mixed_faults_lose_no_cast_and_repeat_no_call(sim_seed):
     async def main(sim):
         async with pair(sim) as ledger:
@@ -71,7 +69,6 @@ def test_dials_from_both_sides_at_once_lead_to_one_connection(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("dialler", ["a", "b"])
 def test_it_is_enough_if_one_side_can_dial(sim_seed, dialler):
     async def main(sim):
@@ -85,7 +82,6 @@ def test_it_is_enough_if_one_side_can_dial(sim_seed, dialler):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.full
 def test_a_link_is_up_again_half_a_second_after_an_outage():
     """The 99th percentile for outages of up to ten seconds, in virtual time."""
 
@@ -107,7 +103,6 @@ def test_a_link_is_up_again_half_a_second_after_an_outage():
     simulate(main)
 
 
-@pytest.mark.long
 def test_a_link_is_up_again_a_tenth_of_a_second_after_a_reset():
     async def main(sim):
         a, b = await form(sim, "ab")

@@ -53,7 +53,6 @@ async def fails(outcomes, node, target, event, *args, timeout=60.0):
         outcomes.append((error.code, trio.current_time()))
 
 
-@pytest.mark.long
 def test_messages_during_restarts_are_delivered_or_reported(sim_seed):
     async def main(sim):
         async with trio.open_nursery() as nursery:
@@ -157,7 +156,6 @@ def test_casts_to_a_peer_that_is_down_arrive_when_it_is_back(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("fault", ["half open", "partition", "silent crash"])
 def test_a_silent_peer_is_dead_after_three_seconds(sim_seed, fault):
     async def main(sim):
@@ -181,7 +179,6 @@ def test_a_silent_peer_is_dead_after_three_seconds(sim_seed, fault):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_an_idle_link_stays_up(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab")
@@ -311,7 +308,6 @@ def test_calls_on_a_node_that_has_shut_down_raise_node_down(on_exit):
 
 
 @Promise("refuses no cast while it makes progress")
-@pytest.mark.long
 def test_a_slow_actor_gets_all_awaited_casts(sim_seed):
     async def main(sim):
         config = Config(busy_wait=60.0)
@@ -337,7 +333,6 @@ def test_a_slow_actor_gets_all_awaited_casts(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_awaited_casts_at_full_speed_are_never_refused(sim_seed):
     async def main(sim):
         config = Config(busy_wait=60.0)

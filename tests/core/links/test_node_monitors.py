@@ -54,8 +54,6 @@ async def trouble(sim, kind):
     await trio.sleep(sim.rng.uniform(0.5, 3))
 
 
-@pytest.mark.full_cases
-@pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
 def test_a_down_message_separates_two_incarnations_of_a_node(seed):
     received, all_incarnations = [], []

@@ -13,7 +13,6 @@ import pytest
 import trio
 
 from clusterkit.testing.sim import simulate
-from tests.marks import some_long
 from tests.sim.ledger import Ledger
 
 from .schedules import FAULTS, Schedule
@@ -21,9 +20,7 @@ from .schedules import FAULTS, Schedule
 PARTS, EACH = 10, 20
 
 
-@pytest.mark.long_cases
-@pytest.mark.full_cases
-@pytest.mark.parametrize("part", some_long(range(PARTS), *range(2, PARTS)))
+@pytest.mark.parametrize("part", range(PARTS))
 def test_messages_arrive_or_are_reported_in_short_schedules(sim_seed, part):
     for number in range(EACH):
         simulate(short, seed=f"{sim_seed}/{part}/{number}")
@@ -39,7 +36,6 @@ async def short(sim):
     return ledger, schedule.faults
 
 
-@pytest.mark.long
 def test_the_schedules_cover_all_faults_and_outcomes():
     """Otherwise their number would prove nothing."""
     ledgers, faults, sessions = [], set(), 0

@@ -19,7 +19,6 @@ async def mute_proxy(sim, port=7022):
     return (await sim.network.host("proxy").listen(Address("proxy", port))).address
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("way", ["seed", "hint", "discovery"])
 @once
 async def test_a_node_meets_one_that_answers_late(sim, way):

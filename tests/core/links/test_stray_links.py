@@ -44,7 +44,6 @@ async def nobody_is_dialled(sim, seconds=10.0):
     assert dials(sim) == before
 
 
-@pytest.mark.long
 def test_nodes_that_leave_together_leave_no_links(sim_seed):
     async def work(sim, name, seed, lasts):
         node = await sim.start(name)
@@ -67,7 +66,6 @@ def test_nodes_that_leave_together_leave_no_links(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("how", ["left", "removed", "reaped"])
 def test_messages_for_a_former_member_do_not_keep_its_link(sim_seed, how):
     async def main(sim):

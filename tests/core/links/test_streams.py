@@ -172,7 +172,6 @@ async def echo_large(node, where, rng, count):
         assert await s.result() == zlib.crc32(b"done")
 
 
-@pytest.mark.long
 def test_calls_overtake_the_large_messages_of_a_stream(sim_seed):
     async def main(sim):
         a, b = await two(sim, down_after=60.0)
@@ -217,7 +216,6 @@ async def may_fail(use, *args):
         pass  # `streams_ended` checks at the end that nothing is left of the stream
 
 
-@pytest.mark.long
 def test_a_broken_stream_ends_at_both_ends(sim_seed):
     """Crashes, and partitions that one side notices before the other."""
 

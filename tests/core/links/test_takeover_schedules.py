@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from functools import partial
 
-import pytest
 import trio
 
 from clusterkit.testing.sim import simulate
@@ -20,7 +19,6 @@ from tests.sim.rings import at
 from .schedules import Schedule
 
 
-@pytest.mark.long
 def test_messages_arrive_or_are_reported_under_random_faults(sim_seed):
     async def main(sim):
         async with trio.open_nursery() as nursery:
@@ -31,7 +29,6 @@ def test_messages_arrive_or_are_reported_under_random_faults(sim_seed):
         simulate(main, seed=f"{sim_seed}/{part}")
 
 
-@pytest.mark.long
 def test_nodes_that_dial_each_other_at_once_agree_on_a_link(sim_seed):
     """Neither node knows the other, both dial, and the first messages must arrive."""
 
@@ -54,7 +51,6 @@ def test_nodes_that_dial_each_other_at_once_agree_on_a_link(sim_seed):
         simulate(main, seed=f"{sim_seed}/{part}")
 
 
-@pytest.mark.long
 def test_a_link_that_is_dropped_and_opened_again_reports_all_losses(sim_seed):
     """A node is removed and inserted again while messages are on the way."""
 

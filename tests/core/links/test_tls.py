@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import pytest
-
 from clusterkit.errors import TlsRefused
 from clusterkit.testing import simulate
 from tests.certificates import files
@@ -12,7 +10,6 @@ from tests.sim.rings import at
 from .conversations import converse, mixed_faults, pair
 
 
-@pytest.mark.long
 def test_mixed_faults_lose_no_message(sim_seed):
     async def main(sim):
         async with pair(sim, tls=files("node")) as ledger:
@@ -21,7 +18,6 @@ def test_mixed_faults_lose_no_message(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_a_ring_forms_and_survives_a_crash(sim_seed):
     async def main(sim):
         for name in "abc":

@@ -14,7 +14,6 @@ from tests.sim.rings import Collector
 SLOW = Config(ack_delay=10, ping_after=20, dead_after=60, down_after=10)
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("delay", [0.001, 0.05, 0.2])
 @pytest.mark.parametrize(
     ("window", "count", "size"),

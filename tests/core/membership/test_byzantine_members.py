@@ -156,7 +156,6 @@ PARTS = {
 }
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("claim", PARTS.values(), ids=PARTS)
 def test_false_changes_of_a_nodes_keys_are_corrected(sim_seed, claim):
     async def main(sim):

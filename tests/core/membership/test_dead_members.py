@@ -29,7 +29,6 @@ async def with_a_dead_member(sim, config, names):
     return living
 
 
-@pytest.mark.long
 @BOTH
 def test_a_multi_call_gets_node_down_at_once_for_a_dead_member(sim_seed, config, names):
     async def main(sim):
@@ -44,7 +43,6 @@ def test_a_multi_call_gets_node_down_at_once_for_a_dead_member(sim_seed, config,
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 @BOTH
 def test_an_abcast_queues_for_a_dead_member_what_fits(sim_seed, config, names):
     async def main(sim):
@@ -87,7 +85,6 @@ def test_a_cast_stops_waiting_when_its_receiver_is_found_dead(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_the_full_mailbox_of_a_dead_member_holds_no_sender_up(sim_seed):
     class Small(Collector):
         mailbox = 4

@@ -27,7 +27,6 @@ async def life(sim, host, *, off=0.0, **options):
         yield node
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("first", ["a", "c"])
 def test_a_node_joins_again_after_its_clock_was_set_back(first, sim_seed):
     """It has no state file. It meets a node that knows it, or one that does not."""
@@ -51,7 +50,6 @@ def test_a_node_joins_again_after_its_clock_was_set_back(first, sim_seed):
 
 
 @Promise("A process ends when it learns that a newer one")
-@pytest.mark.long_cases
 @pytest.mark.parametrize("restarted", ["", "a", "ac"])
 def test_an_old_process_that_wakes_up_ends(restarted, sim_seed):
     """Its successor keeps the name, also if members restart meanwhile."""

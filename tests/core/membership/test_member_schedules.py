@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import pytest
-
 from clusterkit.testing.sim import simulate
 
 from .member_world import MemberWorld, PartialMemberWorld
@@ -16,8 +14,6 @@ def test_all_members_agree_after_random_schedules(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.full
-@pytest.mark.release
 def test_healthy_members_of_a_partial_mesh_stay_alive(sim_seed):
     async def main(sim):
         await PartialMemberWorld(sim).run()

@@ -10,7 +10,6 @@ from clusterkit.events import MemberDown, MemberSuspect
 from clusterkit.httpcluster.members import HttpMembers
 from clusterkit.testing.sim import simulate
 from tests.core.httpcluster.http_world import HttpWorld, sees, until, url
-from tests.marks import some_long
 from tests.sim.rings import listening
 
 QUICK, SLOW = 0.1, 2.5
@@ -41,7 +40,7 @@ async def nobody_dies(observer, seconds=15.0):
     assert events == []
 
 
-@pytest.mark.parametrize("slow", some_long([1, 8], 8))
+@pytest.mark.parametrize("slow", [1, 8])
 @pytest.mark.parametrize("release", ["this", "earlier"])
 def test_a_slow_http_member_that_answers_is_alive(sim_seed, monkeypatch, release, slow):
     if release == "earlier":  # it does not publish its interval
@@ -84,7 +83,6 @@ CONFIGS = {
 }
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("listener", ["quick", "usual", "calm"])
 def test_a_member_that_pings_seldom_is_not_suspected(sim_seed, listener):
     async def main(sim):

@@ -10,7 +10,6 @@ from clusterkit.config import Config
 from clusterkit.errors import ClusterError, MessageTooLarge
 from clusterkit.events import StateDeleted, StateUpdated
 from clusterkit.testing.sim import simulate
-from tests.marks import some_long
 from tests.promises import Promise
 from tests.sim.rings import form, form_at_once, listening, members, until
 
@@ -171,7 +170,6 @@ def test_the_keys_of_a_removed_member_are_dropped(sim_seed):
 
 
 @Promise("who is alive, published keys")
-@pytest.mark.long
 def test_keys_are_reconciled_after_a_partition(sim_seed):
     async def main(sim):
         nodes = await form(sim, "abcd")
@@ -211,7 +209,6 @@ def test_changes_that_were_missed_arrive_in_the_order_of_their_writes(sim_seed):
 
 
 @Promise("who is alive, published keys")
-@pytest.mark.long
 def test_deletions_older_than_the_tombstones_still_reach_a_member(sim_seed):
     async def main(sim):
         config = Config(state_tombstone_ttl=20.0)
@@ -244,7 +241,6 @@ def test_large_states_are_sent_in_many_messages(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_changes_spread_through_a_large_ring(sim_seed):
     async def main(sim):
         nodes = await form_at_once(sim, "abcdefghijkl", config=SMALL_MESH)
@@ -258,11 +254,7 @@ def test_changes_spread_through_a_large_ring(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.full_cases
-@pytest.mark.long
-@pytest.mark.parametrize(
-    "small", some_long([True, False], True), ids=["overlay", "mesh"]
-)
+@pytest.mark.parametrize("small", [True, False], ids=["overlay", "mesh"])
 def test_all_views_agree_in_the_end_despite_faults(sim_seed, small):
     """Nodes write, delete and crash while messages are delayed and links break."""
 
@@ -302,7 +294,6 @@ def test_all_views_agree_in_the_end_despite_faults(sim_seed, small):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_an_idle_cluster_sends_little(sim_seed):
     async def main(sim):
         nodes = await form(sim, "abcdef")

@@ -49,8 +49,6 @@ def sent(nodes):
     return sum(link.sent_messages for node in nodes for link in node.kernel.links())
 
 
-@pytest.mark.full_cases
-@pytest.mark.long
 @pytest.mark.parametrize("config", [Config(), LARGE], ids=["mesh", "large"])
 def test_an_idle_ring_sends_no_messages_and_keeps_its_links(config, sim_seed):
     async def main(sim):
@@ -65,7 +63,6 @@ def test_an_idle_ring_sends_no_messages_and_keeps_its_links(config, sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_both_ends_of_each_chosen_link_monitor_each_other(sim_seed):
     async def main(sim):
         nodes = await idle(sim, LARGE)
@@ -80,7 +77,6 @@ def test_both_ends_of_each_chosen_link_monitor_each_other(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_a_link_that_neither_end_has_chosen_opens_for_a_call_and_closes(sim_seed):
     async def main(sim):
         nodes = await idle(sim, LARGE, actors={"list": Collector})
@@ -117,8 +113,6 @@ async def refute(node):
     return lambda other: other.members._liveness.claim(node.name) == liveness.own
 
 
-@pytest.mark.full_cases
-@pytest.mark.long
 @pytest.mark.parametrize("change", [set_key, set_weight, refute])
 def test_every_node_of_a_mesh_repairs_a_lost_rumour_within_two_rounds(
     change, sim_seed, monkeypatch
@@ -132,8 +126,6 @@ def test_every_node_of_a_mesh_repairs_a_lost_rumour_within_two_rounds(
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.full_cases
-@pytest.mark.long
 @pytest.mark.parametrize("full_mesh", [32, 5])
 def test_nodes_that_send_no_fields_are_polled(full_mesh, sim_seed, monkeypatch, rounds):
     old = NAMES[::2]
@@ -159,7 +151,6 @@ def test_nodes_that_send_no_fields_are_polled(full_mesh, sim_seed, monkeypatch, 
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_rounds_go_on_over_links_that_are_never_idle(sim_seed, rounds):
     async def main(sim):
         a, *_ = await idle(sim, Config(), "abc")
@@ -173,7 +164,6 @@ def test_rounds_go_on_over_links_that_are_never_idle(sim_seed, rounds):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_a_short_gossip_interval_still_gives_more_rounds(sim_seed, rounds):
     async def main(sim):
         await idle(sim, Config(gossip_interval=0.1), "abc")
@@ -184,7 +174,6 @@ def test_a_short_gossip_interval_still_gives_more_rounds(sim_seed, rounds):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("stopped", ["", "c"])
 def test_a_node_with_one_live_neighbour_keeps_polling_it(stopped, sim_seed, rounds):
     async def main(sim):
@@ -199,7 +188,6 @@ def test_a_node_with_one_live_neighbour_keeps_polling_it(stopped, sim_seed, roun
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("names", ["ab", "abcde"])
 @pytest.mark.parametrize("delay", [0.3, 0.45])
 def test_distant_idle_members_are_not_probed(names, delay, sim_seed, monkeypatch):
@@ -220,7 +208,6 @@ def test_distant_idle_members_are_not_probed(names, delay, sim_seed, monkeypatch
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_links_that_came_up_together_do_not_ping_in_step(sim_seed):
     async def main(sim):
         nodes = await idle(sim, Config())
@@ -250,7 +237,6 @@ def test_only_valid_fields_of_members_count(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_only_recent_hashes_of_chosen_neighbours_direct_a_round(sim_seed):
     async def main(sim):
         a, *_ = await idle(sim, LARGE)

@@ -37,7 +37,6 @@ def all_alive(nodes):
 
 
 @Promise("Nobody leaves the ring without cause")
-@pytest.mark.long
 def test_a_forgotten_member_is_not_dialled_and_loses_its_keys(sim_seed):
     async def main(sim):
         a, b, c = await form(sim, "abc", config=FORGETS, disk=True)
@@ -67,7 +66,6 @@ def test_a_forgotten_member_is_not_dialled_and_loses_its_keys(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("groups", ["a bcde", "ab cde", "ab cd", "a b c"])
 def test_nodes_reconnect_after_a_partition_longer_than_forget_after(sim_seed, groups):
     async def main(sim):
@@ -82,7 +80,6 @@ def test_nodes_reconnect_after_a_partition_longer_than_forget_after(sim_seed, gr
 
 
 @Promise("Nobody leaves the ring without cause")
-@pytest.mark.long
 def test_dead_members_are_removed_if_configured_but_not_by_a_minority(sim_seed):
     async def main(sim):
         c = (await form(sim, "abcde", config=REMOVES))[2]
@@ -101,7 +98,6 @@ def test_dead_members_are_removed_if_configured_but_not_by_a_minority(sim_seed):
 
 
 @Promise("Nobody leaves the ring without cause")
-@pytest.mark.long
 def test_a_member_is_removed_only_after_it_has_been_dead_without_a_break(sim_seed):
     async def main(sim):
         a, *_ = await form(sim, "abc", config=REMOVES, disk=True)
@@ -120,7 +116,6 @@ def test_a_member_is_removed_only_after_it_has_been_dead_without_a_break(sim_see
 
 
 @Promise("Nobody leaves the ring without cause")
-@pytest.mark.long
 def test_a_minority_that_was_cut_off_removes_no_member_and_rejoins(sim_seed):
     async def main(sim):
         nodes = a, b, *rest = await form(sim, "abcde", config=REMOVES)
@@ -136,7 +131,6 @@ def test_a_minority_that_was_cut_off_removes_no_member_and_rejoins(sim_seed):
 
 
 @Promise("Nobody leaves the ring without cause")
-@pytest.mark.long
 def test_a_member_that_shut_down_is_not_removed(sim_seed):
     async def main(sim):
         a, *_ = await form(sim, "abc", config=REMOVES, disk=True)

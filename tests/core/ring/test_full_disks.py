@@ -25,7 +25,6 @@ async def insert(node, name):
         await node.gossip.insert(at(name))
 
 
-@pytest.mark.full
 def test_the_effects_held_back_do_not_grow_without_changes():
     # Fewer Pings than with the defaults, but as many attempts to save.
     config = Config(gossip_interval=5.0, ping_after=60.0, dead_after=180.0)
@@ -45,7 +44,6 @@ def test_the_effects_held_back_do_not_grow_without_changes():
     simulate(main)
 
 
-@pytest.mark.long
 def test_the_changes_held_back_are_bounded_and_merged():
     async def main(sim):
         a, b = await form(sim, "ab", disk=True)

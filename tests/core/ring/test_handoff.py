@@ -8,7 +8,6 @@ import trio
 from clusterkit import GenServer, cast
 from clusterkit.events import Left, LinkDown
 from clusterkit.testing.sim import simulate
-from tests.marks import some_long
 from tests.sim.rings import (
     at,
     form,
@@ -48,7 +47,6 @@ async def leave(node):
     return trio.current_time() - began, received[-1].told
 
 
-@pytest.mark.long
 def test_a_leaving_node_does_not_wait_for_members_known_to_be_down(sim_seed):
     async def main(sim):
         a, *_ = await form_at_once(sim, "abcde")
@@ -62,7 +60,6 @@ def test_a_leaving_node_does_not_wait_for_members_known_to_be_down(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_a_leaving_node_finds_the_only_live_member(sim_seed):
     async def main(sim):
         a, b, *_ = await form_at_once(sim, "abcdefghij")
@@ -76,7 +73,6 @@ def test_a_leaving_node_finds_the_only_live_member(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_a_leaving_node_does_not_wait_for_members_that_never_ran(sim_seed):
     async def main(sim):
         a, _ = await form(sim, "ab")
@@ -89,7 +85,6 @@ def test_a_leaving_node_does_not_wait_for_members_that_never_ran(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_a_handoff_is_repeated_until_a_member_can_be_reached(sim_seed):
     async def main(sim):
         a, b, c = await form(sim, "abc", disk=True)
@@ -104,7 +99,6 @@ def test_a_handoff_is_repeated_until_a_member_can_be_reached(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("disk", [False, True], ids=["no_file", "file"])
 def test_no_links_are_left_when_all_members_leave_at_once(sim_seed, disk):
     async def main(sim):
@@ -119,9 +113,7 @@ def test_no_links_are_left_when_all_members_leave_at_once(sim_seed, disk):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.full_cases
-@pytest.mark.long
-@pytest.mark.parametrize("silent", some_long([False, True], False))
+@pytest.mark.parametrize("silent", [False, True])
 def test_actors_terminate_though_all_other_members_are_down(sim_seed, silent):
     async def main(sim):
         await form_at_once(sim, "abcdefghijklmno", actors={"x": RecordsEnd})
@@ -155,7 +147,6 @@ def test_actors_terminate_though_a_hook_never_returns(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_an_actor_that_hangs_leaves_time_to_say_bye(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab", actors={"s": Stuck}, disk=True)
@@ -168,7 +159,6 @@ def test_an_actor_that_hangs_leaves_time_to_say_bye(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_a_restarted_ring_actor_does_not_repeat_a_handoff(sim_seed):
     async def main(sim):
         a, b, c = await form(sim, "abc", disk=True)
@@ -190,7 +180,6 @@ def test_a_restarted_ring_actor_does_not_repeat_a_handoff(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("after", [n / 50 for n in range(6, 24, 2)])
 def test_a_node_that_shuts_down_during_a_meeting_leaves_the_ring(after):
     async def main(sim):
@@ -205,7 +194,6 @@ def test_a_node_that_shuts_down_during_a_meeting_leaves_the_ring(after):
     simulate(main)
 
 
-@pytest.mark.long
 def test_nodes_that_shut_down_together_hardly_wait_for_each_other(sim_seed):
     async def main(sim):
         await form(sim, "abc", on_exit="stay", disk=True)

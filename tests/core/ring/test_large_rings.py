@@ -9,7 +9,6 @@ from collections import Counter
 from random import Random
 from string import ascii_lowercase
 
-import pytest
 import trio
 
 from clusterkit.cluster.gossip.neighbourhood import NEIGHBOURS, choose_neighbours
@@ -33,7 +32,6 @@ def same_ring(nodes):
     return len({node.ring for node in nodes}) == 1
 
 
-@pytest.mark.long
 def test_links_and_traffic_of_an_idle_ring_do_not_grow_with_it(sim_seed):
     async def main(sim):
         nodes = await large(sim)
@@ -46,7 +44,6 @@ def test_links_and_traffic_of_an_idle_ring_do_not_grow_with_it(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_a_change_reaches_every_member_in_a_few_rounds(sim_seed):
     async def main(sim):
         nodes = await large(sim)
@@ -58,7 +55,6 @@ def test_a_change_reaches_every_member_in_a_few_rounds(sim_seed):
 
 
 @Promise("Nodes that reach each other come to agree on the ring")
-@pytest.mark.long
 def test_a_change_reaches_every_member_by_anti_entropy_alone(sim_seed):
     """The rumour is lost in a partition."""
 
@@ -75,7 +71,6 @@ def test_a_change_reaches_every_member_by_anti_entropy_alone(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_a_partitioned_ring_heals(sim_seed):
     async def main(sim):
         nodes = await large(sim)
@@ -91,7 +86,6 @@ def test_a_partitioned_ring_heals(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_live_members_agree_though_half_of_the_ring_is_dead(sim_seed):
     async def main(sim):
         nodes = await large(sim)
@@ -105,7 +99,6 @@ def test_live_members_agree_though_half_of_the_ring_is_dead(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_a_removed_member_learns_of_it_in_a_large_ring(sim_seed):
     async def main(sim):
         nodes = await large(sim)
@@ -118,7 +111,6 @@ def test_a_removed_member_learns_of_it_in_a_large_ring(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_a_link_opened_by_connect_is_kept(sim_seed):
     async def main(sim):
         nodes = await large(sim)
@@ -131,7 +123,6 @@ def test_a_link_opened_by_connect_is_kept(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_a_growing_ring_closes_links(sim_seed):
     async def main(sim):
         few = await form(sim, NAMES[:4], config=CONFIG)
@@ -146,7 +137,6 @@ def test_a_growing_ring_closes_links(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_neighbours_are_spread_evenly_and_change_little():
     names = [f"node-{i}" for i in range(300)]
     chosen = {name: choose_neighbours(name, set(names) - {name}) for name in names}
@@ -160,7 +150,6 @@ def test_neighbours_are_spread_evenly_and_change_little():
     assert component("node-0", chosen) == set(names)
 
 
-@pytest.mark.long
 def test_some_unreachable_member_always_has_a_live_neighbour(sim_seed):
     """After a partition, when most members of the other side are known to be dead.
 
@@ -182,7 +171,6 @@ def test_some_unreachable_member_always_has_a_live_neighbour(sim_seed):
             unreachable -= seen
 
 
-@pytest.mark.full
 def test_both_sides_of_a_partition_learn_that_the_other_is_dead(sim_seed):
     async def main(sim):
         nodes = await form_at_once(sim, ascii_lowercase, config=CONFIG)

@@ -16,7 +16,6 @@ def ids(nodes):
     return [node.id for node in nodes]
 
 
-@pytest.mark.long
 def test_owners_are_those_of_the_ring_while_all_members_are_alive(sim_seed):
     async def main(sim):
         for node in await form(sim, "abcde"):
@@ -28,7 +27,6 @@ def test_owners_are_those_of_the_ring_while_all_members_are_alive(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_a_dead_member_owns_nothing_until_it_is_back(sim_seed):
     async def main(sim):
         a, b, _ = await form(sim, "abc")

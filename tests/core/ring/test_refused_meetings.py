@@ -95,7 +95,6 @@ def test_a_node_with_another_name_at_the_address_is_refused():
     simulate(main)
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("timeout", [0.1, 1.0, 5.0])
 @pytest.mark.parametrize("absent", ["no host", "refused", "silent"])
 def test_a_meeting_with_an_unreachable_node_fails_in_time(sim_seed, timeout, absent):
@@ -129,7 +128,6 @@ def test_a_node_that_starts_within_the_timeout_is_met(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_connect_dials_at_once_after_a_long_outage(sim_seed):
     async def main(sim):
         a, _ = await form(sim, "ab", disk=True)

@@ -42,7 +42,6 @@ def test_meeting_unites_two_nodes_in_one_ring(sim_seed):
 
 
 @Promise("Nodes that meet end in one ring")
-@pytest.mark.long
 def test_meeting_unites_all_members_of_both_rings(sim_seed):
     async def main(sim):
         a, _ = await form(sim, "ab")
@@ -137,7 +136,6 @@ def test_inserting_a_member_at_another_address_is_refused():
     simulate(main)
 
 
-@pytest.mark.long
 def test_minsert_inserts_only_nodes_that_are_not_members(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab")
@@ -200,7 +198,6 @@ def test_a_node_can_update_its_weight_but_not_its_address(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_a_member_corrects_a_wrong_address(sim_seed):
     async def main(sim):
         a, b, c = await form(sim, "abc")
@@ -239,7 +236,6 @@ def test_a_removed_node_learns_of_it_and_is_alone(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_mremove_removes_several_but_not_the_node_itself(sim_seed):
     async def main(sim):
         a, b, c, d = await form(sim, "abcd")
@@ -328,7 +324,6 @@ def test_a_node_can_return_after_leave_with_join_and_meet(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_a_leave_that_no_member_confirmed_is_still_valid(sim_seed):
     async def main(sim):
         a, b, c = await form(sim, "abc")
@@ -373,7 +368,6 @@ def test_two_seeds_of_different_rings_are_united(sim_seed):
 
 
 @Promise("Nodes that meet end in one ring")
-@pytest.mark.long
 def test_a_seed_is_tried_until_it_is_met(sim_seed):
     async def main(sim):
         b = await sim.start("b", seeds=[at("a")])
@@ -385,7 +379,6 @@ def test_a_seed_is_tried_until_it_is_met(sim_seed):
 
 
 @Promise("Nodes that meet end in one ring")
-@pytest.mark.long
 def test_nodes_with_each_other_as_seeds_form_one_ring(sim_seed):
     async def main(sim):
         names = "abcd"
@@ -399,7 +392,6 @@ def test_nodes_with_each_other_as_seeds_form_one_ring(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_links_are_kept_to_the_members_only(sim_seed):
     async def main(sim):
         a, b, c = await form(sim, "abc")
@@ -428,7 +420,6 @@ def test_remove_sends_queued_messages_first(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_a_forced_remove_drops_queued_messages(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab", actors={"list": Collector})
@@ -447,7 +438,6 @@ def test_a_forced_remove_drops_queued_messages(sim_seed):
 
 
 @Promise("They see each node's changes in order")
-@pytest.mark.long
 def test_every_change_is_published_once_and_in_order(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab")

@@ -26,7 +26,6 @@ def sizes(*nodes):
     return [node.ring.number_nodes() for node in nodes]
 
 
-@pytest.mark.long
 def test_an_insert_of_many_reaches_every_member(sim_seed):
     async def main(sim):
         a, b, c = await form(sim, "abc", config=SMALL)
@@ -38,7 +37,6 @@ def test_an_insert_of_many_reaches_every_member(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_a_long_state_reaches_a_peer_with_a_small_limit(sim_seed):
     async def main(sim):
         a = await sim.start("a", config=Config(backoff_cap=SMALL.backoff_cap))
@@ -52,7 +50,6 @@ def test_a_long_state_reaches_a_peer_with_a_small_limit(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_long_rings_can_meet_insert_and_remove_nodes(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab", config=SMALL)
@@ -71,7 +68,6 @@ def test_long_rings_can_meet_insert_and_remove_nodes(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_links_broken_between_fragments_lose_no_change(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab", config=SMALL)
@@ -104,7 +100,6 @@ def test_an_effect_that_fails_is_logged_and_does_not_stop_the_node(caplog):
     assert "Traceback" in caplog.text
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     "args",
     [
@@ -129,7 +124,6 @@ def test_invalid_fragments_are_counted(args):
     simulate(main)
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("ring", [[], {}, None, 5, "another"], ids=repr)
 def test_gossip_about_another_ring_is_counted(ring):
     async def main(sim):

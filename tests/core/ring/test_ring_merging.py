@@ -18,7 +18,6 @@ from tests.sim.rings import at, causes, form, listening, members, quiet, until
 
 
 @Promise("A change of the ring holds until a later one")
-@pytest.mark.long
 def test_concurrent_inserts_both_succeed(sim_seed):
     async def main(sim):
         a, b, c = await form(sim, "abc")
@@ -32,7 +31,6 @@ def test_concurrent_inserts_both_succeed(sim_seed):
 
 
 @Promise("Nodes that reach each other come to agree on the ring")
-@pytest.mark.long
 def test_inserts_on_both_sides_of_a_partition_all_succeed(sim_seed):
     async def main(sim):
         nodes = await form(sim, "abcd")
@@ -49,7 +47,6 @@ def test_inserts_on_both_sides_of_a_partition_all_succeed(sim_seed):
 
 
 @Promise("A change of the ring holds until a later one")
-@pytest.mark.long
 def test_a_remove_wins_over_a_concurrent_update(sim_seed):
     async def main(sim):
         a, b, c = await form(sim, "abc")
@@ -108,7 +105,6 @@ def test_a_conflict_over_a_removed_member_shows_no_node(sim_seed):
 
 
 @Promise("Nodes that reach each other come to agree on the ring")
-@pytest.mark.long
 def test_a_concurrent_insert_and_remove_converge(sim_seed):
     async def main(sim):
         a, b, c = await form(sim, "abc")
@@ -127,7 +123,6 @@ def test_a_concurrent_insert_and_remove_converge(sim_seed):
 
 
 @Promise("old data brings nobody back within tombstone_ttl of the removal")
-@pytest.mark.long
 def test_a_member_with_an_old_state_does_not_restore_a_removed_node(sim_seed):
     async def main(sim):
         a, b, _ = await form(sim, "abc", disk=True)
@@ -145,7 +140,6 @@ def test_a_member_with_an_old_state_does_not_restore_a_removed_node(sim_seed):
 
 
 @Promise("old data brings nobody back within tombstone_ttl of the removal")
-@pytest.mark.long
 @pytest.mark.parametrize("outage", ["crash", "partition"])
 def test_a_removal_is_remembered_for_seven_days(sim_seed, outage):
     async def main(sim):
@@ -174,7 +168,6 @@ def test_a_removal_is_remembered_for_seven_days(sim_seed, outage):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_a_node_inserted_into_two_rings_ends_in_one(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab")
@@ -196,7 +189,6 @@ def test_a_node_inserted_into_two_rings_ends_in_one(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_a_meeting_during_a_leave_unites_the_other_members(sim_seed):
     async def main(sim):
         a, b, c = await form(sim, "abc")
@@ -242,7 +234,6 @@ def test_a_changed_weight_is_published_on_all_members(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_forgetting_a_removal_at_different_times_causes_no_conflict(sim_seed):
     async def main(sim):
         config = Config(tombstone_ttl=30.0)
@@ -262,7 +253,6 @@ def test_forgetting_a_removal_at_different_times_causes_no_conflict(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_a_forgotten_name_can_be_inserted_again(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab", config=Config(tombstone_ttl=30.0))
@@ -276,7 +266,6 @@ def test_a_forgotten_name_can_be_inserted_again(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_an_idle_cluster_publishes_no_events(sim_seed):
     async def main(sim):
         nodes = await form(sim, "abc")
@@ -290,7 +279,6 @@ def test_an_idle_cluster_publishes_no_events(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_idle_gossip_does_not_grow_with_the_ring(sim_seed):
     """A round of anti-entropy costs one hash, however large the ring is."""
 
@@ -362,7 +350,6 @@ COMMANDS = {
 }
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("command", COMMANDS)
 def test_every_command_waits_for_a_running_hook(command):
     async def main(sim):

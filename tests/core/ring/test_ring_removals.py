@@ -18,7 +18,6 @@ async def remove_as_dead(sim, name):
 
 
 @Promise("old data brings nobody back")
-@pytest.mark.long
 def test_a_newcomer_whose_seed_was_removed_does_not_bring_it_back():
     async def main(sim):
         a = await sim.start("a")
@@ -52,7 +51,6 @@ def test_a_node_that_has_rejoined_seeks_nobody_any_more():
     simulate(main)
 
 
-@pytest.mark.long
 def test_a_rejoin_ends_when_the_node_is_back_through_another_member():
     async def main(sim):
         a, b = await form(sim, "ab", disk=True)
@@ -69,7 +67,6 @@ def test_a_rejoin_ends_when_the_node_is_back_through_another_member():
     simulate(main)
 
 
-@pytest.mark.long
 def test_a_node_rejoins_through_a_member_that_it_has_never_heard_of():
     async def main(sim):
         a, c = await form(sim, "ac")
@@ -86,7 +83,6 @@ def test_a_node_rejoins_through_a_member_that_it_has_never_heard_of():
     simulate(main)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("pause", [0.1, 0, 0.9, 2])
 def test_a_node_that_restarts_just_after_its_removal_joins_through_its_seeds(pause):
     async def main(sim):

@@ -10,7 +10,6 @@ from .ring_judges import AgreementJudge, WriteJudge
 from .ring_world import PartialWorld, World
 
 
-@pytest.mark.full
 def test_the_nodes_agree_after_random_commands_and_faults(sim_seed):
     async def main(sim):
         await World(sim, AgreementJudge).run()
@@ -18,8 +17,6 @@ def test_the_nodes_agree_after_random_commands_and_faults(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.full_cases
-@pytest.mark.long
 @pytest.mark.parametrize("number", range(3))
 def test_random_commands_and_faults_lose_no_write_and_no_link(number):
     async def main(sim):
@@ -30,8 +27,6 @@ def test_random_commands_and_faults_lose_no_write_and_no_link(number):
     simulate(main, seed=number)
 
 
-@pytest.mark.full
-@pytest.mark.release
 def test_a_partial_mesh_agrees_and_its_healthy_members_stay_alive(sim_seed):
     async def main(sim):
         await PartialWorld(sim, AgreementJudge).run()

@@ -22,7 +22,6 @@ EIGHT_DAYS = 8 * 86_400
 FULL = OSError(errno.ENOSPC, "no space left")
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("end", ["crash", "stop"])
 def test_a_restarted_member_returns_without_seeds(sim_seed, end):
     async def main(sim):
@@ -40,7 +39,6 @@ def test_a_restarted_member_returns_without_seeds(sim_seed, end):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_a_restarted_cluster_returns_without_seeds(sim_seed):
     async def main(sim):
         await form(sim, "abcd", disk=True)
@@ -92,7 +90,6 @@ def test_a_member_with_a_wiped_disk_gets_the_ring_again(sim_seed):
 
 
 @Promise("A change of the ring holds until a later one")
-@pytest.mark.long
 def test_a_node_removed_while_it_was_down_learns_of_it(sim_seed):
     async def main(sim):
         a, b, _ = await form(sim, "abc", disk=True)
@@ -112,7 +109,6 @@ def test_a_node_removed_while_it_was_down_learns_of_it(sim_seed):
 
 
 @Promise("A change of the ring holds until a later one")
-@pytest.mark.long
 def test_a_confirmed_change_survives_an_immediate_crash(sim_seed):
     async def main(sim):
         a, *_ = await form(sim, "abc", disk=True)
@@ -129,7 +125,6 @@ def test_a_confirmed_change_survives_an_immediate_crash(sim_seed):
 
 
 @Promise("A change of the ring holds until a later one")
-@pytest.mark.long
 def test_a_leave_survives_an_immediate_crash(sim_seed):
     async def main(sim):
         a, b, c = await form(sim, "abc", disk=True)
@@ -285,7 +280,6 @@ def test_a_single_node_starts_with_an_outdated_file():
     simulate(main)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("order", ["abc", "cba"])
 def test_a_ring_returns_from_outdated_files_with_its_weights(order, sim_seed, caplog):
     """In a circle of seeds, a lone node asks a ring, and a ring asks a lone node."""
@@ -324,7 +318,6 @@ def test_a_lone_node_keeps_its_weight_when_a_ring_meets_it():
 
 
 @Promise("Nobody leaves the ring without cause")
-@pytest.mark.long
 def test_the_file_of_an_idle_ring_does_not_become_too_old(sim_seed):
     async def main(sim):
         config = Config(tombstone_ttl=60.0)
@@ -397,7 +390,6 @@ def test_a_change_is_published_once_it_can_be_saved(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_a_leave_is_announced_once_it_can_be_saved(sim_seed):
     async def main(sim):
         a, b, c = await form(sim, "abc", disk=True)
@@ -425,7 +417,6 @@ def test_a_full_disk_does_not_delay_a_shutdown():
     simulate(main)
 
 
-@pytest.mark.full
 def test_restarts_do_not_grow_the_vector_clock():
     async def main(sim):
         a, b, _ = await form(sim, "abc", disk=True)
@@ -442,7 +433,6 @@ def test_restarts_do_not_grow_the_vector_clock():
     simulate(main)
 
 
-@pytest.mark.long
 def test_new_nodes_of_the_same_name_do_not_grow_the_vector_clock():
     async def main(sim):
         a, b, _ = await form(sim, "abc")

@@ -25,8 +25,6 @@ def rings(sim):
     return sorted({members(node) for node in sim.nodes.values()})
 
 
-@pytest.mark.long_cases
-@pytest.mark.full_cases
 @pytest.mark.parametrize("small", ["d", "de"])
 @pytest.mark.parametrize("removal", ["none", "command", "automatic"])
 @pytest.mark.parametrize("way_back", ["ad", "db", "seeds", "restarts"])
@@ -61,7 +59,6 @@ def test_a_cut_off_side_dissolves_no_ring(sim_seed, small, removal, way_back):
 
 
 @Promise("old data brings nobody back within tombstone_ttl of the removal")
-@pytest.mark.long
 @pytest.mark.parametrize("outage", ["crash", "pause", "partition"])
 def test_a_stale_node_does_not_bring_back_a_removed_majority(sim_seed, outage):
     async def main(sim):
@@ -92,7 +89,6 @@ def test_a_stale_node_does_not_bring_back_a_removed_majority(sim_seed, outage):
 
 
 @Promise("Nobody leaves the ring without cause")
-@pytest.mark.long
 @pytest.mark.parametrize("pair", ["ad", "da"])
 def test_a_meeting_keeps_a_member_that_the_other_ring_once_removed(sim_seed, pair):
     async def main(sim):
@@ -109,7 +105,6 @@ def test_a_meeting_keeps_a_member_that_the_other_ring_once_removed(sim_seed, pai
 
 
 @Promise("Nobody leaves the ring without cause")
-@pytest.mark.long
 def test_a_removed_node_does_not_expel_members_through_its_neighbour(sim_seed):
     async def main(sim):
         a, _, _, d, _ = await form(sim, "abcde")
@@ -125,7 +120,6 @@ def test_a_removed_node_does_not_expel_members_through_its_neighbour(sim_seed):
 
 
 @Promise("Nobody leaves the ring without cause")
-@pytest.mark.long
 @pytest.mark.parametrize(("seconds", "seed"), [(3, 0), (10, 2)])
 def test_gossip_that_was_queued_in_a_partition_dissolves_no_ring(seconds, seed):
     async def main(sim):

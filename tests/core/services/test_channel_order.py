@@ -61,8 +61,7 @@ async def expect_answers(sim, asker, peers):
         asker.channels.leave(channel)
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("full_mesh", [pytest.param(2, marks=pytest.mark.long), 50])
+@pytest.mark.parametrize("full_mesh", [2, 50])
 def test_a_node_gets_the_answer_to_a_request_after_its_join(sim_seed, full_mesh):
     async def main(sim):
         config = Config(full_mesh=full_mesh, idle_close=1)
@@ -74,7 +73,6 @@ def test_a_node_gets_the_answer_to_a_request_after_its_join(sim_seed, full_mesh)
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("slow", [("web", "a"), ("a", "b"), ("web", "b")])
 def test_a_client_gets_the_answer_whichever_link_is_slow(sim_seed, slow):
     async def main(sim):
@@ -88,7 +86,6 @@ def test_a_client_gets_the_answer_whichever_link_is_slow(sim_seed, slow):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("peer", "ab")
 def test_a_client_gets_the_answer_after_a_quick_rejoin(sim_seed, peer):
     async def main(sim):
@@ -110,7 +107,6 @@ def test_a_client_gets_the_answer_after_a_quick_rejoin(sim_seed, peer):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_a_node_that_has_just_started_gets_its_answer(sim_seed):
     async def main(sim):
         a = await sim.start("a", actors=DESK)
@@ -157,7 +153,6 @@ def test_strangers_and_invalid_notices_join_nothing():
 
 
 @Promise("Channels deliver at most once, in each sender's order")
-@pytest.mark.long_cases
 @pytest.mark.parametrize("receiver", ["a", "b"])
 def test_a_kept_message_stays_behind_earlier_ones(sim_seed, receiver):
     async def main(sim):
@@ -193,7 +188,6 @@ def test_a_kept_message_precedes_later_ones(sim_seed):
 
 
 @Promise("A member that returns gets each sender's last message with keep=True")
-@pytest.mark.long
 def test_late_handlers_get_the_kept_messages_of_all_senders_oldest_first(sim_seed):
     async def main(sim):
         nodes = await form(sim, "abc")
@@ -212,7 +206,6 @@ def test_late_handlers_get_the_kept_messages_of_all_senders_oldest_first(sim_see
 
 
 @Promise("Work that fits into a shutdown's time is not lost")
-@pytest.mark.long_cases
 @pytest.mark.parametrize("is_client", [False, True])
 @pytest.mark.parametrize(("seconds", "handled"), [(0.1, 5), (1000, 0)])
 def test_a_shutdown_handles_the_queue_or_logs_it(caplog, is_client, seconds, handled):

@@ -31,7 +31,6 @@ async def joined(nodes, channel, at):
 
 
 @Promise("Channels deliver at most once, in each sender's order")
-@pytest.mark.long
 def test_members_that_have_joined_get_messages_in_order(sim_seed):
     async def main(sim):
         nodes = a, b, c, d = await form(sim, "abcd")
@@ -165,7 +164,6 @@ def test_a_handler_that_raises_gets_the_next_message(sim_seed):
 
 
 @Promise("Channels deliver at most once, in each sender's order")
-@pytest.mark.long
 def test_a_slow_handler_loses_the_newest_messages_and_delays_no_other(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab")
@@ -201,7 +199,6 @@ def test_a_slow_handler_loses_the_newest_messages_and_delays_no_other(sim_seed):
 
 @Promise("A member that returns gets each sender's last message with keep=True")
 @Promise("Channels deliver at most once, in each sender's order")
-@pytest.mark.long
 def test_kept_messages_are_delivered_to_handlers_that_join_later(sim_seed):
     async def main(sim):
         nodes = a, b, c = await form(sim, "abc")
@@ -279,7 +276,6 @@ def test_messages_of_an_overruled_master_are_dropped(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_a_message_that_a_master_keeps_ends_with_its_epoch(sim_seed):
     async def main(sim):
         nodes = a, b, c = await form(sim, "abc")
@@ -373,7 +369,6 @@ def test_a_message_is_not_sent_if_the_outbox_is_full(sim_seed):
 
 
 @Promise("Channels deliver at most once, in each sender's order")
-@pytest.mark.long
 def test_broken_links_cause_no_duplicates_and_keep_the_order(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab")
@@ -465,7 +460,6 @@ def test_each_handler_gets_its_own_copy_of_a_kept_message(sim_seed):
 
 @Promise("A member that returns gets each sender's last message with keep=True")
 @Promise("Channels deliver at most once, in each sender's order")
-@pytest.mark.long
 def test_a_partition_does_not_repeat_kept_messages(sim_seed):
     async def main(sim):
         nodes = a, b, _ = await form(sim, "abc")
@@ -489,7 +483,6 @@ def test_a_partition_does_not_repeat_kept_messages(sim_seed):
 
 
 @Promise("A member that returns gets each sender's last message with keep=True")
-@pytest.mark.long
 @pytest.mark.parametrize("outage", ["partition", "half healed", "crash"])
 def test_a_member_that_returns_gets_the_last_kept_message_of_each(sim_seed, outage):
     async def main(sim):
@@ -520,7 +513,6 @@ def test_a_member_that_returns_gets_the_last_kept_message_of_each(sim_seed, outa
 
 
 @Promise("Channels deliver at most once, in each sender's order")
-@pytest.mark.long
 def test_a_message_that_is_no_longer_kept_is_not_repeated():
     async def main(sim):
         nodes = a, b, _ = await form(sim, "abc")
@@ -539,7 +531,6 @@ def test_a_message_that_is_no_longer_kept_is_not_repeated():
     simulate(main)
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("channel", ["", "x y", "_x", "x.*", "master", "x" * 101])
 @pytest.mark.parametrize("seen_first", [True, False])
 def test_kept_messages_with_an_invalid_channel_are_ignored(channel, seen_first):

@@ -48,7 +48,6 @@ async def crash_until_gone(node, actor, root):
         await trio.sleep(0.01)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("root", "cls", "crashing"),
     [("worker", Worker, "worker"), ("boss", Boss, "worker"), ("boss", Boss, "frail")],

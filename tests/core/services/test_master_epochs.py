@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import pytest
 import trio
 
 from clusterkit.testing.sim import simulate
@@ -55,7 +54,6 @@ def test_an_epoch_of_a_dead_or_removed_node_is_rejected(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_an_accepted_epoch_ends_when_its_node_is_dead(sim_seed):
     async def main(sim):
         (_, b, _), epoch = await with_master(sim, "abc")
@@ -82,7 +80,6 @@ def test_a_node_rejects_epochs_in_its_own_name(sim_seed):
 
 
 @Promise("epochs grow if clocks are right")
-@pytest.mark.long
 def test_announcements_of_a_dead_node_promote_no_master(sim_seed):
     async def main(sim):
         (a, b, c), epoch = await with_master(sim, "abc")

@@ -37,7 +37,6 @@ async def form_candidates(sim, letters, weights=(), **options):
 
 
 @Promise("published keys, services and masters")
-@pytest.mark.long
 @pytest.mark.parametrize("required", [1, 2, 3])
 def test_the_candidates_with_the_greatest_weights_are_chosen(sim_seed, required):
     async def main(sim):
@@ -55,7 +54,6 @@ def test_the_candidates_with_the_greatest_weights_are_chosen(sim_seed, required)
 
 @Promise("epochs grow if clocks are right")
 @Promise("published keys, services and masters")
-@pytest.mark.long
 def test_another_master_is_chosen_after_a_crash(sim_seed):
     async def main(sim):
         nodes = await form_candidates(sim, "abc", [3, 2, 1])
@@ -77,7 +75,6 @@ def test_another_master_is_chosen_after_a_crash(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_a_new_candidate_with_more_weight_does_not_replace_a_master(sim_seed):
     async def main(sim):
         nodes = await form_candidates(sim, "abc", [3, 2, 1])
@@ -91,7 +88,6 @@ def test_a_new_candidate_with_more_weight_does_not_replace_a_master(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_a_node_that_restarts_alone_does_not_replace_a_master(sim_seed):
     async def main(sim):
         nodes = await form(sim, "abc", disk=True)
@@ -154,7 +150,6 @@ def test_a_promoted_node_replaces_the_earliest_master(sim_seed):
 
 
 @Promise("published keys, services and masters")
-@pytest.mark.long
 def test_a_demoted_master_is_replaced_and_can_return(sim_seed):
     async def main(sim):
         nodes = await form_candidates(sim, "abc", [3, 2, 1])
@@ -196,7 +191,6 @@ def test_the_only_candidate_is_chosen_again_after_a_demotion(sim_seed):
 
 
 @Promise("published keys, services and masters")
-@pytest.mark.long
 def test_after_a_partition_the_extra_master_is_demoted(sim_seed):
     async def main(sim):
         nodes = await form_candidates(sim, "abcde", [5, 4, 3, 2, 1])
@@ -235,7 +229,6 @@ def test_an_epoch_known_from_a_message_only_is_overruled_for_all(sim_seed):
 
 
 @Promise("published keys, services and masters")
-@pytest.mark.long
 def test_a_master_that_crashes_at_once_does_not_block_the_next(sim_seed):
     async def main(sim):
         nodes = a, b, c = await form_candidates(sim, "abc")
@@ -315,7 +308,6 @@ def test_an_epoch_exceeds_the_earlier_ones_beyond_a_partition(sim_seed):
 
 
 @Promise("published keys, services and masters")
-@pytest.mark.long
 def test_a_node_that_is_not_a_candidate_sees_the_masters(sim_seed):
     async def main(sim):
         nodes = await form(sim, "abcd")
@@ -475,7 +467,6 @@ def test_a_node_that_cannot_have_a_later_epoch_steps_down(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     "wrong",
     [
@@ -503,7 +494,6 @@ def test_invalid_epochs_are_rejected(wrong):
     simulate(main)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("busy", [False, True])
 def test_a_master_that_shuts_down_steps_down_first(sim_seed, busy):
     class Slow(GenServer):

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections import Counter
 
-import pytest
 import trio
 
 from clusterkit.events import (
@@ -124,7 +123,6 @@ def providers(received):
     return found
 
 
-@pytest.mark.long
 def test_random_schedules_end_with_the_right_providers(sim_seed):
     async def main(sim):
         world = World(sim, await form(sim, NAMES, disk=True, on_exit="stay"))

@@ -92,7 +92,6 @@ def test_a_node_can_offer_several_services_and_use_its_own(sim_seed):
 
 @Promise("The events about each provider of a service come in order")
 @Promise("published keys, services and masters")
-@pytest.mark.long_cases
 @pytest.mark.parametrize("how", ["withdraw", "crash", "stop", "remove"])
 def test_events_report_the_loss_of_a_provider_and_the_next_one(sim_seed, how):
     async def main(sim):
@@ -253,7 +252,6 @@ def test_a_new_hook_runs_for_existing_providers(sim_seed):
 
 
 @Promise("The events about each provider of a service come in order")
-@pytest.mark.long
 def test_a_provider_is_not_used_until_its_hook_succeeds(sim_seed):
     async def main(sim):
         a, b, c = await form(sim, "abc")
@@ -377,7 +375,6 @@ async def raise_incarnation(node, by):
 
 
 @Promise("published keys, services and masters")
-@pytest.mark.long
 def test_a_node_whose_incarnation_rises_stays_provider_and_master(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab")
@@ -397,7 +394,6 @@ def test_a_node_whose_incarnation_rises_stays_provider_and_master(sim_seed):
 
 
 @Promise("published keys, services and masters")
-@pytest.mark.long
 def test_a_live_provider_that_does_not_confirm_its_keys_comes_back(
     sim_seed, monkeypatch
 ):
@@ -460,7 +456,6 @@ def test_an_info_that_cannot_be_sent_is_rejected():
     simulate(main)
 
 
-@pytest.mark.long
 def test_a_node_is_ready_only_after_a_hook_for_an_existing_provider(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab")
@@ -605,7 +600,6 @@ def test_a_provider_that_restarts_with_the_same_info_is_set_up_again(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("key", "value"),
     [
@@ -631,7 +625,6 @@ def test_invalid_announcements_of_services_are_ignored(key, value):
 
 
 @Promise("Each provider's services.setup hooks run in order")
-@pytest.mark.long_cases
 @pytest.mark.parametrize("how", ["update", "withdraw", "restart"])
 def test_a_cancelled_hook_finishes_before_the_next_run(sim_seed, how):
     async def main(sim):

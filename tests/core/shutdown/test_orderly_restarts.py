@@ -60,7 +60,6 @@ async def pair(sim, actors, **options):
 
 
 @Promise("Work that fits into a shutdown's time is not lost")
-@pytest.mark.long
 @each_exit
 @once
 async def test_a_long_mailbox_reaches_members_without_an_open_link(sim, on_exit):
@@ -124,7 +123,6 @@ async def test_terminate_gets_an_answer_by_cast_and_monitors_get_the_reason(
 @Promise(
     "An accepted cast is begun at most once, in its sender's order, and handled to its end"
 )
-@pytest.mark.long
 @pytest.mark.parametrize("sender", ["node", "client"])
 @pytest.mark.parametrize("start", ["option", "supervised", "later"])
 def test_each_cast_is_handled_once_and_in_order(sim_seed, sender, start):
@@ -178,7 +176,6 @@ def test_each_cast_is_handled_once_and_in_order(sim_seed, sender, start):
 @Promise(
     "An accepted cast is begun at most once, in its sender's order, and handled to its end"
 )
-@pytest.mark.long_cases
 @pytest.mark.parametrize("is_child", [False, True])
 @once
 async def test_a_mailbox_that_outlasts_the_shutdown_goes_to_the_next_run(sim, is_child):
@@ -350,7 +347,6 @@ async def test_a_sender_takes_back_a_bounded_number_of_casts(sim):
     assert a.statistics().refused == {"b": 20}
 
 
-@pytest.mark.long
 @once
 async def test_init_reaches_the_members_of_the_state_file(sim):
     seen = []
@@ -371,7 +367,6 @@ async def test_init_reaches_the_members_of_the_state_file(sim):
 @Promise(
     "An accepted cast is begun at most once, in its sender's order, and handled to its end"
 )
-@pytest.mark.long
 @pytest.mark.parametrize("disk", [False, True])
 @simulated(seeds=[*range(8), 63])
 async def test_a_connection_that_breaks_during_a_shutdown_costs_no_cast(sim, disk):
@@ -401,7 +396,6 @@ async def test_a_connection_that_breaks_during_a_shutdown_costs_no_cast(sim, dis
     assert seen == [*range(100)]
 
 
-@pytest.mark.long_cases
 @each_exit
 def test_nodes_that_end_at_once_do_not_wait_for_each_other(sim_seed, on_exit):
     class Ticker(GenServer):
@@ -461,7 +455,6 @@ async def test_kept_casts_survive_a_failed_init(sim, remedy):
 @Promise(
     "An accepted cast is begun at most once, in its sender's order, and handled to its end"
 )
-@pytest.mark.long
 @pytest.mark.parametrize("starts", [True, False])
 @once
 async def test_a_sender_waits_while_many_of_its_casts_are_kept(sim, starts):
@@ -505,7 +498,6 @@ async def test_a_node_that_left_keeps_held_casts_for_an_actor_that_starts_late(s
 @Promise(
     "An accepted cast is begun at most once, in its sender's order, and handled to its end"
 )
-@pytest.mark.long_cases
 @pytest.mark.parametrize("pause", [0, 15])
 def test_a_node_that_rejoins_keeps_casts_for_an_actor_that_starts_late(sim_seed, pause):
     async def main(sim):

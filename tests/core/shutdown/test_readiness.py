@@ -55,7 +55,6 @@ def test_a_node_that_crashed_is_not_ready():
     simulate(main)
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("on_exit", ["stay", "leave"])
 def test_a_shutdown_is_announced_before_the_links_close(sim_seed, on_exit):
     async def main(sim):
@@ -125,7 +124,6 @@ def test_a_restarted_node_has_no_ending_status(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("end", ["crash", "stop"])
 def test_a_node_that_an_operator_keeps_offline_starts_offline(sim_seed, end):
     async def main(sim):
@@ -145,7 +143,6 @@ def test_a_node_that_an_operator_keeps_offline_starts_offline(sim_seed, end):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("content", [b"", b"off", b"\0" * 8])
 def test_a_node_does_not_start_online_because_its_status_file_is_damaged(content):
     async def main(sim):
@@ -216,7 +213,6 @@ def fill_up(node, size):
         node.state.set(f"key {number}", bytes(size))
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("size", [0, 600], ids=["many keys", "many bytes"])
 def test_a_master_whose_keys_are_full_can_be_set_offline(size):
     async def main(sim):

@@ -35,7 +35,6 @@ class Durable(DurableEntity[Items]):
 
 
 @Promise("Callers of entities notice only a pause in a rolling restart")
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("cls", "handler", "store", "disk"),
     [

@@ -9,7 +9,6 @@ import trio
 
 from clusterkit.errors import ClusterError
 from clusterkit.testing.sim import simulate
-from tests.marks import some_long
 from tests.sim.rings import at, form, members, until
 
 DELAY = 0.01
@@ -85,9 +84,7 @@ LIVES = {
 }
 
 
-@pytest.mark.long
-@pytest.mark.full_cases
-@pytest.mark.parametrize("life", some_long(LIVES, *list(LIVES)[1:]))
+@pytest.mark.parametrize("life", LIVES)
 def test_a_node_that_ends_at_any_moment_of_its_meeting_is_gone(sim_seed, life):
     async def main(sim):
         a, b = await form(sim, "ab", disk=True)
@@ -116,7 +113,6 @@ def test_a_node_is_gone_that_ends_while_its_seed_hangs(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
 def test_a_node_that_stays_a_member_has_left_and_is_not_dead(sim_seed):
     async def main(sim):
         a = await sim.start("a")

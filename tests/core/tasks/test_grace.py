@@ -42,7 +42,6 @@ async def stopping(sim, host):
 
 @Promise("Callers of entities notice only a pause in a rolling restart")
 @Promise("A running task gets its grace before a shutdown or move cancels it")
-@pytest.mark.long
 @both
 @once
 async def test_a_shutdown_waits_for_a_task_and_answers_meanwhile(sim, cls, caplog):
@@ -63,7 +62,6 @@ async def test_a_shutdown_waits_for_a_task_and_answers_meanwhile(sim, cls, caplo
 
 
 @Promise("A running task gets its grace")
-@pytest.mark.long
 @both
 @once
 async def test_a_new_host_waits_for_a_task_that_a_running_handler_starts(sim, cls):
@@ -83,7 +81,6 @@ async def test_a_new_host_waits_for_a_task_that_a_running_handler_starts(sim, cl
 
 
 @Promise("A running task gets its grace before a shutdown or move cancels it")
-@pytest.mark.long
 @once
 async def test_later_tasks_do_not_extend_the_grace(sim):
     story, web, a, _ = await hosts(sim, "ab", Plain)
@@ -101,7 +98,6 @@ async def test_later_tasks_do_not_extend_the_grace(sim):
 
 
 @Promise("A running task gets its grace before a shutdown or move cancels it")
-@pytest.mark.long
 @once
 async def test_a_key_that_stays_after_all_has_its_whole_grace_again(sim):
     story, web, a, _ = await hosts(sim, "ab", Plain)
@@ -123,7 +119,6 @@ async def test_only_a_task_with_grace_holds_its_key(sim):
     assert story == ["began on a", "cut on a"]
 
 
-@pytest.mark.long
 @once
 async def test_casts_and_streams_reach_a_held_key_and_casts_starve_no_call(sim):
     _, web, a, _ = await hosts(sim, "ab", Plain)
@@ -156,7 +151,6 @@ async def test_casts_and_streams_reach_a_held_key_and_casts_starve_no_call(sim):
     ]
 
 
-@pytest.mark.long
 @once
 async def test_posts_and_reminders_reach_a_held_key_of_a_host_that_ends(sim):
     story, web, *_ = await hosts(sim, "ab", Durable)
@@ -169,7 +163,6 @@ async def test_posts_and_reminders_reach_a_held_key_of_a_host_that_ends(sim):
     assert story == ["began on a", "done on a"]
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("what", ["host", "entity"])
 @once
 async def test_a_crash_ends_the_hold(sim, what):
@@ -219,7 +212,6 @@ class Stepping(Durable):
 
 
 @Promise("A running task gets its grace before a shutdown or move cancels it")
-@pytest.mark.long_cases
 @pytest.mark.parametrize("cls", [Named, Plain, Durable, Lasting, Stepping])
 @pytest.mark.parametrize("way", ["alone", "with a successor", "leave"])
 @once
@@ -257,7 +249,6 @@ async def test_a_kill_during_the_grace_uses_up_no_attempt(sim):
 
 
 @Promise("A running task gets its grace")
-@pytest.mark.long
 @once
 async def test_leave_waits_for_a_task(sim):
     story, web, a, _ = await hosts(sim, "ab", Plain)
@@ -269,7 +260,6 @@ async def test_leave_waits_for_a_task(sim):
 
 
 @Promise("A running task gets its grace before a shutdown or move cancels it")
-@pytest.mark.long
 @once
 async def test_the_only_host_answers_until_another_can_take_its_keys(sim):
     story, web, a = await hosts(sim, "a", Plain)
@@ -330,7 +320,6 @@ class Watched(Plain):
         self.host.publish("news")
 
 
-@pytest.mark.long
 @once
 async def test_old_and_new_watchers_follow_a_held_key(sim):
     _, web, *_ = await hosts(sim, "ab", Watched)
@@ -365,7 +354,6 @@ class BusyBag(entity_world.Bag):
         await trio.sleep(self.world.rng.choice([0, 0.3, 1, 5]))
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("store", [None, entity_world.STORE])
 def test_held_keys_lose_nothing_and_double_nothing(sim_seed, store, monkeypatch):
     monkeypatch.setattr(entity_world, "Bag", BusyBag)

@@ -3,7 +3,6 @@
 import signal
 from itertools import count
 
-import pytest
 import trio
 
 from clusterkit import Config, blocking
@@ -62,7 +61,6 @@ def key_of(client, host):
     return next(k for k in keys if client.owner(k[5:], kind="page").id == host)
 
 
-@pytest.mark.long
 async def test_sigterm_waits_for_a_task_and_a_class_without_tasks_does_not(
     tmp_path, previous_release
 ):

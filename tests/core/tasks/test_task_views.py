@@ -17,7 +17,6 @@ from .writers import Plain, hosts
 once = simulated(seeds=[0])
 
 
-@pytest.mark.long
 @once
 async def test_a_report_has_the_oldest_tasks_and_an_earlier_one_has_none(sim):
     _, web, _ = await hosts(sim, "a", Plain)

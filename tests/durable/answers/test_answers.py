@@ -105,7 +105,6 @@ async def test_a_first_try_that_changes_nothing_writes_nothing(sim):
 
 @Promise("A call changes nothing if it raises Rejected")
 @Promise("A durable call takes effect once")
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("event", "argument", "cls"), [("add", -1, Short), ("share", 1, RemoteFault)]
 )
@@ -224,7 +223,6 @@ async def test_answers_outlast_delete(sim):
 
 
 @Promise("A durable call takes effect once")
-@pytest.mark.long
 @once
 async def test_a_slow_call_that_holds_the_floor_makes_no_row_grow(sim, reads):
     shop = await Shop.open(sim)
@@ -284,7 +282,6 @@ async def test_a_try_whose_page_was_pruned_does_not_run(sim):
     assert isinstance(await shop.send(1, "receipt", 5000, end=end), WrongTime)
 
 
-@pytest.mark.long
 @once
 async def test_a_commit_writes_only_the_callers_that_have_new_answers(sim):
     shop = await Shop.open(sim)
@@ -363,7 +360,6 @@ async def test_a_key_counts_for_a_day_and_then_is_pruned(sim):
 
 
 @Promise("for one entity and at least 24 hours. Repeats get the first answer")
-@pytest.mark.long
 @once
 async def test_a_host_keeps_a_key_to_the_last_second_of_24_hours(sim):
     """The host prunes by itself here, about every five minutes."""
@@ -382,7 +378,6 @@ async def test_a_host_keeps_a_key_to_the_last_second_of_24_hours(sim):
 @Promise(
     "An idempotency key takes effect once, for one entity and at least 24 hours. Repeats get the first answer"
 )
-@pytest.mark.long
 async def test_a_store_keeps_a_key_for_24_hours_and_for_one_entity(store_url):
     async def repeat_after(seconds, amounts):
         async with node_with(store_url, entities=[till]) as node:
@@ -403,7 +398,6 @@ async def test_a_store_keeps_a_key_for_24_hours_and_for_one_entity(store_url):
 
 @Promise("An idempotency key takes effect once")
 @Promise("Repeats get the first answer")
-@pytest.mark.long
 @once
 async def test_few_keys_need_no_read_and_many_share_one(sim, reads, monkeypatch):
     monkeypatch.setattr(idempotency_keys, "MAX_KNOWN", KNOWN_KEYS + 1)
@@ -427,7 +421,6 @@ async def test_few_keys_need_no_read_and_many_share_one(sim, reads, monkeypatch)
 
 @Promise("An idempotency key takes effect once")
 @Promise("Repeats get the first answer")
-@pytest.mark.long
 @once
 async def test_a_key_counts_although_the_load_has_no_room_for_it(sim):
     shop = await Shop.open(sim)
@@ -438,7 +431,6 @@ async def test_a_key_counts_although_the_load_has_no_room_for_it(sim):
     assert len(shop.runs) == len(refs)
 
 
-@pytest.mark.long
 @once
 async def test_random_keys_need_no_read(sim, reads):
     shop, rng = await Shop.open(sim), Random(0)
@@ -611,7 +603,6 @@ async def test_a_malformed_head_is_refused_and_crashes_nothing(sim):
 @Promise("A durable call takes effect once")
 @Promise("An idempotency key takes effect once")
 @Promise("Repeats get the first answer")
-@pytest.mark.long
 @pytest.mark.parametrize("engine", ["sqlite", "postgres", "pgbouncer"])
 async def test_answers_pages_and_keys_outlast_their_node(engine, request):
     url, runs = request.getfixturevalue(f"{engine}_url"), []

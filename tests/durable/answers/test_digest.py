@@ -59,7 +59,6 @@ values = st.recursive(
 
 
 @Promise("An idempotency key takes effect once")
-@pytest.mark.long
 @given(values, values, st.integers())
 def test_digests_are_equal_as_their_arguments_are(one, other, seed):
     assert digest(one) == digest(shuffled(one, Random(seed)))

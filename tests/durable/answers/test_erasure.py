@@ -11,7 +11,7 @@ from tests.durable.tries import Tries, till_with
 from tests.promises import Promise
 
 
-@pytest.fixture(params=["sqlite", pytest.param("postgres", marks=pytest.mark.long)])
+@pytest.fixture(params=["sqlite", "postgres"])
 def store(request, tmp_path):
     if request.param == "sqlite":
         return str(tmp_path / "app.db")

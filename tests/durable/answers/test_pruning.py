@@ -43,7 +43,6 @@ def advice(caplog):
 
 @Promise("A durable call takes effect once")
 @Promise("for one entity and at least 24 hours")
-@pytest.mark.long
 @pytest.mark.parametrize("is_indexed", [True, False])
 async def test_only_expired_answers_go(store_url, monkeypatch, is_indexed):
     monkeypatch.setattr(sweep, "STEP", 2)
@@ -123,7 +122,6 @@ def test_sqlite_reads_no_live_answer_to_find_the_expired():
 
 @Promise("A durable call takes effect once")
 @Promise("for one entity and at least 24 hours")
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     "ahead", [["store"], ["host"], ["store", "host"]], ids="+".join
 )
@@ -151,7 +149,6 @@ async def test_a_clock_that_is_ahead_lets_no_call_run_twice(sim, ahead, key):
 
 
 @Promise("A durable call takes effect once")
-@pytest.mark.long_cases
 @pytest.mark.parametrize("key", [None, "k"])
 @simulated(seeds=[0])
 async def test_an_erasure_at_a_wrong_time_lets_no_call_run_twice(sim, key):

@@ -64,7 +64,6 @@ def client_of(sim, node, **options):
 @pytest.mark.parametrize(
     ("names", "silent", "most"), [("ab", False, 2.3), ("ab", True, 5.0)]
 )
-@pytest.mark.long
 @once
 async def test_the_crash_of_a_host_is_a_pause(sim, names, silent, most):
     web, a, _ = await cluster(sim, names)
@@ -81,7 +80,6 @@ async def test_the_crash_of_a_host_is_a_pause(sim, names, silent, most):
 
 
 @Promise("through deploys, outages and up to three crashes")
-@pytest.mark.long
 @once
 async def test_a_client_waits_for_the_restart_of_its_only_node(sim):
     a = await sim.start("a", entities=[Till], store=STORE)
@@ -97,7 +95,6 @@ async def test_a_client_waits_for_the_restart_of_its_only_node(sim):
 
 
 @Promise("through deploys, outages and up to three crashes")
-@pytest.mark.long
 @once
 async def test_a_kind_stays_durable_while_it_has_no_host(sim):
     web, _ = await cluster(sim, "a")
@@ -128,7 +125,6 @@ async def test_every_way_to_an_entity_is_a_durable_call(sim):
 
 
 @Promise("A durable call takes effect once")
-@pytest.mark.long
 @once
 async def test_the_floor_is_the_lowest_number_awaited_from_that_entity(sim):
     web, a = await cluster(sim, "a")
@@ -152,7 +148,6 @@ async def test_the_floor_is_the_lowest_number_awaited_from_that_entity(sim):
 
 @Promise("clusterkit repeats it until its deadline")
 @pytest.mark.parametrize(("within", "seconds"), [(None, 12), (2, 2)])
-@pytest.mark.long_cases
 @once
 async def test_the_deadline_is_that_of_within_or_a_setting(sim, within, seconds):
     a = await sim.start(
@@ -176,7 +171,6 @@ async def test_no_call_is_repeated_for_more_than_an_hour(sim):
 
 
 @Promise("A durable call takes effect once")
-@pytest.mark.long
 @once
 async def test_calls_that_outlast_a_try_succeed_once(sim):
     web, _ = await cluster(sim, "a")
@@ -209,7 +203,6 @@ async def test_calls_that_outlast_a_try_succeed_once(sim):
     ],
     ids=lambda error: error.code,
 )
-@pytest.mark.long
 @once
 async def test_only_a_turn_settles_a_call_in_doubt(sim, error):
     web, a = await cluster(sim, "a")
@@ -225,7 +218,6 @@ async def test_only_a_turn_settles_a_call_in_doubt(sim, error):
 
 
 @Promise("A durable call takes effect once")
-@pytest.mark.long
 @once
 async def test_the_errors_of_a_turn_settle_a_call_in_doubt(sim):
     web, a = await cluster(sim, "a")
@@ -248,7 +240,6 @@ async def test_the_errors_of_a_turn_settle_a_call_in_doubt(sim):
     [NewerState("2"), RemoteFault("DecodeError"), RemoteFault("StoreDown")],
     ids=str,
 )
-@pytest.mark.long
 @once
 async def test_a_failed_load_is_repeated_until_the_deadline(sim, error):
     web, a = await cluster(sim, "a")
@@ -271,7 +262,6 @@ async def test_an_answer_that_cannot_be_decoded_is_no_crash(sim):
 
 
 @Promise("through deploys, outages and up to three crashes")
-@pytest.mark.long
 @once
 async def test_a_handler_that_ends_its_process_kills_four_hosts(sim):
     struck, strikes = trio.open_memory_channel(10)
@@ -298,7 +288,6 @@ async def test_a_handler_that_ends_its_process_kills_four_hosts(sim):
 
 @Promise("A durable call takes effect once")
 @Promise("through deploys, outages and up to three crashes")
-@pytest.mark.long
 @pytest.mark.parametrize(("end", "times"), [("crash", 3), ("stop", 2)])
 @once
 async def test_a_call_outlasts_three_crashes_or_deploys(sim, end, times):
@@ -326,7 +315,6 @@ async def test_a_call_outlasts_three_crashes_or_deploys(sim, end, times):
 
 @Promise("clusterkit repeats it until its deadline, through deploys, outages")
 @Promise('After the outcome "unknown" it takes effect once or never, perhaps later')
-@pytest.mark.long
 @pytest.mark.parametrize("seconds", [28, 31])
 @once
 async def test_a_call_outlasts_an_outage_that_ends_within_30_seconds(sim, seconds):
@@ -346,7 +334,6 @@ async def test_a_call_outlasts_an_outage_that_ends_within_30_seconds(sim, second
 
 
 @Promise("clusterkit repeats it until its deadline")
-@pytest.mark.long
 @once
 async def test_a_host_that_restarts_counts_each_time(sim):
     async def restart():
@@ -363,7 +350,6 @@ async def test_a_host_that_restarts_counts_each_time(sim):
 
 
 @Promise("through deploys, outages and up to three crashes")
-@pytest.mark.long
 @once
 async def test_a_link_that_breaks_again_and_again_is_no_host_that_dies(sim):
     async def break_link():
@@ -380,7 +366,6 @@ async def test_a_link_that_breaks_again_and_again_is_no_host_that_dies(sim):
 
 @Promise("A durable call takes effect once")
 @pytest.mark.parametrize("ahead", [DAY, -DAY, -1e10, 1e10])
-@pytest.mark.long_cases
 @once
 async def test_a_caller_corrects_its_clock_by_that_of_the_store(sim, ahead):
     web, a = await cluster(sim, "a")
@@ -438,7 +423,6 @@ async def test_a_repeat_on_the_same_node_has_the_first_arguments(sim):
     assert notes == ["a"]
 
 
-@pytest.mark.long
 @once
 async def test_a_cycle_of_calls_is_named_by_its_handlers(sim):
     web, *_ = await cluster(sim)
@@ -484,7 +468,6 @@ async def test_a_plain_host_gets_one_plain_call(sim):
     assert (raised.value.outcome, heads) == ("unknown", [])
 
 
-@pytest.mark.long
 @once
 async def test_a_client_with_outdated_announcements_falls_back_after_a_refusal(sim):
     web, a = await cluster(sim, "a", PlainTill)
@@ -501,7 +484,6 @@ async def test_a_client_with_outdated_announcements_falls_back_after_a_refusal(s
 
 @Promise('has the outcome "not sent"')
 @Promise("Neighbouring releases work together")
-@pytest.mark.long
 @once
 async def test_keys_posts_and_repeats_wait_for_a_durable_host(sim):
     web, a = await cluster(sim, "a")
@@ -527,7 +509,6 @@ async def test_keys_posts_and_repeats_wait_for_a_durable_host(sim):
 
 
 @Promise('has the outcome "not sent"')
-@pytest.mark.long_cases
 @pytest.mark.parametrize("seconds", [1, 7])
 @pytest.mark.parametrize("till", [Till, PlainTill])
 @once

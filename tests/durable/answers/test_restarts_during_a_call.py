@@ -14,7 +14,6 @@ from tests.waiting import until
 
 
 @Promise("An orderly restart that interrupts the handler counts like a crash")
-@pytest.mark.long
 @pytest.mark.parametrize("restarts", [3, 4])
 @simulated(seeds=[0])
 async def test_a_call_ends_at_the_fourth_restart_of_its_host(sim, restarts):

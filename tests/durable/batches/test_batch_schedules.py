@@ -3,7 +3,6 @@
 import pytest
 
 from tests.durable.promised import BATCHES
-from tests.marks import some_full
 from tests.promises import judge
 
 from .rules import RULES
@@ -15,8 +14,6 @@ SEEDS = 20
 """Seeds in which the audit has to miss a rule. Mostly the first will do."""
 
 
-@pytest.mark.long
-@pytest.mark.full_cases
 @pytest.mark.usefixtures("release_without_names")
 @pytest.mark.parametrize("number", [1, 2, 3, 4, 5])
 def test_batches_keep_their_promises_through_random_faults(sim_seed, number):
@@ -24,10 +21,8 @@ def test_batches_keep_their_promises_through_random_faults(sim_seed, number):
     judge(violations, BATCHES, story)
 
 
-@pytest.mark.long
-@pytest.mark.release_cases
 @pytest.mark.timeout(600)  # it may play all those seeds
-@pytest.mark.parametrize("name", some_full(NAMES, *NAMES[1:]))
+@pytest.mark.parametrize("name", NAMES)
 def test_the_promises_hold_only_with_the_rule(name):
     violations, story = RULES[name].play_intact(0)
     assert not violations, story

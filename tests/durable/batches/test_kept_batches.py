@@ -24,8 +24,6 @@ SCHEMA = "kept_batches"
 SMTP = Limit("smtp", concurrency=1, rate=(100, 60), per_key=1)
 ROWS = "select 1 from ck_task union all select 1 from ck_post union all select 1 from ck_wait"
 
-pytestmark = pytest.mark.long
-
 
 class Mail(DurableEntity[None], kind="mail"):
     def __init__(self, release):
@@ -105,7 +103,6 @@ async def test_a_kept_file_with_waiting_steps_is_migrated(sqlite_url):
     await migrate_kept(shutil.copy(UNMIGRATED / "store.db", sqlite_url))
 
 
-@pytest.mark.release
 async def test_a_kept_dump_with_waiting_steps_is_migrated(postgres):
     postgres.execute("drop schema if exists kept_migration0 cascade")
     postgres.execute((UNMIGRATED / "postgres.sql").read_text(encoding="utf-8"))

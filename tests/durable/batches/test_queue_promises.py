@@ -10,8 +10,6 @@ from clusterkit.errors import Rejected, RemoteFault
 from tests.promises import Promise
 from tests.waiting import TIMEOUT, until
 
-pytestmark = pytest.mark.long
-
 MAIL = Limit("mail", concurrency=1)
 
 

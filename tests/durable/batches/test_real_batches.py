@@ -21,7 +21,7 @@ from tests.waiting import eventually
 from .audit import LIMIT_ROWS, MARGIN, ROWS, Audit, Freeze
 from .jobs import LEDGER, LIMITS, Job, outcome_of, worker_class
 
-pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
+pytestmark = pytest.mark.timeout(900)
 
 NAMES = ("one", "two", "three")
 PROBES = [str(number) for number in range(60)]

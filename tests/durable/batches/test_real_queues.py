@@ -26,7 +26,7 @@ from .journal import OLD, PostgresJournal
 from .queue_audit import check_queues
 from .queues import Queues, Sender
 
-pytestmark = [pytest.mark.full, pytest.mark.release, pytest.mark.timeout(900)]
+pytestmark = pytest.mark.timeout(900)
 
 NAMES = ("one", "two", "three")
 PROBES = [str(number) for number in range(60)]

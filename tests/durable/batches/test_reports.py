@@ -98,11 +98,8 @@ async def run_all(store):
     return trial
 
 
-@pytest.mark.long
 @pytest.mark.timeout(300)
-@pytest.mark.parametrize(
-    "run_loop", [asyncio.run, pytest.param(uvloop.run, marks=pytest.mark.full)]
-)
+@pytest.mark.parametrize("run_loop", [asyncio.run, uvloop.run])
 def test_each_start_gives_the_right_result(run_loop, postgres_url, caplog):
     trial = run_loop(run_all(postgres_url))
     wrong = {

@@ -56,7 +56,6 @@ async def deploy(sim, release):
 
 @Promise("Stored arguments keep their parameters")
 @Promise("A new name in place of a removed one counts as a rename")
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("parameters", "loop"),
     [
@@ -80,7 +79,6 @@ async def test_each_kind_of_work_gets_its_arguments(sim, parameters, loop):
 
 @Promise("Stored arguments keep their parameters")
 @Promise("that no longer fits waits or fails, and the host logs that")
-@pytest.mark.long
 @on_both_loops
 @once
 async def test_work_waits_for_a_removed_parameter_but_an_undo_drops_it(
@@ -99,7 +97,6 @@ async def test_work_waits_for_a_removed_parameter_but_an_undo_drops_it(
     assert sorted(old.booked + bookings(UNDOS)) == bookings()
 
 
-@pytest.mark.long
 @once
 async def test_an_undo_waits_if_it_would_have_to_guess(sim):
     await with_work(sim, "trio")
@@ -112,7 +109,6 @@ async def test_an_undo_waits_if_it_would_have_to_guess(sim):
     assert {*bookings(UNDOS)} <= {*old.booked}
 
 
-@pytest.mark.long
 @once
 async def test_a_timeline_shows_each_value_under_its_name(sim):
     await with_work(sim, "trio")
@@ -126,7 +122,6 @@ async def test_a_timeline_shows_each_value_under_its_name(sim):
         assert found["arguments"]["value"] == {"customer": CUSTOMER, "cents": CENTS}
 
 
-@pytest.mark.long
 @once
 async def test_the_check_fails_for_the_rows_that_would_wait(sim):
     def failures(parameters, *, has_names=True):
@@ -168,7 +163,6 @@ class Seen(Middleware):
             self.metadata.append({**message.metadata})
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("count", [1, MAX_ENTRIES])
 @once
 async def test_the_names_neither_show_in_metadata_nor_displace_it(sim, count):
@@ -200,7 +194,6 @@ async def test_names_that_an_old_host_has_passed_on_from_another_post_do_not_cou
     assert shop.booked == bookings(["turn"])
 
 
-@pytest.mark.long
 @once
 async def test_a_repeat_of_a_post_is_still_one_after_a_rename(sim):
     old, new = Release(FIRST), Release("customer: int, amount: int")
@@ -263,7 +256,6 @@ class Overriding(Index, kind="index"):
         self.state += name, key
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     "classes", [(Overriding, Overriding), (Index, Wrapped), (Index, Opaque)]
 )

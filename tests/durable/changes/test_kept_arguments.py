@@ -13,7 +13,6 @@ from functools import partial
 from pathlib import Path
 
 import psycopg
-import pytest
 import trio
 
 from clusterkit import blocking
@@ -37,7 +36,6 @@ KEPT = Path(__file__).parent / "format1"
 SCHEMA = "kept_arguments"
 OPEN = "select 1 from ck_task union all select 1 from ck_post"
 
-pytestmark = pytest.mark.long
 
 ON_OLD_HOST = """
 from shops import FIRST, Release
@@ -106,7 +104,6 @@ async def test_a_kept_dump_works(postgres):
 
 
 @Promise("Neighbouring releases work together")
-@pytest.mark.full
 async def test_the_release_without_names_runs_our_rows_and_keeps_the_names(
     tmp_path, postgres_url, release_without_names
 ):

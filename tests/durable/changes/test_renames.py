@@ -7,8 +7,6 @@ from clusterkit.actors import parameter_names
 from tests.durable.tasks.sagas import events, once
 from tests.promises import Promise
 
-pytestmark = pytest.mark.long
-
 got = []
 
 

@@ -110,7 +110,6 @@ class Service:
         return set(re.findall(r"(\w+): .*; deploy the (.*) first", ran.stderr.decode()))
 
 
-@pytest.mark.full
 async def test_each_row_survives_its_rolling_deploys(tmp_path, monkeypatch):
     async with AsyncExitStack() as stack:
         service = Service(stack, tmp_path, monkeypatch)

@@ -9,7 +9,6 @@ from clusterkit.errors import ClusterError
 from tests.durable.tasks.sagas import once
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("is_optional", [False, True])
 @once
 async def test_the_error_names_a_remedy_that_works(sim, own_names, is_optional):

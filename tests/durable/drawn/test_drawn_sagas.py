@@ -6,7 +6,7 @@ from functools import partial
 import pytest
 
 from tests.core.casts.comparison import released
-from tests.marks import schedule_seeds, some_long
+from tests.marks import schedule_seeds
 from tests.promises import STRICT, judge
 
 from . import order_rules, rules, step_rules
@@ -36,13 +36,11 @@ def check(comparison, seed, module="comparison"):
     judge(failures, PROMISES, f"{program.text()}\n\nto see its journal: {command}")
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("number", [7, 8])
 def test_a_drawn_program_keeps_the_laws(number):
     check(Comparison(play), number)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("loop", ["trio", "asyncio"])
 def test_a_replay_waits_as_long_for_a_loser_that_has_finished(loop):
     """The deadline passes during the wait. The crash drops the commit of the hook."""
@@ -53,14 +51,12 @@ def test_a_replay_waits_as_long_for_a_loser_that_has_finished(loop):
         assert not violations(play(program))
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("half", [0, 1])
 def test_drawn_programs_keep_the_laws(sim_seed, half):
     for seed in schedule_seeds(2 * sim_seed + half, SEEDS):
         check(Comparison(play), seed)
 
 
-@pytest.mark.long
 def test_drawn_orders_keep_the_laws(sim_seed):
     for seed in schedule_seeds(sim_seed, len(THEMES) * (1 if STRICT else 4)):
         check(Comparison(play, family="orders"), seed)
@@ -71,13 +67,11 @@ def test_the_ledger_judges_each_drawn_order():
         assert theme_of(seed) == "trees" or all(map(is_order, draw_orders(seed).roots))
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("number", some_long([2, 3], 3))
+@pytest.mark.parametrize("number", [2, 3])
 def test_drawn_programs_keep_the_laws_in_storms(sim_seed, number):
     check(Storms(), 2 * sim_seed + number, "storms")
 
 
-@pytest.mark.full
 def test_programs_without_a_new_option_do_no_worse_than_on_the_release():
     with released(RELEASE) as release:
         for family, seed in ("trees", 3), ("orders", 20):
@@ -86,7 +80,6 @@ def test_programs_without_a_new_option_do_no_worse_than_on_the_release():
             assert all(costs["tries"] for costs in comparison.sums)
 
 
-@pytest.mark.long
 def test_the_comparison_notices_a_further_commit():
     def play_with_more(program):
         root = replace(program.roots[0], parts=(Node(2, "step"), Node(3, "update")))
@@ -108,15 +101,12 @@ def test_each_rule_can_be_switched_off():
             rule.switch_off(patch)
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("name", RULES)
 def test_a_law_breaks_without_the_rule(name):
     rule = RULES[name]
     assert rule.is_missed(rule.seed), "its module tells how to find a new seed"
 
 
-@pytest.mark.full
-@pytest.mark.release_cases
 @pytest.mark.parametrize("name", order_rules.RULES)
 def test_a_law_breaks_without_the_rule_of_orders(name):
     rule = order_rules.RULES[name]

@@ -11,8 +11,6 @@ from tests.promises import Promise
 from tests.store.nodes import node_with
 from tests.waiting import TIMEOUT, until
 
-pytestmark = pytest.mark.long
-
 HELD_FOR = "between {wall} + 1000000000 and {wall} + 2400001000"
 """Up to 40 minutes, and more than any other pause."""
 

@@ -204,7 +204,6 @@ def _job(cell):
 
 
 @Promise("Work that keeps failing pauses between its tries")
-@pytest.mark.long
 @pytest.mark.parametrize("cause", ["error", "bug", "death"])
 @pytest.mark.parametrize("work", ["post", "reminder", "step", "saga", "hook"])
 @once
@@ -222,7 +221,6 @@ async def test_the_pauses_between_tries_grow(sim, work, cause):
 )
 @Promise("except in tasks without @saga, and in sagas that set attempts")
 @Promise("Work that kills hosts is held, and goes on after a timely rollback")
-@pytest.mark.long
 @pytest.mark.parametrize(("work", "cause", "expected"), CELLS, ids=str)
 @once
 async def test_the_table(sim, work, cause, expected):
@@ -256,7 +254,6 @@ async def test_the_table(sim, work, cause, expected):
 
 
 @Promise("A failing step is retried")
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("error", "fails_on", "ends"),
     [
@@ -286,7 +283,6 @@ async def test_fails_on_names_the_errors_that_use_up_tries(sim, error, fails_on,
 @Promise(
     "A sure bug or a dead host does not give up, reorder or compensate stored work"
 )
-@pytest.mark.long_cases
 @pytest.mark.parametrize("hops", [0, 2])
 @pytest.mark.parametrize("event", ["typo", "attribute", "formula", "data", "parser"])
 @once
@@ -318,7 +314,6 @@ async def test_a_called_actor_tells_its_sure_bug(sim, event, hops):
     assert bool(failed) == (event in ("formula", "data", "parser"))
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("wrong", [OSError(), [OSError], "OSError", BaseException, 0])
 @once
 async def test_fails_on_must_name_errors(sim, wrong):

@@ -106,7 +106,6 @@ class Shop(Release):
     "A sure bug or a dead host does not give up, reorder or compensate stored work"
 )
 @Promise("A post takes effect once, or is set aside for an operator")
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("fate", "keywords", "state", "items"),
     [
@@ -130,7 +129,6 @@ async def test_what_keeps_the_line(sim, fate, keywords, state, items):
 @Promise(
     "A sure bug or a dead host does not give up, reorder or compensate stored work"
 )
-@pytest.mark.long
 @once
 async def test_a_bug_in_middleware_keeps_the_line(sim):
     class Broken(Middleware):
@@ -150,7 +148,6 @@ def test_set_aside_takes_a_bool_and_adds_no_name():
 
 
 @Promise("Work that kills hosts is held")
-@pytest.mark.long
 @once
 async def test_a_post_that_kills_is_held_loudly_until_a_command(sim, caplog):
     shop = await Shop(sim, "dies").open()
@@ -174,7 +171,6 @@ async def test_a_post_that_kills_is_held_loudly_until_a_command(sim, caplog):
 
 
 @Promise("Work that kills hosts is held")
-@pytest.mark.long
 @once
 async def test_single_tries_grow_rare_and_end_with_an_operator(sim):
     shop = await Shop(sim, "dies").open()
@@ -192,7 +188,6 @@ async def test_single_tries_grow_rare_and_end_with_an_operator(sim):
 
 
 @Promise("Work that kills hosts is held, and goes on after a timely rollback")
-@pytest.mark.long
 @once
 async def test_a_held_post_waits_for_a_suspect_and_then_outlasts_a_rollback(
     sim, monkeypatch, caplog
@@ -208,7 +203,6 @@ async def test_a_held_post_waits_for_a_suspect_and_then_outlasts_a_rollback(
     assert await shop.items() == ["first", "bad", "last"]
 
 
-@pytest.mark.long
 @once
 async def test_a_failing_post_is_dropped_by_its_id_after_15_minutes(sim):
     shop = await Shop(sim, bug).open()
@@ -224,7 +218,6 @@ async def test_a_failing_post_is_dropped_by_its_id_after_15_minutes(sim):
 
 
 @Promise("each waiting caller gets its result")
-@pytest.mark.long
 @once
 async def test_who_waits_for_the_task_of_a_dropped_post_gets_an_error(sim):
     class Broken(Middleware):
@@ -269,7 +262,6 @@ def test_only_errors_and_refusals_end_a_post(seed):
 @Promise(
     "A sure bug or a dead host does not give up, reorder or compensate stored work"
 )
-@pytest.mark.long
 @once
 async def test_deaths_use_up_none_of_the_errors_of_a_post(sim):
     shop, errors = Shop(sim, "dies"), []

@@ -80,7 +80,6 @@ class Clocks(Release):
 
 
 @Promise("Work that kills hosts is held")
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("base", "timing"), [(DurableEntity[int], {}), (Entity, {"every": "@yearly"})]
 )
@@ -107,7 +106,6 @@ async def test_it_is_held_loudly_until_a_command(sim, caplog, base, timing):
 
 
 @Promise("Work that kills hosts is held")
-@pytest.mark.long
 @once
 async def test_single_tries_grow_rare_and_end_with_an_operator(sim):
     clocks = Clocks(sim)
@@ -121,7 +119,6 @@ async def test_single_tries_grow_rare_and_end_with_an_operator(sim):
 
 
 @Promise("Work that kills hosts is held")
-@pytest.mark.long
 @once
 async def test_a_host_that_only_calls_the_owner_counts_its_death(sim, monkeypatch):
     def may_claim(scheduler):
@@ -145,7 +142,6 @@ async def test_a_host_that_only_calls_the_owner_counts_its_death(sim, monkeypatc
     assert row["failures"] == failures.MAX_ERRORS + 2
 
 
-@pytest.mark.long
 @once
 async def test_another_host_reports_it_when_its_holder_has_left(sim, monkeypatch):
     monkeypatch.setattr(held, "SEARCH_PAUSE", 30)
@@ -162,7 +158,6 @@ async def test_another_host_reports_it_when_its_holder_has_left(sim, monkeypatch
     assert clocks.gauge(other) == 1
 
 
-@pytest.mark.long
 @once
 async def test_errors_hold_none_not_even_after_those_of_an_earlier_release(sim):
     clocks = Clocks(sim, error=Rejected("not now"))

@@ -65,7 +65,6 @@ class Jobs(Release):
 
 
 @Promise("Work that kills hosts is held")
-@pytest.mark.long
 @once
 async def test_it_shows_its_cause_and_at_last_waits_for_a_retry(sim, caplog):
     jobs = await Jobs(sim, lambda _, run: run.step("s", jobs.kill)).start()
@@ -88,7 +87,6 @@ async def test_it_shows_its_cause_and_at_last_waits_for_a_retry(sim, caplog):
     assert jobs.ends == {"k": "done"}
 
 
-@pytest.mark.long
 @once
 async def test_the_logged_command_ends_the_pause_of_a_suspect(sim, caplog):
     jobs = await Jobs(sim, lambda _, run: run.step("s", jobs.kill)).start()
@@ -104,7 +102,6 @@ async def test_the_logged_command_ends_the_pause_of_a_suspect(sim, caplog):
 
 
 @Promise("Work that kills hosts is held")
-@pytest.mark.long
 @once
 async def test_no_restart_tries_it_and_a_cancel_ends_it(sim):
     jobs = await Jobs(sim, lambda _, run: run.step("s", jobs.kill)).start()
@@ -119,7 +116,6 @@ async def test_no_restart_tries_it_and_a_cancel_ends_it(sim):
 
 
 @Promise("Work that kills hosts is held, and goes on after a timely rollback")
-@pytest.mark.long
 @once
 async def test_the_hook_of_a_cancelled_saga_is_held(sim):
     jobs = await Jobs(sim, lambda _, run: run.sleep("s", DAY)).start()
@@ -133,7 +129,6 @@ async def test_the_hook_of_a_cancelled_saga_is_held(sim):
     assert jobs.ends == {"hook": "cancelled"}
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("event", ["flow", "plain"])
 @pytest.mark.parametrize("limit", [None, Limit("ten", concurrency=10)], ids=bool)
 @simulated(seeds=[5])
@@ -186,7 +181,6 @@ async def suspects(sim, keys, event="flow"):
     return jobs
 
 
-@pytest.mark.long
 @once
 async def test_suspects_are_queued_and_other_tasks_pass_them(sim, caplog):
     jobs = await suspects(sim, "abcdefg")
@@ -207,7 +201,6 @@ async def test_suspects_are_queued_and_other_tasks_pass_them(sim, caplog):
 
 
 @Promise("Only crashes and lost hosts use up attempts")
-@pytest.mark.long
 @once
 async def test_suspects_move_with_their_keys_and_lose_no_attempt(sim):
     jobs = await suspects(sim, "abcdef", "plain")
@@ -243,8 +236,6 @@ async def beside_a_suspect(sim):
 
 
 @Promise("does not give up, reorder or compensate stored work")
-@pytest.mark.long
-@pytest.mark.full_cases
 @pytest.mark.parametrize("end", ["trial", "progress", "retry"])
 @once
 async def test_it_waits_for_the_trial_of_a_task_that_could_give_up(
@@ -266,7 +257,6 @@ async def test_it_waits_for_the_trial_of_a_task_that_could_give_up(
     assert jobs.ends["k"] == "done"
 
 
-@pytest.mark.long
 @once
 async def test_its_tries_do_not_make_an_endless_task_give_up(sim):
     jobs = await beside_a_suspect(sim)

@@ -12,8 +12,6 @@ from tests.durable.failures.releases import DAY, HOUR, Release
 from tests.durable.tasks.sagas import events
 from tests.promises import Promise
 
-pytestmark = pytest.mark.long
-
 
 async def nothing(*_) -> None:
     pass
@@ -156,7 +154,6 @@ async def poisoned_init(sim, cause):
 
 
 @Promise("Work that kills hosts is held, and goes on after a timely rollback")
-@pytest.mark.full_cases
 @pytest.mark.parametrize("cause", ["post", "task", "alarm", "reminder"])
 @once
 async def test_an_init_that_kills_is_held_until_a_rollback(sim, cause):
@@ -204,7 +201,6 @@ async def test_an_init_that_raises_is_no_death(sim):
     assert mill.seen == ["done"]
 
 
-@pytest.mark.full_cases
 @pytest.mark.parametrize("cause", ["alarm", "post", "task"])
 @once
 async def test_a_slow_init_is_not_held_for_deaths_that_come_without_it(sim, cause):

@@ -9,8 +9,6 @@ from datetime import time
 from functools import partial
 from pathlib import Path, PurePosixPath
 
-import pytest
-
 from clusterkit import DurableEntity, call, cast
 from tests.durable.kept_stores import execute, killed_after, main, until_rows
 from tests.promises import Promise
@@ -19,8 +17,6 @@ from tests.store.nodes import node_with
 KEPT = Path(__file__).parent / "format1"
 SCHEMA = "kept_failures"
 ARGUMENTS = PurePosixPath("/in/report.pdf"), time(8, 30)
-
-pytestmark = pytest.mark.long
 
 
 class Printer(DurableEntity[None], kind="printer"):

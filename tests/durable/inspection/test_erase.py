@@ -57,7 +57,6 @@ async def test_a_row_that_cannot_be_loaded_is_erased(sim):
     assert await web.entity(Till, "ann").call(Till.add, 1) == 1
 
 
-@pytest.mark.long
 @once
 async def test_middleware_may_refuse_and_is_not_passed_while_no_host_runs(sim):
     class Guard(Middleware):
@@ -112,7 +111,6 @@ def test_on_threads(tmp_path):
         assert [node.erase(Till, "ann") for _ in "12"] == [True, False]
 
 
-@pytest.mark.long
 async def test_an_erasure_names_the_tables_that_it_may_not_write(postgres, caplog):
     name = postgres.fresh_name()
     postgres.execute(f"create user {name}")

@@ -91,7 +91,6 @@ async def test_a_client_pages_through_typed_states_and_starts_no_entity(sim):
     assert node.statistics().entities[0].started == 0
 
 
-@pytest.mark.long
 @few_seeds
 async def test_a_later_page_outlasts_changes_and_the_host_of_the_first(sim):
     await place(a := await host(sim), 4)
@@ -180,7 +179,6 @@ async def test_keys_lists_any_stored_kind_by_prefix(sim):
             await node.keys(kind, prefix=prefix)
 
 
-@pytest.mark.long
 @few_seeds
 async def test_a_page_ends_at_a_mebibyte(sim):
     await place(node := await host(sim), 3, note="x" * 400_000)
@@ -255,7 +253,6 @@ class Renamed(Order, version=2):
         return old | {"note": "migrated", "user": old["user"].replace("ann", "anna")}
 
 
-@pytest.mark.long
 @few_seeds
 async def test_the_caller_migrates_older_rows_and_refuses_newer_ones(sim):
     await place(node := await host(sim), 2)
@@ -276,7 +273,6 @@ class Noted(Order, version=2):
         return old | {"note": "migrated"}
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize(("cls", "at_start"), [(Renamed, 1), (Renamed, 0), (Noted, 1)])
 @few_seeds
 async def test_a_host_warns_once_if_find_misses_migrated_rows(
@@ -333,7 +329,6 @@ class Reindexed(Order, index=[("user", "placed")]):
     pass
 
 
-@pytest.mark.long
 @few_seeds
 async def test_a_deploy_that_adds_and_replaces_indexes(sim):
     await place(old := await host(sim, "old", Unindexed), 3)
@@ -364,7 +359,6 @@ async def test_a_host_of_an_earlier_release_is_passed_over(sim):
         assert keys_of(await client.find(Order, OPEN)) == ["o0"]
 
 
-@pytest.mark.long
 @few_seeds
 @pytest.mark.parametrize("fault", ["crash", "pause"])
 async def test_another_host_answers_for_one_that_goes(sim, fault):
@@ -378,7 +372,6 @@ async def test_another_host_answers_for_one_that_goes(sim, fault):
             assert (await client.keys(Order)).items == ["o0"]
 
 
-@pytest.mark.long
 @few_seeds
 async def test_find_outlasts_a_short_outage_of_the_store_and_names_a_long_one(sim):
     await place(node := await host(sim), 1)

@@ -47,7 +47,6 @@ def minute(n):
     return NOON + timedelta(minutes=n)
 
 
-@pytest.mark.long
 async def test_bounds_select_what_python_would(store_url):
     async with node_with(store_url, entities=[Row]) as node:
         for (name, values), group in product(VALUES.items(), "abc"):
@@ -70,7 +69,6 @@ async def test_bounds_select_what_python_would(store_url):
                     assert keys == expected[::step], (order, low, high)
 
 
-@pytest.mark.long
 async def test_a_final_nul_makes_a_bound_the_next_text(store_url):
     texts = VALUES["text"]
     async with node_with(store_url, entities=[Row]) as node:
@@ -129,7 +127,6 @@ async def test_wrong_bounds_are_explained(sim):
             await ask(node._runtime, "find", "order/", wrong)
 
 
-@pytest.mark.long
 @few_seeds
 async def test_find_all_goes_through_pages_while_the_loop_changes_them(sim):
     await place(node := await host(sim), 5, note="x" * 400_000)  # two fill a page
@@ -147,7 +144,6 @@ async def test_find_all_goes_through_pages_while_the_loop_changes_them(sim):
 BOUNDS = {"order": "placed", "at_least": minute(1), "below": minute(4)}
 
 
-@pytest.mark.long
 @on_asyncio
 async def test_on_asyncio(sqlite_url):
     async with aio.create_cluster("a", **HERE, entities=[Order], store=sqlite_url) as a:
@@ -156,7 +152,6 @@ async def test_on_asyncio(sqlite_url):
         assert keys == ["o1", "o2", "o3"]
 
 
-@pytest.mark.long
 def test_in_threads(sqlite_url):
     with blocking.create_cluster("a", **HERE, entities=[Order], store=sqlite_url) as a:
         for n in range(5):

@@ -19,14 +19,13 @@ from tests.durable.inspection.orders import (
     place,
 )
 from tests.fronts.aio.running import COOKIE, HERE, on_asyncio
-from tests.marks import some_long
 from tests.store.nodes import node_with
 
 OPEN = {"status": Status.OPEN}  # an enum that is not registered
 FIRST = Found("o0", OrderState("ann", NOON))
 
 
-@pytest.mark.parametrize("run_in", some_long(["thread", "loop"], "loop"))
+@pytest.mark.parametrize("run_in", ["thread", "loop"])
 @on_asyncio
 async def test_on_asyncio(sqlite_url, run_in):
     options = {"entities": [Order], "store": sqlite_url, "run_in": run_in}
@@ -69,7 +68,6 @@ def test_in_threads(sqlite_url):
                 front.find(Order, {"note": ""})
 
 
-@pytest.mark.long
 @on_asyncio
 async def test_the_page_of_open_orders(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
@@ -100,7 +98,6 @@ async def test_the_page_of_open_orders(tmp_path, monkeypatch):
         assert "placed" in (await http.get("/openapi.json")).text
 
 
-@pytest.mark.long
 async def test_the_report_in_sql(store_url):
     if "://" not in store_url and sqlite3.sqlite_version_info < (3, 38):
         pytest.skip("this SQLite lacks ->>")

@@ -9,7 +9,6 @@ from typing import Literal, TypedDict
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
-import pytest
 from pydantic import BaseModel
 
 from clusterkit import DurableEntity
@@ -104,7 +103,6 @@ async def put(node, cls, kind, states):
     await node.store.database().transact(insert)
 
 
-@pytest.mark.long
 async def test_pages_agree_with_a_model(store_url):
     rng, hits = Random(1), 0
     things = {

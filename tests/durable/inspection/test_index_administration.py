@@ -21,7 +21,6 @@ from tests.durable.inspection.indexed_stores import (
 from tests.store.nodes import node_with
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("limit", ["statement", "lock"])
 async def test_find_names_the_limit_that_ends_a_build_behind_a_pooler(
     postgres, pgbouncer, limit
@@ -51,7 +50,6 @@ async def test_work_that_runs_alone_has_no_time_limits(postgres):
     assert shown == [[("0",)]] * 2
 
 
-@pytest.mark.long
 async def test_the_owner_builds_after_another_user_has_added_the_view(postgres):
     name = postgres.fresh_name()
     dialect = Dialect("postgresql", "ck_", name)
@@ -66,7 +64,6 @@ async def test_the_owner_builds_after_another_user_has_added_the_view(postgres):
     ) == [(3,)]
 
 
-@pytest.mark.long_cases
 async def test_the_advice_after_the_restore_of_an_older_backup_works(store_url):
     await fill(store_url)
     async with node_with(store_url) as node:

@@ -50,7 +50,6 @@ def events(caplog, name):
     return [text for text in caplog.messages if text.startswith(name)]
 
 
-@pytest.mark.long
 @simulated
 async def test_a_simulated_host_builds_through_an_outage_and_again_after_a_drop(sim):
     store = sim.store("app.db")
@@ -99,7 +98,6 @@ async def test_a_write_waits_for_a_build_of_sqlite_beyond_its_time(
         assert not await has_built(0)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("url", ["postgres_url", "pgbouncer_url", "sqlite_url"])
 async def test_hosts_that_start_at_once_build_each_index_once(url, request, caplog):
     caplog.set_level(logging.INFO, "clusterkit.store")
@@ -118,7 +116,6 @@ async def test_hosts_that_start_at_once_build_each_index_once(url, request, capl
         assert len(events(caplog, "index_building")) == len(STORED)
 
 
-@pytest.mark.long
 async def test_saves_go_on_during_a_build_and_an_interrupted_one_is_repeated(
     postgres, caplog, monkeypatch
 ):
@@ -145,7 +142,6 @@ async def test_saves_go_on_during_a_build_and_an_interrupted_one_is_repeated(
     ) == [(3,)]
 
 
-@pytest.mark.long
 async def test_an_administrator_builds_for_a_user_without_the_right(postgres, caplog):
     name = postgres.fresh_name()
     dialect = Dialect("postgresql", "p_", name)
@@ -185,7 +181,6 @@ async def test_the_view_has_the_states_of_any_durable_kind(store_url):
     ]
 
 
-@pytest.mark.long
 async def test_the_view_of_postgresql_reads_one_key_by_the_primary_key(postgres):
     name = postgres.fresh_name()
     await fill(f"{postgres.url()}&schema={name}")
@@ -196,7 +191,6 @@ async def test_the_view_of_postgresql_reads_one_key_by_the_primary_key(postgres)
     assert re.search(r"Index Cond: \(\(kind = .* AND \(key = ", plan), plan
 
 
-@pytest.mark.long
 async def test_the_documented_backup_restores_in_place_and_into_a_new_database(
     postgres,
 ):
@@ -237,7 +231,6 @@ class Cart(Entity):
 """
 
 
-@pytest.mark.long
 async def test_an_earlier_release_saves_beside_the_indexes(
     store_url, tmp_path, previous_release
 ):

@@ -7,8 +7,6 @@ from functools import partial
 from random import Random
 from zoneinfo import ZoneInfo
 
-import pytest
-
 from clusterkit import DurableEntity
 from clusterkit.actors.durable import indexes_of, state_codec
 from clusterkit.store.index_build import build
@@ -91,7 +89,6 @@ def rank(value):
     return value is not None, value.value if isinstance(value, Enum) else value
 
 
-@pytest.mark.long_cases
 async def test_pages_have_the_order_of_the_values(store_url):
     rng = Random(1)
     choices = TEXTS, NUMBERS, [False, True], list(Colour), MOMENTS

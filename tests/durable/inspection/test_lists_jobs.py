@@ -31,7 +31,6 @@ async def job_of(sim, line="jobs"):
     return job
 
 
-@pytest.mark.long
 @scenario
 async def test_a_job_runs_now_on_one_node_and_keeps_its_schedule(sim, caplog):
     work = Work(seconds=5)
@@ -59,7 +58,6 @@ async def test_a_job_runs_now_on_one_node_and_keeps_its_schedule(sim, caplog):
     assert "@" in record.fields["user"]
 
 
-@pytest.mark.long
 @scenario
 async def test_a_runner_that_is_not_woken_follows_within_a_minute(sim):
     work = Work()
@@ -72,7 +70,6 @@ async def test_a_runner_that_is_not_woken_follows_within_a_minute(sim):
     assert work.runs == [("14 22:13", 1, 0)]
 
 
-@pytest.mark.long
 @scenario
 async def test_run_ends_a_pause_and_reset_forgets_the_failures(sim):
     work = Work(failures=2)
@@ -122,7 +119,6 @@ async def test_only_a_reset_repeats_a_job_without_a_schedule(sim):
     assert len(work.runs) == 3
 
 
-@pytest.mark.long
 @few_seeds
 async def test_changes_never_repeat_or_overlap_a_run(sim):
     dues, running, changes = [], [], 0
@@ -148,7 +144,6 @@ async def test_changes_never_repeat_or_overlap_a_run(sim):
     assert dues == sorted(set(dues))
 
 
-@pytest.mark.long
 @scenario
 async def test_odd_rows_and_absent_members_are_named(sim):
     node = await start(sim, "a")

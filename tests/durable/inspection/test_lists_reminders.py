@@ -64,7 +64,6 @@ async def test_states_and_schedules_are_shown(sim):
     assert await shown(sim, "reminders --of trial/cy") == "no reminders"
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("refuses", "left"),
     [
@@ -95,7 +94,6 @@ async def test_guards_hold_at_the_host_and_without_one(sim, refuses, left):
     assert await entities_in(sim) == list(names)
 
 
-@pytest.mark.long
 @scenario
 async def test_only_those_of_a_kind_that_is_gone_are_dropped(sim, caplog, monkeypatch):
     await with_alarms(sim, "trial/a", "trial/a b", "trial/c", "trial/d", "trials/a")

@@ -131,7 +131,6 @@ async def test_a_refusal_names_the_entry_or_else_the_log(sim):
     ]
 
 
-@pytest.mark.long
 @once
 async def test_an_import_replaces_only_the_logs_that_it_names(sim):
     node = await host(sim, Chat)
@@ -162,7 +161,6 @@ async def test_a_stored_state_in_another_form_is_no_obstacle(sim):
     assert await write(node, overwrite=False) == "replaced"
 
 
-@pytest.mark.long
 @once
 async def test_an_import_waits_for_a_turn_and_the_entity_goes_on_from_it(sim):
     node = await host_with(sim, line("a"))

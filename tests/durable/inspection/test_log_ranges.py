@@ -99,7 +99,6 @@ async def test_no_range_overtakes_an_entry_that_waits_for_the_next_page(sim):
     assert await numbers(node, wanted, 3000) == [[1]]
 
 
-@pytest.mark.long
 @once
 async def test_a_page_is_bounded_also_if_a_message_has_more_room(sim):
     node, wanted = await ranges(sim, 2001)

@@ -32,7 +32,7 @@ from tests.durable.inspection.chats import Chat, Line, texts
 from tests.durable.inspection.order_hosts import host
 from tests.durable.inspection.orders import client_of
 from tests.fronts.aio.running import COOKIE, HERE, on_asyncio
-from tests.marks import few_seeds, some_long
+from tests.marks import few_seeds
 from tests.store.nodes import node_with
 
 
@@ -46,7 +46,6 @@ async def numbers(ref, **page):
     return [entry.number for entry in await ref.read(Chat.history, **page)]
 
 
-@pytest.mark.long
 @few_seeds
 async def test_a_client_reads_pages_and_starts_no_entity(sim):
     await (await host(sim, cls=Chat)).call("chat/ann", "say", *"abcdef")
@@ -64,7 +63,6 @@ async def test_a_client_reads_pages_and_starts_no_entity(sim):
     assert node.statistics().entities[0].started == 0
 
 
-@pytest.mark.long_cases
 async def test_a_page_has_what_was_answered_and_nothing_else(store_url):
     async with node_with(store_url, entities=[Chat]) as node:
         ann = node.entity(Chat, "ann")
@@ -93,7 +91,6 @@ async def test_a_read_neither_waits_for_a_turn_nor_sees_it(sim):
         assert await texts(ann.within(1)) == "a"
 
 
-@pytest.mark.long
 @few_seeds
 async def test_another_host_answers_for_an_owner_that_has_crashed(sim):
     a, _ = await host(sim, cls=Chat), await host(sim, "b", cls=Chat)
@@ -132,7 +129,6 @@ async def test_a_guard_can_refuse_one_entity(sim):
 PAGE = {"log": "history", "after": None, "before": None, "limit": 1, "room": 10_000}
 
 
-@pytest.mark.long
 @few_seeds
 async def test_a_page_fits_into_a_message_and_leaves_no_gap(sim):
     node = await host(sim, cls=Chat)
@@ -158,7 +154,6 @@ async def test_an_entry_may_fill_the_room_of_an_answer(sim):
         await ask(node._runtime, "read_log", "chat/ann", PAGE | {"room": room - 1})
 
 
-@pytest.mark.long
 @few_seeds
 async def test_wrong_arguments_are_explained(sim):
     node = await host(sim, cls=Chat)
@@ -185,7 +180,6 @@ class Newer(Chat):
     history = Log(Line, version=2, migrate=lambda old, _: {"text": old["text"].upper()})
 
 
-@pytest.mark.long
 @few_seeds
 async def test_a_host_whose_class_lacks_the_log_is_passed_over(sim):
     a = await host(sim, cls=Renamed)
@@ -195,7 +189,6 @@ async def test_a_host_whose_class_lacks_the_log_is_passed_over(sim):
     assert await texts(a.entity(Chat, "ann")) == ""
 
 
-@pytest.mark.long
 @few_seeds
 async def test_a_renamed_log_does_not_pass_for_an_empty_one(sim):
     await (await host(sim, cls=Chat)).call("chat/ann", "say", "a")
@@ -225,7 +218,7 @@ async def test_a_handler_on_asyncio_reads_in_the_simulator(sim):
     assert await node.call("reader/r", "quote") == "b"
 
 
-@pytest.mark.parametrize("run_in", some_long(["thread", "loop"], "loop"))
+@pytest.mark.parametrize("run_in", ["thread", "loop"])
 @on_asyncio
 async def test_on_asyncio(sqlite_url, run_in):
     options = {"entities": [Chat], "store": sqlite_url, "run_in": run_in}

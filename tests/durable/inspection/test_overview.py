@@ -96,7 +96,6 @@ async def test_a_snapshot_has_the_rates_of_all_members(sim):
     assert seen["a"].share + seen["b"].share == pytest.approx(1)
 
 
-@pytest.mark.long
 @simulated
 async def test_of_many_actors_the_notable_ones_are_shown(sim):
     a, b = await form(sim, "ab")
@@ -154,7 +153,6 @@ async def test_viewers_share_a_gathering_and_leave_nothing_behind(sim):
         await look(a)
 
 
-@pytest.mark.long
 @simulated
 async def test_members_without_a_report_delay_nobody(sim):
     a, _, c, d = await form(sim, "abcd")
@@ -179,7 +177,6 @@ async def test_members_without_a_report_delay_nobody(sim):
     assert (await look(a))["b"].problem == ""
 
 
-@pytest.mark.long
 @simulated
 async def test_a_relay_that_hangs_does_not_hide_its_group(sim):
     a, *_ = await form(sim, "abcde", config=Config(full_mesh=4))
@@ -200,7 +197,6 @@ async def test_only_valid_queries_of_members_are_answered(sim):
             await a._runtime.call("b", "_node", query, [None] * n, {}, 5)
 
 
-@pytest.mark.long
 def test_actions_reach_any_node_and_are_logged(caplog):
     async def main(sim):
         a, b = await form(

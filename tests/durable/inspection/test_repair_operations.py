@@ -77,7 +77,6 @@ class Doubled(Account, kind="payments", version=2):
         return self.state.cents, self.double
 
 
-@pytest.mark.long
 @simulated(seeds=range(3))
 async def test_no_call_sees_what_init_has_derived_from_the_state_before_an_edit(sim):
     web, _ = await hosts(sim, entities=[Doubled])
@@ -124,7 +123,6 @@ async def test_a_row_is_checked_and_starts_no_entity(sim):
     assert not active(a)
 
 
-@pytest.mark.long
 @once
 async def test_a_row_that_cannot_be_loaded_is_read_repaired_or_deleted(sim):
     web, a = await hosts(sim)
@@ -188,7 +186,6 @@ async def test_an_entity_without_a_store_is_ended_with_its_value_or_deleted(sim)
     assert await cart.call(Cart.add, 0) == 0
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("by_program", [False, True])
 @once
 async def test_a_delete_removes_all_rows_of_the_key_and_no_others(sim, by_program):
@@ -232,7 +229,6 @@ async def test_a_kind_without_a_host_is_read_and_deleted_at_the_node_that_is_ask
     assert not (await request(web, "delete"))["existed"]
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("cls", "how"),
     [
@@ -279,7 +275,6 @@ async def test_an_entity_that_hangs_is_deleted(sim):
     assert await ann.call(Account.get) == 0
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("operation", ["write", "end"])
 @once
 async def test_a_request_follows_a_key_that_its_task_holds_on_the_old_host(
@@ -322,7 +317,6 @@ async def test_a_node_that_shows_no_values_gives_no_row(sim):
         await request(web, "read")
 
 
-@pytest.mark.long  # SQLite waits half a second for the reader
 async def test_the_files_of_sqlite_keep_nothing_of_a_deleted_value(tmp_path, caplog):
     def files():
         return b"".join(path.read_bytes() for path in tmp_path.iterdir())
@@ -344,7 +338,6 @@ async def test_the_files_of_sqlite_keep_nothing_of_a_deleted_value(tmp_path, cap
             assert b"Elm Street" not in files()
 
 
-@pytest.mark.long
 async def test_an_edit_and_a_delete_on_both_engines(store_url):
     async def patiently(operation, **arguments):
         return await ask(
@@ -365,7 +358,6 @@ async def test_an_edit_and_a_delete_on_both_engines(store_url):
         assert await ann.idempotent("once").call(Account.add, 6) == 6
 
 
-@pytest.mark.long
 @once
 async def test_the_tasks_and_posts_of_a_deleted_entity_do_not_bring_it_back(sim):
     class Counted(Account, kind="payments", version=2):
@@ -397,7 +389,6 @@ async def test_a_cast_that_arrives_during_an_edit_waits_for_it(sim):
     assert await ann.call(Late.get) == 8
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("where", ["init", "terminate", "beside", "stubborn"])
 @once
 async def test_a_plain_entity_is_ended_wherever_it_hangs(sim, where):

@@ -6,7 +6,6 @@ import json
 from collections import Counter
 from random import Random
 
-import pytest
 import trio
 
 from clusterkit.errors import ClusterError, Stale
@@ -94,7 +93,6 @@ class Race:
                 assert 0 < least <= n <= least + self.unknown[key, step]
 
 
-@pytest.mark.long
 @simulated(seeds=[0])
 async def test_an_edit_fails_no_call(sim, caplog):
     race = Race(sim, await hosts(sim, "ab"), 0.5)
@@ -104,7 +102,6 @@ async def test_an_edit_fails_no_call(sim, caplog):
     assert "entity_store_failed" not in caplog.text
 
 
-@pytest.mark.long
 @few_seeds
 async def test_edits_and_calls_add_up_through_moves_and_partitions(sim):
     race = Race(sim, await hosts(sim, "ab"), 15)

@@ -26,7 +26,6 @@ def refused(name=TOOL.name):
     return pytest.raises(Rejected, match=f"{name} may not use payments")
 
 
-@pytest.mark.long
 @once
 async def test_each_kind_of_guard_refuses_each_operation_for_a_tool(sim):
     guard = Guard()
@@ -100,7 +99,6 @@ async def test_a_host_that_is_new_offline_or_silent_is_not_passed_over(sim):
     sim.resume("a")
 
 
-@pytest.mark.long
 @once
 async def test_a_kind_is_asked_at_a_host_that_knows_the_request(sim):
     web, a, _ = await hosts(sim, "ab")
@@ -111,7 +109,6 @@ async def test_a_kind_is_asked_at_a_host_that_knows_the_request(sim):
         await request(web, "read", f"payments/{key_at(web, 'a')}")
 
 
-@pytest.mark.long
 @once
 async def test_a_request_waits_for_the_next_owner(sim):
     web, _, _ = await hosts(sim, "ab")

@@ -61,8 +61,6 @@ class Payout(DurableEntity[None], kind="payments"):
         raise {"slow": RetryAfter(1), "paused": RetryAfter(900)}.get(how, OSError())
 
 
-@pytest.mark.long
-@pytest.mark.full_cases
 @pytest.mark.parametrize("way", ["--failed", "--of", "--parent", "--active", "page"])
 @simulated(seeds=[0])
 async def test_a_cancel_ends_exactly_the_tasks_of_its_group(sim, monkeypatch, way):
@@ -116,7 +114,6 @@ async def test_a_cancel_ends_exactly_the_tasks_of_its_group(sim, monkeypatch, wa
         assert {f"payments/{key}" for key in ENDS} == shown
 
 
-@pytest.mark.long
 @simulated(seeds=[0])
 async def test_a_cancel_tells_of_the_tasks_that_it_misses(sim, capsys):
     web = (await hosts(sim, "a", [Payout]))[0]

@@ -105,7 +105,6 @@ PLAIN = st.recursive(
 )
 
 
-@pytest.mark.long
 @given(PLAIN)
 def test_short_plain_data_stays_and_masks_come_off_again(plain):
     assert shown(plain) == plain == masked(Numbers, plain)

@@ -102,7 +102,6 @@ def test_causes_stay_apart():
     )
 
 
-@pytest.mark.long
 @once
 async def test_groups_name_each_cause_and_lead_to_their_tasks(sim):
     web = await cluster(sim)
@@ -177,7 +176,6 @@ async def test_groups_name_each_cause_and_lead_to_their_tasks(sim):
     assert counts(await groups(web, failed=True)) == [("retrying", 2), ("failed", 4)]
 
 
-@pytest.mark.long
 @once
 async def test_an_overview_reads_only_some_parked_tasks(sim, monkeypatch):
     monkeypatch.setitem(task_groups.SAMPLE, task_groups.WAITING, 3)
@@ -194,7 +192,6 @@ async def test_an_overview_reads_only_some_parked_tasks(sim, monkeypatch):
     assert [(g["count"], g["more"]) for g in rows] == [(4, False), (3, True)]
 
 
-@pytest.mark.long
 @once
 async def test_a_task_that_wakes_between_two_reads_does_not_wait(sim, monkeypatch):
     def first_records(which, *rest):  # as read committed may return them
@@ -213,7 +210,6 @@ async def test_a_task_that_wakes_between_two_reads_does_not_wait(sim, monkeypatc
     assert (group["state"], group["step"]) == ("running", "parse 0")
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("fault", ["crash", "pause"])
 @pytest.mark.parametrize("action", ["retry", "cancel"])
 @once
@@ -237,7 +233,6 @@ async def test_a_change_outlasts_a_host(sim, fault, action, monkeypatch):
         sim.resume("b")
 
 
-@pytest.mark.long
 @once
 async def test_a_change_gives_up_without_any_host(sim):
     web = await cluster(sim)
@@ -246,7 +241,6 @@ async def test_a_change_gives_up_without_any_host(sim):
         await tasks(web, "retry", of="payments", before_change=partial(sim.crash, "a"))
 
 
-@pytest.mark.long
 @once
 async def test_a_cancel_spares_tasks_that_have_recovered_or_begun_since(sim):
     web = await cluster(sim)
@@ -281,7 +275,6 @@ async def test_refused_entities_are_neither_counted_nor_changed(sim):
     assert ENDS == [("bob", "cancelled")] * 2
 
 
-@pytest.mark.long
 @once
 async def test_the_operations_have_the_same_groups_and_change_only_named_tasks(sim):
     web = await cluster(sim)
@@ -366,7 +359,6 @@ async def test_the_cursor_names_no_key_of_a_refused_kind(sim):
     assert (await send(web, {"limit": 1, "after": page["after"]}))["after"] is None
 
 
-@pytest.mark.long
 @once
 async def test_a_change_of_running_tasks_needs_the_word_of_their_host(sim):
     web = await cluster(sim, "ab")
@@ -381,7 +373,6 @@ async def test_a_change_of_running_tasks_needs_the_word_of_their_host(sim):
     assert (await request(web, "repair_group", "payments/", **order))["changed"] == 1
 
 
-@pytest.mark.long
 @once
 async def test_active_groups_leave_out_parked_tasks(sim):
     web = await cluster(sim)

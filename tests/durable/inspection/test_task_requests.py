@@ -109,7 +109,6 @@ async def test_a_kind_without_a_host_is_known_by_its_tasks(sim):
     assert "odrer" in await refusal(web, NoSuchActor, of="odrer")
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     "key",
     ["[" * 1024, '["a",1,"\\ud800"]', f'["a",{2**70},"b"]'],
@@ -168,7 +167,6 @@ async def test_a_refused_change_says_why_and_what_to_do(sim, caplog):
     )
 
 
-@pytest.mark.long
 @once
 async def test_ten_retries_and_all_cancels_have_a_line_in_the_log(sim, caplog):
     caplog.clear()
@@ -182,7 +180,6 @@ async def test_ten_retries_and_all_cancels_have_a_line_in_the_log(sim, caplog):
     assert lines == [10, 12]
 
 
-@pytest.mark.long
 @once
 async def test_a_retry_goes_on_past_failures_while_half_its_time_is_left(
     sim, monkeypatch
@@ -203,7 +200,6 @@ async def test_a_retry_goes_on_past_failures_while_half_its_time_is_left(
         await trio.sleep(1)
 
 
-@pytest.mark.long
 @once
 async def test_a_silent_host_fails_only_the_tasks_that_may_be_in_the_group(
     sim, monkeypatch
@@ -236,7 +232,6 @@ async def test_a_silent_host_fails_only_the_tasks_that_may_be_in_the_group(
     assert ENDS == []
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(("timeout", "seconds"), [(2, 1), (60, 1.5)])
 @once
 async def test_a_list_waits_briefly_for_a_host_and_not_for_parked_tasks(
@@ -335,7 +330,6 @@ async def test_a_slow_store_gives_a_part_of_the_groups_in_time(sim, monkeypatch)
     assert page == {"rows": [], "after": ["k", 13]}
 
 
-@pytest.mark.long
 @once
 async def test_an_overview_counts_1000_waiting_tasks_and_10000_failed_ones(sim):
     web = await prepared(sim)
@@ -388,7 +382,6 @@ async def test_a_group_can_cancel_a_diverged_saga_but_only_its_id_retries_it(sim
     assert await send(order.node, retry) == {"action": "retry", "changed": 1}
 
 
-@pytest.mark.long
 @once
 async def test_a_task_that_a_silent_host_leaves_in_its_group_is_no_failure(sim):
     web = await prepared(sim, "ab")

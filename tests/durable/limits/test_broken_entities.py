@@ -14,8 +14,6 @@ from tests.durable.limits.jobs import ONE
 from tests.durable.tasks.sagas import STORE, once
 from tests.promises import Promise
 
-pytestmark = pytest.mark.long
-
 
 class Mails:
     """Each mail has an entity, whose `init` raises if it is `broken`."""
@@ -162,7 +160,6 @@ async def test_stuck_sagas_do_not_delay_a_resume(sim, limit, is_parked):
     assert mails.sent == [*"xy"]
 
 
-@pytest.mark.full
 @once
 async def test_slow_entities_start_together_after_a_resume(sim):
     mails = Mails(sim, Limit("all"))

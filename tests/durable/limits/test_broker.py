@@ -20,7 +20,6 @@ from tests.store.nodes import node_with, together
 
 @Promise("A Limit caps tries and undos across all hosts of a store")
 @Promise("unless a process freezes or a try outlasts its lease")
-@pytest.mark.long
 @once
 async def test_a_slot_is_renewed_and_is_lost_before_another_host_gets_it(sim):
     a, b = await two_hosts(sim)
@@ -35,7 +34,6 @@ async def test_a_slot_is_renewed_and_is_lost_before_another_host_gets_it(sim):
 
 
 @Promise("A Limit caps tries and undos across all hosts of a store")
-@pytest.mark.long
 @once
 async def test_a_slot_whose_row_is_gone_is_lost(sim):
     a, _ = await two_hosts(sim)
@@ -44,7 +42,6 @@ async def test_a_slot_whose_row_is_gone_is_lost(sim):
     await until(lambda: slot.state == "lost", 6)
 
 
-@pytest.mark.long
 @once
 async def test_only_another_host_grants_a_slot(sim):
     a, b = await two_hosts(sim)
@@ -59,7 +56,6 @@ async def test_only_another_host_grants_a_slot(sim):
 
 
 @Promise("A Limit caps tries and undos across all hosts of a store")
-@pytest.mark.long
 @once
 async def test_a_grant_that_comes_after_its_lease_starts_nothing(sim):
     a, b = await two_hosts(sim)
@@ -72,7 +68,6 @@ async def test_a_grant_that_comes_after_its_lease_starts_nothing(sim):
     assert slot.state == "waiting"
 
 
-@pytest.mark.long
 @few_seeds
 async def test_lost_answers_leave_no_slot_idle(sim):
     hosts, store = await two_hosts(sim), sim.store(STORE)
@@ -86,7 +81,6 @@ async def test_lost_answers_leave_no_slot_idle(sim):
 
 
 @Promise("A Limit caps tries and undos across all hosts of a store")
-@pytest.mark.long
 @pytest.mark.parametrize("jump", [0, 3600, -3600])
 @once
 async def test_a_rate_is_used_and_kept_while_the_clock_jumps(sim, jump):
@@ -105,7 +99,6 @@ async def test_a_rate_is_used_and_kept_while_the_clock_jumps(sim, jump):
 
 
 @Promise("A Limit caps tries and undos across all hosts of a store")
-@pytest.mark.long
 @once
 async def test_a_rate_follows_a_skip(sim):
     a, _ = await two_hosts(sim)
@@ -129,7 +122,6 @@ async def test_a_host_that_stops_gives_its_slots_back(sim):
     await until(lambda: second.is_valid, 7)
 
 
-@pytest.mark.long
 @once
 async def test_many_limits_share_transactions_and_idle_ones_cost_none(sim):
     a, _ = await two_hosts(sim)
@@ -142,7 +134,6 @@ async def test_many_limits_share_transactions_and_idle_ones_cost_none(sim):
     assert not broker_of(a).poller._is_running
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("url", ["sqlite_url", "postgres_url", "pgbouncer_url"])
 async def test_hosts_create_the_tables_at_once_and_lock_in_one_order(request, url):
     url, numbers = request.getfixturevalue(url), Numbers(50, per_key=50, per_host=50)
@@ -158,7 +149,6 @@ async def test_hosts_create_the_tables_at_once_and_lock_in_one_order(request, ur
             assert await a.store.database().read(f"select * from ck_{table}") == []
 
 
-@pytest.mark.long
 async def test_a_user_without_ddl_is_refused_until_the_tables_exist(postgres, caplog):
     name = postgres.fresh_name()
     grant = f"grant all on all tables in schema {name} to {name};"
@@ -173,7 +163,6 @@ async def test_a_user_without_ddl_is_refused_until_the_tables_exist(postgres, ca
         await use(node, 1)
 
 
-@pytest.mark.long
 @once
 async def test_a_new_host_moves_the_queue_of_a_dead_one_without_any_request(sim):
     async def work(_entity, run):
@@ -212,7 +201,6 @@ async def test_an_offer_goes_to_the_latest_try_of_a_step(sim):
     assert not broker_of(a).offer(latest.request.waiter)
 
 
-@pytest.mark.long
 @once
 async def test_a_rate_lets_a_step_start_on_time_between_two_polls(sim):
     a = await sim.start("a", entities=ENTITIES, store=STORE)
@@ -221,7 +209,6 @@ async def test_a_rate_lets_a_step_start_on_time_between_two_polls(sim):
     assert all(10.3 <= later - first < 10.5 for first, later in pairwise(times))
 
 
-@pytest.mark.long
 @once
 async def test_the_span_of_a_rate_begins_while_the_try_still_runs(sim):
     a, b = await two_hosts(sim)
@@ -233,7 +220,6 @@ async def test_the_span_of_a_rate_begins_while_the_try_still_runs(sim):
     assert first.is_valid
 
 
-@pytest.mark.long
 @once
 async def test_a_restarted_host_gives_back_the_grant_for_a_try_that_it_has_lost(sim):
     a, b = await two_hosts(sim)
@@ -328,7 +314,6 @@ async def test_a_slot_that_loses_its_lease_and_its_row_is_lost_once(sim):
 
 
 @Promise("A Limit caps tries and undos across all hosts of a store")
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("jump", "ahead"), [(0, 0), (60, 0), (-60, pytest.approx(60, abs=0.1))]
 )
@@ -348,7 +333,6 @@ async def test_a_start_counts_from_the_later_side_of_a_jump(sim, jump, ahead):
         assert store.execute(query) == [(ahead,)]
 
 
-@pytest.mark.long
 @once
 async def test_a_host_shows_no_old_figures_in_an_outage_and_polls_on(sim):
     a, store = await sim.start("a", entities=ENTITIES, store=STORE), sim.store(STORE)

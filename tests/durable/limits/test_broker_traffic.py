@@ -93,7 +93,6 @@ async def test_a_grant_counts_only_with_time_to_renew_it(sim, left, state):
     assert slot.state == state
 
 
-@pytest.mark.long
 @once
 async def test_a_waiting_step_asks_again_every_five_minutes(sim, monkeypatch):
     batches = record_batches(monkeypatch)
@@ -237,7 +236,6 @@ async def test_each_grant_for_another_host_is_sent_once(sim, monkeypatch):
     assert all(grant[6] for some in messages for grant in some)
 
 
-@pytest.mark.long
 @once
 async def test_a_host_polls_every_five_seconds_while_a_limit_is_busy(sim, monkeypatch):
     def spy(*arguments):
@@ -315,7 +313,6 @@ async def test_an_open_offer_is_repeated_each_second_of_its_lease(sim, monkeypat
 
 
 @Promise("A Limit caps tries and undos across all hosts of a store")
-@pytest.mark.long
 @once
 async def test_a_grant_whose_transaction_has_failed_starts_nothing(sim, monkeypatch):
     async def fail_once(work):

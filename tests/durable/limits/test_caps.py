@@ -17,7 +17,6 @@ KEYS = "stuvwxyz"
 
 
 @Promise("A Limit caps tries and undos across all hosts of a store")
-@pytest.mark.long
 @pytest.mark.parametrize(
     "cap",
     [{"concurrency": 2}, {"rate": (2, 1)}, {"per_key": 1}, {"per_host": 1}],
@@ -57,7 +56,6 @@ async def test_two_hosts_share_each_cap_for_tries_and_stored_undos(sim, cap):
 @Promise(
     "The keys of a limit take turns, and the steps of one key are served first in, first out"
 )
-@pytest.mark.long
 @pytest.mark.parametrize("parked", [False, True])
 @once
 async def test_the_steps_of_two_tenants_alternate(sim, parked):

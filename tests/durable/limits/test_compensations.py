@@ -27,7 +27,7 @@ async def one_by_one(*steps):
     [
         "plain",
         *(
-            pytest.param(form, marks=pytest.mark.long)
+            form
             for form in ("tasks", "nested", "gathered", "killed", "retried", "ended")
         ),
     ],
@@ -59,7 +59,6 @@ async def test_no_hotel_is_booked_after_its_cancellation(sim, form):
     assert saga.calls == ([] if form == "ended" else ["hotel", "undo"])
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("caught", [(), (Rejected,)])
 @once
 async def test_a_failure_holds_up_no_other_branch_of_a_batch(sim, caught):

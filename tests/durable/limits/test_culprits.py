@@ -14,7 +14,6 @@ from tests.promises import Promise
 
 
 @Promise("Work that keeps failing pauses between its tries")
-@pytest.mark.long
 @pytest.mark.parametrize(("is_saga", "span"), [(True, 3), (True, 40), (False, 40)])
 @once
 async def test_a_wait_for_a_slot_forgives_only_those_who_have_not_run(
@@ -41,7 +40,6 @@ async def test_a_wait_for_a_slot_forgives_only_those_who_have_not_run(
 
 
 @Promise("Work that keeps failing pauses between its tries")
-@pytest.mark.long
 @once
 async def test_a_lost_slot_uses_no_try_and_its_pauses_grow(sim):
     async def script(entity, run):

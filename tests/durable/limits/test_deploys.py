@@ -25,8 +25,7 @@ class Payout(aio.DurableEntity[None], kind="payout"):
         pass
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("end", ["stop", pytest.param("crash", marks=pytest.mark.long)])
+@pytest.mark.parametrize("end", ["stop", "crash"])
 @once
 async def test_a_kind_without_a_host_holds_up_no_other_and_goes_on_with_one(sim, end):
     jobs = Jobs()
@@ -59,7 +58,6 @@ async def parked_behind_a_rate(sim, count, hosts=""):
     return jobs
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("change", ["removed", "renamed", "removed with its step"])
 @pytest.mark.parametrize("hosts", ["", "bc"])
 @once
@@ -79,7 +77,6 @@ async def test_all_steps_go_on_after_their_limit_is_gone(
     assert sorted(jobs.calls) == sorted([*map(str, range(18)), "k"])
 
 
-@pytest.mark.full
 @once
 async def test_a_thousand_steps_go_on_after_their_limit_is_gone(sim):
     jobs = await parked_behind_a_rate(sim, 1000)
@@ -88,7 +85,6 @@ async def test_a_thousand_steps_go_on_after_their_limit_is_gone(sim):
     await until(lambda: len(set(jobs.calls)) == 1001, 30)
 
 
-@pytest.mark.long
 @once
 async def test_a_change_of_hosts_wakes_only_the_ends_of_an_unchanged_queue(sim):
     jobs = await parked_behind_a_rate(sim, 6)
@@ -123,7 +119,6 @@ class Tenant(Jobs):
 
 
 @Promise("A Limit caps tries and undos across all hosts of a store")
-@pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
 @once
 async def test_no_older_step_brings_its_numbers_back(sim, seed):
@@ -146,7 +141,6 @@ async def test_no_older_step_brings_its_numbers_back(sim, seed):
 
 
 @Promise("A Limit caps tries and undos across all hosts of a store")
-@pytest.mark.long
 @pytest.mark.parametrize("restarts", [False, True])
 @once
 async def test_a_change_and_its_rollback_take_effect_without_a_new_step(sim, restarts):
@@ -162,7 +156,6 @@ async def test_a_change_and_its_rollback_take_effect_without_a_new_step(sim, res
 
 
 @Promise("A Limit caps tries and undos across all hosts of a store")
-@pytest.mark.long
 @once
 async def test_the_last_step_of_a_former_release_does_not_keep_its_numbers(sim):
     jobs = Tenant()

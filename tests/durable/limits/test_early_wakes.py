@@ -9,7 +9,6 @@ from tests.durable.limits.tries import until
 from tests.durable.tasks.sagas import once
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("keys", [1, 7])
 @once
 async def test_parked_steps_keep_the_slots_busy_on_a_slow_store(sim, keys):
@@ -35,7 +34,6 @@ async def test_parked_steps_keep_the_slots_busy_on_a_slow_store(sim, keys):
     assert len(jobs.attempts) == 50 + 46
 
 
-@pytest.mark.long
 @once
 async def test_the_steps_of_a_slow_queue_wake_only_for_their_slots(sim):
     jobs = Jobs(is_saga=False)

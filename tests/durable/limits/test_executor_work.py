@@ -18,8 +18,6 @@ from clusterkit.sagas.steps.thread_waits import ThreadWaits
 from tests.durable.tasks.sagas import Saga
 from tests.promises import Promise
 
-pytestmark = pytest.mark.long
-
 ONE = Limit("one", concurrency=1)
 
 

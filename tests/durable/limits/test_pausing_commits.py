@@ -2,7 +2,6 @@
 
 from functools import partial
 
-import pytest
 import trio
 
 from clusterkit import DurableEntity, Limit, call, saga
@@ -10,8 +9,6 @@ from clusterkit.store.compare_and_set import Save, save_with
 from clusterkit.store.postgres.engine import TRANSACTIONS
 from tests.durable.limits.tries import ONE, ask, reach, until
 from tests.store.nodes import node_with, together
-
-pytestmark = pytest.mark.long
 
 API = Limit("api")
 WAITERS = "select count(distinct pid) from pg_locks where not granted"

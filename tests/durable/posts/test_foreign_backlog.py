@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-import pytest
-
 from clusterkit.durable.posts import scan
 from tests.durable.posts.backlogs import insert
 from tests.durable.tables import opened
 
 
-@pytest.mark.long_cases
 async def test_a_scan_leaves_a_foreign_kind_after_one_step(url):
     def fill(transaction):
         insert(transaction.execute, "'k' || n", 3 * scan.PAGE_SIZE)

@@ -40,7 +40,6 @@ def deliver_page(transaction, ahead):
 
 
 @Promise("Posts from one sender to one receiver keep their order")
-@pytest.mark.long_cases
 @pytest.mark.parametrize("seed", range(4))
 def test_the_posts_of_a_late_commit_keep_their_order(store, seed):
     rng, host, late = Random(seed), store.session(), store.begin()
@@ -60,7 +59,6 @@ def test_the_posts_of_a_late_commit_keep_their_order(store, seed):
     assert sorted(delivered) == [*range(1, max(own) + 1)]
 
 
-@pytest.mark.long
 def test_a_backlog_is_passed_a_few_times_beside_an_open_transaction(store):
     insert(store.begin().execute, "'to'")
     host, ahead = store.session(), ReadAhead()
@@ -72,7 +70,6 @@ def test_a_backlog_is_passed_a_few_times_beside_an_open_transaction(store):
 
 
 @Promise("Posts from one sender to one receiver keep their order")
-@pytest.mark.long
 @once
 async def test_a_post_that_fails_deep_in_a_backlog_holds_back_its_sender(sim):
     [a] = await start(sim)

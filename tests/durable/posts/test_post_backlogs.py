@@ -29,7 +29,6 @@ from tests.durable.tables import opened
 from tests.promises import Promise
 
 
-@pytest.mark.long
 @once
 async def test_late_posts_share_their_commits(sim, monkeypatch):
     commits, commit = [], Tables.commit
@@ -58,7 +57,6 @@ async def test_a_killer_among_late_posts_is_counted_by_the_next_host(sim):
     assert rows(sim) == [(1,), (0,)]
 
 
-@pytest.mark.long
 @once
 async def test_a_post_without_a_notice_passes_blocked_ones(sim):
     await start(sim)
@@ -74,7 +72,6 @@ async def test_a_post_without_a_notice_passes_blocked_ones(sim):
     assert sorted(run[0] for run in World.runs) == [*"amxz"]
 
 
-@pytest.mark.long
 @once
 async def test_more_receivers_than_a_look_finds_do_not_wait_for_the_next(sim):
     await start(sim)
@@ -99,7 +96,6 @@ async def test_a_read_that_has_failed_comes_again_smaller(sim, monkeypatch):
     await drained(sim, 10)
 
 
-@pytest.mark.long
 @once
 async def test_a_fan_out_lets_other_tasks_run(sim, monkeypatch):
     steps = {"count": [0], "wake": [0]}
@@ -135,7 +131,6 @@ async def test_a_read_is_bounded_over_all_its_receivers(url):
     assert [len(page.posts) for page in pages] in ([0, 3, 2], [0, 3, 3])
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("skips", [False, True])
 async def test_a_scan_counts_all_posts_or_skips_long_backlogs(url, skips):
     def fill(transaction):

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import pytest
 import trio
 
 from clusterkit.durable.answers import idempotency_keys
@@ -11,7 +10,6 @@ from tests.durable.tills import STORE
 from tests.promises import Promise
 
 
-@pytest.mark.long
 @once
 async def test_the_look_ups_of_keyed_posts_do_not_starve_a_call(sim, monkeypatch):
     monkeypatch.setattr(idempotency_keys, "MAX_KNOWN", 1)  # each key needs a read

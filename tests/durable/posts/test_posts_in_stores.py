@@ -2,8 +2,6 @@
 
 from functools import partial
 
-import pytest
-
 from clusterkit.durable.posts import reads
 from clusterkit.durable.posts.post import SET_ASIDE
 from clusterkit.errors import Rejected
@@ -28,7 +26,6 @@ RUNNABLE = f"""{WAITING} and not exists (
 @Promise(
     "Posts from one sender to one receiver keep their order, except those set aside"
 )
-@pytest.mark.long
 async def test_posts_wait_only_behind_a_failing_one_of_their_sender(store_url):
     async def send(sender, *posts, to="to"):
         await node.entity(Log, sender).call(Log.send, to, [*posts])
@@ -52,7 +49,6 @@ async def test_posts_wait_only_behind_a_failing_one_of_their_sender(store_url):
 
 @Promise("A post takes effect once, or is set aside for an operator")
 @Promise("except those set aside")
-@pytest.mark.long
 async def test_the_twelfth_error_sets_a_post_aside(store_url):
     def fill(transaction):
         for key, errors in ("'before'", 10), ("'at'", 11):
@@ -74,7 +70,6 @@ async def test_the_twelfth_error_sets_a_post_aside(store_url):
 
 @Promise("Posts from one sender to one receiver keep their order")
 @Promise("Work that keeps failing pauses between its tries")
-@pytest.mark.long
 async def test_a_read_has_the_oldest_posts_that_may_run(store_url):
     """Neither the times of posts nor the places of their rows are in order."""
 

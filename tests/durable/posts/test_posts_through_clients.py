@@ -61,7 +61,6 @@ async def paid(node, deed, receiver=None):
 
 
 @Promise("An answer means the turn is committed")
-@pytest.mark.long
 @pytest.mark.parametrize("maker", ["client", "member", "host", "travelled"])
 @once
 async def test_a_post_joins_the_turn_whoever_has_made_the_reference(sim, maker):
@@ -92,7 +91,6 @@ async def test_a_client_without_a_view_finds_its_cluster_first(sim):
     assert await paid(a, deed) == [0, 5]
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("store", [STORE, "other.db"])
 @once
 async def test_a_post_to_another_cluster_is_a_call(sim, store):
@@ -103,7 +101,6 @@ async def test_a_post_to_another_cluster_is_a_call(sim, store):
         assert await paid(a, lambda: bob.post(Till.add, 5), far) == [5, 10]
 
 
-@pytest.mark.long
 @once
 async def test_a_post_to_a_kind_with_another_store_is_a_call(sim):
     a = await host(sim, entities=[Payer])
@@ -165,7 +162,6 @@ async def test_a_post_has_the_metadata_and_the_references_of_its_client(sim):
 
 
 @Promise("An answer means the turn is committed")
-@pytest.mark.long
 @once
 async def test_a_post_joins_the_turn_while_the_client_sees_only_other_hosts(sim):
     a = await host(sim, entities=[Payer])

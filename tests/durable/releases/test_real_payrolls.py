@@ -20,7 +20,7 @@ from . import real_payrolls, real_transfers
 from .real_payrolls import MONTHS, Bank
 from .real_transfers import CASES
 
-pytestmark = [pytest.mark.full, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.timeout(600)
 
 CHILDREN = int(os.environ.get("CLUSTERKIT_TEST_CHILDREN", "24"))
 

@@ -22,7 +22,7 @@ from tests.durable.world import insist
 
 from .real_shop import LARGE, release
 
-pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
+pytestmark = pytest.mark.timeout(900)
 
 APP = """
 from real_shop import release, shorten_pauses
@@ -97,7 +97,6 @@ class Deployment:
                 await trio.sleep(0.1)
 
 
-@pytest.mark.release_cases
 @pytest.mark.parametrize("beside", ["new_host", "old_host"])
 async def test_work_outlasts_a_release_that_kills_its_process(
     tmp_path, postgres, request, beside

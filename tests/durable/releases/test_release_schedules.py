@@ -3,7 +3,6 @@
 import pytest
 
 from tests.durable.promised import RELEASES
-from tests.marks import some_full
 from tests.promises import judge
 
 from .rules import RULES
@@ -18,8 +17,6 @@ INTACT_SEEDS = {"suspects run apart": 2}
 """That rule only usually saves a bystander: with about a third of all seeds, one gives up."""
 
 
-@pytest.mark.long
-@pytest.mark.full_cases
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("number", [3, 4, 5], ids=["culprit", "kills", "bugs"])
 def test_work_outlasts_a_bad_release(sim_seed, number):
@@ -27,9 +24,7 @@ def test_work_outlasts_a_bad_release(sim_seed, number):
     judge(violations, RELEASES, story)
 
 
-@pytest.mark.long
-@pytest.mark.release_cases
-@pytest.mark.parametrize("name", some_full(NAMES, *NAMES[1:]))
+@pytest.mark.parametrize("name", NAMES)
 def test_the_promises_hold_only_with_the_rule(name):
     violations, story = RULES[name].play_intact(INTACT_SEEDS.get(name, 0))
     assert not violations, story

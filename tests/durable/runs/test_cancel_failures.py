@@ -13,8 +13,6 @@ from tests.durable.runs.scenes import Scene
 from tests.durable.tasks.sagas import once
 from tests.promises import Promise
 
-pytestmark = pytest.mark.long
-
 BOTH_DONE = {"c": "done", "p": "done"}
 
 

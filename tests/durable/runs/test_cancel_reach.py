@@ -9,8 +9,6 @@ from clusterkit import Limit, Rejected, StepFailed
 from tests.durable.tasks.sagas import DAY, Saga, on_both_loops, once
 from tests.promises import Promise
 
-pytestmark = [pytest.mark.long_cases, pytest.mark.full_cases]
-
 
 @Promise("keep their meaning, even deprecated ones")
 @on_both_loops
@@ -45,7 +43,6 @@ async def test_a_cancel_stops_no_refund_that_the_saga_has_decided(
 
 
 @Promise("keep their meaning, even deprecated ones")
-@pytest.mark.long_cases
 @on_both_loops
 @pytest.mark.parametrize("when", ["deploy", "crash", "crash in the try"])
 @once

@@ -20,7 +20,6 @@ def _templates():
     compiled_templates()  # a thread would compile them, while virtual time runs on
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("task", ["parent", "plain"])
 @once
 async def test_an_asked_saga_shows_that_and_the_child_that_it_waits_for(sim, task):

@@ -41,7 +41,6 @@ async def undo(_: Undo[None]) -> None:
     pass
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("task", "how", "is_logged"),
     [

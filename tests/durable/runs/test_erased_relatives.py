@@ -7,8 +7,6 @@ from clusterkit import DurableEntity, Rejected, StepFailed, saga
 from clusterkit.sagas.task_outcome import LAST_STEPS
 from tests.store.nodes import node_with
 
-pytestmark = pytest.mark.long
-
 
 class Person(DurableEntity[None], kind="person"):
     @saga(public=True, compensates=True)

@@ -71,7 +71,6 @@ async def results(till, keys):
 
 
 @Promise("A child or posted task starts once")
-@pytest.mark.long
 @once
 async def test_a_client_gets_the_same_key_for_a_repeated_post(sim):
     async with await client_of(sim, Till) as client:
@@ -132,7 +131,6 @@ def test_an_invalid_option_names_its_remedy(mark, options, text):
         mark(**options)
 
 
-@pytest.mark.long
 async def test_each_library_returns_the_key_in_its_transaction(store_url):
     url, _, prefix = store_url.partition("&prefix=")
     options = {"prefix": prefix or "ck_"}
@@ -165,7 +163,6 @@ async def test_each_library_returns_the_key_in_its_transaction(store_url):
                 await results(till, [undone])
 
 
-@pytest.mark.long
 async def test_an_insert_without_a_key_gets_a_run_of_its_own(tmp_path):
     def insert():
         with closing(sqlite3.connect(path, timeout=60)) as db, db:

@@ -27,7 +27,6 @@ both = pytest.mark.parametrize("loop", ["trio", "asyncio"])
 
 @Promise("a further run waits for the earlier ones, and they start in order")
 @Promise("each waiting caller gets its result")
-@pytest.mark.long
 @both
 @once
 async def test_starts_and_posts_wait_in_one_line(sim, loop):
@@ -51,7 +50,6 @@ async def test_starts_and_posts_wait_in_one_line(sim, loop):
         await tills.result(keys[0])
 
 
-@pytest.mark.long
 @simulated(seeds=range(3), limit=5000)
 async def test_random_turns_leave_the_line_of_a_plain_list(sim):
     """The first run waits, so the model knows the line. Then all that is left runs in order."""
@@ -107,7 +105,6 @@ async def test_each_key_has_its_own_line_also_if_they_share_their_ids(sim):
 
 
 @Promise("a further run waits for the earlier ones, and they start in order")
-@pytest.mark.long_cases
 @both
 @pytest.mark.parametrize(
     ("words", "booked"),
@@ -133,7 +130,6 @@ async def test_a_hook_changes_the_line_behind_its_run(sim, loop, words, booked):
     assert not tills.count()
 
 
-@pytest.mark.long
 @once
 async def test_a_hook_cancels_the_next_runs_by_their_keys(sim):
     async def hook(till, run):
@@ -184,7 +180,6 @@ async def test_a_line_keeps_its_order_when_the_clock_is_set_back(sim):
 
 
 @Promise("a further run waits for the earlier ones, and they start in order")
-@pytest.mark.long
 @once
 async def test_a_deploy_gives_and_takes_the_option_while_runs_wait(sim):
     tills = await Tills(sim, first_waits).deploy(queue=False)
@@ -200,7 +195,6 @@ async def test_a_deploy_gives_and_takes_the_option_while_runs_wait(sim):
         await tills.do(4, 5)
 
 
-@pytest.mark.long
 @once
 async def test_those_who_await_runs_share_their_reads(sim, monkeypatch):
     batches, read = [], result_waits._have_traces

@@ -5,7 +5,6 @@
 import sys
 from functools import partial
 
-import pytest
 import trio
 
 from clusterkit.store.load_query import read_subquery
@@ -76,7 +75,6 @@ def costs_with(size):
     return costs
 
 
-@pytest.mark.long
 def test_no_work_grows_with_the_line():
     costs_with(SIZES[0])  # it fills the caches
     short, long = map(costs_with, SIZES)
@@ -86,7 +84,6 @@ def test_no_work_grows_with_the_line():
             assert 0 < count <= 1.2 * least, name
 
 
-@pytest.mark.long
 def test_postgres_reads_no_more_of_a_long_line(store):
     session, low, entries = store.session(), lowest_id("pay", ""), []
     for size in SIZES:

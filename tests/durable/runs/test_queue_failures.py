@@ -22,7 +22,6 @@ def typo_in(tills):
 
 
 @Promise("a further run waits for the earlier ones, and they start in order")
-@pytest.mark.long
 @pytest.mark.parametrize("how", ["cancel", "rollback", "operator"])
 @pytest.mark.parametrize("fault", ["stuck", "held"])
 @once
@@ -62,7 +61,6 @@ async def test_a_line_waits_behind_a_failing_hook(sim):
 
 
 @Promise("a further run waits for the earlier ones, and they start in order")
-@pytest.mark.long
 @once
 async def test_a_line_goes_on_after_a_run_that_is_dropped_without_its_hook(sim):
     async def hook(_, run):
@@ -77,7 +75,6 @@ async def test_a_line_goes_on_after_a_run_that_is_dropped_without_its_hook(sim):
 
 
 @Promise("a further run waits for the earlier ones, and they start in order")
-@pytest.mark.long
 @once
 async def test_a_hook_runs_again_if_the_store_fails_to_give_the_next_run(sim):
     async def hook(*_):
@@ -94,7 +91,6 @@ async def test_a_hook_runs_again_if_the_store_fails_to_give_the_next_run(sim):
 
 
 @Promise("a further run waits for the earlier ones, and they start in order")
-@pytest.mark.long
 @once
 async def test_a_line_rests_in_the_store_while_its_head_is_parked(sim):
     tills = await Tills(sim, first_waits).deploy()
@@ -107,7 +103,6 @@ async def test_a_line_rests_in_the_store_while_its_head_is_parked(sim):
     assert await tills.result() == 2
 
 
-@pytest.mark.long
 @once
 async def test_waiting_runs_take_no_place_on_a_full_host(sim):
     async def script(till, run, n):
@@ -129,7 +124,6 @@ async def test_waiting_runs_take_no_place_on_a_full_host(sim):
     assert max(running) == 2
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("has_tasks", [True, False])
 @once
 async def test_a_host_without_the_task_cancels_runs_and_keeps_the_rest(sim, has_tasks):
@@ -171,7 +165,6 @@ async def test_runs_that_have_lost_their_head_follow_the_next_one(sim):
     assert await tills.do() == [4, 1, 3, 5]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("how", ["cancel", "operator"])
 @once
 async def test_a_start_behind_a_failing_post_can_be_removed(sim, how):
@@ -190,7 +183,6 @@ async def test_a_start_behind_a_failing_post_can_be_removed(sim, how):
     assert await tills.do() == [9, 1][how == "operator" :]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("how", ["cancel", "operator"])
 @once
 async def test_a_held_start_can_be_removed_from_its_line(sim, how):

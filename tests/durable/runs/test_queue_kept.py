@@ -24,8 +24,6 @@ KEPT = Path(__file__).parent / "format1"
 SCHEMA = "kept_runs"
 OPEN = "select 1 from ck_task union all select 1 from ck_post"
 
-pytestmark = pytest.mark.long
-
 
 class Account(DurableEntity[list[str]], kind="account"):
     def __init__(self, release):

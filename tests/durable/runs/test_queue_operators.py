@@ -18,7 +18,6 @@ from tests.fronts.web.dashboard.pages import Page, follow
 from tests.operation.cli.conftest import cli, home, start_node  # noqa: F401
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("of", [None, "till", "till/b"])
 @pytest.mark.parametrize("limit", [1, 3, 4])
 @once
@@ -37,7 +36,6 @@ async def test_pages_list_each_run_once_and_in_order(sim, limit, of):
     assert {one["state"] for one in listed} == {"waiting"}
 
 
-@pytest.mark.long
 @once
 async def test_a_run_keeps_its_id_and_its_key_from_its_line_to_its_outcome(sim):
     async def script(till, run, n):
@@ -72,7 +70,6 @@ async def test_a_run_keeps_its_id_and_its_key_from_its_line_to_its_outcome(sim):
     assert [step["name"] for step in (await timeline(1))["steps"]] == ["check"]
 
 
-@pytest.mark.long
 @once
 async def test_the_dashboard_shows_waiting_runs_as_a_group_and_cancels_them(sim):
     compiled_templates()  # a thread would compile them, while virtual time runs on
@@ -108,7 +105,6 @@ class Renamed(DurableEntity[list[int]], kind="hook"):
         return 0
 
 
-@pytest.mark.long
 async def test_the_commands_count_each_run_once(store_url, start_node, cli):
     async with start_node("foo", store=store_url, entities=[Hook]) as node:
 

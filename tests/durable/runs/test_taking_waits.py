@@ -19,8 +19,6 @@ from tests.durable.tasks.saga_parts import (
 from tests.durable.tasks.sagas import Saga, events, on_both_loops, once
 from tests.promises import Promise
 
-pytestmark = [pytest.mark.long_cases, pytest.mark.full_cases]
-
 
 async def by_wait(branches, timeout=None):
     """Return the results that are there when the first is."""
@@ -49,7 +47,6 @@ async def check_nothing_is_lost(saga, taken, items, caplog):
 
 
 @Promise("as by popping a message, that change also takes effect once")
-@pytest.mark.long_cases
 @on_both_loops
 @pytest.mark.parametrize("latency", [0.001, 1.5])
 @once
@@ -107,7 +104,6 @@ async def sweep(sim, loop, compete, caplog):
 
 
 @Promise("that change also takes effect once")
-@pytest.mark.long
 @on_both_loops
 @pytest.mark.parametrize("rival", ["sleep", "timeout", "step", "failure"])
 @once
@@ -137,7 +133,6 @@ async def by_trio_sleep(function, seconds):
 
 
 @Promise("as by popping a message, that change also takes effect once")
-@pytest.mark.long
 @pytest.mark.parametrize(
     "form", [by_timeout, by_wait_for, by_wait_timeout, by_scope, by_trio_sleep]
 )
@@ -173,7 +168,6 @@ async def test_a_timer_of_the_loop_ends_a_loop_of_updates_between_two(sim, form)
 
 
 @Promise("that change also takes effect once")
-@pytest.mark.long
 @on_both_loops
 @pytest.mark.parametrize("latency", [0.001, 1.5])
 @once

@@ -36,7 +36,6 @@ async def finished(sim, script, loop, **options):
 @Promise("races and run.timeout take the same path as before")
 @Promise("Parking, which takes a waiting saga out of memory, changes no outcome")
 @Promise("Deadlines are stored, and never pass early by the store's clock")
-@pytest.mark.long
 @both
 @pytest.mark.parametrize("is_saga", [True, False])
 @pytest.mark.parametrize("is_late", [True, False])
@@ -70,7 +69,6 @@ async def test_a_block_parks_and_keeps_its_deadline(
 
 @Promise("races and run.timeout take the same path as before")
 @both
-@pytest.mark.full
 @simulated(seeds=range(2))
 async def test_each_start_takes_the_same_path_near_the_deadlines(sim, loop, caplog):
     """Nested blocks end within a few commits of their deadlines, or exactly at them."""
@@ -119,7 +117,6 @@ async def test_each_start_takes_the_same_path_near_the_deadlines(sim, loop, capl
 
 
 @Promise("no try or child begins in its block")
-@pytest.mark.long_cases
 @both
 @pytest.mark.parametrize(("outer", "inner"), [(1, 2), (2, 1), (0, 5), (5, -1)])
 @once
@@ -138,7 +135,6 @@ async def test_the_earlier_of_two_deadlines_ends_its_block(sim, loop, outer, inn
     assert ended.result == ("outer" if outer < inner else "inner")
 
 
-@pytest.mark.long_cases
 @both
 @pytest.mark.parametrize("error", [Rejected, TimeoutError, KeyError])
 @once
@@ -175,7 +171,6 @@ async def survive_a_group():
 
 
 @Promise("no try or child begins in its block")
-@pytest.mark.long_cases
 @pytest.mark.parametrize("way", ["alone", "group", "gather"])
 @once
 async def test_a_block_expires_after_a_task_group_has_failed_in_it(sim, way):
@@ -218,7 +213,6 @@ async def test_a_try_times_out_after_a_task_group_has_failed_in_it(sim):
     assert (await finished(sim, script, "asyncio")).outcome == "done"
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("cancel_at", [0.5, 1], ids=["earlier", "together"])
 @once
 async def test_the_timeout_of_a_try_hides_no_cancel(sim, cancel_at):
@@ -241,7 +235,6 @@ async def test_the_timeout_of_a_try_hides_no_cancel(sim, cancel_at):
 
 
 @Promise("the task's turns and steps stop")
-@pytest.mark.long_cases
 @both
 @pytest.mark.parametrize("by", ["cancel", "remove", "group"])
 @once
@@ -272,7 +265,6 @@ async def test_a_cancel_from_outside_is_no_timeout(sim, loop, by, caplog):
 
 
 @Promise("keep their meaning, even deprecated ones")
-@pytest.mark.long_cases
 @both
 @pytest.mark.parametrize("is_killed", [False, True])
 @once
@@ -294,7 +286,6 @@ async def test_no_request_ends_the_compensation_of_a_timeout(sim, loop, is_kille
     assert saga.calls == ["refund"]
 
 
-@pytest.mark.long_cases
 @both
 @pytest.mark.parametrize(
     ("mistake", "text"),
@@ -328,7 +319,6 @@ async def test_a_mistake_raises_before_the_block_runs(sim, loop, mistake, text):
 
 
 @Promise("races and run.timeout take the same path as before")
-@pytest.mark.long_cases
 @both
 @once
 async def test_the_simulator_restarts_a_saga_inside_a_block(sim, loop, caplog):
@@ -344,7 +334,6 @@ async def test_the_simulator_restarts_a_saga_inside_a_block(sim, loop, caplog):
     assert "skips it" in events(caplog, "task_stuck")[0].getMessage()
 
 
-@pytest.mark.long_cases
 @both
 @pytest.mark.parametrize("is_saga", [True, False])
 @once
@@ -359,7 +348,6 @@ async def test_a_timer_of_the_loop_warns_only_in_a_saga(sim, loop, is_saga, capl
     assert ["run.timeout" in text for text in texts] == [True] * is_saga
 
 
-@pytest.mark.long_cases
 @both
 @once
 async def test_no_correct_use_of_time_warns(sim, loop, caplog):
@@ -390,7 +378,6 @@ async def test_no_correct_use_of_time_warns(sim, loop, caplog):
     assert not events(caplog, "timer_not_stored")
 
 
-@pytest.mark.long
 @both
 @pytest.mark.parametrize("where", ["in the block", "in time", "late"])
 @once
@@ -432,7 +419,6 @@ async def test_a_deploy_replaces_the_timer_of_a_running_saga(sim, loop, where):
     assert saga.calls == ["ship", "thanks" if where == "in time" else "sorry"]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("is_replaced", [False, True])
 @once
 async def test_a_shielded_step_stays_late_only_under_its_first_timer(sim, is_replaced):

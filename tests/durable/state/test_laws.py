@@ -4,7 +4,6 @@ import json
 from contextlib import suppress
 from typing import Any
 
-import pytest
 from hypothesis import given, strategies as st
 
 from clusterkit.errors import DecodeError, EncodeError
@@ -13,7 +12,6 @@ from tests.durable.state.drawn_types import JSON, KINDS, TEXTS, any_speed
 from tests.durable.state.rows import assert_comes_back, loaded, saved
 
 
-@pytest.mark.long
 @any_speed
 @given(KINDS, st.data())
 def test_a_value_of_the_declared_type_loads_equal(kind, data):
@@ -27,7 +25,6 @@ def test_a_value_of_the_declared_type_loads_equal(kind, data):
             assert type(back) is type(value)
 
 
-@pytest.mark.long
 @any_speed
 @given(KINDS, KINDS.flatmap(lambda kind: kind.values))
 def test_any_value_is_refused_or_loads_equal(kind, value):
@@ -38,7 +35,6 @@ def test_any_value_is_refused_or_loads_equal(kind, value):
     assert_comes_back(kind.annotation, value)
 
 
-@pytest.mark.long
 @any_speed
 @given(KINDS, JSON)
 def test_any_row_is_refused_or_loads_what_can_be_saved(kind, stored):

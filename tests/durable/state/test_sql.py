@@ -40,7 +40,6 @@ def test_sqlite_reads_a_row(row):
         assert [database.execute(query, (row, n)).fetchone()[0] for n in NAMES] == SHOWN
 
 
-@pytest.mark.long
 def test_postgres_reads_a_row(row, postgres):
     query = "select convert_from(%s, 'UTF8')::jsonb -> 'state' ->> %s::text"
     with postgres.connect() as database:

@@ -66,7 +66,6 @@ class Message:
     parts: Sequence[SearchResult | Result | File] = field(default_factory=list)
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     "part",
     [

@@ -341,7 +341,6 @@ def test_an_undo_keeps_an_unchanged_object_and_replaces_a_broken_one():
     assert state.value == Wallet(5)
 
 
-@pytest.mark.long
 def test_a_state_of_ten_megabytes_works_and_a_larger_one_meets_the_limit():
     state = loaded(bytes, "")
     state.value = bytes(10 * 2**20)

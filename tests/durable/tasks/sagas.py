@@ -14,9 +14,7 @@ from clusterkit.store.tasks.step_rows import parse_id, parse_step
 from clusterkit.testing import simulated
 
 once = simulated(seeds=[0])
-on_both_loops = pytest.mark.parametrize(
-    "loop", [pytest.param("trio", marks=pytest.mark.long), "asyncio"]
-)
+on_both_loops = pytest.mark.parametrize("loop", ["trio", "asyncio"])
 
 STORE = "app.db"
 IDLE = 4

@@ -36,7 +36,6 @@ async def cancel(node, entity):
     await TasksCommand(node, node._runtime, TOOL, values).run()
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("cls", [Bare, Renamed])
 @pytest.mark.parametrize("deletes", [False, True])
 @once
@@ -68,7 +67,6 @@ async def test_the_end_of_an_unknown_task_reaches_its_relatives(sim, cls, delete
     assert not family.store.execute("select 1 from ck_reminder")
 
 
-@pytest.mark.long
 async def test_a_cancelled_unknown_task_replaces_the_earlier_result(store_url):
     cls = Family(None, nap, "trio").job_cls
     async with node_with(store_url, entities=[cls]) as node:
@@ -97,7 +95,6 @@ async def failing_start(sim):
     return family, family.node, post
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("is_cancelled", [False, True])
 @once
 async def test_a_start_that_keeps_failing_is_dropped_by_its_id(sim, is_cancelled):
@@ -115,7 +112,6 @@ async def test_a_start_that_keeps_failing_is_dropped_by_its_id(sim, is_cancelled
         await posts(node, action="drop", id=post["id"])
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("conflicts", [False, True])
 @once
 async def test_a_drop_outlasts_a_try_that_has_read_the_post(sim, conflicts):
@@ -136,7 +132,6 @@ async def test_a_drop_outlasts_a_try_that_has_read_the_post(sim, conflicts):
         assert "dropped" in str((await family.end(within=100)).error)
 
 
-@pytest.mark.long
 @once
 async def test_the_outcome_of_a_child_cannot_be_dropped(sim):
     async def job(_, run, number):

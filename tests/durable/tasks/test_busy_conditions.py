@@ -11,7 +11,6 @@ from tests.promises import Promise
 
 
 @Promise("a post that was sent before the deadline wins")
-@pytest.mark.long_cases
 @on_both_loops
 @pytest.mark.parametrize("rival", ["deadline", "message"])
 @pytest.mark.parametrize("consumes", [False, True])

@@ -15,7 +15,6 @@ from tests.waiting import eventually
 
 
 @Promise("A parent's end cancels its open children")
-@pytest.mark.long
 @on_both_loops
 @pytest.mark.parametrize("how", ["cancel", "remove", "operator"])
 @once
@@ -52,7 +51,6 @@ async def test_a_failed_child_ends_the_siblings_that_gather_leaves(sim):
 
 
 @Promise("A parent's end cancels its open children")
-@pytest.mark.long
 @pytest.mark.parametrize("seconds", [0, 1e-6, 0.002, 1])
 @once
 async def test_a_timeout_cancels_the_child_even_during_its_start(sim, seconds):
@@ -71,7 +69,6 @@ async def test_a_timeout_cancels_the_child_even_during_its_start(sim, seconds):
 
 
 @Promise("races and run.timeout take the same path as before")
-@pytest.mark.long
 @once
 async def test_a_race_with_a_sleep_parks_and_keeps_its_winner(sim):
     async def script(entity, run):
@@ -91,7 +88,6 @@ async def test_a_race_with_a_sleep_parks_and_keeps_its_winner(sim):
 
 
 @Promise("each waiting caller gets its result")
-@pytest.mark.long
 @once
 async def test_a_second_run_gets_no_outcome_of_the_first(sim):
     family = Family(lambda *at: family.child(*at, 10), nap)
@@ -107,7 +103,6 @@ async def test_a_second_run_gets_no_outcome_of_the_first(sim):
 
 
 @Promise("each waiting caller gets its result")
-@pytest.mark.long_cases
 @pytest.mark.parametrize("how", ["cancel", "remove"])
 @once
 async def test_a_cancelled_or_deleted_child_fails_its_step(sim, how):
@@ -119,7 +114,6 @@ async def test_a_cancelled_or_deleted_child_fails_its_step(sim, how):
 
 
 @Promise("each waiting caller gets its result")
-@pytest.mark.long
 @once
 async def test_a_child_that_is_dropped_fails_its_step(sim):
     family = Family(lambda *at: family.child(*at, 1), is_saga=False)
@@ -130,7 +124,6 @@ async def test_a_child_that_is_dropped_fails_its_step(sim):
     assert "is dropped: it gave up, and then its hook has crashed" in str(error)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("erased", [("order", "k"), ("job", "10")])
 @once
 async def test_a_key_that_the_store_deletes_tells_nobody_and_stays_deleted(sim, erased):
@@ -169,7 +162,6 @@ async def test_a_held_loop_does_not_make_a_cancelled_child_overdue(sim, caplog):
 
 
 @Promise("A parent's end cancels its open children")
-@pytest.mark.long_cases
 @pytest.mark.parametrize("erased", ["order", "job"])
 @pytest.mark.parametrize("when", ["posted", "running", "parked"])
 @once
@@ -195,7 +187,6 @@ async def test_an_erasure_cancels_children_and_tells_parents(sim, erased, when):
     )
 
 
-@pytest.mark.long
 @once
 async def test_an_erasure_posts_nothing_to_its_own_key(sim):
     async def job(entity, run, number):
@@ -233,7 +224,6 @@ async def test_an_erasure_reads_a_longer_post_and_skips_a_damaged_one(sim):
 
 
 @Promise("A parent's end cancels its open children")
-@pytest.mark.long
 @once
 async def test_an_erasure_cancels_only_open_children_whatever_their_keys(sim):
     async def script(entity, run):
@@ -248,7 +238,6 @@ async def test_an_erasure_cancels_only_open_children_whatever_their_keys(sim):
     assert family.store.execute("select kind, key from ck_post") == [("job", "a/b/c")]
 
 
-@pytest.mark.long
 @once
 async def test_the_late_outcome_of_a_cancelled_child_wakes_no_parent(sim):
     async def script(entity, run):

@@ -3,7 +3,6 @@
 import asyncio  # noqa: TID251
 from functools import partial
 
-import pytest
 import trio
 
 from clusterkit.sagas.concurrency import cancelled_steps
@@ -34,7 +33,6 @@ async def deployed(sim, script, **options):
     return saga
 
 
-@pytest.mark.long
 @once
 async def test_they_are_overdue_after_a_minute_until_a_start_cancels_them(sim, caplog):
     async def script(step, run):
@@ -55,7 +53,6 @@ async def test_they_are_overdue_after_a_minute_until_a_start_cancels_them(sim, c
     assert noted(saga, "cancelled") == {"a": 2, "b": 2}
 
 
-@pytest.mark.long
 @once
 async def test_the_minute_begins_anew_if_a_later_step_finds_a_timer(sim):
     async def script(step, _):
@@ -72,7 +69,6 @@ async def test_the_minute_begins_anew_if_a_later_step_finds_a_timer(sim):
     assert sorted(saga.calls) == ["a", "b"]
 
 
-@pytest.mark.long
 @once
 async def test_a_timer_with_another_purpose_does_not_hold_it_for_ever(sim, monkeypatch):
     monkeypatch.setattr(cancelled_steps, "OVERDUE_AFTER", 2)

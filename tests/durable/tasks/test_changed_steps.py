@@ -31,7 +31,6 @@ async def test_an_open_step_of_another_verb_leaves_no_deadline(sim):
     assert (await saga.end(within=3)).outcome == "done"
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("value", "function", "error"),
     [

@@ -30,7 +30,6 @@ async def until_paid(payroll):
 
 @Promise("message_id is the same in each run of one message, step, update or hook")
 @Promise("no other message, step, update or hook has that id")
-@pytest.mark.long
 async def test_a_restored_saga_starts_its_children_with_the_same_ids(
     store_url, tmp_path, monkeypatch
 ):
@@ -61,8 +60,6 @@ async def test_a_restored_saga_starts_its_children_with_the_same_ids(
         assert first == restored != next_run
 
 
-@pytest.mark.full
-@pytest.mark.release
 @pytest.mark.parametrize("way", ["upgrade", "rollback"])
 @pytest.mark.parametrize("other", ["release_without_names", "release_without_undos"])
 async def test_a_child_keeps_its_ids_on_the_other_release(

@@ -33,7 +33,6 @@ WAITS = {wait.__name__: wait for wait in (sleep, until, timeout)}
 
 
 @Promise("Deadlines are stored, and never pass early by the store's clock")
-@pytest.mark.long_cases
 @pytest.mark.parametrize("wait", WAITS.values())
 @pytest.mark.parametrize(
     ("where", "is_dated"),
@@ -76,7 +75,6 @@ async def test_a_deadline_passes_at_its_time(sim, wait, where, is_dated):
 @Promise(
     "After run.timeout expires, no try or child begins in its block, unless you shield it from cancellation"
 )
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("verb", "undo"), [("step", False), ("update", False), ("step", True)]
 )
@@ -100,7 +98,6 @@ async def test_a_try_begins_only_until_the_deadline_of_its_block(
 
 
 @Promise("Deadlines are stored, and never pass early by the store's clock")
-@pytest.mark.long
 async def test_no_deadline_passes_early_on_postgres(postgres_url, monkeypatch):
     """The parked tasks get near deadlines by SQL, and wake before them."""
     monkeypatch.setattr("clusterkit.sagas.waits.waiting_verbs.SETTLED", 0.01)

@@ -66,7 +66,6 @@ async def ends_quietly(saga, caplog):
     return run
 
 
-@pytest.mark.long_cases
 @on_both_loops
 @pytest.mark.parametrize(("is_saga", "seen"), [(True, "node"), (False, "starter")])
 @once
@@ -87,7 +86,6 @@ async def test_a_saga_has_the_context_of_its_node(sim, loop, is_saga, seen):
     assert {*saga.calls} == {(seen, clusterkit.now().year)}
 
 
-@pytest.mark.long_cases
 @on_both_loops
 @pytest.mark.parametrize("verb", ["step", "update"])
 @pytest.mark.parametrize(("is_saga", "sizes"), [(True, [1, 1, 0]), (False, [1, 2, 2])])
@@ -169,7 +167,6 @@ async def test_restarts_have_a_bound(sim, monkeypatch):
     assert len(saga.attempts) == 4
 
 
-@pytest.mark.long_cases
 @on_both_loops
 @pytest.mark.parametrize("case", ["timer", "slept", "open step"])
 @once
@@ -195,12 +192,9 @@ async def test_no_restart_loses_work_or_time(sim, loop, case, caplog):
 
 @Promise("and so does a replay that diverges from the stored steps")
 @Promise("A stuck saga keeps its steps, is listed, and goes on after a fix")
-@pytest.mark.long
 @on_both_loops
 @pytest.mark.parametrize("case", ["name", "argument", "return", "reject", "branches"])
-@pytest.mark.parametrize(
-    "mend", ["path", pytest.param("retry", marks=pytest.mark.long)]
-)
+@pytest.mark.parametrize("mend", ["path", "retry"])
 @once
 async def test_a_diverged_saga_is_stuck_until_mended(sim, loop, case, mend, caplog):
     drawn = [0]
@@ -241,7 +235,6 @@ async def test_a_diverged_saga_is_stuck_until_mended(sim, loop, case, mend, capl
 
 
 @Promise("goes on after a fix that replays them")
-@pytest.mark.long
 @once
 async def test_a_deploy_may_change_a_saga_that_is_back_on_its_path(sim, caplog):
     async def script(order, run):
@@ -257,7 +250,6 @@ async def test_a_deploy_may_change_a_saga_that_is_back_on_its_path(sim, caplog):
     await ends_quietly(saga, caplog)
 
 
-@pytest.mark.long
 @on_both_loops
 @once
 async def test_a_deploy_is_no_divergence(sim, loop, caplog):
@@ -364,7 +356,6 @@ async def test_a_simulation_finds_a_random_name_in_a_branch(sim, loop, caplog):
     assert saga.calls == ["pay"]
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("wrap", [Facts, lambda id_: [Model(id=Line({1: str(id_)}))]])
 @once
 async def test_a_simulation_finds_a_random_field(sim, wrap, caplog):
@@ -376,7 +367,6 @@ async def test_a_simulation_finds_a_random_field(sim, wrap, caplog):
 
 
 @Promise("A bug between steps makes a saga stuck")
-@pytest.mark.long
 @on_both_loops
 @pytest.mark.parametrize("is_branch", [False, True])
 @pytest.mark.parametrize("bug", ["name", "method", "key"])
@@ -411,7 +401,6 @@ async def test_a_bug_never_leads_to_both_paths(sim, loop, is_branch, bug, caplog
     await saga.end()
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("limit", [2, 100])
 def test_a_failed_simulation_names_the_tasks_that_cannot_go_on(limit):
     async def script(_, run):
@@ -450,7 +439,6 @@ def test_a_saga_may_handle_its_own_errors_and_run_in_a_handler(caplog):
         simulate(main, seed=0)
 
 
-@pytest.mark.long
 @on_both_loops
 @once
 async def test_a_plain_task_logs_a_divergence_and_goes_on(sim, loop, caplog):
@@ -480,7 +468,6 @@ async def test_a_secret_argument_cannot_be_guessed_from_the_store(sim, caplog):
     await stuck_message(saga, caplog)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("run_in", ["loop", "thread"])
 @pytest.mark.parametrize("library", ["asyncio", "uvloop"])
 def test_the_rules_hold_on_a_real_node(library, run_in, tmp_path, caplog):
@@ -535,7 +522,6 @@ async def test_a_task_that_returns_at_a_cancel_has_skipped_no_step(sim, caplog):
     assert not events(caplog, "task_diverged")
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("skipped", "named"),
     [("a", "a"), ("ab", "a"), ("b", None), ("bc", None), ("c", "c")],
@@ -615,7 +601,6 @@ async def test_only_a_saga_begins_no_step_for_a_misspelled_name(sim, is_saga):
     assert saga.calls == ([] if is_saga else ["undo"])
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize(("outside", "starts"), [(0.08, 3), (0.12, 1)])
 @once
 async def test_a_restart_repeats_at_most_100_ms(sim, outside, starts):

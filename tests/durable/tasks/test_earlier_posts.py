@@ -148,8 +148,6 @@ class Shop:
 
 
 @Promise("a post that was sent before the deadline wins")
-@pytest.mark.long
-@pytest.mark.full_cases
 @on_both_loops
 @pytest.mark.parametrize("form", FORMS)
 @simulated(seeds=range(2))
@@ -180,8 +178,6 @@ async def test_what_is_posted_in_time_wins_after_any_outage(sim, form, loop):
 
 
 @Promise("a post that was sent before the deadline wins")
-@pytest.mark.long
-@pytest.mark.full_cases
 @pytest.mark.parametrize("idle", [2, 120])
 @pytest.mark.parametrize("form", ["timeout", "sleep first", "child"])
 @once
@@ -201,7 +197,6 @@ async def test_a_failing_post_holds_it_until_the_rollback(sim, caplog, form, idl
 
 
 @Promise("a post that was sent before the deadline wins")
-@pytest.mark.long
 @once
 async def test_a_later_post_that_fails_too_does_not_hide_it(sim):
     shop = Shop("timeout", "trio", deadline=3)
@@ -219,7 +214,6 @@ async def test_a_later_post_that_fails_too_does_not_hide_it(sim):
 
 
 @Promise("a post that was sent before the deadline wins")
-@pytest.mark.long
 @once
 async def test_a_condition_behind_a_slow_handler_wins_on_a_busy_host(sim, monkeypatch):
     def submit_later(lane, *args, submit=WakeUpLane.submit):
@@ -242,7 +236,6 @@ async def test_a_condition_behind_a_slow_handler_wins_on_a_busy_host(sim, monkey
 
 
 @Promise("a post that was sent before the deadline wins")
-@pytest.mark.long
 @pytest.mark.parametrize("form", ["timeout", "sleep first", "block"])
 @pytest.mark.parametrize(("sent", "end"), [(-0.1, "confirmed"), (0.1, "late")])
 @once
@@ -264,7 +257,6 @@ async def test_a_post_of_the_last_moment_wins(sim, form, sent, end):
 
 
 @Promise("a post that was sent before the deadline wins")
-@pytest.mark.long
 @once
 async def test_a_new_wait_whose_time_is_over_sees_an_earlier_post(sim):
     shop = Shop("absolute")
@@ -278,8 +270,6 @@ async def test_a_new_wait_whose_time_is_over_sees_an_earlier_post(sim):
     assert await shop.ended() == {"k": "confirmed"}
 
 
-@pytest.mark.long_cases
-@pytest.mark.full_cases
 @pytest.mark.parametrize("case", ["set aside", "later", "alone", "poll"])
 @once
 async def test_other_posts_and_other_waits_hold_nothing(sim, case):
@@ -301,7 +291,6 @@ async def test_other_posts_and_other_waits_hold_nothing(sim, case):
 
 
 @Promise("races and run.timeout take the same path as before")
-@pytest.mark.long
 @once
 async def test_postponed_deadlines_keep_their_order(sim):
     shop = Shop("two sleeps")
@@ -316,7 +305,6 @@ async def test_postponed_deadlines_keep_their_order(sim):
 
 
 @Promise("a post that was sent before the deadline wins")
-@pytest.mark.long
 @once
 async def test_it_is_parked_behind_a_held_post_until_that_is_dropped(sim):
     shop, store = Shop("timeout", idle=2), sim.store(STORE)
@@ -339,7 +327,6 @@ async def test_it_is_parked_behind_a_held_post_until_that_is_dropped(sim):
 
 
 @Promise("a post that was sent before the deadline wins")
-@pytest.mark.long
 @once
 async def test_a_read_that_fails_is_logged_and_repeated(sim, caplog):
     shop, store = Shop("timeout"), sim.store(STORE)
@@ -354,7 +341,6 @@ async def test_a_read_that_fails_is_logged_and_repeated(sim, caplog):
 
 
 @Promise("a post that was sent before the deadline wins")
-@pytest.mark.long
 @once
 async def test_a_post_from_a_transaction_counts(sim):
     shop, store = Shop("timeout"), sim.store(STORE)
@@ -375,7 +361,6 @@ async def test_a_post_from_a_transaction_counts(sim):
 
 
 @Promise("a post that was sent before the deadline wins")
-@pytest.mark.full
 async def test_a_failing_post_holds_it_in_each_store(store_url):
     shop = Shop("timeout", "trio", deadline=0.5)
     shop.error = NameError()
@@ -392,7 +377,6 @@ async def test_a_failing_post_holds_it_in_each_store(store_url):
 
 
 @Promise("a post that was sent before the deadline wins")
-@pytest.mark.long
 @once
 async def test_a_stored_condition_that_begins_slowly_looks_first(sim, monkeypatch):
     async def enter_late(order, name, enter=StepOrder.enter, **options):

@@ -63,7 +63,6 @@ async def test_a_task_that_has_caught_a_failure_ends_without_a_cycle(sim, loop):
     assert run() is None
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("has_time", [True, False])
 @once
 async def test_a_shutdown_stops_few_sagas_at_once_while_it_has_time(
@@ -92,7 +91,6 @@ async def test_a_shutdown_stops_few_sagas_at_once_while_it_has_time(
     ]
 
 
-@pytest.mark.long_cases
 @on_both_loops
 @pytest.mark.parametrize("rest", [None, 0.1, 3600], ids=["no saga", "ended", "parked"])
 @once

@@ -7,8 +7,6 @@ from clusterkit.testing import simulate
 from .host_world import HostWorld
 
 
-@pytest.mark.full
-@pytest.mark.release
 @pytest.mark.parametrize("mesh", ["full", "partial"])
 def test_only_crashes_and_lost_hosts_use_up_attempts(sim_seed, mesh):
     async def main(sim):

@@ -112,7 +112,6 @@ async def check_both_edges(node, cls, seconds, skip):
 
 
 @Promise("The outcome and result of a task that is done stay for its keep")
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("loop", "keep", "days"),
     [
@@ -129,7 +128,6 @@ async def test_each_form_of_run_stays_for_its_keep(sim, loop, keep, days):
 
 
 @Promise("The outcome and result of a task that is done stay for its keep")
-@pytest.mark.long
 async def test_each_form_of_run_stays_for_its_keep_in_a_real_store(store_url):
     async def skip(seconds):
         older = f"update ck_task_outcome set expires = expires - {seconds * 10**6}"
@@ -140,7 +138,6 @@ async def test_each_form_of_run_stays_for_its_keep_in_a_real_store(store_url):
         await check_both_edges(node, cls, 30 * DAY, skip)
 
 
-@pytest.mark.long
 async def test_an_erasure_removes_kept_outcomes_and_a_deletion_does_not(store_url):
     async with node_with(store_url, entities=[cls := mail_class(WEEK)]) as node:
         await run_each_form(node, cls)
@@ -152,7 +149,6 @@ async def test_an_erasure_removes_kept_outcomes_and_a_deletion_does_not(store_ur
         assert await left_by_sweep(node) == []
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("parent", "left"), [("campaign", {}), ("brief_campaign", {"child": 1})]
 )
@@ -168,7 +164,6 @@ async def test_a_late_erasure_finds_children_by_the_parents_outcome(sim, parent,
     assert await left_by_sweep(await later(sim, 23 * DAY + MARGIN)) == []
 
 
-@pytest.mark.long
 @on_both_loops
 @once
 async def test_a_later_failure_replaces_it_and_stays_for_30_days(sim, loop):
@@ -182,7 +177,6 @@ async def test_a_later_failure_replaces_it_and_stays_for_30_days(sim, loop):
     assert await left_by_sweep(await later(sim, 2 * MARGIN)) == []
 
 
-@pytest.mark.long
 @once
 async def test_a_refused_post_raises_and_leaves_an_old_result(sim):
     cls, guard = mail_class(30 * DAY), Guard()
@@ -196,7 +190,6 @@ async def test_a_refused_post_raises_and_leaves_an_old_result(sim):
     assert await mail.within(0).result(cls.send) == "sent"
 
 
-@pytest.mark.long
 @once
 async def test_the_dashboard_shows_last_weeks_mail(sim):
     compiled_templates()

@@ -134,7 +134,6 @@ async def test_a_kept_file_works(sqlite_url):
 
 
 @Promise("Stored data of every release opens")
-@pytest.mark.long
 async def test_a_kept_dump_works(postgres):
     postgres.execute("drop schema if exists kept_sagas cascade")
     postgres.execute((KEPT / "postgres.sql").read_text(encoding="utf-8"))

@@ -14,7 +14,6 @@ ERROR, OTHER, BUG = ConnectionError, KeyError, NameError
 @Promise(
     "A failing step is retried until Rejected, or until errors in fails_on (by default, all but sure bugs) use up its tries"
 )
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("options", "errors", "end"),
     [
@@ -47,7 +46,6 @@ async def test_a_step_ends_with_its_last_try(sim, options, errors, end):
 
 @Promise("and again after a crash or a move, with a higher attempt")
 @Promise("Only crashes and lost hosts use up attempts; it gives up after the last")
-@pytest.mark.long
 @pytest.mark.parametrize("deaths", [4, 5])
 @once
 async def test_a_task_has_five_attempts(sim, deaths):

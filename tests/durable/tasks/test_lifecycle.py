@@ -42,7 +42,6 @@ def walks(without=()):
             yield attempts, before, event, status
 
 
-@pytest.mark.long
 def test_a_task_takes_exactly_the_documented_edges():
     taken = {}
     for _, before, _, after in walks():
@@ -51,7 +50,6 @@ def test_a_task_takes_exactly_the_documented_edges():
     assert taken == EDGES
 
 
-@pytest.mark.long
 def test_each_other_event_is_refused():
     for status in {after for *_, after in walks()}:
         refused = [event for event in TaskEvent if not allows(status, event)]
@@ -61,7 +59,6 @@ def test_each_other_event_is_refused():
                 transition(status, event, ATTEMPTS)
 
 
-@pytest.mark.long
 def test_at_most_one_attempt_is_open_and_no_count_is_negative():
     for _, before, event, after in walks():
         assert after.unfinished - after.deaths == after.is_open
@@ -70,14 +67,12 @@ def test_at_most_one_attempt_is_open_and_no_count_is_negative():
             assert event is TaskEvent.OPEN
 
 
-@pytest.mark.long
 def test_only_deaths_and_crashes_use_up_attempts():
     for _, _, event, after in walks(without=(TaskEvent.LOAD, TaskEvent.CRASH)):
         assert after.stored_state != GAVE_UP
         assert (after.state is State.ENDED) == (event is TaskEvent.END)
 
 
-@pytest.mark.long
 def test_a_bug_neither_uses_up_nor_restores_an_attempt():
     for attempts, before, event, after in walks():
         if event is TaskEvent.STICK:
@@ -89,7 +84,6 @@ def test_a_bug_neither_uses_up_nor_restores_an_attempt():
             assert not woken.pause(Random(0))
 
 
-@pytest.mark.long
 def test_a_task_that_kills_each_host_ends():
     for attempts, first in {(attempts, after) for attempts, *_, after in walks()}:
         status = first
@@ -100,7 +94,6 @@ def test_a_task_that_kills_each_host_ends():
         assert status.state is State.ENDED, first
 
 
-@pytest.mark.long
 def test_a_reload_refunds_the_open_attempt_and_no_earlier_one():
     deaths = {
         (before.deaths, after.deaths)

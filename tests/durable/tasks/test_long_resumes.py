@@ -13,7 +13,6 @@ from .sagas import Saga, on_both_loops, once
 STEPS = 12
 
 
-@pytest.mark.long_cases
 @on_both_loops
 @pytest.mark.parametrize("verb", ["step", "sleep"])
 @once
@@ -46,7 +45,6 @@ async def test_other_tasks_run_while_it_skips(sim, monkeypatch, loop, verb):
 
 
 @Promise("races and run.timeout take the same path as before")
-@pytest.mark.long
 @once
 async def test_a_loser_does_not_run_while_the_winner_skips(sim, monkeypatch):
     monkeypatch.setattr(step_order, "SLICE", 1)

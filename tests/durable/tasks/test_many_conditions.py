@@ -78,7 +78,6 @@ async def test_false_conditions_share_a_turn_that_needs_no_store(
     assert (len(gated), len(undos)) == (1, 1)
 
 
-@pytest.mark.long
 @once
 async def test_they_need_no_store_when_their_task_starts_again(sim, monkeypatch):
     saga = await waiting(sim, reads)
@@ -90,7 +89,6 @@ async def test_they_need_no_store_when_their_task_starts_again(sim, monkeypatch)
     assert len(gated) < WAITS / 3
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("condition", [reads, takes_its_own, takes_any])
 @once
 async def test_waits_that_end_one_by_one_take_few_turns(sim, condition, monkeypatch):
@@ -103,7 +101,6 @@ async def test_waits_that_end_one_by_one_take_few_turns(sim, condition, monkeypa
 
 
 @Promise("that change also takes effect once")
-@pytest.mark.long_cases
 @pytest.mark.parametrize("writers", [{0}, {3, 4, 17}, set(range(0, WAITS, 2))])
 @pytest.mark.parametrize("change", ["hides", "feigns", "logs"])
 @once
@@ -133,7 +130,6 @@ async def test_an_error_is_stored_and_a_false_value_clears_it(sim):
         assert [n for n, step in saga.steps().items() if step.is_failing] == [failing]
 
 
-@pytest.mark.long
 @once
 async def test_a_coroutine_is_awaited_by_its_task(sim):
     async def condition(order, n):

@@ -72,7 +72,6 @@ class Payroll(Family):
 
 
 @Promise("so does a replay that diverges from the stored steps")
-@pytest.mark.long
 @on_both_loops
 @pytest.mark.parametrize("form", FORMS)
 @simulated(seeds=range(3))
@@ -90,7 +89,6 @@ async def test_no_order_pays_twice_or_ends_with_a_payee_left(sim, form, loop):
 
 
 @Promise("so does a replay that diverges from the stored steps")
-@pytest.mark.long
 @pytest.mark.parametrize("form", NUMBERED)
 @simulated(seeds=range(3))
 async def test_an_index_among_the_arguments_hides_no_move(sim, form):
@@ -104,7 +102,6 @@ async def test_an_index_among_the_arguments_hides_no_move(sim, form):
     assert bool(payroll.ends) == ({*first[:limit]} == {*second[:limit]})
 
 
-@pytest.mark.long
 @once
 async def test_a_deploy_may_change_the_items_of_numbered_steps(sim):
     payroll = Payroll("index", "asyncio", [101, 102, 103], 2)
@@ -114,7 +111,6 @@ async def test_a_deploy_may_change_the_items_of_numbered_steps(sim):
 
 
 @Promise("and so does a replay that diverges from the stored steps")
-@pytest.mark.long
 @pytest.mark.parametrize("mend", ["order", "retry"])
 @once
 async def test_it_is_stuck_until_the_order_returns_or_an_operator_accepts(
@@ -144,7 +140,6 @@ async def test_a_plain_task_logs_it_and_goes_on(sim, caplog):
     assert len(events(caplog, "task_diverged")) == 1
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("change", ["constant", "secret"])
 @once
 async def test_other_arguments_alone_are_no_divergence(sim, change):

@@ -14,7 +14,6 @@ from .sagas import Saga, events, once
 
 
 @Promise("races and run.timeout take the same path as before")
-@pytest.mark.long
 @pytest.mark.parametrize("killed_at", [6, 9], ids=["in the refund", "after it"])
 @pytest.mark.parametrize("limit", [by_timeout, by_wait_for, by_scope])
 @once
@@ -37,7 +36,6 @@ async def test_an_inner_timeout_does_not_overtake_the_outer_one(sim, limit, kill
     assert saga.calls == ["pack", "refund"]
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("outer", [None, 100])
 @pytest.mark.parametrize("limit", [by_timeout, by_scope])
 @once
@@ -61,7 +59,6 @@ async def test_a_deploy_may_add_a_step_after_a_timeout(sim, limit, outer):
 
 
 @Promise("races and run.timeout take the same path as before")
-@pytest.mark.long
 @pytest.mark.parametrize("limit", [by_wait_for, by_timeout, by_scope])
 @once
 async def test_no_fallback_of_nested_timeouts_overtakes_the_outermost(sim, limit):
@@ -88,7 +85,6 @@ async def test_no_fallback_of_nested_timeouts_overtakes_the_outermost(sim, limit
 
 
 @Promise("races and run.timeout take the same path as before")
-@pytest.mark.long
 @once
 async def test_a_timer_that_cancels_nothing_wins_against_several_steps(sim):
     async def deliver(run):
@@ -106,7 +102,6 @@ async def test_a_timer_that_cancels_nothing_wins_against_several_steps(sim):
     assert len(saga.attempts) > 1
 
 
-@pytest.mark.long
 @once
 async def test_a_divergence_beside_a_timer_names_the_remedy(sim, caplog):
     async def deliver(run):
@@ -127,7 +122,6 @@ async def test_a_divergence_beside_a_timer_names_the_remedy(sim, caplog):
     assert saga.calls == ["pack", "apologize"]
 
 
-@pytest.mark.long
 @once
 async def test_a_wait_for_a_step_that_a_deploy_has_removed_trips_no_timeout(sim):
     async def deliver(run):
@@ -148,7 +142,6 @@ async def test_a_wait_for_a_step_that_a_deploy_has_removed_trips_no_timeout(sim)
 
 
 @Promise("races and run.timeout take the same path as before")
-@pytest.mark.long
 @pytest.mark.parametrize("limit", [by_timeout, by_scope])
 @once
 async def test_no_branch_begins_a_step_that_a_timeout_has_ruled_out(sim, limit):
@@ -174,7 +167,6 @@ async def test_no_branch_begins_a_step_that_a_timeout_has_ruled_out(sim, limit):
     assert saga.calls == ["pack", "refund"]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("limit", "seconds", "waits"),
     [(by_timeout, 100, 3), (by_scope, 100, 3), (by_timeout, None, 0)],
@@ -207,7 +199,6 @@ async def test_a_step_awaits_a_longer_timeout_only_for_the_former_time(
     assert waits <= saga.calls[2] < waits + (1.1 if waits else 0.1)
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("timer", "longest", "waits"),
     [("outer", 9, 3), ("inner", 9, 2), ("outer", 0.5, 0.5), (None, 9, 0)],
@@ -241,7 +232,6 @@ async def test_an_outcome_awaits_a_removed_step_for_the_time_that_its_timer_has_
     assert (await saga.end()).result == pytest.approx(waits, abs=0.1)
 
 
-@pytest.mark.long
 @once
 async def test_each_outcome_waits_only_for_the_timers_before_it(sim):
     async def script(_, run):
@@ -267,7 +257,7 @@ async def test_each_outcome_waits_only_for_the_timers_before_it(sim):
 
 @Promise("races and run.timeout take the same path as before")
 @pytest.mark.parametrize("has_sibling", [False, True])
-@pytest.mark.parametrize("outer", [100, pytest.param(None, marks=pytest.mark.long)])
+@pytest.mark.parametrize("outer", [100, None])
 @once
 async def test_no_branch_trips_its_timeout_to_await_another(sim, has_sibling, outer):
     async def deliver(run):

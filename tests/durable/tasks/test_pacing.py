@@ -51,9 +51,8 @@ async def begin_many(saga, sim):
         await saga.call("begin", key=str(number))
 
 
-@pytest.mark.long
 @on_both_loops
-@pytest.mark.parametrize("seconds", [2, pytest.param(20, marks=pytest.mark.long)])
+@pytest.mark.parametrize("seconds", [2, 20])
 @pytest.mark.parametrize("verb", ["sleep", "until", "retry"])
 @once
 async def test_a_common_time_is_paced_and_hung_steps_block_none(
@@ -79,7 +78,6 @@ async def test_a_common_time_is_paced_and_hung_steps_block_none(
     assert_paced(times)
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("is_one_entity", [False, True])
 @pytest.mark.parametrize("is_stuck", [False, True])
 @once
@@ -107,7 +105,6 @@ async def test_the_starts_after_a_deploy_are_paced(sim, is_stuck, is_one_entity)
 
 
 @Promise("races and run.timeout take the same path as before")
-@pytest.mark.long
 @on_both_loops
 @pytest.mark.parametrize("rival", ["sleep", "step", "update", "until"])
 @once
@@ -143,7 +140,6 @@ async def test_a_deadline_that_awaits_its_batch_wins_its_race(sim, loop, rival):
     assert [*winners.values()] == ["deadline"] * MANY
 
 
-@pytest.mark.long
 @once
 async def test_a_shutdown_does_not_wait_for_queued_retries(sim, monkeypatch):
     due = after(sim, 1)
@@ -158,7 +154,6 @@ async def test_a_shutdown_does_not_wait_for_queued_retries(sim, monkeypatch):
         await sim.stop("a")
 
 
-@pytest.mark.long
 @on_both_loops
 @once
 async def test_many_children_start_and_are_cancelled_in_batches(sim, loop, monkeypatch):
@@ -181,7 +176,6 @@ async def test_many_children_start_and_are_cancelled_in_batches(sim, loop, monke
     assert_paced(cancelled)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("caller", ["a", "b"])
 @pytest.mark.parametrize("verb", ["call", "cast"])
 @once
@@ -206,7 +200,6 @@ async def test_idle_entities_end_as_fast_as_new_ones_start(sim, caller, verb):
     assert 0 < len([*nodes["a"]._runtime.entities.activations()]) < 2 * MANY
 
 
-@pytest.mark.long
 @on_both_loops
 @once
 async def test_work_keeps_up_with_the_steady_calls_that_cause_it(sim, loop):

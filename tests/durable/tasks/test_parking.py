@@ -31,7 +31,6 @@ def nap(order, run):
 
 
 @Promise("Parking, which takes a waiting saga out of memory, changes no outcome")
-@pytest.mark.long
 @on_both_loops
 @once
 async def test_a_change_wakes_a_parked_task_and_a_read_does_not(sim, loop, caplog):
@@ -58,7 +57,6 @@ async def test_a_change_wakes_a_parked_task_and_a_read_does_not(sim, loop, caplo
 
 
 @Promise("Parking, which takes a waiting saga out of memory, changes no outcome")
-@pytest.mark.long
 @once
 async def test_the_commit_of_a_change_unparks_the_task(sim):
     async def script(order, run):
@@ -75,7 +73,6 @@ async def test_the_commit_of_a_change_unparks_the_task(sim):
 
 
 @Promise("Parking, which takes a waiting saga out of memory, changes no outcome")
-@pytest.mark.long_cases
 @on_both_loops
 @pytest.mark.parametrize("parks", [False, True])
 @once
@@ -93,7 +90,6 @@ async def test_an_append_wakes_a_condition(sim, loop, parks):
 
 @Promise("Parking, which takes a waiting saga out of memory, changes no outcome")
 @Promise("Deadlines are stored, and never pass early by the store's clock")
-@pytest.mark.long
 @on_both_loops
 @once
 async def test_an_alarm_wakes_a_sleeper_on_any_host_and_a_change_does_not(sim, loop):
@@ -111,7 +107,6 @@ async def test_an_alarm_wakes_a_sleeper_on_any_host_and_a_change_does_not(sim, l
     assert saga.attempts == [1, 1]
 
 
-@pytest.mark.long
 @once
 async def test_daily_checks_are_spread_and_notice_a_change_in_the_store(sim):
     saga = Saga(approval)
@@ -168,7 +163,6 @@ async def test_a_shutdown_waits_for_a_step_and_not_for_a_wait(sim, loop):
     )
 
 
-@pytest.mark.long
 @once
 async def test_a_move_does_not_wait_for_a_wait(sim):
     saga = Saga(nap, grace=100)
@@ -202,7 +196,6 @@ async def test_a_crash_of_a_handler_waits_for_a_step_and_not_for_a_wait(sim):
 
 
 @Promise("Only crashes and lost hosts use up attempts")
-@pytest.mark.long
 @on_both_loops
 @once
 async def test_kills_do_not_use_up_the_attempts_of_a_task_that_waits(sim, loop):
@@ -219,7 +212,6 @@ async def test_kills_do_not_use_up_the_attempts_of_a_task_that_waits(sim, loop):
 
 @Promise("Once a task has begun, its hook learns how it has ended")
 @Promise("If you cancel a task or delete its entity, the task's turns and steps stop")
-@pytest.mark.long_cases
 @pytest.mark.parametrize("by_operator", [False, True])
 @once
 async def test_cancelling_a_parked_task_runs_only_its_hook(sim, by_operator):
@@ -230,7 +222,6 @@ async def test_cancelling_a_parked_task_runs_only_its_hook(sim, by_operator):
     assert ((await saga.end()).outcome, saga.attempts) == ("cancelled", [1])
 
 
-@pytest.mark.long
 @on_both_loops
 @pytest.mark.parametrize("parks", [False, True])
 @once
@@ -258,7 +249,6 @@ async def test_an_operator_ends_the_pause_of_a_failing_step(sim, loop, parks):
 
 
 @Promise("If you cancel a task or delete its entity, the task's turns and steps stop")
-@pytest.mark.long_cases
 @pytest.mark.parametrize("way", ["turn", "erase", "store", "older release"])
 @once
 async def test_each_deletion_removes_steps_and_alarms(sim, way):
@@ -283,7 +273,6 @@ async def test_each_deletion_removes_steps_and_alarms(sim, way):
     assert (saga.row()[1], saga.ends, saga.attempts) == (None, [], [1])
 
 
-@pytest.mark.long
 @once
 async def test_parked_tasks_add_no_poll_to_an_idle_host(sim, monkeypatch):
     requests, request = [], Database.request
@@ -309,7 +298,6 @@ async def test_parked_tasks_add_no_poll_to_an_idle_host(sim, monkeypatch):
     assert saga.attempts == [1]
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize(("draw", "seconds"), [(min, DAY / 2), (max, DAY)])
 @once
 async def test_a_daily_check_comes_after_12_to_24_hours(
@@ -329,7 +317,6 @@ async def test_a_daily_check_comes_after_12_to_24_hours(
     assert saga.alarms() == pytest.approx([parked_at + seconds - sim.now], abs=0.2)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(("steps", "state"), [(250, "parked"), (251, "running")])
 @once
 async def test_a_parent_with_over_250_steps_stays_for_a_day(sim, steps, state):
@@ -373,7 +360,6 @@ async def test_the_first_step_of_another_task_wakes_no_condition(sim):
 
 
 @Promise("Parking, which takes a waiting saga out of memory, changes no outcome")
-@pytest.mark.long
 @once
 async def test_the_alarm_is_that_of_the_first_deadline_or_retry(sim):
     def pay() -> None:

@@ -2,7 +2,6 @@
 
 import signal
 
-import pytest
 import trio
 
 from clusterkit import blocking
@@ -25,7 +24,6 @@ class Mail(aio.DurableEntity[bool], kind="mail"):
 KEYS = [str(n) for n in range(40)]
 
 
-@pytest.mark.full
 async def test_waits_outlast_their_hosts(tmp_path, postgres_url, previous_release):
     (tmp_path / "new.py").write_text(APP)
     (tmp_path / "old.py").write_text(APP.partition("@saga")[0].replace(", saga", ""))

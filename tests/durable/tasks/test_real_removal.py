@@ -13,7 +13,7 @@ from tests.durable.hosts import COOKIE, Hosts, environment, until_hosted_by
 from tests.promises import Promise
 from tests.waiting import TIMEOUT, eventually
 
-pytestmark = [pytest.mark.full, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.timeout(600)
 
 APP = """
 from pathlib import Path

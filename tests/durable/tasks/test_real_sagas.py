@@ -16,7 +16,7 @@ from tests.waiting import until
 from . import players
 from .random_sagas import check
 
-pytestmark = [pytest.mark.full, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.timeout(600)
 
 RELEASES = """
 from tests.durable.tasks.players import release

@@ -58,7 +58,6 @@ def test_a_timer_is_pending_until_it_has_run_or_is_cancelled(run_loop, tmp_path)
     run_loop(main)
 
 
-@pytest.mark.long
 def test_the_last_node_on_a_loop_takes_the_wrappers_off(run_loop, tmp_path):
     async def script(_, run):
         async with asyncio.timeout(100):  # noqa: ASYNC100
@@ -92,7 +91,6 @@ def test_a_loop_without_attributes_is_not_wrapped():
     assert not watch_timers(Guarded(), SimpleNamespace())
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(("loop", "run_in"), [("asyncio", "loop"), ("trio", "thread")])
 def test_only_a_task_without_a_timer_is_parked(
     run_loop, loop, run_in, tmp_path, caplog
@@ -131,7 +129,6 @@ def test_a_node_leaves_a_wrapper_that_lies_on_top_of_its_own(run_loop, tmp_path)
     run_loop(main)
 
 
-@pytest.mark.long
 def test_a_timer_belongs_to_its_context_and_an_endless_one_to_none(run_loop, tmp_path):
     async def script(_, run):
         loop, found = asyncio.get_running_loop(), []

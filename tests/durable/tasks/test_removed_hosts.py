@@ -13,8 +13,6 @@ from tests.core.clients.counters import client_of
 from tests.promises import Promise
 from tests.waiting import eventually
 
-pytestmark = pytest.mark.long
-
 SECONDS = 60
 runs = defaultdict(list)
 

@@ -30,7 +30,6 @@ async def begun(sim, script, n=MANY):
     return saga
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize(("n", "lines"), [(1, [1]), (2, [1, 1]), (MANY, [1, MANY - 1])])
 @once
 async def test_a_kill(sim, caplog, n, lines):
@@ -42,7 +41,6 @@ async def test_a_kill(sim, caplog, n, lines):
     assert list(first.fields) == ["entity", "task", "attempt", "reason"]
 
 
-@pytest.mark.long
 @once
 async def test_an_outage_that_lasts(sim, caplog):
     def charge() -> None:
@@ -57,7 +55,6 @@ async def test_an_outage_that_lasts(sim, caplog):
     assert len(counts(caplog, "step_retried")) <= 6
 
 
-@pytest.mark.long
 @once
 async def test_a_flood_of_failures_hides_no_other_bug(sim, caplog):
     async def script(order, run):
@@ -72,7 +69,6 @@ async def test_a_flood_of_failures_hides_no_other_bug(sim, caplog):
     assert saga.node._runtime.registry.task_ends["Order", "work", "failed"] == MANY
 
 
-@pytest.mark.long
 @once
 async def test_a_node_that_ends_tells_its_counts(sim, caplog):
     saga = await begun(sim, None, 0)
@@ -83,7 +79,6 @@ async def test_a_node_that_ends_tells_its_counts(sim, caplog):
     assert counts(caplog, "actor_crashed") == [1] * CRASH_BURST + [MANY - CRASH_BURST]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("place", ["group", "cause", "step", "saga"])
 @once
 async def test_a_flood_hides_no_other_error_of_its_line(sim, caplog, place):

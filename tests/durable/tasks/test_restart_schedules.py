@@ -20,7 +20,7 @@ from clusterkit.testing import simulate
 from tests.durable.promised import HOOK, MESSAGE_ID, PARKING, RACE, STEP, STUCK
 from tests.durable.rules import around, returns, returns_later
 from tests.fronts.aio.running import HERE, until
-from tests.marks import schedule_seeds, some_long
+from tests.marks import schedule_seeds
 from tests.promises import OVERTIME, STRICT
 
 from . import random_sagas
@@ -75,7 +75,7 @@ def judge(results, caplog):
             assert "NameError" in record.getMessage()
 
 
-@pytest.mark.parametrize("fault", some_long(FAULTS, "none", "parking", "stop", "bug"))
+@pytest.mark.parametrize("fault", FAULTS)
 @pytest.mark.parametrize("loop", ["trio", "asyncio"])
 def test_a_saga_has_the_effects_of_one_run(sim_seed, loop, fault, caplog):
     keys = [f"{fault} {number}" for number in schedule_seeds(sim_seed, 6)]
@@ -86,7 +86,6 @@ def test_a_saga_has_the_effects_of_one_run(sim_seed, loop, fault, caplog):
             assert (starts == 1) == (fault == "none")
 
 
-@pytest.mark.full
 def test_the_model_notices_a_compensation_that_overtakes_a_try(monkeypatch):
     monkeypatch.setattr(RunningTries, "add_barrier", lambda _: None)
     keys = [key for key in map(str, range(40)) if "left behind" in str(draw(key))]
@@ -128,7 +127,6 @@ RULES = {
 """For each rule, the patch that switches it off, and a part, a fault and a seed that show that."""
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("name", RULES)
 def test_the_model_notices_a_missing_rule(name, monkeypatch, caplog):
     switch_off, part, fault, seed = RULES[name]
@@ -141,8 +139,6 @@ def test_the_model_notices_a_missing_rule(name, monkeypatch, caplog):
         judge(results, caplog)
 
 
-@pytest.mark.long
-@pytest.mark.full_cases
 @pytest.mark.parametrize(("loop", "run_in"), [("asyncio", "loop"), ("trio", "thread")])
 def test_it_has_them_on_a_real_node_under_uvloop(loop, run_in, tmp_path):
     def has_lines(least):

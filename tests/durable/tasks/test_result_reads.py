@@ -2,8 +2,6 @@
 
 from contextlib import closing
 
-import pytest
-
 from clusterkit.sagas.result_waits import _select_latest
 from clusterkit.store.schema import ADDITIONS, prepare, prepare_addition
 from tests.store.limits.queues import in_memory, transaction_of
@@ -40,7 +38,6 @@ def test_in_sqlite():
     assert cost(1000) < 12 * cost(100)
 
 
-@pytest.mark.long
 async def test_in_postgres(postgres_url):
     def cost(transaction):
         read(transaction, 1000)

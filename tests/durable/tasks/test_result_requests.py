@@ -37,7 +37,6 @@ def request(node, operation="result", task="work", hold=0, room=10_000):
     return ask(node._runtime, operation, "job/k", arguments, action=action, timeout=60)
 
 
-@pytest.mark.long
 @once
 async def test_the_owner_holds_a_request_for_20_seconds_and_another_host_for_one(sim):
     for name in "ab":
@@ -62,7 +61,6 @@ async def test_a_host_gives_only_the_results_of_public_tasks(sim):
         await request(node, task=7)
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("seconds", "failures", "requests"),
     [

@@ -68,9 +68,7 @@ class Hooks(Saga):
 
 
 @on_both_loops
-@pytest.mark.parametrize(
-    "is_parked", [False, pytest.param(True, marks=pytest.mark.long)]
-)
+@pytest.mark.parametrize("is_parked", [False, True])
 @once
 async def test_a_retry_acts_only_if_its_turn_is_committed(sim, loop, is_parked):
     await (hooks := Hooks(loop=loop)).start(sim)
@@ -85,7 +83,6 @@ async def test_a_retry_acts_only_if_its_turn_is_committed(sim, loop, is_parked):
     assert await hooks.tries_after("retry retry") == [""]
 
 
-@pytest.mark.long
 @once
 async def test_a_retry_outlasts_its_host(sim):
     await (hooks := Hooks()).start(sim)
@@ -119,7 +116,6 @@ async def test_a_task_retries_another_in_an_update(sim, loop):
     assert await hooks.tries_after("start", "other") == [""]
 
 
-@pytest.mark.long
 @once
 async def test_each_key_has_its_own_retry_and_line(sim):
     await (hooks := Hooks(queue=True)).start(sim)
@@ -130,7 +126,6 @@ async def test_each_key_has_its_own_retry_and_line(sim):
     assert await hooks.tries_after("retry", "unused") == []
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     "words", ["retry cancel", "cancel retry", "retry delete", "delete retry"]
 )
@@ -171,7 +166,6 @@ async def test_only_an_operator_repeats_a_held_step(sim):
     assert hooks.calls == ["charge"]
 
 
-@pytest.mark.long
 @once
 async def test_a_stuck_task_is_left_alone(sim):
     await (hooks := Hooks()).start(sim)
@@ -184,7 +178,6 @@ async def test_a_stuck_task_is_left_alone(sim):
     assert (len(hooks.attempts), hooks.steps()) == before
 
 
-@pytest.mark.long
 @once
 async def test_the_pause_after_crashes_is_left_alone(sim):
     await (hooks := Hooks(attempts=20)).start(sim)
@@ -200,7 +193,6 @@ async def test_the_pause_after_crashes_is_left_alone(sim):
     assert hooks.calls == [""]
 
 
-@pytest.mark.long
 @once
 async def test_children_in_a_line_are_counted_and_retried_there(sim):
     async def script(entity, run):
@@ -219,7 +211,6 @@ async def test_children_in_a_line_are_counted_and_retried_there(sim):
     assert (len(hooks.calls), await hooks.call("retry_line", key="to")) == (4, 0)
 
 
-@pytest.mark.long
 @on_both_loops
 @once
 async def test_a_long_line_is_counted_from_its_head(sim, loop):

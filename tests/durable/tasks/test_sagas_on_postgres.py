@@ -22,8 +22,6 @@ from tests.promises import Promise
 from tests.store.nodes import node_with, together
 from tests.waiting import until
 
-pytestmark = pytest.mark.long
-
 
 @asynccontextmanager
 async def host_of(world, url, *others):

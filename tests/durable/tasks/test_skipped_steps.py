@@ -8,7 +8,6 @@ import trio
 from tests.durable.tasks.sagas import DAY, IDLE, Saga, on_both_loops, once
 
 
-@pytest.mark.long
 @on_both_loops
 @once
 async def test_a_skip_stops_at_each_sleep_and_timeout(sim, loop):
@@ -51,7 +50,6 @@ async def test_skipped_time_parks_a_task_like_real_time(sim, how):
     assert [run.outcome for run in saga.ends] == ["done"]
 
 
-@pytest.mark.long
 @once
 async def test_a_skip_waits_for_the_step_of_an_old_task(sim):
     async def slow() -> float:

@@ -1,7 +1,5 @@
 """The searches of a host that starts cost the same, however many tasks are parked."""
 
-import pytest
-
 from clusterkit.entities.reminders import sql
 from clusterkit.entities.reminders.rows import COUNTS
 from clusterkit.sagas.recovery import unknown_tasks
@@ -35,7 +33,6 @@ def rows_read(transaction):
     )[0][0]
 
 
-@pytest.mark.long
 async def test_only_a_suspect_row_causes_a_search(store_url):
     def fill(transaction):
         for addition in ADDITIONS:

@@ -21,7 +21,6 @@ class Panic(BaseException):
 
 
 @Promise("races and run.timeout take the same path as before")
-@pytest.mark.long
 @once
 async def test_a_sleep_that_has_lost_a_race_does_not_win_it_at_a_later_start(sim):
     async def script(order, run):
@@ -47,7 +46,6 @@ async def test_a_sleep_that_has_lost_a_race_does_not_win_it_at_a_later_start(sim
 
 
 @Promise("races and run.timeout take the same path as before")
-@pytest.mark.long
 @pytest.mark.parametrize("verb", ["step", "update"])
 @once
 async def test_a_new_step_does_not_let_a_cancelled_branch_begin(sim, verb):
@@ -96,7 +94,6 @@ async def test_an_error_in_a_branch_that_parking_ends_is_reported(sim):
 
 
 @Promise("A failing step is retried")
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("loop", "verb", "error"),
     [
@@ -183,7 +180,6 @@ async def wait_in_nested_branches(_, run):
     await asyncio.wait([asyncio.create_task(branch())])
 
 
-@pytest.mark.long
 @once
 async def test_parking_leaves_no_error_in_a_branch_that_awaits_others(sim):
     saga = Saga(wait_in_nested_branches, "asyncio")
@@ -192,7 +188,6 @@ async def test_parking_leaves_no_error_in_a_branch_that_awaits_others(sim):
     assert (await saga.end()).outcome == "done"
 
 
-@pytest.mark.long
 @on_asyncio
 async def test_asyncio_logs_only_the_real_errors_of_branches(tmp_path, caplog):
     saga = Saga(wait_in_nested_branches, "asyncio")

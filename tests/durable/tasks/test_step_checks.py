@@ -103,7 +103,6 @@ async def test_no_step_begins_in_finally_if_the_host_ends_after_a_commit(
     assert saga.calls == ["a"]
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize(("seconds", "checks"), [(0.9, 1), (1.1, 2)])
 @once
 async def test_a_slow_check_is_repeated_once(sim, monkeypatch, seconds, checks):

@@ -144,7 +144,6 @@ async def test_a_rejection_leaves_a_turn_without_its_exception_group(sim):
     assert saga.row()[1]["items"] == [2]
 
 
-@pytest.mark.long
 @once
 async def test_a_try_warns_at_intervals_while_its_job_keeps_the_slot(sim, caplog):
     async def script(_, run):
@@ -217,7 +216,6 @@ async def test_no_update_runs_while_a_cancel_awaits_its_commit(sim):
     assert ((await saga.end()).outcome, saga.calls) == ("cancelled", [])
 
 
-@pytest.mark.long
 @once
 async def test_a_stored_rejection_that_is_damaged_is_not_raised(sim, caplog):
     def pay() -> None:

@@ -59,7 +59,6 @@ def key_of(node, host):
 
 
 @Promise("A stored step never runs again under its name")
-@pytest.mark.long
 @pytest.mark.parametrize("way", ["shutdown", "move", "leave"])
 @on_both_loops
 @once
@@ -79,7 +78,6 @@ async def test_the_next_host_goes_on_when_the_tries_are_stored(sim, loop, way):
 
 
 @Promise("A durable task starts after the commit, and again after a crash or a move")
-@pytest.mark.long
 @on_both_loops
 @once
 async def test_a_try_that_outlasts_the_grace_is_repeated(sim, loop):
@@ -90,7 +88,6 @@ async def test_a_try_that_outlasts_the_grace_is_repeated(sim, loop):
 
 
 @Promise("A durable task starts after the commit, and again after a crash or a move")
-@pytest.mark.long
 @on_both_loops
 @once
 async def test_a_host_may_die_while_a_try_is_deferred(sim, loop):
@@ -103,7 +100,6 @@ async def test_a_host_may_die_while_a_try_is_deferred(sim, loop):
 
 
 @Promise("A durable task starts after the commit, and again after a crash or a move")
-@pytest.mark.long
 @on_both_loops
 @once
 async def test_a_task_goes_on_if_its_move_is_called_off(sim, loop):
@@ -146,7 +142,6 @@ async def test_a_lone_host_stores_a_failed_try_and_begins_no_other(sim, loop):
 
 
 @Promise("races and run.timeout take the same path as before")
-@pytest.mark.long
 @pytest.mark.parametrize("rival", ["timer", "sleep", "until"])
 @pytest.mark.parametrize("has_fallback", [False, True])
 @once
@@ -205,10 +200,7 @@ class Order({base}.DurableEntity[int], kind="order"):
 """
 
 
-@pytest.mark.long
-@pytest.mark.parametrize(
-    "base", ["aio", pytest.param("clusterkit", marks=pytest.mark.full)]
-)
+@pytest.mark.parametrize("base", ["aio", "clusterkit"])
 async def test_sigterm_repeats_no_step(tmp_path, base):
     (tmp_path / "shop.py").write_text(APP.format(base=base))
     (paid := tmp_path / "paid").touch()
@@ -225,7 +217,6 @@ async def test_sigterm_repeats_no_step(tmp_path, base):
     assert paid.read_text() == "0a 1b 2b "
 
 
-@pytest.mark.long
 @once
 async def test_a_shutdown_goes_on_if_the_store_refuses_to_release_attempts(sim, caplog):
     saga = Saga(lambda _, run: saga.sleep(1000 * (run.attempt == 1)), grace=1)
@@ -267,7 +258,6 @@ async def test_a_retry_that_is_due_in_a_shutdown_is_left_to_the_next_host(sim):
 
 
 @Promise("races and run.timeout take the same path as before")
-@pytest.mark.long_cases
 @pytest.mark.parametrize("rival", ["timer", "sleep"])
 @once
 async def test_no_rival_ends_a_task_whose_retry_is_due_in_a_shutdown(sim, rival):

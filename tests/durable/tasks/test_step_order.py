@@ -27,8 +27,6 @@ from .saga_parts import (
 )
 from .sagas import STORE, Saga, events, on_both_loops, once
 
-long = pytest.mark.long
-
 
 async def nested(saga, depth, function):
     results = []
@@ -74,10 +72,7 @@ TIMEOUTS = [by_wait_for, by_timeout, by_shield, by_cancel, by_scope]
 
 
 @Promise("races and run.timeout take the same path as before")
-@pytest.mark.long_cases
-@pytest.mark.parametrize(
-    "seed", [0, *(pytest.param(n, marks=long) for n in range(1, 8))]
-)
+@pytest.mark.parametrize("seed", range(8))
 @pytest.mark.parametrize("race", RACES)
 @once
 async def test_a_race_keeps_its_winners(sim, race, seed):
@@ -95,10 +90,9 @@ async def test_a_race_keeps_its_winners(sim, race, seed):
 
 
 @Promise("races and run.timeout take the same path as before")
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     "verb",
-    ["step", *(pytest.param(v, marks=long) for v in ("update", "until", "sleep"))],
+    ["step", "update", "until", "sleep"],
 )
 @pytest.mark.parametrize("limit", TIMEOUTS)
 @once
@@ -119,10 +113,9 @@ async def test_a_timeout_comes_at_each_start(sim, limit, verb):
 
 
 @Promise("races and run.timeout take the same path as before")
-@pytest.mark.long_cases
 @pytest.mark.parametrize("limit", [by_timeout, by_wait_for])
 @pytest.mark.parametrize("inner", ["sleep", "timeout"])
-@pytest.mark.parametrize("killed_at", [3, pytest.param(5, marks=long)])
+@pytest.mark.parametrize("killed_at", [3, 5])
 @once
 async def test_a_timeout_around_several_steps_expires_at_the_same_place(
     sim, limit, inner, killed_at
@@ -149,7 +142,6 @@ async def test_a_timeout_around_several_steps_expires_at_the_same_place(
 
 
 @Promise("races and run.timeout take the same path as before")
-@pytest.mark.long
 @once
 async def test_a_step_that_is_cancelled_during_its_commit_stays_cancelled(sim):
     async def script(order, run):
@@ -202,7 +194,6 @@ async def test_a_step_that_a_bug_has_cancelled_runs_after_the_rollback(sim, loop
 
 
 @Promise("and so does a replay that diverges from the stored steps")
-@long
 @pytest.mark.parametrize("remedy", [None, "retry", "rollback"])
 @once
 async def test_a_deploy_that_removes_a_timeout_is_a_divergence(sim, caplog, remedy):
@@ -230,9 +221,8 @@ async def test_a_deploy_that_removes_a_timeout_is_a_divergence(sim, caplog, reme
     assert saga.calls == ([] if remedy == "rollback" else ["a"])
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("later", ["cba", "c", "xca"])
-@pytest.mark.parametrize("limit", [by_timeout, pytest.param(by_scope, marks=long)])
+@pytest.mark.parametrize("limit", [by_timeout, by_scope])
 @once
 async def test_a_deploy_may_remove_and_reorder_concurrent_steps(sim, limit, later):
     async def branch(run, name, delay):
@@ -257,7 +247,7 @@ async def test_a_deploy_may_remove_and_reorder_concurrent_steps(sim, limit, late
 
 
 @Promise("New steps wait until a cancelled try has ended")
-@pytest.mark.parametrize("is_killed", [False, pytest.param(True, marks=long)])
+@pytest.mark.parametrize("is_killed", [False, True])
 @pytest.mark.parametrize("verb", ["step", "update"])
 @once
 async def test_a_compensation_waits_for_running_tries(sim, verb, is_killed):
@@ -280,7 +270,6 @@ async def test_a_compensation_waits_for_running_tries(sim, verb, is_killed):
 
 @Promise("provided that the saga has awaited the cancelled branch")
 @Promise("New steps wait until a cancelled try has ended")
-@pytest.mark.long_cases
 @pytest.mark.parametrize("form", ["awaited", "not awaited", "group"])
 @once
 async def test_on_asyncio_a_step_waits_for_a_cancelled_branch_that_is_awaited(
@@ -327,7 +316,6 @@ async def test_a_compensation_does_not_wait_for_a_step_that_pauses(sim):
 
 
 @Promise("New steps wait until a cancelled try has ended")
-@pytest.mark.long_cases
 @pytest.mark.parametrize("outcome", ["done", "failed", "cancelled"])
 @once
 async def test_the_hook_waits_for_running_tries(sim, outcome):
@@ -346,7 +334,6 @@ async def test_the_hook_waits_for_running_tries(sim, outcome):
     assert saga.calls == ["hotel"]
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("end", ["cancel", "stop"])
 @once
 async def test_a_try_that_hangs_holds_up_no_cancel_and_no_shutdown(sim, caplog, end):
@@ -365,7 +352,6 @@ async def test_a_try_that_hangs_holds_up_no_cancel_and_no_shutdown(sim, caplog, 
     assert not events(caplog, "task_abandoned")
 
 
-@long
 @once
 async def test_a_long_wait_for_a_try_is_logged(sim, caplog):
     saga = Saga(
@@ -381,7 +367,6 @@ async def test_a_long_wait_for_a_try_is_logged(sim, caplog):
     await saga.end(within=5)
 
 
-@long
 @pytest.mark.parametrize("compensates", [False, True])
 @once
 async def test_a_plain_task_outlasts_a_try_that_never_ends(sim, compensates):
@@ -400,7 +385,6 @@ async def test_a_plain_task_outlasts_a_try_that_never_ends(sim, compensates):
 
 
 @Promise("races and run.timeout take the same path as before")
-@long
 @pytest.mark.parametrize("run_in", ["loop", "thread"])
 @pytest.mark.parametrize("library", ["asyncio", "uvloop"])
 def test_a_real_node_repeats_races_and_timeouts(library, run_in, tmp_path):
@@ -500,7 +484,6 @@ async def test_a_step_notes_that_it_follows_the_one_before_it_in_its_branch(sim)
     assert all(saga.steps()[name].notes.follows for name in "bc")
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("order", [None, "damaged"])
 @once
 async def test_a_step_that_is_stored_without_its_order_returns(sim, order):

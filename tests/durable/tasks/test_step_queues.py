@@ -59,7 +59,6 @@ async def test_passed_deadlines_go_first_and_in_their_order(is_cancelled):
         assert (passed, order.is_empty) == ([*"abcxy"[is_cancelled:]], True)
 
 
-@pytest.mark.long
 @once
 async def test_a_compensation_waits_for_the_lines_of_its_time_and_no_later_one(sim):
     slow = Limit("slow", rate=(1, 2))

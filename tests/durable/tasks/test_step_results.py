@@ -51,7 +51,6 @@ VALUES = [
 
 
 @Promise("it gets the step's stored result or failure")
-@pytest.mark.long
 @once
 async def test_a_condition_returns_each_type_of_the_state_at_each_start(sim):
     seen = []
@@ -93,7 +92,6 @@ def test_a_release_may_rename_the_type_of_a_stored_value_or_move_it():
         codec(voice=renamed).encode(Vote(AT))
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("is_full", [False, True])
 @on_both_loops
 @once
@@ -121,7 +119,6 @@ async def test_an_unstorable_result_holds_a_saga(
     assert (await order.end()).result == {"at": "mended"}
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("limit", ["MAX_STEPS", "MAX_RESULT"])
 @on_both_loops
 @once
@@ -155,7 +152,6 @@ async def test_a_full_task_has_the_same_reserve_at_each_start(
     assert order.calls == ["fill", "refund", "mail"]
 
 
-@pytest.mark.long
 @once
 async def test_a_refused_result_opens_the_reserve_for_small_results(sim, monkeypatch):
     monkeypatch.setattr(step_quota, "MAX_RESULT", 1000)
@@ -178,7 +174,6 @@ class Vetoed(Rejected):
     pass
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("secret", [False, True])
 @once
 async def test_a_rejection_that_changes_in_the_store_is_logged(sim, secret, caplog):
@@ -229,7 +224,6 @@ async def test_a_task_has_room_for_10_000_of_each_kind_and_1000_more(sim):
     assert (await family.end()).error is None
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("room", [0, 1])
 @once
 async def test_a_task_is_full_when_its_results_reach_the_limit(sim, monkeypatch, room):
@@ -259,7 +253,6 @@ async def test_a_task_is_full_when_its_results_reach_the_limit(sim, monkeypatch,
         assert "'next' of the task work cannot begin" in str(following)
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("verb", ["update", "child"])
 @pytest.mark.parametrize("secret", [False, True])
 @once
@@ -294,7 +287,6 @@ async def test_an_unreadable_result_is_logged_with_its_remedy(
     assert step.retry - step.began == pytest.approx(600e6, abs=1e5)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(("limit", "fits"), [(8, False), (9, True)])
 @once
 async def test_a_result_counts_once_if_its_row_is_written_again(

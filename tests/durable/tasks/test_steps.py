@@ -56,7 +56,6 @@ def count(order) -> int:
 @Promise("as by popping a message, that change also takes effect once")
 @Promise("A stored step never runs again under its name")
 @Promise("it gets the step's stored result or failure")
-@pytest.mark.long
 @on_both_loops
 @once
 async def test_a_task_skips_its_finished_steps_after_a_kill(sim, loop):
@@ -126,7 +125,6 @@ async def test_each_step_has_its_own_id_in_all_tries(sim, loop):
 
 
 @Promise("A failing step is retried")
-@pytest.mark.long
 @on_both_loops
 @once
 async def test_pauses_double_up_to_an_hour_and_each_retry_is_one_line(
@@ -157,7 +155,6 @@ async def test_pauses_double_up_to_an_hour_and_each_retry_is_one_line(
 
 
 @Promise("it gets the step's stored result or failure")
-@pytest.mark.long
 @on_both_loops
 @once
 async def test_a_final_failure_is_raised_again_at_each_start(sim, loop):
@@ -497,7 +494,6 @@ async def test_only_a_durable_task_has_steps(sim):
         await TaskRun("work").sleep("a", 1)
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize(("size", "n"), [(0, 5), (400, 3)])
 @once
 async def test_a_task_has_a_limit_of_steps_and_of_bytes(sim, monkeypatch, size, n):
@@ -523,7 +519,6 @@ async def test_a_task_has_a_limit_of_steps_and_of_bytes(sim, monkeypatch, size, 
 
 
 @Promise("A stored step never runs again under its name")
-@pytest.mark.long
 @on_both_loops
 @once
 async def test_a_result_that_no_longer_decodes_waits_for_a_rollback(sim, loop, caplog):
@@ -555,7 +550,6 @@ async def test_a_result_that_no_longer_decodes_waits_for_a_rollback(sim, loop, c
     assert saga.calls == ["old"]
 
 
-@pytest.mark.long
 @on_both_loops
 @once
 async def test_branches_behind_an_unreadable_result_only_wait(sim, loop):

@@ -59,7 +59,6 @@ async def expect(node, counts):
 
 @Promise("Parking, which takes a waiting saga out of memory, changes no outcome")
 @Promise("A stored step never runs again under its name")
-@pytest.mark.long
 async def test_parked_tasks_outlast_a_host_and_leave_no_rows(store_url, monkeypatch):
     monkeypatch.setattr("clusterkit.sagas.waits.waiting_verbs.SETTLED", 0.01)
     CALLS.clear()
@@ -129,7 +128,6 @@ class OtherKind(Parcel, kind="letter"):
 
 
 @Promise("the task's turns and steps stop")
-@pytest.mark.long
 @pytest.mark.parametrize(
     "classes", [[Bare], [Volatile], [OtherTask], [Bare, OtherKind]]
 )
@@ -150,7 +148,6 @@ async def test_a_deletion_removes_the_tasks_that_its_class_lacks(
         assert await read("select key from ck_task") == [("kept",)]
 
 
-@pytest.mark.long_cases
 async def test_a_deletion_finds_a_table_of_tasks_that_is_newer_than_its_host(store_url):
     async with node_with(store_url, "old", entities=[Bare]) as old:
         await old.entity(Bare, KEY).call(Bare.remove)

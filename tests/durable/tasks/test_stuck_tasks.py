@@ -48,7 +48,6 @@ async def fail(error) -> None:
 
 
 @Promise("A stuck saga keeps its steps, is listed, and goes on after a fix")
-@pytest.mark.long
 @on_both_loops
 @pytest.mark.parametrize(("where", "is_saga"), [("task", True), ("hook", False)])
 @once
@@ -69,7 +68,6 @@ async def test_pauses_double_to_ten_minutes_until_a_rollback(sim, loop, where, i
 
 @Promise("A bug between steps makes a saga stuck")
 @Promise("A stuck saga keeps its steps, is listed, and goes on after a fix")
-@pytest.mark.long
 @pytest.mark.parametrize("where", ["task", "hook"])
 @pytest.mark.parametrize("secret", [False, True])
 @once
@@ -94,7 +92,6 @@ async def test_an_operator_finds_it_and_retries(sim, caplog, where, secret):
 
 
 @Promise("its hook learns how it has ended")
-@pytest.mark.long_cases
 @pytest.mark.parametrize("where", ["task", "hook"])
 @once
 async def test_a_cancelled_task_runs_only_its_hook_until_that_works(sim, where):
@@ -116,7 +113,6 @@ async def test_a_cancelled_task_runs_only_its_hook_until_that_works(sim, where):
     assert len(saga.attempts) == starts
 
 
-@pytest.mark.long
 @once
 async def test_no_change_wakes_it_and_a_mended_one_is_not_listed(sim):
     async def script(order, run):
@@ -142,7 +138,6 @@ async def test_no_change_wakes_it_and_a_mended_one_is_not_listed(sim):
     assert (await saga.end()).outcome == "done"
 
 
-@pytest.mark.long
 @once
 async def test_the_metric_counts_page_by_page(sim, monkeypatch):
     monkeypatch.setattr(stuck_count, "PAGE", 2)
@@ -155,7 +150,6 @@ async def test_the_metric_counts_page_by_page(sim, monkeypatch):
     assert total(metrics, "tasks_stuck", kind="order") == 5
 
 
-@pytest.mark.long
 @once
 async def test_each_new_host_starts_it_at_once_and_only_once(sim, monkeypatch):
     monkeypatch.setattr(stuck_count, "PAGE", 2)
@@ -220,7 +214,6 @@ def group(*errors):
 
 
 @Promise("A bug between steps makes a saga stuck")
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("error", "bug"),
     [
@@ -251,7 +244,6 @@ async def test_a_config_error_in_a_step_is_a_failed_try(sim):
     assert saga.steps()["a"].tries > 1
 
 
-@pytest.mark.long
 @once
 async def test_after_a_deploy_of_a_plain_task_the_error_reaches_the_hook(sim):
     saga = buggy("task")
@@ -265,7 +257,6 @@ async def test_after_a_deploy_of_a_plain_task_the_error_reaches_the_hook(sim):
 
 
 @Promise("does not give up, reorder or compensate stored work")
-@pytest.mark.long
 @pytest.mark.parametrize("mark", [clusterkit.saga, clusterkit.task(durable=True)])
 @once
 async def test_arguments_that_do_not_fit_wait_for_a_rollback(sim, mark):
@@ -340,7 +331,6 @@ async def test_a_timeout_only_undoes_a_turn(sim):
     assert (await saga.call("show"))[2] == 0
 
 
-@pytest.mark.long
 def test_a_real_node_under_uvloop(tmp_path):
     async def script(order, run):
         items = await take_turns(order, run)
@@ -371,7 +361,6 @@ def test_a_real_node_under_uvloop(tmp_path):
 
 
 @Promise("A stuck saga keeps its steps, is listed, and goes on after a fix")
-@pytest.mark.long
 @pytest.mark.parametrize("has_index", [False, True])
 async def test_each_engine_counts_the_stuck_and_the_held(
     store_url, monkeypatch, has_index
@@ -424,7 +413,6 @@ async def test_each_failure_doubles_the_stored_pause_up_to_ten_minutes(sim, no_j
 
 
 @pytest.mark.parametrize(("seconds", "failures"), [(3599.5, 2), (3600.5, 1)])
-@pytest.mark.long
 @once
 async def test_the_pauses_begin_anew_after_an_hour(
     sim, caplog, no_jitter, seconds, failures
@@ -442,7 +430,6 @@ async def test_the_pauses_begin_anew_after_an_hour(
 @pytest.mark.parametrize(
     ("where", "is_saga"), [("task", True), ("hook", True), ("hook", False)]
 )
-@pytest.mark.long
 @once
 async def test_the_log_has_the_remedy_and_one_traceback(sim, caplog, where, is_saga):
     await buggy(where, is_saga=is_saga).start(sim)
@@ -475,7 +462,6 @@ async def test_the_log_has_a_hint_unless_the_error_is_secret(sim, caplog, secret
     assert ("hint=" in line.getMessage()) != secret
 
 
-@pytest.mark.long
 @once
 async def test_a_stuck_hook_of_a_cancelled_task_keeps_its_pauses(sim, no_jitter):
     saga = buggy("hook")
@@ -488,7 +474,6 @@ async def test_a_stuck_hook_of_a_cancelled_task_keeps_its_pauses(sim, no_jitter)
     assert [round(b - a) for a, b in pairwise(saga.failures)] == [1, 2, 4]
 
 
-@pytest.mark.long
 @once
 async def test_a_count_rises_with_each_page_and_falls_only_at_the_last(
     sim, monkeypatch
@@ -551,7 +536,6 @@ async def test_a_bug_in_the_cleanup_of_a_cancelled_saga_is_only_logged(sim, capl
 
 
 @pytest.mark.parametrize("is_saga", [False, True])
-@pytest.mark.long
 @once
 async def test_unfit_arguments_fail_a_task_without_steps_unless_it_is_a_saga(
     sim, caplog, is_saga

@@ -2,7 +2,6 @@
 
 import json
 
-import pytest
 import trio
 
 from clusterkit import Limit
@@ -10,7 +9,6 @@ from clusterkit.aio import tasks as aio_tasks
 from tests.durable.tasks.sagas import STORE, Saga, events, once
 
 
-@pytest.mark.long
 @once
 async def test_the_first_step_stores_the_version_of_its_release(sim):
     async def script(_, run):
@@ -53,7 +51,6 @@ async def test_an_entity_with_a_task_tells_why_it_ends(sim):
     assert reasons == ["idle"]
 
 
-@pytest.mark.long
 @once
 async def test_a_loop_that_hides_its_timers_is_reported_once(sim, caplog, monkeypatch):
     monkeypatch.setattr(aio_tasks, "patch", lambda *_: False)

@@ -26,7 +26,6 @@ def keys_in(sim):
 
 
 @Promise("An idempotency key takes effect once")
-@pytest.mark.long
 @on_both_loops
 @pytest.mark.parametrize("verb", ["call", "post"])
 @once
@@ -49,7 +48,6 @@ async def test_a_step_acts_once_however_long_it_fails(sim, loop, verb):
     assert await saga.call("show", key="other") == (False, [500], 0)
 
 
-@pytest.mark.long_cases
 @on_both_loops
 @pytest.mark.parametrize("verb", ["step", "update"])
 @pytest.mark.parametrize("is_saga", [False, True])
@@ -106,7 +104,6 @@ async def test_an_erasure_keeps_the_call_of_a_task_only_until_its_end(sim, age, 
     assert [600 < expires - sim.wall() < 700 for (expires,) in rows] == [True] * left
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("base", "run_in"), [(DurableEntity, "thread"), (aio.DurableEntity, "loop")]
 )

@@ -66,7 +66,6 @@ class Webhooks:
 
 
 @Promise("Work that keeps failing pauses between its tries")
-@pytest.mark.long
 @once
 async def test_a_task_that_its_hook_starts_again_slows_down(sim):
     world = Webhooks(sim)
@@ -88,7 +87,6 @@ async def test_a_task_that_its_hook_starts_again_slows_down(sim):
 
 
 @Promise("Work that keeps failing pauses between its tries")
-@pytest.mark.long
 @once
 async def test_a_pause_holds_up_no_shutdown_and_goes_on_at_the_next_host(sim):
     world = Webhooks(sim)
@@ -106,7 +104,6 @@ async def test_a_pause_holds_up_no_shutdown_and_goes_on_at_the_next_host(sim):
 
 
 @Promise("Work that keeps failing pauses between its tries")
-@pytest.mark.long
 @once
 async def test_pauses_grow_for_a_task_that_writes_before_each_death(sim, caplog):
     world = await World(sim, attempts=2).start()
@@ -124,7 +121,6 @@ async def test_pauses_grow_for_a_task_that_writes_before_each_death(sim, caplog)
     assert caplog.text.count("or its host has died") == 6
 
 
-@pytest.mark.long
 @once
 async def test_a_deploy_after_deaths_causes_no_pause(sim, caplog):
     world = await World(sim, attempts=5).start()
@@ -138,7 +134,6 @@ async def test_a_deploy_after_deaths_causes_no_pause(sim, caplog):
     assert caplog.text.count("or its host has died") == 2
 
 
-@pytest.mark.long
 @once
 async def test_a_long_run_that_commits_ends_the_row_of_failures(sim):
     world = await World(sim).start()
@@ -151,7 +146,6 @@ async def test_a_long_run_that_commits_ends_the_row_of_failures(sim):
 
 
 @Promise("Only crashes and lost hosts use up attempts")
-@pytest.mark.long
 @once
 async def test_deaths_during_a_pause_cost_no_attempt(sim):
     world = await World(sim).start()
@@ -163,7 +157,6 @@ async def test_deaths_during_a_pause_cost_no_attempt(sim):
     assert (len(world.begun), world.outcomes()) == (3, ["done"])
 
 
-@pytest.mark.long
 @once
 async def test_a_crash_of_a_handler_does_not_prolong_a_pause(sim):
     world = await World(sim).start()
@@ -180,7 +173,6 @@ async def test_a_crash_of_a_handler_does_not_prolong_a_pause(sim):
             assert sim.now - since < 10
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("culprit", ["turn", "hook"])
 @once
 async def test_a_task_that_crashes_does_not_wait_for_the_others(sim, culprit):
@@ -194,7 +186,6 @@ async def test_a_task_that_crashes_does_not_wait_for_the_others(sim, culprit):
 
 
 @Promise("Only crashes and lost hosts use up attempts")
-@pytest.mark.long
 @pytest.mark.parametrize("has_begun", [False, True])
 @once
 async def test_a_single_attempt_is_used_up_only_if_it_has_begun(sim, has_begun):
@@ -300,7 +291,6 @@ async def test_the_next_host_waits_only_for_the_rest_of_a_pause(sim, monkeypatch
     assert [round(b - a) for a, b in pairwise(world.requests)] == [0, 10]
 
 
-@pytest.mark.long
 @once
 async def test_the_age_of_a_task_does_not_shorten_the_pause_after_a_death(
     sim, monkeypatch
@@ -314,7 +304,6 @@ async def test_the_age_of_a_task_does_not_shorten_the_pause_after_a_death(
         assert round(await attempt(world, n)) == pause
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(("seconds", "pause"), [(299.5, 10), (300.5, 0)])
 @once
 async def test_a_run_that_fails_after_five_minutes_is_repeated_at_once(

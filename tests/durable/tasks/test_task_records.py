@@ -226,7 +226,6 @@ async def test_init_sees_a_task_that_goes_on(sim):
 
 @Promise("and again after a crash or a move, with a higher attempt")
 @Promise("Only crashes and lost hosts use up attempts")
-@pytest.mark.long
 @once
 async def test_a_move_to_a_new_host_raises_the_attempt_and_uses_up_none(sim):
     world, keys = await World(sim, attempts=1).start(), "uvwxyz"
@@ -281,7 +280,6 @@ async def test_deploys_and_crashes_of_handlers_use_up_no_attempt(sim):
 
 
 @Promise("Only crashes and lost hosts use up attempts")
-@pytest.mark.long
 @once
 async def test_two_sides_of_a_partition_do_not_use_up_each_others_attempts(sim):
     world = await World(sim).start()
@@ -498,7 +496,6 @@ async def test_a_task_without_failures_stores_only_its_arguments_and_their_names
     assert world.records("data") == [(world.node.store.encode(stored),)]
 
 
-@pytest.mark.long
 @once
 async def test_tasks_of_one_turn_end_in_the_order_of_their_starts_after_a_restart(sim):
     world = await World(sim, hook=[1]).start()

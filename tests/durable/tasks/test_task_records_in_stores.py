@@ -83,7 +83,6 @@ async def finished(url):
 
 
 @Promise("and again after a crash or a move, with a higher attempt")
-@pytest.mark.long
 async def test_tasks_outlast_a_shutdown_but_not_the_deletion_of_their_key(store_url):
     async with node_with(store_url, entities=[SlowOven]) as node:
         for key in KEY, "gone":
@@ -111,7 +110,6 @@ async def test_a_release_counts_once_and_spares_the_attempts_of_other_hosts(stor
 
 
 @Promise("A durable task's hook and each run.update take effect once")
-@pytest.mark.long
 async def test_a_commit_finds_the_records_that_a_release_changes_meanwhile(postgres):
     url = f"{postgres.url()}&schema=released"
     postgres.execute("drop schema if exists released cascade")
@@ -149,7 +147,6 @@ async def test_a_commit_finds_the_records_that_a_release_changes_meanwhile(postg
 
 
 @Promise("and again after a crash or a move, with a higher attempt")
-@pytest.mark.long
 async def test_a_record_keeps_its_arguments_and_counts_its_deaths(store_url):
     died = "update ck_task set unfinished = unfinished + 1"
     async with node_with(store_url, entities=[SlowOven]) as node:
@@ -166,7 +163,6 @@ async def test_a_record_keeps_its_arguments_and_counts_its_deaths(store_url):
 
 
 @Promise("Only crashes and lost hosts use up attempts; it gives up after the last")
-@pytest.mark.long
 async def test_a_task_gives_up_after_its_fifth_death(postgres_url):
     died = "update ck_task set attempt = task_key::int, unfinished = task_key::int"
     async with node_with(postgres_url, entities=[SlowOven]) as node:
@@ -197,7 +193,6 @@ async def test_kept_tasks_go_on(request, engine):
 
 
 @Promise("Stored data of every release opens")
-@pytest.mark.long_cases
 @pytest.mark.parametrize("engine", ["sqlite", "postgres"])
 async def test_a_store_from_before_tasks_gets_their_table(request, engine):
     url = restored(request, without_tasks.KEPT, "kept_durable")
@@ -205,7 +200,6 @@ async def test_a_store_from_before_tasks_gets_their_table(request, engine):
     await without_tasks.use_kept(url)
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("change", "text"),
     [

@@ -35,7 +35,6 @@ def gaps(times):
 @pytest.mark.parametrize(
     ("state", "pause"), [("none", 30), ("parked", 30), ("running", 5)]
 )
-@pytest.mark.long
 @once
 async def test_a_host_reads_often_only_while_tasks_run(sim, monkeypatch, state, pause):
     saga = Saga(
@@ -50,7 +49,6 @@ async def test_a_host_reads_often_only_while_tasks_run(sim, monkeypatch, state, 
     assert not counts if state == "none" else 25 <= min(gaps(counts)) <= 30
 
 
-@pytest.mark.long
 @once
 async def test_each_page_begins_after_the_last_record(sim, monkeypatch):
     monkeypatch.setattr(task_recovery, "PAGE", 3)
@@ -87,7 +85,6 @@ async def test_a_page_that_fails_is_logged_and_read_again_each_second(
     assert world.begun == [(1, "n"), (2, "n")]
 
 
-@pytest.mark.long
 @once
 async def test_crashed_entities_start_again_together_after_a_second(sim):
     async def script(_, run):
@@ -142,7 +139,6 @@ async def test_only_a_restart_after_a_death_is_a_warning(sim, caplog):
 
 
 @Promise("A durable task starts after the commit, and again after a crash or a move")
-@pytest.mark.long
 @once
 async def test_an_unknown_task_holds_up_no_later_one_of_its_entity(sim):
     world = await World(sim).start()
@@ -162,7 +158,6 @@ async def test_an_unknown_task_holds_up_no_later_one_of_its_entity(sim):
 
 
 @pytest.mark.parametrize("data", [b"\x07", b"\x92\x80\x90", b"\x91\x90"])
-@pytest.mark.long
 @once
 async def test_a_record_without_arguments_fails_its_task(sim, data):
     world = await World(sim).start()
@@ -194,7 +189,6 @@ async def test_a_shutdown_releases_attempts_before_it_waits_for_anything(sim):
 
 
 @Promise("Only crashes and lost hosts use up attempts")
-@pytest.mark.long
 @once
 async def test_a_death_before_the_method_began_leaves_it_its_only_attempt(sim):
     world = await World(sim, attempts=1).start()
@@ -215,7 +209,6 @@ async def test_a_death_before_the_method_began_leaves_it_its_only_attempt(sim):
 
 
 @Promise("Only crashes and lost hosts use up attempts")
-@pytest.mark.long
 @simulated(seeds=range(8))
 async def test_no_commit_counts_an_attempt_that_a_shutdown_has_released(sim):
     async def script(_, run):

@@ -87,10 +87,9 @@ class Sides:
         return winner, "b" if winner == "a" else "a"
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("hosts", "init_writes"),
-    [("ab", False), ("ab", True), pytest.param("abcd", False, marks=pytest.mark.long)],
+    [("ab", False), ("ab", True), ("abcd", False)],
 )
 @once
 async def test_one_side_makes_progress(sim, hosts, init_writes):
@@ -101,8 +100,6 @@ async def test_one_side_makes_progress(sim, hosts, init_writes):
     assert len(world.running) == 1
 
 
-@pytest.mark.full_cases
-@pytest.mark.long
 @pytest.mark.parametrize("hosts", ["ab", "abc"])
 @once
 async def test_a_task_that_is_silent_for_minutes_ends(sim, hosts):
@@ -113,7 +110,6 @@ async def test_a_task_that_is_silent_for_minutes_ends(sim, hosts):
     assert len(world.begun) <= 2 * len(hosts)
 
 
-@pytest.mark.long
 @once
 async def test_reads_on_the_losing_side_leave_the_task_alone(sim):
     world = await Sides(sim, 3).part()
@@ -127,7 +123,6 @@ async def test_reads_on_the_losing_side_leave_the_task_alone(sim):
     assert len(world.begun) == begun
 
 
-@pytest.mark.long
 @once
 async def test_the_task_follows_the_side_that_writes(sim):
     world = await Sides(sim, 3).part()
@@ -141,7 +136,6 @@ async def test_the_task_follows_the_side_that_writes(sim):
 
 
 @Promise("A durable task starts after the commit, and again after a crash or a move")
-@pytest.mark.long
 @pytest.mark.parametrize("has_calls", [False, True])
 @once
 async def test_the_loser_takes_over_from_a_winner_that_dies(sim, has_calls):
@@ -155,7 +149,6 @@ async def test_the_loser_takes_over_from_a_winner_that_dies(sim, has_calls):
 
 
 @Promise("A durable task starts after the commit, and again after a crash or a move")
-@pytest.mark.long
 @once
 async def test_the_loser_survives_a_deploy_on_the_other_side(sim, caplog):
     world = await Sides(sim, 3).part()
@@ -175,7 +168,6 @@ async def test_the_loser_survives_a_deploy_on_the_other_side(sim, caplog):
 
 
 @Promise("A durable task starts after the commit, and again after a crash or a move")
-@pytest.mark.long
 @pytest.mark.parametrize("gap", [2, 0])
 @once
 async def test_a_task_begins_after_a_deletion_on_the_losing_side(sim, gap):
@@ -187,7 +179,6 @@ async def test_a_task_begins_after_a_deletion_on_the_losing_side(sim, gap):
     await eventually(lambda: loser in world.running, 2)
 
 
-@pytest.mark.long
 @once
 async def test_the_heartbeats_end_with_the_partition(sim):
     world = await Sides(sim, 1000).part()
@@ -207,7 +198,6 @@ async def test_the_heartbeats_end_with_the_partition(sim):
     assert world.running == [sim.nodes["a"].owner("k", kind="walk").id]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(("gap", "steps"), [(1, 0), (5, 11)])
 @once
 async def test_writes_on_both_sides_slow_a_task_down_unless_it_progresses(
@@ -227,7 +217,6 @@ async def test_writes_on_both_sides_slow_a_task_down_unless_it_progresses(
 
 
 @Promise("A durable task's hook and each run.update take effect once")
-@pytest.mark.long
 @pytest.mark.parametrize("writer", ["a", "b", None])
 @pytest.mark.parametrize("outcome", ["cancelled", "failed"])
 @once
@@ -263,7 +252,6 @@ async def test_one_side_finishes_a_slow_hook_that_is_all_that_is_left(
     assert len(hooks) <= 4 + bool(writer)  # twice on each side; a write moves it
 
 
-@pytest.mark.long
 @once
 async def test_many_conflicts_share_a_task_and_poll_in_batches(sim, monkeypatch):
     world, polls = Sides(sim, 1000), Counter()
@@ -304,7 +292,6 @@ async def test_one_stale_commit_without_a_rival_starts_no_heartbeats(sim):
     assert store.execute("select version from ck_state") == before
 
 
-@pytest.mark.long
 @once
 async def test_a_loser_that_cannot_read_the_store_leaves_the_task_alone(sim):
     world = await Sides(sim, 3).part()
@@ -319,7 +306,6 @@ async def test_a_loser_that_cannot_read_the_store_leaves_the_task_alone(sim):
     await eventually(lambda: world.running == [loser], 30)
 
 
-@pytest.mark.long
 @once
 async def test_a_loser_neither_takes_nor_declines_the_offer_of_a_slot(sim):
     world = await Sides(sim, 3).part()
@@ -353,7 +339,6 @@ async def commits_in(sim, seconds):
 @pytest.mark.parametrize(
     ("step", "pauses"), [(1000, [0, 0, 4, 8]), (1.2, [0, 0, 0, 0])]
 )
-@pytest.mark.long
 @once
 async def test_pauses_begin_with_the_third_loss_since_any_progress(
     sim, monkeypatch, step, pauses
@@ -423,7 +408,6 @@ async def test_an_outage_of_the_store_slows_the_polls_and_is_no_silence(
 
 
 @pytest.mark.parametrize(("seconds", "heartbeats"), [(290, 2), (310, 0)])
-@pytest.mark.long
 @once
 async def test_a_single_loss_is_forgotten_after_five_minutes(sim, seconds, heartbeats):
     world = await Sides(sim, 1000).part("a")

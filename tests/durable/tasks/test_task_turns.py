@@ -54,7 +54,6 @@ async def test_only_the_message_id_of_a_turn_causes_a_warning(sim, caplog):
 
 
 @pytest.mark.parametrize("turn", ["reads", "is undone", "is in a step"])
-@pytest.mark.long
 @once
 async def test_a_turn_that_no_start_would_apply_twice_lets_its_task_park(sim, turn):
     async def take(order, run) -> None:

@@ -34,7 +34,6 @@ async def ring_alarm(saga):
     await saga.node._runtime.call(OWNER, "order/k", WAKE, ("alarm", id_), {}, 5)
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("cls", [Bare, Renamed])
 @once
 async def test_a_release_without_the_task_keeps_its_record_and_its_alarm(sim, cls):
@@ -147,7 +146,6 @@ async def test_an_alarm_without_a_record_goes_and_leaves_the_others(sim):
 
 
 @pytest.mark.parametrize("cls", [Bare, Renamed])
-@pytest.mark.long
 @once
 async def test_a_cancel_ends_one_unknown_task_once(sim, cls):
     await (saga := Saga(lambda _, run: run.sleep("rest", DAY))).start(sim)

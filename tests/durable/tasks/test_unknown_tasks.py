@@ -33,7 +33,6 @@ def warnings(caplog):
     return [text for text in caplog.messages if "task_unknown" in text]
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("cls", [Bare, Other, Old])
 def test_a_host_searches_once(cls, caplog, monkeypatch):
     reads, page = [], unknown_tasks._page
@@ -58,7 +57,6 @@ def test_a_host_searches_once(cls, caplog, monkeypatch):
     assert found == ([] if cls is Old else [True])
 
 
-@pytest.mark.long
 def test_a_task_that_begins_during_the_deploy(caplog):
     async def main(sim):
         old = await sim.start("old", entities=[Old], store="app.db")
@@ -95,7 +93,6 @@ def test_a_search_that_fails_is_repeated(caplog, monkeypatch):
     simulate(main)
 
 
-@pytest.mark.long
 @simulated(seeds=[0])
 async def test_only_a_departure_makes_one_host_search_again(sim, caplog):
     old = await sim.start("old", entities=[Old], store="app.db")

@@ -48,7 +48,6 @@ async def deadline_set_later(order, run):
 
 
 @Promise("Parking, which takes a waiting saga out of memory, changes no outcome")
-@pytest.mark.long_cases
 @pytest.mark.parametrize("script", [timeout, sleeping_branch, deadline_set_later])
 @on_both_loops
 @once
@@ -62,7 +61,6 @@ async def test_a_timer_fires_and_the_host_warns_once(sim, loop, script, caplog):
     assert "run.timeout" in warning
 
 
-@pytest.mark.long
 @on_both_loops
 @once
 async def test_what_is_over_or_belongs_to_a_step_keeps_no_task(sim, loop, caplog):
@@ -92,7 +90,6 @@ async def test_what_is_over_or_belongs_to_a_step_keeps_no_task(sim, loop, caplog
     assert not warnings(caplog)
 
 
-@pytest.mark.long
 @on_both_loops
 @once
 async def test_a_task_is_parked_after_its_timer(sim, loop):
@@ -132,7 +129,6 @@ async def test_a_lock_is_kept_through_a_skip(sim, loop, kind, caplog):
 
 
 @Promise("Parking, which takes a waiting saga out of memory, changes no outcome")
-@pytest.mark.long
 @on_both_loops
 @once
 async def test_a_branch_keeps_its_place_in_the_queue_of_a_lock(sim, loop):
@@ -169,7 +165,6 @@ async def test_no_wait_repeats_a_bare_turn(sim, loop, caplog):
     assert "run.update()" in warning
 
 
-@pytest.mark.long
 @on_both_loops
 @once
 async def test_a_skip_warns_of_a_timer_and_does_not_move_it(sim, loop, caplog):
@@ -181,7 +176,6 @@ async def test_a_skip_warns_of_a_timer_and_does_not_move_it(sim, loop, caplog):
     assert (await saga.end()).outcome == "done"
 
 
-@pytest.mark.long
 @once
 async def test_a_host_warns_once_if_it_cannot_see_timers(sim, monkeypatch, caplog):
     monkeypatch.setattr(volatile_state, "CAN_READ", False)
@@ -210,7 +204,6 @@ async def test_cancelled_timers_neither_pile_up_nor_hide_a_pending_one(sim, capl
     assert kept <= 4
 
 
-@pytest.mark.long
 @once
 async def test_a_run_warns_once_however_long_it_stays(sim, caplog):
     async def script(order, run):

@@ -8,7 +8,6 @@ import trio
 from clusterkit import DurableEntity, Rejected, RetryAfter, call
 from clusterkit.store.clock_guard import PROBATION
 from tests.durable.tasks.sagas import DAY, Saga, once
-from tests.marks import some_long
 from tests.promises import Promise
 
 pytestmark = pytest.mark.usefixtures("own_names")
@@ -30,12 +29,9 @@ async def ends_in_time(saga, began, *, late):
 
 
 @Promise("Deadlines are stored, and never pass early by the store's clock")
-@pytest.mark.long_cases
 @pytest.mark.parametrize("wait", [sleep, timeout])
-@pytest.mark.parametrize("ahead", some_long([30 * DAY, -30 * DAY, 55, -55], 55, -55))
-@pytest.mark.parametrize(
-    "when", some_long(["during", "before", "restart"], "before", "restart")
-)
+@pytest.mark.parametrize("ahead", [30 * DAY, -30 * DAY, 55, -55])
+@pytest.mark.parametrize("when", ["during", "before", "restart"])
 @once
 async def test_a_wait_keeps_its_length(sim, wait, ahead, when):
     saga = Saga(wait, "asyncio")
@@ -54,8 +50,7 @@ async def test_a_wait_keeps_its_length(sim, wait, ahead, when):
 
 
 @Promise("Deadlines are stored, and never pass early")
-@pytest.mark.long
-@pytest.mark.parametrize("wait", some_long([sleep, timeout], timeout))
+@pytest.mark.parametrize("wait", [sleep, timeout])
 @once
 async def test_a_wait_counts_again_after_a_clock_that_was_ahead_for_long(sim, wait):
     saga = Saga(wait)
@@ -70,7 +65,6 @@ async def test_a_wait_counts_again_after_a_clock_that_was_ahead_for_long(sim, wa
 
 @Promise("Deadlines are stored, and never pass early")
 @pytest.mark.parametrize(("ahead", "seconds"), [(DAY, 10), (120, PROBATION + 5)])
-@pytest.mark.long
 @once
 async def test_a_clock_that_was_ahead_moves_no_datetime(sim, ahead, seconds):
     saga = Saga(lambda _, run: run.sleep("wait", end))
@@ -84,7 +78,6 @@ async def test_a_clock_that_was_ahead_moves_no_datetime(sim, ahead, seconds):
 
 
 @Promise("Deadlines are stored, and never pass early by the store's clock")
-@pytest.mark.long
 @pytest.mark.parametrize("ahead", [DAY, -DAY])
 @once
 async def test_the_clock_of_the_host_decides_nothing(sim, ahead):
@@ -110,7 +103,7 @@ async def test_a_condition_ends_its_wait_while_the_clock_is_wrong(sim):
 
 @Promise("A failing step is retried")
 @pytest.mark.parametrize("ahead", [30 * DAY, 900, -900])
-@pytest.mark.parametrize("seconds", some_long([10, 60], 60))
+@pytest.mark.parametrize("seconds", [10, 60])
 @once
 async def test_a_step_that_failed_at_a_wrong_time_is_tried_again(sim, ahead, seconds):
     def charge() -> None:
@@ -130,7 +123,6 @@ async def test_a_step_that_failed_at_a_wrong_time_is_tried_again(sim, ahead, sec
 
 
 @Promise("A durable entity's reminder takes effect once when due")
-@pytest.mark.long
 @pytest.mark.parametrize("ahead", [30 * DAY, -30 * DAY])
 @once
 async def test_no_reminder_of_a_durable_entity_comes_early(sim, ahead):
@@ -191,7 +183,6 @@ async def test_a_wrong_clock_stores_no_deadline_and_parks_no_task(sim):
     assert [state for _, state in saga.records()] == ["running"] * 2
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("back", "is_held", "tries"), [(4, False, 1), (9, False, 2), (9, True, 1)]
 )
@@ -217,7 +208,6 @@ async def test_a_clock_that_goes_far_back_ends_a_pause_but_no_hold(
 
 
 @Promise("Deadlines are stored, and never pass early")
-@pytest.mark.long
 @once
 async def test_a_wait_in_memory_follows_a_new_time_within_a_minute(sim):
     saga = Saga(lambda _, run: run.sleep("wait", DAY))

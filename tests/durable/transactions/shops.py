@@ -173,10 +173,6 @@ def with_each(libraries):
             asyncio.run(test(shop))
 
         del run.__wrapped__
-        marked = [
-            pytest.param(name, marks=() if name in SHORT else pytest.mark.long)
-            for name in libraries
-        ]
-        return pytest.mark.parametrize("shop", marked, indirect=True)(run)
+        return pytest.mark.parametrize("shop", libraries, indirect=True)(run)
 
     return decorate

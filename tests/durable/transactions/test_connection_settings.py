@@ -134,7 +134,6 @@ async def test_a_read_only_connection_is_refused(shop):
         assert caught.value.may_pass
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("shop", ["pool", "async-pool"], indirect=True)
 @pytest.mark.parametrize(
     ("cursor", "row"),
@@ -156,7 +155,6 @@ def test_a_pool_may_make_any_cursors_and_rows(shop, cursor, row, request):
 
 
 @Promise("a post with using commits with your transaction")
-@pytest.mark.long
 @pytest.mark.parametrize("cls", [psycopg.Connection, psycopg.AsyncConnection])
 def test_a_post_in_a_pipeline_needs_a_transaction(cls, request):
     database = Database("postgresql", request)
@@ -186,7 +184,6 @@ def test_a_post_in_a_pipeline_needs_a_transaction(cls, request):
 
 
 @Promise("a post with using commits with your transaction")
-@pytest.mark.long
 def test_a_post_works_under_each_setting_or_names_the_remedy(request):
     database = Database("postgresql", request)
     with closing(psycopg.connect(database.url)) as db:

@@ -38,8 +38,6 @@ from clusterkit.transactions import django_transactions
 from tests.durable.transactions.databases import Basket, Database, Undone
 from tests.promises import Promise
 
-pytestmark = pytest.mark.long
-
 NODE = {"name": "one", "host": "127.0.0.1", "port": 0, "cookie": "monster"}
 SELL = "insert into sale default values"
 POOL = {"OPTIONS": {"pool": {"min_size": 1, "max_size": 1}}}

@@ -241,7 +241,6 @@ async def test_a_repeat_renews_its_row_and_expired_rows_are_deleted(shop):
     assert shop.stock == 5
 
 
-@pytest.mark.long
 @with_each(["engine-pysqlite"])
 async def test_each_hundredth_use_deletes_up_to_a_thousand_rows(shop):
     async with shop.open() as once:
@@ -286,7 +285,6 @@ async def test_mistakes_name_their_remedy(shop):
             aio.ExactlyOnce(shop.url)
 
 
-@pytest.mark.long
 def test_importing_clusterkit_imports_no_driver():
     program = (
         "import sys, clusterkit.aio, clusterkit.testing\n"

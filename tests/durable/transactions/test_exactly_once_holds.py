@@ -14,7 +14,6 @@ from clusterkit.errors import ConfigError, RemoteFault
 from clusterkit.inspection.tasks import listing as task_list
 from clusterkit.inspection.tasks.queries import TaskFilter
 from clusterkit.sagas import repairs
-from tests.marks import some_long
 from tests.promises import Promise
 from tests.waiting import until
 
@@ -97,8 +96,7 @@ async def retry_failed(node):
 
 
 @Promise("Your SQL commits once under ExactlyOnce")
-@pytest.mark.long
-@pytest.mark.parametrize("way", some_long(WAYS, *WAYS[1:]))
+@pytest.mark.parametrize("way", WAYS)
 @pytest.mark.parametrize(("prefix", "left", "stock"), [("", 5, 9), ("run:", 8, 8)])
 @one_seed
 async def test_only_an_operator_ends_the_hold(sim, caplog, way, prefix, left, stock):
@@ -133,7 +131,6 @@ async def test_only_an_operator_ends_the_hold(sim, caplog, way, prefix, left, st
 
 
 @Promise("Your SQL commits once under ExactlyOnce")
-@pytest.mark.long
 @pytest.mark.parametrize("way", ["step", "hook", "reminder"])
 @pytest.mark.parametrize("has_run", [False, True])
 @one_seed
@@ -145,7 +142,6 @@ async def test_work_goes_on_if_it_is_new_or_still_remembered(sim, way, has_run):
     assert (await results(node, way), World.runs) == ([9], 1)
 
 
-@pytest.mark.long
 @one_seed
 async def test_an_entity_can_move_while_its_reminder_fails(sim):
     await begin(sim, "reminder")
@@ -186,7 +182,6 @@ async def subscribe(sim, key):
 
 
 @Promise("Your SQL commits once under ExactlyOnce")
-@pytest.mark.long
 @pytest.mark.parametrize(("key", "left"), [("cancel", 0), ("replace", 1)])
 @one_seed
 async def test_init_changes_a_begun_reminder_only_after_its_repeat(sim, key, left):
@@ -198,7 +193,6 @@ async def test_init_changes_a_begun_reminder_only_after_its_repeat(sim, key, lef
 
 
 @Promise("Your SQL commits once under ExactlyOnce")
-@pytest.mark.long
 @one_seed
 async def test_a_deletion_is_refused_until_a_begun_reminder_is_gone(sim):
     await subscribe(sim, "ann")

@@ -58,7 +58,6 @@ async def one_try(url, step, on_restart=lambda: None):
         yield partial(entity.call, Single.add), outcome
 
 
-@pytest.mark.long
 @with_each(SHORT)
 async def test_a_step_ends_although_its_sql_holds_up_the_store(shop):
     began, may_end = threading.Event(), threading.Event()
@@ -81,7 +80,6 @@ async def test_a_step_ends_although_its_sql_holds_up_the_store(shop):
     assert (shop.stock, shop.runs) == (9, 1)
 
 
-@pytest.mark.long
 @with_each(SHORT)
 async def test_an_error_after_the_end_of_the_entity_counts_as_a_try(shop):
     began, may_end, unhandled = threading.Event(), threading.Event(), []
@@ -112,7 +110,6 @@ def short_overtime(monkeypatch):
     monkeypatch.setattr("clusterkit.aio.exactly_once.MAX_OVERTIME", 0.1)
 
 
-@pytest.mark.long
 @pytest.mark.usefixtures("short_overtime")
 @with_each(["async-maker-aiosqlite"])
 async def test_a_function_that_outlives_its_step_times_out(shop):
@@ -132,7 +129,6 @@ async def test_a_function_that_outlives_its_step_times_out(shop):
     assert (shop.stock, shop.runs) == (10, 1)
 
 
-@pytest.mark.long
 @with_each(["engine-pysqlite"])
 async def test_a_step_ends_although_its_timeout_cannot_be_stored(shop):
     loop, may_end, limits = asyncio.get_running_loop(), threading.Event(), []
@@ -153,7 +149,6 @@ async def test_a_step_ends_although_its_timeout_cannot_be_stored(shop):
 
 
 @Promise("Your SQL commits once under ExactlyOnce")
-@pytest.mark.long
 @with_each(["engine-pysqlite"])
 async def test_a_step_whose_timeout_is_stored_has_no_effect(shop):
     from sqlalchemy import event
@@ -186,7 +181,6 @@ async def test_a_step_whose_timeout_is_stored_has_no_effect(shop):
     assert (shop.stock, shop.runs) == (10, 1)
 
 
-@pytest.mark.long
 @with_each(["engine-pysqlite"])
 async def test_a_relative_store_is_recognised_in_another_directory(shop):
     file, began, may_end = Path(shop.url), threading.Event(), threading.Event()
@@ -210,7 +204,6 @@ async def test_a_relative_store_is_recognised_in_another_directory(shop):
     assert (shop.stock, shop.runs) == (9, 1)
 
 
-@pytest.mark.long
 @with_each(["async-maker-aiosqlite"])
 async def test_an_error_does_not_swallow_a_cancellation_at_the_end(shop):
     async def step(id_):

@@ -66,7 +66,6 @@ def test_plain_sql_applies_twice_after_some_kill():
     [Order.by_post, Order.by_reminder, Order.by_step],
     ids=["post", "reminder", "step"],
 )
-@pytest.mark.long
 def test_it_applies_once_after_each_kill(handler, sim_seed):
     outcomes = outcomes_of(handler, range(6 * sim_seed, 6 * sim_seed + 6))
     with Promise("Your SQL commits once under ExactlyOnce"):

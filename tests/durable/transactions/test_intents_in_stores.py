@@ -128,14 +128,12 @@ async def test_a_kept_file_works(sqlite_url):
 
 
 @Promise("Stored data of every release opens")
-@pytest.mark.long
 async def test_a_kept_dump_works(postgres):
     postgres.execute(f"drop schema if exists {SCHEMA} cascade")
     postgres.execute((KEPT / "postgres.sql").read_text(encoding="utf-8"))
     await use_kept(f"{postgres.url()}&schema={SCHEMA}")
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("has_table", [False, True])
 async def test_without_the_table_only_a_reminders_sql_waits(
     postgres, caplog, has_table
@@ -171,7 +169,6 @@ async def test_without_the_table_only_a_reminders_sql_waits(
 
 
 @Promise("Your SQL commits once under ExactlyOnce")
-@pytest.mark.long
 @pytest.mark.parametrize(("runs", "result"), [(0, None), (1, 7)])
 async def test_the_logged_sql_ends_a_hold(postgres, caplog, runs, result):
     name = postgres.fresh_name()

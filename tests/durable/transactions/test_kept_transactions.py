@@ -126,7 +126,6 @@ async def test_a_kept_file_works(sqlite_url):
 
 
 @Promise("Stored data of every release opens")
-@pytest.mark.long
 async def test_a_kept_dump_works(postgres):
     postgres.execute(f"drop schema if exists {SCHEMA} cascade")
     postgres.execute((KEPT / "postgres.sql").read_text(encoding="utf-8"))

@@ -38,7 +38,6 @@ class Sale(DurableEntity[list[str]], kind="sale"):
 
 
 @Promise("Your SQL commits once under ExactlyOnce")
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("meanwhile", "fails", "history"),
     [
@@ -97,7 +96,6 @@ async def host(url, app_url, after_sql=lambda: None):
 
 
 @Promise("Your SQL commits once under ExactlyOnce")
-@pytest.mark.long
 async def test_a_post_that_loses_its_commit_comes_first_on_postgres(postgres):
     def lose_commit():
         if not lost:
@@ -116,7 +114,6 @@ async def test_a_post_that_loses_its_commit_comes_first_on_postgres(postgres):
         assert app.runs == 1
 
 
-@pytest.mark.long
 async def test_without_the_table_posts_run_with_one_warning(postgres, caplog):
     name = postgres.fresh_name()
     parts = script(Dialect("postgresql", "ck_", name)).split("\n\n")

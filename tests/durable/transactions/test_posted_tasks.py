@@ -1,6 +1,5 @@
 """A public task that an application posts in its own transaction."""
 
-import pytest
 from trio.to_thread import run_sync
 
 from tests.durable.tasks.public_jobs import Job
@@ -10,7 +9,6 @@ from tests.store.nodes import node_with
 
 
 @Promise("each waiting caller gets its result")
-@pytest.mark.long
 async def test_the_result_after_the_commit_is_that_of_its_post(store_url):
     url, _, prefix = store_url.partition("&prefix=")
 

@@ -18,7 +18,6 @@ from trio.to_thread import run_sync
 from clusterkit import blocking
 from tests.durable.hosts import Hosts, environment, until_hosted_by
 from tests.durable.transactions.faulty_shop import KEYS, TABLES, Till
-from tests.marks import some_full
 
 TRANSACTIONS = int(os.environ.get("CLUSTERKIT_TEST_SQL_FAULTS", "0"))
 """How many transactions the writers begin. Each fault comes at least once."""
@@ -101,9 +100,8 @@ class Shop(ExitStack):
             return {key: await till.call(Till.taken) for key, till in tills.items()}
 
 
-@pytest.mark.long
 @pytest.mark.timeout(120 + TRANSACTIONS // 5)
-@pytest.mark.parametrize("meet", some_full([False, True], True))
+@pytest.mark.parametrize("meet", [False, True])
 async def test_exactly_the_committed_posts_arrive_and_apply_once(
     postgres, tmp_path, monkeypatch, meet
 ):
@@ -149,7 +147,6 @@ async def test_exactly_the_committed_posts_arrive_and_apply_once(
         )
 
 
-@pytest.mark.long
 async def test_a_host_that_polls_for_posts_has_one_connection(postgres, tmp_path):
     ours = f"{OTHERS} and application_name = 'clusterkit'"
     with Shop(postgres, tmp_path, meet=False) as shop:

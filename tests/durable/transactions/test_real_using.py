@@ -45,7 +45,6 @@ async def items_of(client, key, count):
 
 
 @Promise("a post with using commits with your transaction")
-@pytest.mark.long
 @pytest.mark.parametrize("is_old", [False, True], ids=["ours", "earlier"])
 async def test_a_host_delivers_the_committed_posts_in_order(
     tmp_path, store_url, is_old, request

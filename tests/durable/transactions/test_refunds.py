@@ -46,15 +46,12 @@ RULES = {
 }
 
 
-@pytest.mark.long
 def test_refunds_match_their_orders_through_random_faults(sim_seed):
     violations, counts, story = play(Schedule.draw(sim_seed))
     assert not violations, story
     assert counts, story
 
 
-@pytest.mark.full
-@pytest.mark.release_cases
 @pytest.mark.parametrize("name", RULES)
 def test_a_seed_fails_without_the_rule_and_passes_with_it(name):
     switch_off, outcome, options = RULES[name]

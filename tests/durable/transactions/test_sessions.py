@@ -135,7 +135,7 @@ def with_each(drivers):
         def run(driver, request):
             asyncio.run(greenlet_spawn(in_greenlet, driver, request))
 
-        return pytest.mark.long_cases(pytest.mark.parametrize("driver", drivers)(run))
+        return pytest.mark.parametrize("driver", drivers)(run)
 
     return decorate
 
@@ -207,7 +207,6 @@ def test_a_write_on_a_second_connection_is_refused(app):
 
 
 @Promise("Your SQL commits once under ExactlyOnce")
-@pytest.mark.long
 @with_each(POSTGRES)
 def test_a_select_cannot_write_on_a_second_connection(app):
     with pytest.raises(sa.exc.DBAPIError, match="read-only"):
@@ -289,7 +288,6 @@ def test_the_guards_work_where_an_old_release_rejects_their_target(app):
 
 
 @Promise("Your SQL commits once under ExactlyOnce")
-@pytest.mark.long
 @with_each(["psycopg", "psycopg2"])
 def test_two_phases_commit_two_databases_but_not_for_the_function(app):
     sessions = orm.sessionmaker(app.main, binds={Note: app.other}, twophase=True)

@@ -67,7 +67,6 @@ async def delay_of(sim, item, key="to"):
     return time - began
 
 
-@pytest.mark.long
 @once
 async def test_one_request_a_second_serves_posts_reminders_and_alarms(sim, requests):
     await form(sim, "a", entities=[Log, Clock, Watch], store=STORE)
@@ -98,7 +97,6 @@ async def test_slow_polls_are_rarer(sim, requests):
     assert 10 < await count_in(requests, 10) <= 31
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("blocked", ["sql", "other"])
 @once
 async def test_a_late_post_passes_the_blocked_ones_around_it(sim, blocked):
@@ -115,7 +113,6 @@ async def test_a_late_post_passes_the_blocked_ones_around_it(sim, blocked):
     assert [run[0] for run in World.runs] == ["late"]
 
 
-@pytest.mark.long
 @once
 async def test_a_post_does_not_wait_for_a_round_of_the_blocked_receivers(sim):
     await start(sim)

@@ -34,7 +34,6 @@ def standing(trip):
 
 
 @Promise("as with the loser of a race")
-@pytest.mark.long_cases
 @on_both_loops
 @once
 async def test_each_of_many_races_keeps_one_winner(sim, loop):
@@ -53,7 +52,6 @@ async def test_each_of_many_races_keeps_one_winner(sim, loop):
 
 
 @Promise("as with the loser of a race")
-@pytest.mark.long_cases
 @on_both_loops
 @pytest.mark.parametrize("lag", [0.005, 0, 0.015, 0.5])
 @once
@@ -73,7 +71,6 @@ async def test_a_final_step_keeps_no_loser_of_an_earlier_race(sim, loop, lag):
 
 
 @Promise("After run.timeout expires, no try or child begins in its block")
-@pytest.mark.long_cases
 @on_both_loops
 @pytest.mark.parametrize("depth", [0, 1, 2])
 @pytest.mark.parametrize("refused_after", [25, 35])
@@ -150,7 +147,6 @@ async def test_a_semaphore_of_trio_in_branches_is_logged(sim, is_in_branch, capl
 
 
 @Promise("An undo gets its step's arguments and any result")
-@pytest.mark.long_cases
 @pytest.mark.parametrize("form", ["race", "gather"])
 @pytest.mark.parametrize("cancel_at", [10, 1.5])
 @once

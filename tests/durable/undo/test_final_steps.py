@@ -36,7 +36,6 @@ async def ended(trip):
 
 @Promise("A cancel or deadline waits for a final=True step")
 @Promise("the same saga's earlier steps are not undone")
-@pytest.mark.long
 @on_both_loops
 @on_each_delay
 @once
@@ -53,7 +52,6 @@ async def test_a_cancel_waits_for_the_outcome(sim, loop, troubles, crashes):
 
 @Promise("A cancel or deadline waits for a final=True step")
 @Promise("the same saga's earlier steps are not undone")
-@pytest.mark.long
 @on_both_loops
 @on_each_delay
 @pytest.mark.parametrize("goes_on", [False, True])
@@ -81,7 +79,6 @@ async def test_a_time_limit_waits_for_the_outcome(
 
 
 @Promise("A cancel or deadline waits for a final=True step")
-@pytest.mark.long
 @on_both_loops
 @once
 async def test_two_timers_of_the_loop_wait_for_the_same_try(sim, loop):
@@ -102,7 +99,6 @@ async def test_two_timers_of_the_loop_wait_for_the_same_try(sim, loop):
 
 
 @Promise("A cancel or deadline waits for a final=True step")
-@pytest.mark.long
 @on_both_loops
 @pytest.mark.parametrize("kind", ["final", "with undo", "plain"])
 @simulated(seeds=range(4))
@@ -123,7 +119,6 @@ async def test_a_step_in_time_beats_a_time_limit_in_the_same_commit(sim, loop, k
 
 
 @Promise("the same saga's earlier steps are not undone")
-@pytest.mark.long
 @pytest.mark.parametrize("way", ["trio", "asyncio", "gather"])
 @on_each_delay
 @once
@@ -154,7 +149,6 @@ async def test_a_failure_beside_it_waits_for_the_outcome(sim, way, troubles, cra
 
 @Promise("the same saga's earlier steps are not undone")
 @Promise("exactly the steps with undo= that may have acted are undone, newest first")
-@pytest.mark.long
 @once
 async def test_later_steps_are_undone(sim):
     await (trip := Trip(sim)).begin(order)
@@ -168,7 +162,6 @@ async def test_later_steps_are_undone(sim):
 
 
 @Promise("the same saga's earlier steps are not undone")
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("troubles", "seen"),
     [
@@ -206,7 +199,6 @@ async def test_a_cancel_before_it_prevents_it(sim):
 
 
 @Promise("the same saga's earlier steps are not undone")
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("troubles", "final"),
     [([Rejected("no")], None), ([OSError(), Rejected("no")], "unknown")],
@@ -241,7 +233,6 @@ async def test_no_second_one_begins_while_a_cancel_waits(sim, loop):
 
 @Promise("exactly the steps with undo= that may have acted are undone, newest first")
 @Promise("the same saga's earlier steps are not undone")
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("slow", "seen"),
     [("charge", ["charge", "-charge"]), ("ship", ["charge", "ship", "-child"])],
@@ -257,7 +248,6 @@ async def test_a_parent_undoes_a_child_that_cannot_undo_itself(sim, slow, seen):
 
 
 @Promise("the same saga's earlier steps are not undone")
-@pytest.mark.long
 @once
 async def test_an_operator_gives_up_one_that_keeps_failing(sim, caplog):
     trip = Trip(sim)
@@ -273,7 +263,6 @@ async def test_an_operator_gives_up_one_that_keeps_failing(sim, caplog):
 
 
 @Promise("A cancel or deadline waits for a final=True step")
-@pytest.mark.long
 @on_both_loops
 @once
 async def test_a_host_stops_while_a_group_waits_for_one(sim, loop):
@@ -296,7 +285,6 @@ async def test_a_host_stops_while_a_group_waits_for_one(sim, loop):
 
 @Promise("so does a replay that diverges from the stored steps")
 @Promise("the same saga's earlier steps are not undone")
-@pytest.mark.long
 @on_both_loops
 @pytest.mark.parametrize("new_name", [None, "send"])
 @pytest.mark.parametrize("goes_back", [False, True])
@@ -328,7 +316,6 @@ async def test_a_saga_is_stuck_if_a_deploy_takes_its_begun_final_step(
         assert await ended(trip) == ("cancelled", "unknown", ["charge"])
 
 
-@pytest.mark.long
 @on_both_loops
 @once
 async def test_a_deploy_may_add_a_step_before_a_begun_final_step(sim, loop):
@@ -348,7 +335,6 @@ async def test_a_deploy_may_add_a_step_before_a_begun_final_step(sim, loop):
 
 
 @Promise("the same saga's earlier steps are not undone")
-@pytest.mark.long
 @on_both_loops
 @once
 async def test_a_step_stays_although_a_bad_deploy_cancels_it_in_a_replay(sim, loop):

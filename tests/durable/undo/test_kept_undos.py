@@ -29,7 +29,6 @@ SCHEMA = "kept_undos"
 OPEN = "select 1 from ck_task union all select 1 from ck_post"
 DESK = Limit("desk", concurrency=2)
 
-pytestmark = pytest.mark.long
 
 UNDONE = {
     "waits": ["car 2", "room 1"],
@@ -148,7 +147,6 @@ def rows_of_tasks(path):
 
 
 @Promise("Neighbouring releases work together")
-@pytest.mark.full
 async def test_the_release_without_undos_leaves_them_alone(
     tmp_path, sqlite_url, release_without_undos
 ):
@@ -167,7 +165,6 @@ async def test_the_release_without_undos_leaves_them_alone(
 
 
 @Promise("Neighbouring releases work together")
-@pytest.mark.full
 def test_other_sagas_make_the_same_commits_as_on_that_release(release_without_undos):
     command = [sys.executable, Path(__file__).with_name("plain_writes.py")]
     new, old = (

@@ -126,8 +126,6 @@ async def test_each_final_step_that_may_have_acted_is_named(sim, loop, caplog):
 
 
 @Promise("No rate limit applies")
-@pytest.mark.full
-@pytest.mark.release
 @once
 async def test_a_thousand_orders_at_once_are_named(sim, caplog):
     await (shop := Shop(ship_twice)).place(sim, orders=1000)
@@ -147,7 +145,6 @@ async def test_a_bug_of_the_hook_hides_no_final_step(sim, caplog):
 
 
 @Promise("The log names each step left to an operator")
-@pytest.mark.long
 @on_both_loops
 @once
 async def test_each_skipped_undo_is_named(sim, loop, caplog):
@@ -160,7 +157,6 @@ async def test_each_skipped_undo_is_named(sim, loop, caplog):
 
 
 @Promise("The log names each step left to an operator")
-@pytest.mark.long_cases
 @pytest.mark.parametrize("way", ["delete", "erase", "cancel without its saga"])
 @once
 async def test_each_dropped_undo_is_named(sim, way, caplog):
@@ -182,7 +178,6 @@ async def test_each_dropped_undo_is_named(sim, way, caplog):
 
 
 @Promise("The log names each step left to an operator")
-@pytest.mark.long
 async def test_an_erasure_names_them_on_each_engine(store_url, caplog):
     shop = Shop(book_and_wait)
     async with node_with(store_url, entities=[shop.cls]) as shop.node:
@@ -193,7 +188,6 @@ async def test_an_erasure_names_them_on_each_engine(store_url, caplog):
 
 
 @Promise("The log names each step left to an operator")
-@pytest.mark.long_cases
 @pytest.mark.parametrize("way", ["delete", "erase"])
 @once
 async def test_a_removal_amid_a_final_step_names_it_and_no_undo(sim, way, caplog):
@@ -208,7 +202,6 @@ async def test_a_removal_amid_a_final_step_names_it_and_no_undo(sim, way, caplog
     assert [line.get("step") for line in lines(caplog, "undos_dropped")] == [None]
 
 
-@pytest.mark.long
 @once
 async def test_a_deletion_that_is_not_committed_drops_nothing(sim, caplog):
     await (shop := Shop(book_and_wait)).place(sim)
@@ -221,7 +214,6 @@ async def test_a_deletion_that_is_not_committed_drops_nothing(sim, caplog):
 
 
 @Promise("The log names each step left to an operator")
-@pytest.mark.long
 @pytest.mark.parametrize("way", ["delete", "erase"])
 @once
 async def test_a_commit_whose_answer_is_lost_names_them_too(

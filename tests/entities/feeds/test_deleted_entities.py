@@ -33,7 +33,6 @@ class Memo(Slate, kind="memo", must_exist=True):
 
 
 @Promise("A watcher gets a snapshot, then each event once and in order")
-@pytest.mark.long_cases
 @pytest.mark.parametrize("how", ["erase", "delete"])
 @once
 async def test_a_subscription_ends_after_its_last_event(sim, how):
@@ -72,7 +71,6 @@ async def test_the_process_that_has_erased_serves_no_buffered_update(sim, resume
                 assert [(await anext(new)).value for _ in range(2)] == ["", "later"]
 
 
-@pytest.mark.long
 def test_a_thread_gets_the_error(tmp_path):
     store = tmp_path / "memos.db"
     with blocking.create_cluster("a", **HERE, entities=[Memo], store=store) as node:

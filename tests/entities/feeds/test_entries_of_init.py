@@ -67,7 +67,6 @@ async def follow(chat, cls, which, shown):
 
 
 @Promise("snapshots, and the events of its turns, show only what is committed")
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("cls", "which"),
     [

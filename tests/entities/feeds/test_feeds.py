@@ -173,7 +173,6 @@ async def test_the_events_of_a_turn_do_not_leave_with_an_earlier_commit(sim, the
 
 
 @Promise("snapshots, and the events of its turns, show only what is committed")
-@pytest.mark.long_cases
 async def test_a_turn_that_a_real_store_refuses_is_not_shown(store_url):
     async with (
         node_with(store_url, entities=[Durable]) as node,

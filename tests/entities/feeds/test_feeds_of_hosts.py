@@ -140,7 +140,6 @@ async def test_watchers_see_that_idleness_ends_a_state_without_a_store(sim):
 
 
 @Promise("After a move, crash or other gap, it gets a new snapshot")
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("cls", "is_idle"), [(Plain, True), (Durable, True), (Durable, False)]
 )
@@ -186,7 +185,6 @@ async def test_watches_of_running_and_idle_keys_are_sent_to_the_next_owner(sim):
 
 
 @Promise("After a move, crash or other gap, it gets a new snapshot")
-@pytest.mark.long
 @once
 async def test_a_key_that_gets_another_owner_as_it_goes_idle_sends_its_watch_on(sim):
     class Slow(Plain):
@@ -271,7 +269,6 @@ async def test_watchers_neither_delay_a_shutdown_nor_start_the_entity_again(sim)
 
 
 @Promise("watchers lists current watchers")
-@pytest.mark.long_cases
 @both
 @once
 async def test_names_come_and_go_and_wake_the_entity(sim, cls):

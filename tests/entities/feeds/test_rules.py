@@ -2,8 +2,6 @@
 
 import pytest
 
-from tests.marks import some_full
-
 from .room_world import play
 from .rules import RULES
 
@@ -13,9 +11,7 @@ SEEDS = 32
 NAMES = list(RULES)
 
 
-@pytest.mark.long
-@pytest.mark.release_cases
-@pytest.mark.parametrize("name", some_full(NAMES, *NAMES[1:]))
+@pytest.mark.parametrize("name", NAMES)
 def test_a_promise_breaks_without_the_rule(name):
     assert any(RULES[name].is_missed(seed) for seed in range(SEEDS))
 
@@ -26,8 +22,6 @@ def test_each_rule_can_be_switched_off():
             rule.switch_off(patch)
 
 
-@pytest.mark.full
-@pytest.mark.release_cases
 @pytest.mark.parametrize("name", RULES)
 def test_no_promise_breaks_with_the_rule(name, sim_seed):
     violations, _, story = play(RULES[name].schedule(sim_seed))

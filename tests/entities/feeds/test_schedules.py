@@ -4,7 +4,6 @@ from dataclasses import replace
 
 import pytest
 
-from tests.marks import some_long
 from tests.promises import STRICT, judge
 
 from .promised import ROOMS
@@ -14,10 +13,7 @@ EACH = 12
 """Schedules for each seed: three of each class of entities. Every fifth is graceful."""
 
 
-@pytest.mark.long_cases
-@pytest.mark.parametrize(
-    "number", some_long(range(EACH), *set(range(EACH)) - {2, 4, 7})
-)
+@pytest.mark.parametrize("number", range(EACH))
 def test_rooms_keep_their_promises_through_random_faults(sim_seed, number):
     schedule = Schedule.draw(sim_seed * EACH + number)
     violations, counts, story = play(schedule)
@@ -29,7 +25,6 @@ def test_rooms_keep_their_promises_through_random_faults(sim_seed, number):
         assert counts["events"] or counts["attempts"], story
 
 
-@pytest.mark.long
 def test_the_audit_expects_no_hook_of_a_job_that_has_crashed_and_is_not_durable():
     mix = {"begin": 6, "cancel": 1, "crash": 0.01}
     violations, _, story = play(Schedule(8, (), mix, rooms=1, tabs=0, attempts=0))

@@ -172,7 +172,6 @@ async def test_a_lost_connection_costs_no_event_and_no_name(sim):
 
 @Promise("After a move, crash or other gap, it gets a new snapshot")
 @pytest.mark.parametrize("end", ["stop", "crash"])
-@pytest.mark.long
 @once
 async def test_clients_and_members_follow_an_entity_to_its_next_host(sim, end):
     a, _ = await hosts(sim)
@@ -193,7 +192,6 @@ async def test_clients_and_members_follow_an_entity_to_its_next_host(sim, end):
 
 
 @Promise("After a move, crash or other gap, it gets a new snapshot")
-@pytest.mark.long
 @once
 async def test_a_client_leaves_a_host_that_its_cluster_has_lost(sim):
     a, _, _ = await hosts(sim, "abc")
@@ -232,7 +230,6 @@ async def test_a_name_stays_until_its_last_subscription_ends(sim):
         assert await present() == []
 
 
-@pytest.mark.long
 @once
 async def test_only_the_opening_raises(sim):
     a = await sim.start("a", **HOST)

@@ -78,7 +78,6 @@ def test_a_thread_waits_with_a_timeout_and_loses_nothing():
         updates.next(timeout=60)
 
 
-@pytest.mark.long
 def test_threads_read_a_buffer_while_it_changes():
     def follow(updates):
         count = -1

@@ -17,7 +17,6 @@ on_both_loops = pytest.mark.parametrize("loop", ["trio", "asyncio"])
 
 @Promise("An overloaded actor or host keeps answering at its capacity")
 @Promise('A call refused as "not run" is safe to repeat')
-@pytest.mark.long
 @simulated(seeds=range(4))
 async def test_goodput_holds_under_a_spike_and_returns_after_it(sim):
     rng = random.Random(sim.seed)
@@ -32,7 +31,6 @@ async def test_goodput_holds_under_a_spike_and_returns_after_it(sim):
     shop.check()
 
 
-@pytest.mark.full
 @pytest.mark.parametrize(
     ("event", "wait", "share"), [("pass_on", 0, 0.8), ("add", 1, 0.5)]
 )
@@ -44,7 +42,6 @@ async def test_handlers_that_await_before_they_compute(sim, event, wait, share):
     shop.check()
 
 
-@pytest.mark.long
 @once
 async def test_few_keys_are_loaded_for_calls_that_are_refused(sim):
     await (shop := Shop()).start(sim)
@@ -53,7 +50,6 @@ async def test_few_keys_are_loaded_for_calls_that_are_refused(sim):
     assert shop.loads.total() - len(shop.ran) < refused / 2
 
 
-@pytest.mark.long
 @on_both_loops
 @once
 async def test_cheap_calls_leave_no_large_portion_for_costly_ones(sim, loop):
@@ -68,7 +64,6 @@ async def test_cheap_calls_leave_no_large_portion_for_costly_ones(sim, loop):
 
 
 @Promise("A host with room begins work at once")
-@pytest.mark.long
 @once
 async def test_a_burst_of_handlers_that_only_wait_begins_at_once(sim):
     await (shop := Shop()).start(sim)
@@ -76,7 +71,6 @@ async def test_a_burst_of_handlers_that_only_wait_begins_at_once(sim):
 
 
 @Promise("An overloaded actor or host keeps answering at its capacity")
-@pytest.mark.long
 @once
 async def test_other_code_that_holds_the_loop_starves_no_call(sim):
     async def compute():
@@ -92,8 +86,7 @@ async def test_other_code_that_holds_the_loop_starves_no_call(sim):
 
 
 @Promise("An overloaded actor or host keeps answering at its capacity")
-@pytest.mark.long
-@pytest.mark.parametrize("wait", [0, pytest.param(0.3, marks=pytest.mark.full)])
+@pytest.mark.parametrize("wait", [0, 0.3])
 @once
 async def test_a_slow_store_commits_at_its_capacity_and_reads_pass(sim, wait):
     await (shop := Shop()).start(sim)
@@ -112,7 +105,6 @@ async def test_a_slow_store_commits_at_its_capacity_and_reads_pass(sim, wait):
 
 
 @Promise("An overloaded actor or host keeps answering at its capacity")
-@pytest.mark.long
 @once
 async def test_commits_get_short_enough_for_a_short_timeout(sim):
     await (shop := Shop()).start(sim)
@@ -121,7 +113,6 @@ async def test_commits_get_short_enough_for_a_short_timeout(sim):
 
 
 @Promise("An overloaded actor or host keeps answering at its capacity")
-@pytest.mark.long
 @once
 async def test_timers_that_fill_each_commit_starve_no_call(sim):
     await (shop := Shop()).start(sim)
@@ -130,7 +121,6 @@ async def test_timers_that_fill_each_commit_starve_no_call(sim):
     await sim.crash("a")
 
 
-@pytest.mark.long
 @once
 async def test_a_slow_load_does_not_slow_the_keys_in_memory(sim):
     await (shop := Shop()).start(sim)
@@ -143,7 +133,6 @@ async def test_a_slow_load_does_not_slow_the_keys_in_memory(sim):
 
 
 @Promise("An overloaded actor or host keeps answering at its capacity")
-@pytest.mark.long
 @pytest.mark.parametrize("work", ["job", "change", "plan", "posts"])
 @once
 async def test_a_backlog_lets_calls_through_and_runs_once(sim, work):
@@ -165,7 +154,6 @@ async def test_a_backlog_lets_calls_through_and_runs_once(sim, work):
     assert sorted(shop.ran) == [*range(100)]
 
 
-@pytest.mark.full
 @once
 async def test_reminders_do_not_time_out_in_a_backlog(sim, caplog):
     await (shop := Shop()).start(sim)
@@ -176,7 +164,6 @@ async def test_reminders_do_not_time_out_in_a_backlog(sim, caplog):
     shop.check()
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("change", ["stop", "join"])
 @pytest.mark.parametrize("keys", [10, 100])
 @once
@@ -208,7 +195,6 @@ async def test_keys_move_while_their_messages_wait(sim, change, keys):
     shop.check()
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("hosts", [1, 2])
 @once
 async def test_a_shutdown_does_not_run_the_steps_that_wait(sim, hosts):

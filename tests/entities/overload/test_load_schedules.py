@@ -88,13 +88,11 @@ def check_uploads(seed):
 
 
 @Promise("A host with room begins work at once")
-@pytest.mark.long
 def test_one_calm_load_and_one_spike():
     check_calm(92)
     assert shortfalls_of(check_spike(1)) == []
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     "seed", [928065, 928188], ids=["a stall of other work", "a reminder that waits"]
 )
@@ -102,43 +100,35 @@ def test_other_work_does_not_delay_a_burst_on_a_free_loop(seed):
     check_calm(seed)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("seed", [1500021, 1500224])
 def test_a_first_batch_that_computes_after_a_wait_is_measured(seed):
     assert shortfalls_of(check_spike(seed)) == []
 
 
-@pytest.mark.long
 def test_the_loads_of_cheap_calls_do_not_pay_for_a_spike():
     assert shortfalls_of(check_spike(920047)) == []
 
 
-@pytest.mark.long
 def test_a_full_batch_of_a_calm_round_grows_only_by_work_that_has_ended():
     assert play(draw_spike(1600116)).longest_pause < 2
 
 
-@pytest.mark.long
 def test_a_spike_breaks_the_laws_without_admission():
     load = draw_spike(1)
     breaches = shortfalls_of(measures_of_spike(load, play_without_admission(load)))
     assert {"goodput", "pause"} <= {text.partition(":")[0] for text in breaches}
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("number", range(PROGRAMS))
 def test_a_program_does_as_well_as_without_admission(number, sim_seed):
     check_program(schedule_seeds(sim_seed, PROGRAMS)[number])
 
 
-@pytest.mark.long
-@pytest.mark.release_cases
 @pytest.mark.parametrize("seed", [45, 27, 32, 44])
 def test_programs_in_which_an_idle_host_hung_a_fan_out(seed):
     check_program(seed)
 
 
-@pytest.mark.long
 def test_a_program_breaks_the_law_if_batches_are_small_and_rare(monkeypatch):
     monkeypatch.setattr("clusterkit.entities.admission.pace.GROWTH", 0)
     monkeypatch.setattr("clusterkit.entities.admission.admission.TICK", 0.5)
@@ -146,33 +136,29 @@ def test_a_program_breaks_the_law_if_batches_are_small_and_rare(monkeypatch):
         check_program(45)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("number", range(CALM_LOADS))
 def test_a_host_that_has_room_makes_nothing_wait(number, sim_seed):
     """Unlike the programs, these loads have slow stores, hooks, reads and sagas of many steps."""
     check_calm(schedule_seeds(sim_seed, CALM_LOADS)[number])
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("number", range(SPIKES))
 def test_a_spike_loses_and_repeats_no_work(number, sim_seed):
     check_spike(schedule_seeds(sim_seed, SPIKES)[number])
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("number", range(MIXES))
 def test_a_mix_loses_and_repeats_no_work(number, sim_seed):
     check_mix(schedule_seeds(sim_seed, MIXES)[number])
 
 
-@pytest.mark.full
 def test_a_flood_of_uploads_loses_and_repeats_no_work(sim_seed):
     check_uploads(sim_seed)
 
 
-@pytest.mark.full
-@pytest.mark.release
 @pytest.mark.parametrize("check", [check_spike, check_mix, check_uploads])
+@pytest.mark.full  # it takes many minutes, and has no recorded time
+@pytest.mark.release
 def test_an_overloaded_host_answers_and_shares_its_loop_in_the_median(check):
     with GOES_ON:
         assert shortfalls_in_median(map(check, range(SEEDS))) == []
@@ -203,15 +189,11 @@ FOUND = {
 }
 
 
-@pytest.mark.long
-@pytest.mark.release_cases
 @pytest.mark.parametrize("seed", FOUND.values(), ids=list(FOUND))
 def test_mixes_that_have_found_a_fault(seed):
     assert shortfalls_of(check_mix(seed)) == []
 
 
-@pytest.mark.long
-@pytest.mark.release_cases
 @pytest.mark.parametrize("seed", [920101, 922008])
 def test_inner_calls_pass_a_full_batch_that_awaits_them(seed):
     mix = draw_mix(seed)

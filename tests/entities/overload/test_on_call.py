@@ -18,8 +18,6 @@ from tests.entities.overload.mailers import IDLE, Mailers
 from tests.fronts.web.dashboard.pages import Page, top
 from tests.operation.metrics.samples import total
 
-pytestmark = pytest.mark.long
-
 
 @pytest.fixture(autouse=True)
 def _templates():

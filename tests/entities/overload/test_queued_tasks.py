@@ -38,7 +38,6 @@ async def test_queued_tasks_leave_memory_and_begin_oldest_first(sim, loop):
 
 @Promise("A host with room begins work at once")
 @Promise("On a full host, durable tasks wait for a place")
-@pytest.mark.long
 @once
 async def test_the_last_place_is_taken_at_once_and_so_is_one_that_gets_free(sim):
     world = Mailers(sim, max_tasks=3)
@@ -54,7 +53,6 @@ async def test_the_last_place_is_taken_at_once_and_so_is_one_that_gets_free(sim)
     await world.finish(10)
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("pause", [0, 2 * IDLE])
 @once
 async def test_a_cancel_and_a_deletion_need_no_place(sim, pause):
@@ -84,7 +82,6 @@ async def test_a_start_that_is_undone_returns_its_place(sim):
     assert (world.begun, world.most) == (["ka", "kb"], 1)
 
 
-@pytest.mark.long
 @once
 async def test_a_new_start_under_the_same_key_queues_anew(sim):
     world = await full(sim, seconds=3)
@@ -96,7 +93,6 @@ async def test_a_new_start_under_the_same_key_queues_anew(sim):
     assert world.begun == ["first", "x", "ka"]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("max_tasks", [1, 2])
 @once
 async def test_a_task_that_its_hook_restarts_pauses_without_a_place(sim, max_tasks):
@@ -133,7 +129,6 @@ async def test_a_task_that_its_hook_restarts_pauses_without_a_place(sim, max_tas
     assert len(others) == max_tasks
 
 
-@pytest.mark.long
 @once
 async def test_a_task_of_init_takes_a_place_only_once_its_key_is_stored(sim):
     world = Mailers(sim, max_tasks=1)
@@ -151,7 +146,6 @@ async def test_a_task_of_init_takes_a_place_only_once_its_key_is_stored(sim):
 
 
 @Promise("On a full host, durable tasks wait for a place")
-@pytest.mark.long
 @on_both_loops
 @once
 async def test_a_waiting_parent_takes_no_place(sim, loop):
@@ -163,7 +157,6 @@ async def test_a_waiting_parent_takes_no_place(sim, loop):
     assert (len(world.sent), world.most) == (4, 1)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(("rest", "most"), [(1, 2), (3 * IDLE, 1)])
 @once
 async def test_a_wait_ends_beyond_the_bound_unless_it_was_parked(sim, rest, most):
@@ -178,7 +171,6 @@ async def test_a_wait_ends_beyond_the_bound_unless_it_was_parked(sim, rest, most
     assert list(world.sent) == ["first", "sleeper", "x"]  # it counts again
 
 
-@pytest.mark.long
 @once
 async def test_a_busy_entity_holds_an_offer_only_for_a_while(sim):
     world = await full(sim, "xy", seconds=2)
@@ -188,7 +180,6 @@ async def test_a_busy_entity_holds_an_offer_only_for_a_while(sim):
 
 
 @Promise("On a full host, durable tasks wait for a place")
-@pytest.mark.long
 @once
 async def test_a_crash_of_its_entity_keeps_a_task_in_the_queue(sim):
     world = await full(sim, "xy", seconds=5)
@@ -199,7 +190,6 @@ async def test_a_crash_of_its_entity_keeps_a_task_in_the_queue(sim):
 
 
 @Promise("On a full host, durable tasks wait for a place")
-@pytest.mark.long
 @pytest.mark.parametrize("end", ["stop", "crash"])
 @once
 async def test_the_end_of_a_host_costs_a_queued_task_nothing(sim, end):
@@ -214,7 +204,6 @@ async def test_the_end_of_a_host_costs_a_queued_task_nothing(sim, end):
     assert world.most == 1
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("pause", [0, 2 * IDLE])
 @once
 async def test_queued_tasks_follow_their_keys(sim, pause):
@@ -233,7 +222,6 @@ async def test_queued_tasks_follow_their_keys(sim, pause):
     assert world.most == 1
 
 
-@pytest.mark.long
 @once
 async def test_a_skip_lets_the_queue_run(sim):
     world = Mailers(sim, max_tasks=1)
@@ -246,7 +234,6 @@ async def test_a_skip_lets_the_queue_run(sim):
 
 
 @Promise("On a full host, durable tasks wait for a place")
-@pytest.mark.long
 @once
 async def test_max_tasks_never_gives_way(sim, caplog):
     world = await full(sim, "xy", seconds=200)
@@ -262,7 +249,6 @@ async def test_max_tasks_never_gives_way(sim, caplog):
 
 
 @Promise("On a full host, durable tasks wait for a place")
-@pytest.mark.long
 @once
 async def test_tasks_leave_room_for_calls_until_their_queue_stands_still(sim, caplog):
     world = Mailers(sim, max_entities=20)
@@ -279,7 +265,6 @@ async def test_tasks_leave_room_for_calls_until_their_queue_stands_still(sim, ca
     assert events(caplog, "tasks_queued")[0].fields["bound"] == "max_entities"
 
 
-@pytest.mark.long
 @once
 async def test_the_tasks_of_one_entity_count_once_for_max_entities(sim):
     world = Mailers(sim, max_entities=1)
@@ -290,7 +275,6 @@ async def test_the_tasks_of_one_entity_count_once_for_max_entities(sim):
     assert world.most == 3
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(("deaths", "most"), [(1, 24), (2, 8), (3, 2)])
 @once
 async def test_fewer_tasks_work_after_several_deaths(sim, monkeypatch, deaths, most):
@@ -313,7 +297,6 @@ async def test_fewer_tasks_work_after_several_deaths(sim, monkeypatch, deaths, m
     assert world.most == 24
 
 
-@pytest.mark.long
 @once
 async def test_a_task_on_standby_asks_for_a_place_after_the_takeover(sim):
     world = await full(sim, "x", seconds=2)
@@ -326,7 +309,6 @@ async def test_a_task_on_standby_asks_for_a_place_after_the_takeover(sim):
     assert world.ends["x"] == ("done", 1)
 
 
-@pytest.mark.long
 @once
 async def test_a_queue_that_stands_still_never_takes_the_last_entities(sim, caplog):
     world = Mailers(sim, max_entities=50)

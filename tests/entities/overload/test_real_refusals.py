@@ -21,8 +21,6 @@ import pytest
 from clusterkit import aio, blocking, call
 from clusterkit.errors import CallTimeout
 
-pytestmark = pytest.mark.full
-
 ROOT = Path(__file__).parents[3]
 WITHOUT_REFUSALS = "de6b297f"
 COST, TIMEOUT, CALLS = 0.05, 0.5, 100

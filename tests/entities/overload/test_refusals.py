@@ -57,7 +57,6 @@ async def errors_under_load(scene, ref, make_call, count=12):
 
 
 @Promise('A call refused as "not run" is safe to repeat')
-@pytest.mark.long_cases
 @pytest.mark.parametrize("front", ["local", "member"])
 @once
 async def test_a_refusal_is_a_timeout_that_has_not_run(sim, front, caplog):
@@ -77,7 +76,6 @@ async def test_a_refusal_is_a_timeout_that_has_not_run(sim, front, caplog):
 
 
 @Promise('A call refused as "not run" is safe to repeat')
-@pytest.mark.long
 @once
 async def test_a_handler_does_not_pass_the_refusal_of_its_own_call_on(sim):
     scene = Scene()
@@ -100,7 +98,6 @@ async def test_a_handler_does_not_pass_the_refusal_of_its_own_call_on(sim):
 
 
 @Promise('A call refused as "not run" is safe to repeat')
-@pytest.mark.long
 @once
 async def test_a_refused_idempotency_key_stays_free(sim):
     scene = Scene("durable")
@@ -118,7 +115,6 @@ async def test_a_refused_idempotency_key_stays_free(sim):
 
 
 @Promise('A call refused as "not run" is safe to repeat')
-@pytest.mark.long
 @once
 async def test_a_refusal_after_a_try_in_doubt_is_unknown(sim):
     scene = Scene("durable")
@@ -142,7 +138,6 @@ async def test_a_refusal_after_a_try_in_doubt_is_unknown(sim):
 
 @Promise("An overloaded actor or host keeps answering at its capacity")
 @Promise('A call refused as "not run" is safe to repeat')
-@pytest.mark.long
 @pytest.mark.parametrize("target", ["server", "pool"])
 @pytest.mark.parametrize("front", ["local", "member"])
 @pytest.mark.parametrize("mailbox", [5, 20])
@@ -156,7 +151,6 @@ async def test_a_mailbox_that_fills_keeps_its_goodput(sim, target, front, mailbo
 
 
 @Promise("An overloaded actor or host keeps answering at its capacity")
-@pytest.mark.long
 @once
 async def test_a_cheap_handler_is_not_judged_by_a_costly_one(sim):
     scene = Scene()
@@ -171,7 +165,6 @@ async def test_a_cheap_handler_is_not_judged_by_a_costly_one(sim):
 
 
 @Promise("An overloaded actor or host keeps answering at its capacity")
-@pytest.mark.long
 @pytest.mark.parametrize("target", ["server", "pool", "durable"])
 @once
 async def test_a_long_timeout_is_answered_beside_short_ones(sim, target):
@@ -186,7 +179,6 @@ async def test_a_long_timeout_is_answered_beside_short_ones(sim, target):
     scene.check()
 
 
-@pytest.mark.long
 @once
 async def test_streams_and_calls_without_a_timeout_are_never_refused(sim):
     scene = Scene()
@@ -212,7 +204,6 @@ async def test_streams_and_calls_without_a_timeout_are_never_refused(sim):
 
 
 @Promise("An overloaded actor or host keeps answering at its capacity")
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("target", "front"),
     [("server", "member"), ("pool", "local"), ("durable", "member")],
@@ -236,7 +227,6 @@ async def test_patient_callers_are_answered_beside_those_that_give_up(
         assert answers_a_second(hasty, 10) > 6
 
 
-@pytest.mark.long
 @once
 async def test_a_patient_caller_that_comes_later_ends_the_refusals(sim):
     async def later():
@@ -263,7 +253,6 @@ async def test_calls_that_are_cancelled_together_teach_nothing(sim, front):
         assert set(await scene.burst(ref, 47, 0.1)) == {"answered"}
 
 
-@pytest.mark.long
 @simulated(seeds=[1, 2, 3])
 async def test_callers_that_leave_at_random_cost_the_others_nothing(sim):
     scene, rng, stayed = Scene(), random.Random(sim.seed), []
@@ -281,7 +270,6 @@ async def test_callers_that_leave_at_random_cost_the_others_nothing(sim):
     assert outcomes(stayed) == {"answered"}
 
 
-@pytest.mark.full
 @once
 async def test_a_host_learns_a_timeout_from_the_calls_to_many_keys(sim):
     scene, keys = Scene("durable"), itertools.count()

@@ -42,9 +42,6 @@ async def play(sim, seed):
     scene.check()
 
 
-@pytest.mark.long_cases
-@pytest.mark.parametrize(
-    "seed", [0, *(pytest.param(n, marks=pytest.mark.full) for n in range(1, 12))]
-)
+@pytest.mark.parametrize("seed", range(12))
 def test_goodput_holds_and_refusals_are_true(seed):
     simulate(lambda sim: play(sim, seed), seed=seed, limit=5000)

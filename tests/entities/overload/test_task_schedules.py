@@ -89,6 +89,5 @@ async def play(sim):
         assert repeats <= schedule.faults * schedule.bound * 2 * len(sim.nodes)
 
 
-@pytest.mark.long
 def test_each_task_runs_once_within_the_bound(sim_seed):
     simulated(seeds=range(3 * sim_seed, 3 * sim_seed + 3))(play)()

@@ -60,7 +60,6 @@ async def ping_all(web, cls, count):
 
 
 @Promise("An overloaded actor or host keeps answering at its capacity")
-@pytest.mark.long
 @pytest.mark.parametrize("hosts", ["a", "abc"])
 @once
 async def test_overload_breaks_no_chain_of_plain_calls(sim, hosts):
@@ -85,7 +84,6 @@ async def test_overload_breaks_no_chain_of_plain_calls(sim, hosts):
 
 
 @Promise("A host with room begins work at once")
-@pytest.mark.long
 @pytest.mark.parametrize("cls", [Worker, Ticker])
 @once
 async def test_a_cheap_burst_needs_few_turns_beside_hot_keys(sim, cls):
@@ -100,7 +98,6 @@ async def test_a_cheap_burst_needs_few_turns_beside_hot_keys(sim, cls):
 
 
 @Promise("A host with room begins work at once")
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("work", "waits"), [("ask", 2), ("ask", 0), ("tell", 2), ("timer", 2), ("step", 2)]
 )
@@ -158,7 +155,6 @@ async def test_a_burst_that_leaves_the_loop_free_begins_within_moments(
         assert max(begun) - due < moments
 
 
-@pytest.mark.long
 @once
 async def test_a_slow_message_behind_a_call_is_no_sign_of_overload(sim):
     web = await start(sim, Worker)
@@ -177,7 +173,6 @@ async def test_a_slow_message_behind_a_call_is_no_sign_of_overload(sim):
     assert admission.waiting_calls.overload is None
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("place", ["first", "between"])
 @once
 async def test_the_code_of_sagas_leaves_the_loop_free(sim, place):

@@ -52,7 +52,6 @@ async def at_times(function, dues):
 
 
 @Promise("A host with room begins work at once")
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     "wasted", [admission.MAX_WASTED, inf], ids=["as it is", "by visits alone"]
 )
@@ -91,7 +90,6 @@ async def test_an_idle_host_answers_a_fan_out_after_a_burst_of_direct_calls(
         await browse()
 
 
-@pytest.mark.long
 @once
 async def test_work_begins_in_order_and_in_time_without_any_visit(sim, monkeypatch):
     monkeypatch.setattr(admission.Admission, "_visit_lanes", lambda *_, **__: None)
@@ -133,7 +131,6 @@ async def test_work_begins_in_order_and_in_time_without_any_visit(sim, monkeypat
 
 
 @Promise("A flood of calls starves no other work of its host")
-@pytest.mark.long
 @once
 async def test_cheap_calls_pass_a_flood_that_computes_and_then_awaits(sim):
     """This needs the rule that a visit stays with a lane of calls while its batch is open."""
@@ -157,7 +154,6 @@ async def test_cheap_calls_pass_a_flood_that_computes_and_then_awaits(sim):
     assert failed.keys() == {Page}
 
 
-@pytest.mark.full
 def test_serving_the_oldest_work_costs_slow_queries_nothing_in_a_flood(monkeypatch):
     """The loop is often free while the queries wait. That must not let more of the flood in."""
 
@@ -226,7 +222,6 @@ async def orders_beside_an_import(sim, dues, seconds):
 
 
 @Promise("A flood of calls starves no other work of its host")
-@pytest.mark.full
 def test_sagas_keep_up_beside_an_import():
     """This needs the rule that calls wait for an open batch of background work, `_unended`."""
     begun = in_time = 0

@@ -42,10 +42,7 @@ async def test_reminders_that_fail_together_do_not_come_again_together(sim):
     assert len([a for a, b in pairwise(times) if b - a > 10_000]) >= 8
 
 
-@pytest.mark.long
-@pytest.mark.parametrize(
-    ("n", "hosts"), [(40, "a"), pytest.param(150, "abc", marks=pytest.mark.long)]
-)
+@pytest.mark.parametrize(("n", "hosts"), [(40, "a"), (150, "abc")])
 @once
 async def test_retries_keep_a_slow_service_busy_without_overloading_it(sim, n, hosts):
     world = await World(lambda _: mailer.call(Mailer.send)).start(sim, hosts)
@@ -55,7 +52,6 @@ async def test_retries_keep_a_slow_service_busy_without_overloading_it(sim, n, h
     assert len(world.rung) < 2.3 * n
 
 
-@pytest.mark.long
 @once
 async def test_retries_that_hang_hold_up_neither_first_tries_nor_other_retries(sim):
     async def hook(alarm):

@@ -11,7 +11,6 @@ from clusterkit import Config, Entity, call
 from clusterkit.errors import Rejected
 from clusterkit.testing import simulate, simulated
 from tests.entities.reminders.alarms import STORE, World, logged, once, sleeping
-from tests.marks import some_long
 from tests.promises import OVERTIME, Promise
 from tests.store.nodes import node_with
 from tests.waiting import until
@@ -54,9 +53,7 @@ cancels = sets()
 
 
 @Promise("a plain entity's at least once")
-@pytest.mark.parametrize(
-    "failure", some_long([raises, rejects, cannot_save, hangs], rejects, hangs)
-)
+@pytest.mark.parametrize("failure", [raises, rejects, cannot_save, hangs])
 @pytest.mark.parametrize(
     ("first", "steps"),
     [
@@ -229,7 +226,6 @@ async def test_the_other_side_of_a_partition_does_not_eat_a_reminder(
 
 @Promise("a plain entity's at least once")
 @pytest.mark.trio_only("the hook uses the node of trio")
-@pytest.mark.long_cases
 @pytest.mark.parametrize("has_work", [False, True])
 async def test_an_entity_that_gets_stale_in_its_hook_has_not_handled_it(
     store_url, shipped, monkeypatch, has_work
@@ -273,7 +269,6 @@ async def test_saves_of_the_entity_itself_do_not_repeat_a_reminder(sim):
     assert sim.nodes["a"].statistics().entities[0].started == 1
 
 
-@pytest.mark.long
 def test_a_chain_of_hooks_misses_no_link_through_random_faults(sim_seed):
     async def main(sim):
         rng, done, step = (

@@ -14,7 +14,6 @@ from clusterkit.entities.reminders.rows import rows_of, schedule_of
 from clusterkit.entities.reminders.schedule import Schedule
 from clusterkit.errors import ConfigError, Rejected
 from tests.entities.reminders.alarms import LONG_AGO, World, logged, once
-from tests.marks import some_long
 from tests.promises import Promise
 from tests.store.nodes import node_with
 from tests.waiting import until
@@ -28,7 +27,6 @@ def set_store_time(world, moment):
 
 
 @Promise("A periodic reminder arrives once for all its missed periods")
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("every", "zone", "cron"),
     [
@@ -62,7 +60,6 @@ async def test_a_cron_reminder_follows_its_zone_and_counts_what_it_missed(
 
 
 @Promise("a plain entity's at least once")
-@pytest.mark.long
 async def test_cron_reminders_on_a_real_store(store_url):
     async def hook(alarm):
         if len(world.rung) == 1:
@@ -137,7 +134,7 @@ def test_a_schedule_is_read_as_it_was_written(kept):
     [
         {"every": 5},
         {"at": LONG_AGO, "every": 5},
-        pytest.param({"every": "* * * * *"}, marks=pytest.mark.long),
+        {"every": "* * * * *"},
     ],
 )
 @once
@@ -165,7 +162,6 @@ async def test_a_cron_line_that_init_changes_drops_the_old_next_time(sim):
     assert [r.due.hour for r in await world.call("listed")] == [9]
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("times", "warnings"),
     [
@@ -185,8 +181,7 @@ async def test_a_past_moment_in_init_is_warned_of_once(sim, caplog, times, warni
 
 
 @Promise("a plain entity's at least once")
-@pytest.mark.long_cases
-@pytest.mark.parametrize("restarts", some_long([False, True], True))
+@pytest.mark.parametrize("restarts", [False, True])
 @pytest.mark.parametrize(
     ("times", "hook"),
     [
@@ -260,7 +255,6 @@ async def test_a_clock_that_is_behind_for_a_while_makes_no_reminder_early(sim):
 
 
 @Promise("a plain entity's at least once")
-@pytest.mark.long
 async def test_reminders_from_a_time_that_has_not_come_on_a_real_store(
     store_url, monkeypatch
 ):

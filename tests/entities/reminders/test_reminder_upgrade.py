@@ -7,7 +7,6 @@ import os
 import sys
 from datetime import UTC, datetime
 
-import pytest
 import trio
 
 from clusterkit import Entity, call, create_cluster
@@ -61,7 +60,6 @@ async def rings(node, name):
 
 
 @Promise("Neighbouring releases work together")
-@pytest.mark.long
 async def test_cron_reminders_stay_as_an_old_host_has_left_them(
     store_url, release, monkeypatch
 ):

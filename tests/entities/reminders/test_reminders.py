@@ -249,7 +249,6 @@ async def test_a_fenced_entity_changes_no_reminder_and_handles_none(sim):
     assert (await sim.nodes["a"].store.load("alarm", "k"))[1] == 11
 
 
-@pytest.mark.long
 @once
 async def test_thousands_that_are_due_at_once_take_few_statements(sim):
     world = await World().start(sim, "abc")
@@ -323,7 +322,6 @@ def test_pauses_and_the_count_of_failures_are_bounded():
 
 @Promise("a plain entity's at least once")
 @Promise("A periodic reminder arrives once for all its missed periods")
-@pytest.mark.long_cases
 @also_pooled
 async def test_reminders_outlive_their_node_on_a_real_store(store_url):
     world, keys = World(), ["007", "NULL", '日本 "a"@b/{c},\'\\😀']

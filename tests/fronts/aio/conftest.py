@@ -7,10 +7,9 @@ import pytest
 from clusterkit import aio, shortcuts
 from clusterkit.runtime.fastpath.durable import DurableSender
 from tests.fronts.aio.boxes import held
-from tests.marks import some_long
 
 
-@pytest.fixture(params=some_long(["thread", "loop"], "loop"))
+@pytest.fixture(params=["thread", "loop"])
 def run_in(request, monkeypatch):
     """Set the default for the nodes and clients that a test creates."""
     for name in ("create_cluster", "create_client"):

@@ -59,7 +59,6 @@ class Weights(Entity):
         return self.weights
 
 
-@pytest.mark.long
 @few_seeds
 async def test_arrays_travel_in_calls_and_streams(sim):
     config = Config(check_arguments=True)
@@ -80,7 +79,6 @@ async def test_arrays_travel_in_calls_and_streams(sim):
     assert (await a.call("model", "double", np.ones(1))).tolist() == [2]
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("store", [None, "app.db"])
 @few_seeds
 async def test_arrays_move_with_their_entities(sim, store):

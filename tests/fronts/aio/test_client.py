@@ -3,8 +3,6 @@
 import asyncio
 import os
 
-import pytest
-
 from clusterkit import aio
 from clusterkit.events import ServiceUp
 
@@ -36,7 +34,6 @@ async def test_a_client_calls_actors_and_reads_events():
         assert len(await asyncio.to_thread(blocking.call, "store", "read")) == 4
 
 
-@pytest.mark.long
 @on_asyncio
 async def test_a_handler_of_a_channel_runs_in_the_asyncio_loop():
     async with (

@@ -201,7 +201,6 @@ async def disturb(hosts, load, idle):
     assert load.report("afterwards") == []
 
 
-@pytest.mark.long
 @pytest.mark.timeout(400)  # it starts seven processes, one after the other
 def test_no_call_fails_in_a_rolling_restart_and_clients_outlive_crashes(
     tmp_path, postgres_url, monkeypatch

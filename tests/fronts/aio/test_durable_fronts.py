@@ -79,7 +79,6 @@ async def test_a_handler_on_asyncio_posts_with_its_turn(host):
         await reaches(a.entity(Till, "k"), 11)
 
 
-@pytest.mark.long
 def test_threads_repeat_calls_beyond_the_timeout_of_a_try(host, monkeypatch):
     monkeypatch.setattr("clusterkit.blocking.bridge.GRACE", 0.01)
     with blocking.create_cluster("a", **host) as a:
@@ -119,7 +118,6 @@ print(till.call(Till.add, 1))
 """
 
 
-@pytest.mark.long
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="needs fork")
 def test_a_forked_process_is_another_caller(host, request):
     with blocking.create_cluster("a", **host) as a:

@@ -87,7 +87,6 @@ async def play(seed, store):
     return outcomes, incoming.seen
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("loop", "store"),
     [(a, b) for a in ("asyncio", "uvloop") for b in ("sqlite", "postgres")],
@@ -166,7 +165,6 @@ async def test_calls_keep_their_order_with_those_of_the_general_path(sqlite_url,
     assert len(taken) == 4
 
 
-@pytest.mark.long
 @on_asyncio
 async def test_only_the_owner_of_a_key_takes_the_shortcut(sqlite_url, taken):
     async with host(sqlite_url) as a, host(sqlite_url, "b", seeds=[a.address]) as b:
@@ -206,7 +204,6 @@ async def test_outgoing_middleware_sees_each_call(sqlite_url, taken):
     assert (seen.messages, taken) == ([("call", "add", 1)], [])
 
 
-@pytest.mark.long
 @on_asyncio
 async def test_a_deadlock_is_explained(sqlite_url, taken):
     async with host(sqlite_url) as node:

@@ -49,7 +49,6 @@ async def call_with_each_outcome(node):
     await holding
 
 
-@pytest.mark.long
 def test_metrics(both_ways, taken):
     async def program(store):
         async with host(store, middleware=[metrics := Metrics()]) as node:
@@ -67,7 +66,6 @@ def test_metrics(both_ways, taken):
     assert taken
 
 
-@pytest.mark.long
 def test_traces(both_ways, traces):
     async def program(store):
         before = len(traces.spans())
@@ -83,7 +81,6 @@ def test_traces(both_ways, traces):
     assert "request" in {parent for parent, *_ in both_ways(program)}
 
 
-@pytest.mark.long
 def test_callers_take_turns_and_let_the_loop_run(both_ways, taken):
     async def repeat(box):
         answers = []

@@ -90,7 +90,6 @@ async def test_a_slow_end_blames_no_handler(caplog):
     assert "introspection.py" not in caplog.text
 
 
-@pytest.mark.long
 @in_thread
 @on_asyncio
 async def test_a_handler_that_holds_the_thread_delays_the_end_only_for_a_while(caplog):
@@ -108,7 +107,6 @@ async def test_a_handler_that_holds_the_thread_delays_the_end_only_for_a_while(c
             await asyncio.sleep(0.001)
 
 
-@pytest.mark.long
 @on_asyncio
 async def test_serve_forever_ends_at_a_signal():
     async with aio.create_cluster("a", **HERE) as node:

@@ -65,7 +65,6 @@ def tasks(monkeypatch):
     return begun
 
 
-@pytest.mark.long
 @on_asyncio
 async def test_asyncio_calls_entities_without_a_task(tasks):
     async with (
@@ -118,7 +117,6 @@ def test_threads_call_entities_without_a_task(tasks):
                 front.ref(Cart, "cart")
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("wrong", [None, "unknown", "web"])
 @on_asyncio
 async def test_a_repeated_call_gets_a_copy_and_can_be_withdrawn(wrong, tasks):

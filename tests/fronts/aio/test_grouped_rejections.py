@@ -58,7 +58,6 @@ class Errors(Middleware):
             raise
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("is_watched", [True, False])
 @pytest.mark.parametrize(
     ("base", "group"), [(GenServer, in_nursery), (aio.GenServer, in_task_group)]
@@ -114,7 +113,6 @@ async def test_a_reminder_rejects_without_a_crash(sim, base, caplog):
     assert "actor_crashed" not in caplog.text
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("base", "group"), [(DurableEntity, in_nursery), (aio.DurableEntity, in_task_group)]
 )

@@ -25,7 +25,6 @@ from clusterkit.errors import ClusterError, ConfigError
 from clusterkit.runtime.process.loop import PASS_SECONDS
 from clusterkit.testing import on_trio
 from tests import certificates
-from tests.marks import some_long
 
 from .running import COOKIE, HERE, Store, on_asyncio, until
 
@@ -33,7 +32,7 @@ GUEST = {**HERE, "run_in": "loop"}
 WAYS = ["asyncio", "uvloop", "asyncio-public"]
 
 
-@pytest.fixture(params=some_long(WAYS, *WAYS[1:]))
+@pytest.fixture(params=WAYS)
 def new_runner(request, monkeypatch):
     """Make runners for a kind of loop; `public` is trio's own guest mode."""
     loop, _, public = request.param.partition("-")
@@ -98,7 +97,6 @@ def test_the_arguments_are_those_of_trio_and_run_in(name):
     assert last.name == "run_in"
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     "factory", [OnLoop, OnLoop(), partial(OnLoop), annotated, OnLoop.made]
 )
@@ -145,7 +143,6 @@ def test_guests_share_a_run_and_end_in_any_order(run):
     run(main())
 
 
-@pytest.mark.long
 def test_a_guest_can_start_while_the_last_one_ends(run):
     async def visit(turns):
         for _ in range(turns):
@@ -160,7 +157,6 @@ def test_a_guest_can_start_while_the_last_one_ends(run):
     run(main())
 
 
-@pytest.mark.long
 def test_a_block_that_is_cancelled_at_any_time_ends_its_actors(run):
     class Counted(OnTrio):
         async def init(self):
@@ -190,7 +186,6 @@ def test_a_block_that_is_cancelled_at_any_time_ends_its_actors(run):
     assert started
 
 
-@pytest.mark.long
 def test_guests_speak_tls(run):
     async def main():
         tls, large = certificates.files, os.urandom(500_000)
@@ -204,7 +199,6 @@ def test_guests_speak_tls(run):
     run(main())
 
 
-@pytest.mark.long
 def test_signals_stay_with_the_program(new_runner):
     async def main():
         async with aio.create_cluster("a", **GUEST) as node:

@@ -10,8 +10,6 @@ import pytest
 
 from clusterkit import shortcuts
 
-pytestmark = pytest.mark.long
-
 PROGRAM = Path(__file__).with_name("guest_program.py")
 ENDED = {"trio ended", "loop ended"}
 

@@ -23,7 +23,6 @@ def options(tmp_path):
     return {**HERE, "store": str(tmp_path / "jobs.db")}
 
 
-@pytest.mark.long
 def test_restarts_more_frequent_than_a_job_neither_starve_nor_repeat_it(options):
     """github.com/celery/django-celery-beat/issues/634 and github.com/celery/celery/issues/2746"""
     runs = []
@@ -75,7 +74,6 @@ async def test_a_generator_behind_a_wrapper_is_no_success(options):
             await asyncio.to_thread(job.wait)
 
 
-@pytest.mark.long
 def test_jobs_do_not_queue_for_the_forty_threads_of_trio(options):
     """github.com/django/asgiref/pull/282"""
     barrier = threading.Barrier(41, timeout=20)

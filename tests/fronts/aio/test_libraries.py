@@ -16,8 +16,6 @@ from tests.docs.checkouts import ROOT
 from tests.fronts.aio.running import on_asyncio
 from tests.fronts.web.servers import load
 
-pytestmark = pytest.mark.long
-
 for needed in ("asyncpg", "sqlalchemy", "uvloop"):
     pytest.importorskip(needed)
 
@@ -58,7 +56,6 @@ def check_end(shop):
         assert node.call("cart/open", "note", 0) == 42
 
 
-@pytest.mark.full_cases
 @pytest.mark.parametrize(
     ("loop", "number"), [("asyncio", signal.SIGTERM), ("uvloop", signal.SIGINT)]
 )

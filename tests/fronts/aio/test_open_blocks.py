@@ -18,7 +18,6 @@ from clusterkit.entities import hibernation
 from clusterkit.errors import CallError, ConfigError
 from clusterkit.testing import simulated
 from tests.fronts.aio import running
-from tests.marks import some_long
 from tests.waiting import eventually
 
 once = simulated(seeds=[0])
@@ -161,7 +160,6 @@ async def started(sim, cls):
     return node, node.entity(cls, "k")
 
 
-@pytest.mark.long_cases
 @each_block
 @each_class
 @once
@@ -214,9 +212,7 @@ async def check_failure(ref, block, then, until):
     assert story == ["opened", reason, "closed", "opened"]
 
 
-@pytest.mark.parametrize(
-    "then", some_long(["return", "wait", "raise"], "return", "raise")
-)
+@pytest.mark.parametrize("then", ["return", "wait", "raise"])
 @each_block
 @once
 async def test_its_failure_is_a_crash_after_which_terminate_can_await(
@@ -227,7 +223,6 @@ async def test_its_failure_is_a_crash_after_which_terminate_can_await(
     await check_failure(ref, block, then, eventually)
 
 
-@pytest.mark.long_cases
 @each_block
 @pytest.mark.parametrize("cls", [Keyed, Durable, Concurrent])
 @once
@@ -237,7 +232,6 @@ async def test_so_it_is_for_each_kind_of_actor(sim, use, cls, block):
     await check_failure(ref, block, "return", eventually)
 
 
-@pytest.mark.long_cases
 @each_block
 @pytest.mark.parametrize("then", ["wait", "return"])
 @pytest.mark.parametrize("run_in", ["loop", "thread"])
@@ -529,7 +523,6 @@ async def take_over(sim, way):
         return story[:2]
 
 
-@pytest.mark.long_cases
 @each_way
 @once
 async def test_a_lost_lock_crashes_its_actor_before_another_gets_it(
@@ -544,7 +537,6 @@ async def test_a_lost_lock_crashes_its_actor_before_another_gets_it(
     assert await take_over(sim, way) == ["opened", "LockLost"]
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("cls", "state"),
     [(Concurrent, "busy"), (Concurrent, "paused"), (Keyed, "idle"), (Keyed, "busy")],
@@ -562,7 +554,6 @@ async def test_it_does_so_in_each_state(sim, monkeypatch, cls, state):
     assert await take_over(sim, in_a_stack) == ["opened", "LockLost"]
 
 
-@pytest.mark.long_cases
 @each_way
 @once
 async def test_the_end_of_an_instance_releases_its_lock(sim, monkeypatch, way):

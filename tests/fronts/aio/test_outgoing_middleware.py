@@ -12,7 +12,6 @@ from tests.entities.carts import Cart
 from tests.unit.runtime.intruders import hooked
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("sender", ["node", "client"])
 @pytest.mark.parametrize("target", ["one", "cart/k"])
 def test_calls_from_asyncio_keep_their_order_and_show_a_cancellation(sender, target):

@@ -52,7 +52,6 @@ async def received(node, receiver, send):
     return notes
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("where", ["loop", "thread"])
 @on_asyncio
 async def test_the_post_of_an_asyncio_client_joins_the_turn(tmp_path, where):
@@ -68,7 +67,6 @@ async def test_the_post_of_an_asyncio_client_joins_the_turn(tmp_path, where):
         ]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("is_in_thread", [True, False])
 @on_asyncio
 async def test_the_post_of_a_blocking_client_joins_the_turn(tmp_path, is_in_thread):
@@ -88,7 +86,6 @@ async def test_the_post_of_a_blocking_client_joins_the_turn(tmp_path, is_in_thre
             await asyncio.to_thread(block.__exit__, None, None, None)
 
 
-@pytest.mark.long
 @on_asyncio
 async def test_a_cluster_on_a_copy_of_the_store_is_another_one(tmp_path):
     async with host(tmp_path / "a.db"):

@@ -36,7 +36,6 @@ async def reach_b(node):
         await asyncio.sleep(0.01)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("front", ["loop", "thread", "uvloop", "blocking"])
 def test_a_restart_under_load_loses_no_cast(front, tmp_path):
     sent, seen = [], []

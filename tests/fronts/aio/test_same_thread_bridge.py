@@ -240,7 +240,6 @@ async def test_a_plain_handler_on_asyncio_casts_without_waiting():
         assert await node.call("log", "add", 4) == [1, 2, 4]
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("is_remote", [False, True])
 @on_asyncio
 async def test_a_timeout_of_asyncio_withdraws_the_call(is_remote):

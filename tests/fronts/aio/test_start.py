@@ -48,7 +48,6 @@ async def test_init_sees_the_context_of_start_and_no_handler_that_of_a_call():
         assert await traced.call(Traced.traces) == ["start", "start"]
 
 
-@pytest.mark.long
 @on_asyncio
 async def test_a_start_that_is_cancelled_leaves_no_actor():
     async with aio.create_cluster("a", **HERE) as node:
@@ -75,7 +74,6 @@ async def test_events_arrive_and_end_with_the_node():
             assert [event async for event in events] == []
 
 
-@pytest.mark.long
 @on_asyncio
 async def test_a_cancelled_wait_loses_no_event():
     async with aio.create_cluster("a", **HERE) as node:

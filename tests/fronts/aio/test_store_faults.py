@@ -13,8 +13,6 @@ from tests.fronts.aio.running import until
 from tests.store.faults import url_of
 from tests.store.postgres import replicated
 
-pytestmark = pytest.mark.long
-
 
 @pytest.fixture(params=["asyncio", "uvloop"])
 def run(request):

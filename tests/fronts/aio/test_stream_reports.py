@@ -10,11 +10,10 @@ import pytest
 from clusterkit import Middleware, aio, call, stream
 from clusterkit.errors import RemoteFault
 from tests.fronts.aio.running import COOKIE, HERE, on_asyncio, until
-from tests.marks import some_long
 
 user = ContextVar("user", default="")
 
-pytestmark = pytest.mark.parametrize("where", some_long(["thread", "loop"], "loop"))
+pytestmark = pytest.mark.parametrize("where", ["thread", "loop"])
 
 
 class Source(aio.GenServer):
@@ -139,7 +138,6 @@ async def test_a_crash_reaches_the_task_that_sends(where, caplog):
     assert not [r for r in caplog.records if r.name == "asyncio"]
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("passes", [1, 2])
 @on_asyncio
 async def test_a_reader_that_polls_gets_each_message_in_order(where, passes):

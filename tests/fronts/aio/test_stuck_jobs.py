@@ -49,7 +49,6 @@ def options(tmp_path):
     return {**HERE, "store": str(tmp_path / DB), "config": config}
 
 
-@pytest.mark.long
 def test_a_task_of_asyncio_is_found_and_cancelled(tmp_path, caplog, warned, watch_from):
     async def task(run):
         await asyncio.Event().wait()

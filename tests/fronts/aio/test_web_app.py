@@ -74,15 +74,13 @@ async def under_uvicorn(application):
             await serving
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     "kind",
     [
         "loop",
-        *(
-            pytest.param(k, marks=pytest.mark.long)
-            for k in ("thread", "blocking", "process")
-        ),
+        "thread",
+        "blocking",
+        "process",
     ],
 )
 @on_asyncio
@@ -118,7 +116,6 @@ async def test_all_routes_work_below_a_prefix(kind):
             assert (await http.get("readyz")).json()["error"] == "the node is offline"
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("kind", ["loop", "thread"])
 @on_asyncio
 async def test_the_live_stream_goes_on_until_its_page_goes(kind, monkeypatch):

@@ -106,7 +106,6 @@ async def answer(site, path, keys, query):
     return tab.sent
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("name", PAIRS)
 def test_the_documents_are_the_same(name):
     ours, theirs = (
@@ -123,10 +122,7 @@ def test_the_documents_are_the_same(name):
     assert ours == theirs
 
 
-@pytest.mark.long_cases
-@pytest.mark.parametrize(
-    "overridden", ["nothing", pytest.param("another", marks=pytest.mark.long), "itself"]
-)
+@pytest.mark.parametrize("overridden", ["nothing", "another", "itself"])
 @pytest.mark.parametrize("name", PAIRS)
 @on_asyncio
 async def test_the_answers_are_the_same(name, overridden):

@@ -146,7 +146,6 @@ class Seen:
     rest: tuple
 
 
-@pytest.mark.long
 @on_asyncio
 async def test_values_are_written_as_fastapi_writes_them():
     async with boards() as (site, board):
@@ -247,7 +246,6 @@ async def test_a_browser_that_reconnects_to_a_host_without_the_feed_tries_again(
         assert (await site.http.get("/a")).status_code == 500
 
 
-@pytest.mark.long
 @on_asyncio
 async def test_a_page_outlasts_a_saga_that_has_not_assigned_the_state(tmp_path):
     class Late(aio.DurableEntity[int], kind="late", must_exist=True):

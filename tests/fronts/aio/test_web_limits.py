@@ -129,9 +129,7 @@ def site_of(lifespan):
     return app
 
 
-@pytest.mark.parametrize(
-    "side", [pytest.param("client", marks=pytest.mark.long), "node"]
-)
+@pytest.mark.parametrize("side", ["client", "node"])
 @on_asyncio
 async def test_each_limit_has_its_status(tmp_path, monkeypatch, side):
     monkeypatch.setattr(row, "MAX_ROW", 1000)
@@ -205,7 +203,6 @@ def test_openapi_describes_an_event_stream():
     assert list(described["content"]) == ["text/event-stream"]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("before", "parameters"),
     [

@@ -75,7 +75,6 @@ async def assert_ends(lines):
         assert not [line async for line in lines if line.startswith("data")]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("run", [run_uvicorn, run_hypercorn])
 @on_asyncio
 async def test_each_server_of_a_loop_ends_its_own_feeds(run):
@@ -105,7 +104,6 @@ async def next_event(reader, client, kind):
         client.receive_data(await reader.read(4096) or None)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("run", [run_uvicorn, run_hypercorn])
 @on_asyncio
 async def test_a_websocket_is_told_to_come_back(run):

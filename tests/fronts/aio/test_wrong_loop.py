@@ -191,7 +191,6 @@ cases = pytest.mark.parametrize(
 )
 
 
-@pytest.mark.long_cases
 @cases
 def test_each_mistake_names_the_base_class(host, cls, mistakes, remedy, caplog):
     remedy = remedy.format("GenServer")
@@ -211,7 +210,6 @@ def test_each_mistake_names_the_base_class(host, cls, mistakes, remedy, caplog):
     HOSTS[host](test)
 
 
-@pytest.mark.long_cases
 @cases
 def test_an_entity_is_told_the_base_class_of_entities(host, cls, mistakes, remedy):
     entity = EntityOnTrio if cls is OnTrio else EntityOnAsyncio

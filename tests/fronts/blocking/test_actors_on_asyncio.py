@@ -143,7 +143,6 @@ def test_the_end_of_the_node_ends_what_actors_have_left_in_the_loop(caplog):
     assert "belongs to no actor" in caplog.text
 
 
-@pytest.mark.long
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
 def test_a_forked_process_gets_a_loop_of_its_own():
     actors = {"plain": Plain, "worker": Worker}

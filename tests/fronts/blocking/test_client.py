@@ -50,7 +50,6 @@ def test_a_reference_to_the_connected_node_can_be_sent():
         assert store.call(Store.read)["me"].node == "a"
 
 
-@pytest.mark.long
 def test_a_client_learns_that_its_next_node_may_have_missed_events():
     with hub() as a, hub("b", seeds=[a.address]) as b:
         while min(len(node.members.alive()) for node in (a, b)) < 2:
@@ -64,7 +63,6 @@ def test_a_client_learns_that_its_next_node_may_have_missed_events():
             assert next(events).name == "db"
 
 
-@pytest.mark.long
 def test_calls_and_casts_wait_for_a_node_that_restarts():
     with ExitStack() as stack:
         with hub() as a:
@@ -95,7 +93,6 @@ def test_a_handler_of_a_channel_runs_in_a_thread():
         assert client.channels.leave("news")
 
 
-@pytest.mark.long
 def test_a_refused_client_raises_the_reason():
     with hub() as a:
         nodes = [a.address]

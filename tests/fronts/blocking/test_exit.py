@@ -54,8 +54,6 @@ async def expect_farewell(hub, losses):
     assert type(await anext(losses)) is ServiceUp
 
 
-@pytest.mark.full_cases
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("way", "statuses"),
     [
@@ -75,8 +73,6 @@ async def test_the_members_learn_that_the_node_has_left(way, statuses):
                 await expect_farewell(hub, losses)
 
 
-@pytest.mark.full_cases
-@pytest.mark.long
 @pytest.mark.parametrize("way", ["terminated", "lifespan"])
 async def test_serve_forever_ends_the_node_at_sigterm(way):
     async with running("hub") as hub:
@@ -88,7 +84,6 @@ async def test_serve_forever_ends_the_node_at_sigterm(way):
                 await expect_farewell(hub, losses)
 
 
-@pytest.mark.long
 async def test_a_second_signal_ends_the_process_at_once():
     async with running("hub") as hub:
         async with program("stubborn", hub.address) as process:
@@ -99,7 +94,6 @@ async def test_a_second_signal_ends_the_process_at_once():
             assert await process.wait() == 1
 
 
-@pytest.mark.long
 async def test_terminate_may_need_a_thread_and_the_node_still_leaves_at_exit():
     async with running("hub") as hub:
         async with hub.events(MemberDown, MemberSuspect, ServiceUp) as losses:
@@ -109,8 +103,6 @@ async def test_terminate_may_need_a_thread_and_the_node_still_leaves_at_exit():
                 await expect_farewell(hub, losses)
 
 
-@pytest.mark.full_cases
-@pytest.mark.long
 @pytest.mark.parametrize("method", ["fork", "forkserver", "spawn"])
 async def test_a_child_of_multiprocessing_that_returns_has_sent_its_casts(method):
     async with running("hub", actors={"store": Store}) as hub:

@@ -17,7 +17,6 @@ from clusterkit.errors import (
     WrongCookie,
 )
 from tests.fronts.aio.running import COOKIE, HERE, Store, on_asyncio
-from tests.marks import some_long
 
 # A use that waits for one of these does not end within the test's time limit.
 PATIENT = Config(down_after=900, dial_timeout=900, call_timeout=900)
@@ -75,16 +74,13 @@ OF_NODES = {
 }
 
 
-@pytest.mark.long_cases
-@pytest.mark.parametrize(
-    "use", some_long(USES | OF_NODES, "cast", "stream", "ping", "owner", "members")
-)
+@pytest.mark.parametrize("use", USES | OF_NODES)
 def test_the_first_use_of_a_node_sees_the_cluster(cluster, use):
     with lazy("node", cluster, config=Config(down_after=30)) as node:
         assert (USES | OF_NODES)[use](node)
 
 
-@pytest.mark.parametrize("use", some_long(USES, "cast", "stream", "ping", "owner"))
+@pytest.mark.parametrize("use", USES)
 def test_the_first_use_of_a_client_sees_the_cluster(cluster, use):
     with lazy("client", cluster, config=Config(down_after=30)) as client:
         assert USES[use](client)
@@ -142,13 +138,11 @@ def test_the_first_use_keeps_its_timeout(silent, kind, use, monkeypatch):
             TIMED[use](front)
 
 
-@pytest.mark.long
 def test_the_first_meeting_keeps_its_timeout(silent):
     with lazy("node", silent, config=PATIENT) as node, pytest.raises(NodeDown):
         node.meet(silent, timeout=0.05)
 
 
-@pytest.mark.long
 def test_a_silent_seed_does_not_fail_the_first_call_to_an_own_actor(silent):
     with lazy("node", silent, config=PATIENT, actors={"store": Store}) as node:
         assert node.call("store", "read", timeout=1) == {}
@@ -167,7 +161,6 @@ class Slow(Store):
         await trio.to_thread.run_sync(self.gate.wait)
 
 
-@pytest.mark.long
 def test_a_slow_start_outlives_its_first_use_and_holds_up_no_other_node():
     gate = threading.Event()
     with ExitStack() as stack:
@@ -200,7 +193,6 @@ def test_an_actor_that_uses_the_global_of_its_starting_node_is_told():
         node.ping("early")
 
 
-@pytest.mark.long
 def test_the_first_lock_keeps_its_timeout(silent, tmp_path):
     with lazy("node", silent, config=PATIENT, store=tmp_path / "store.db") as node:
         with node.lock("x", timeout=2) as grant:

@@ -11,15 +11,12 @@ from clusterkit import GenServer, blocking
 from clusterkit.blocking.setups import FEW, Setups
 from tests.fronts.aio.running import HERE
 from tests.integration.nodes import COOKIE, running
-from tests.marks import some_long
 
 PROGRAM = str(Path(__file__).with_name("preloaded.py"))
 CASES = ["client", "node", "everything", "unasked"]
 
 
-@pytest.mark.full_cases
-@pytest.mark.long
-@pytest.mark.parametrize("case", some_long(CASES, "node", "everything", "unasked"))
+@pytest.mark.parametrize("case", CASES)
 async def test_a_worker_repeats_what_was_set_up_before_the_fork(case, tmp_path):
     async def tick():
         while True:
@@ -40,7 +37,6 @@ async def test_a_worker_repeats_what_was_set_up_before_the_fork(case, tmp_path):
     assert b"setup_failed" not in ran.stderr
 
 
-@pytest.mark.long
 def test_actors_that_have_ended_are_not_remembered():
     node = blocking.process_node("many", **HERE)
     try:

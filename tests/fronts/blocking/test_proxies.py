@@ -65,7 +65,6 @@ def opened(kind):
                 yield client
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("kind", ["node", "client", "process_node", "process_client"])
 def test_proxies_and_cast_nowait_send_copies_in_order(kind):
     with opened(kind) as front:

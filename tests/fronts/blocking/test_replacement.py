@@ -25,7 +25,6 @@ def has_ended(front):
     return False
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("before", "after", "ends"),
     [("a", "b", False), ("a", "ab", False), ("ab", "ba", True)],
@@ -42,7 +41,6 @@ def test_a_client_ends_one_with_its_name_and_nodes(hubs, before, after, ends):
             assert has_ended(first) == ends
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("before", "after", "ring", "ends"),
     [("a", "b", "ring", False), ("", "", "other", False), ("a", "ab", "ring", True)],

@@ -43,7 +43,6 @@ def test_a_reader_that_is_freed_in_the_thread_of_the_node_ends_its_handler():
         assert source.ended.wait(20)
 
 
-@pytest.mark.long
 def test_the_error_of_a_block_outlasts_the_node():
     with blocking.create_cluster("a", **HERE) as node:
         next(reader := relay(node.start("source", Source)))
@@ -65,7 +64,6 @@ with node.start("source", source := Source()).stream(Source.one) as incoming:
 """
 
 
-@pytest.mark.long
 def test_a_forked_child_calls_and_leaves_the_block_of_its_parent(pytestconfig):
     """github.com/django/asgiref/issues/194"""
     command = [sys.executable, "-c", FORKS]

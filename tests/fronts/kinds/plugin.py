@@ -1,6 +1,6 @@
 """Collects the actors' tests a second time, as `FILE::on_asyncio::TEST`.
 
-`twins` says how the second run differs. Tests marked `long`, `shortcuts` or `trio_only`
+`twins` says how the second run differs. Tests marked `shortcuts` or `trio_only`
 have no twin, and no twin runs without shortcuts.
 """
 
@@ -84,7 +84,7 @@ FILES = {
     for file in TESTS.glob(pattern)
 }
 ALWAYS = {TESTS / file for file in IN_EVERY_RUN}
-RUN_ONCE = {"trio_only", "shortcuts", "long", "full"}
+RUN_ONCE = {"trio_only", "shortcuts"}
 """The marks of tests that have no twin."""
 
 
@@ -99,15 +99,11 @@ class Twin(pytest.Module):
         return twin_of(self.parent.obj)
 
     def collect(self):
-        tests = {}
-        for test in super().collect():
-            marks = {mark.name for mark in test.iter_markers()}
-            if RUN_ONCE.isdisjoint(
-                marks
-            ):  # of `long_cases`, only the first is not long
-                key = test.originalname if "long_cases" in marks else test.name
-                tests.setdefault(key, test)
-        return list(tests.values())
+        return [
+            test
+            for test in super().collect()
+            if RUN_ONCE.isdisjoint(mark.name for mark in test.iter_markers())
+        ]
 
 
 class WithTwin(pytest.Module):

@@ -37,8 +37,7 @@ def stops_of(front, place):
 
 
 def case(front, *rest):
-    marks = () if front is FRONTS[0] else pytest.mark.long
-    return pytest.param(front, *rest, id="-".join([front.name, *rest]), marks=marks)
+    return pytest.param(front, *rest, id="-".join([front.name, *rest]))
 
 
 @pytest.fixture
@@ -75,7 +74,10 @@ def is_available(cls, front, place):
     return is_shared or api.api_of(cls) == here
 
 
-@pytest.mark.timeout(600)  # if it comes first, it visits all stops
+# It visits all stops that no earlier test has visited, so its recorded time says little.
+@pytest.mark.full
+@pytest.mark.release
+@pytest.mark.timeout(600)
 @pytest.mark.parametrize(("front", "place"), [case(*route) for route in ROUTES])
 def test_the_tour_calls_each_public_method(visit, front, place):
     calls = set().union(*(visit(front, place, name) for name in stops_of(front, place)))

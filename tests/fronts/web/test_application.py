@@ -104,7 +104,6 @@ async def test_an_operator_shuts_a_node_down():
         await a.shutdown()
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     "headers",
     [
@@ -147,7 +146,6 @@ async def test_without_a_configured_secret_every_request_is_refused():
         assert a.is_ready
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     "body",
     [
@@ -226,7 +224,6 @@ async def test_the_application_can_be_mounted_in_another():
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("status", [None, 5, [], True, "", "of a later version", b"x"])
 async def test_a_member_with_an_unknown_status_is_offline(status):
     async with running("a") as a, running("b") as b, served(a) as client:

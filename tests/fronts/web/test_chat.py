@@ -31,7 +31,6 @@ def test_the_chat_has_at_most_140_lines():
     assert len((EXAMPLES / "chat.py").read_text().splitlines()) <= 140
 
 
-@pytest.mark.long
 @pytest.mark.usefixtures("own_names")
 @simulated
 async def test_an_answer_goes_on_after_a_crash_and_can_be_stopped(sim):
@@ -212,7 +211,6 @@ def expect_lines(pages, *lines, is_answering):
         expect(page.locator("#stop")).to_be_visible(visible=is_answering)
 
 
-@pytest.mark.long
 @pytest.mark.timeout(300)
 def test_two_tabs_follow_one_answer_through_a_reload_a_deploy_and_a_crash(
     tmp_path, postgres_url, tab
@@ -282,7 +280,6 @@ def test_two_tabs_follow_one_answer_through_a_reload_a_deploy_and_a_crash(
         assert model.requests.empty()
 
 
-@pytest.mark.long
 def test_one_command_runs_the_chat_on_sqlite(tmp_path, tab):
     with Processes(tmp_path) as run:
         listener, url = run.listener()
@@ -348,7 +345,6 @@ def scroll_to_top(page, text):
     )
 
 
-@pytest.mark.full
 @pytest.mark.timeout(300)
 def test_older_lines_load_as_one_scrolls_up(tmp_path, tab):
     with Processes(tmp_path) as run:

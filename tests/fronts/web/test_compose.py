@@ -83,7 +83,6 @@ def snapshot(http):
         return next(line for line in response.iter_lines() if line.startswith("data:"))
 
 
-@pytest.mark.full
 def test_the_chat_outlasts_two_of_its_hosts(tmp_path, postgres_url):
     with Containers(tmp_path, postgres_url) as containers:
         containers.up(*SERVICES["web"]["depends_on"])
@@ -103,7 +102,6 @@ def test_the_chat_outlasts_two_of_its_hosts(tmp_path, postgres_url):
     assert len(list(tmp_path.rglob("*.state"))) == len(HOSTS)
 
 
-@pytest.mark.long
 @pytest.mark.usefixtures("own_names")
 def test_a_host_has_the_time_to_finish_an_answer():
     needed = (

@@ -47,7 +47,6 @@ async def read_until(stream, end):
     return got
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     "command",
     [

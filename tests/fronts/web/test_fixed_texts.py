@@ -3,8 +3,6 @@
 import ast
 from pathlib import Path
 
-import pytest
-
 import clusterkit
 from clusterkit.text.passwords import without_passwords
 
@@ -22,7 +20,6 @@ def texts(node):
         yield from texts(child)
 
 
-@pytest.mark.full
 def test_no_text_of_the_package_is_masked():
     masked = [
         (path.name, text)

@@ -1,6 +1,6 @@
 """The web examples under uvicorn and gunicorn, with two workers and real requests.
 
-The full run adds Django, aiohttp, Celery, gevent and a notebook.
+Further tests use Django, aiohttp, Celery, gevent and a notebook.
 """
 
 from __future__ import annotations
@@ -21,7 +21,6 @@ import trio
 
 from clusterkit.events import MemberDown, MemberSuspect, ServiceUp
 from tests.integration.nodes import running
-from tests.marks import some_long
 from tests.waiting import until
 
 from .applications import Desk
@@ -55,10 +54,7 @@ async def add_in_both_workers(client):
         workers.add(answer["process"])
 
 
-@pytest.mark.long
-@pytest.mark.parametrize(
-    "options", some_long(["", "--preload", "--threads 4"], "", "--preload")
-)
+@pytest.mark.parametrize("options", ["", "--preload", "--threads 4"])
 async def test_a_flask_view_calls_an_actor_in_both_gunicorn_workers(options):
     command = f"gunicorn flask_counter:app --workers 2 --bind fd://{{fd}} {options}"
     actors = {"counter": load("flask_counter").Counter}
@@ -70,8 +66,7 @@ async def test_a_flask_view_calls_an_actor_in_both_gunicorn_workers(options):
         await until(lambda: not hub.kernel.clients)
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("options", some_long(["", "--preload"], ""))
+@pytest.mark.parametrize("options", ["", "--preload"])
 async def test_both_gunicorn_workers_may_have_nodes(options):
     command = f"gunicorn flask_application:app --workers 2 --bind fd://{{fd}} {options}"
     actors = {"counter": load("flask_counter").Counter}
@@ -85,7 +80,6 @@ async def test_both_gunicorn_workers_may_have_nodes(options):
         await expect_farewell(hub, losses)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     "command",
     [
@@ -105,7 +99,6 @@ async def test_the_node_lives_as_long_as_the_server(command):
         await expect_farewell(hub, losses)
 
 
-@pytest.mark.long
 async def test_a_call_is_withdrawn_when_the_client_goes():
     command = "uvicorn applications:patient --fd {fd}"
     async with running("hub", actors={"desk": Desk}) as hub:
@@ -133,7 +126,6 @@ async def counting_hub():
 
 
 @optional
-@pytest.mark.full
 @pytest.mark.parametrize("loop", ["asyncio", "uvloop"])
 async def test_django_views_find_the_node_under_asgi(loop):
     command = f"uvicorn django_site:asgi --fd {{fd}} --loop {loop}"
@@ -145,7 +137,6 @@ async def test_django_views_find_the_node_under_asgi(loop):
 
 
 @optional
-@pytest.mark.full
 async def test_a_django_view_calls_an_actor_in_both_gunicorn_workers():
     command = "gunicorn django_site:wsgi --workers 2 --preload --bind fd://{fd}"
     async with counting_hub() as hub:
@@ -154,7 +145,6 @@ async def test_a_django_view_calls_an_actor_in_both_gunicorn_workers():
 
 
 @optional
-@pytest.mark.full
 async def test_the_node_of_djangos_runserver_leaves_at_ctrl_c():
     with socket.create_server(("127.0.0.1", 0)) as free:  # runserver takes no socket
         address = f"127.0.0.1:{free.getsockname()[1]}"
@@ -170,7 +160,6 @@ async def test_the_node_of_djangos_runserver_leaves_at_ctrl_c():
 
 
 @optional
-@pytest.mark.full
 async def test_an_aiohttp_handler_calls_an_actor():
     async with counting_hub() as hub:
         async with server(hub, "aiohttp_site", "{fd}", folder=AIO) as client:
@@ -179,7 +168,6 @@ async def test_an_aiohttp_handler_calls_an_actor():
 
 
 @optional
-@pytest.mark.full
 @pytest.mark.parametrize("pool", ["prefork", "threads"])
 async def test_celery_tasks_call_an_actor(pool, tmp_path, monkeypatch):
     monkeypatch.setenv("BROKER", str(tmp_path))
@@ -192,7 +180,6 @@ async def test_celery_tasks_call_an_actor(pool, tmp_path, monkeypatch):
 
 
 @optional
-@pytest.mark.full
 async def test_the_cells_of_a_notebook_may_run_twice(monkeypatch):
     with TemporaryDirectory() as folder:  # `tmp_path` is too long for a socket
         monkeypatch.setenv("IPYTHONDIR", folder)
@@ -217,7 +204,6 @@ except ClusterError as error:
 
 
 @optional
-@pytest.mark.full
 @pytest.mark.parametrize(
     ("options", "expected"),
     [

@@ -27,7 +27,6 @@ pytestmark = pytest.mark.usefixtures("few_cas")
 PATIENT = 0.5  # for separate processes, which may be suspended for a while
 
 
-@pytest.mark.long
 async def test_three_nodes_see_each_other_and_their_state():
     async with (
         served("a") as a,
@@ -52,7 +51,6 @@ async def test_three_nodes_see_each_other_and_their_state():
         assert [name for name, row in rows.items() if row.monitor] == ["c"]
 
 
-@pytest.mark.long
 async def test_the_pages_work_as_for_a_node_with_links():
     async with (
         served("a") as a,
@@ -122,7 +120,6 @@ async def test_a_captured_request_cannot_be_replayed():
             assert a.refused["replayed"] == 3
 
 
-@pytest.mark.long
 async def test_a_member_is_not_dialled_at_a_url_that_is_not_allowed():
     async with trio.open_nursery() as nursery:
         reached = []
@@ -150,7 +147,6 @@ async def test_a_member_is_not_dialled_at_a_url_that_is_not_allowed():
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.long
 async def test_a_body_that_is_too_long_or_incomplete_is_refused(monkeypatch):
     monkeypatch.setattr(bodies, "BODY_WITHIN", 0.2)
     async with served("a") as a, httpx.AsyncClient(timeout=20) as client:
@@ -217,7 +213,6 @@ async def process(name, *seeds):
         await child.wait()
 
 
-@pytest.mark.long
 async def test_a_killed_process_is_detected_and_comes_back_after_a_restart():
     async with served("a", interval=PATIENT) as a:
         async with process("b", a.url) as (b, url):

@@ -65,7 +65,6 @@ async def test_a_node_that_shuts_down_cannot_be_taken_online():
     assert a.phase == "ended"
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("how", ["shutdown", "left", "cut"])
 async def test_a_node_that_has_shut_down_answers_503(how):
     async with running("a") as a:

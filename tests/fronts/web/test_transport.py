@@ -90,7 +90,6 @@ async def test_an_invalid_response_raises_no_answer(response, monkeypatch):
             await post(url, b"ask")
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("goes_on", [True, False])
 async def test_a_response_that_never_ends_is_cut_off(goes_on, monkeypatch):
     monkeypatch.setattr(transport, "WITHIN", 0.5)
@@ -134,7 +133,6 @@ class SlowResolver(trio.abc.HostnameResolver):
         raise NotImplementedError
 
 
-@pytest.mark.long
 async def test_the_look_up_of_a_name_takes_no_time_from_the_request(monkeypatch):
     monkeypatch.setattr(transport, "WITHIN", 0.5)
     SlowResolver(1.5)

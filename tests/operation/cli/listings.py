@@ -11,11 +11,8 @@ from clusterkit.cli.parsing.command_table import COMMANDS
 from clusterkit.errors import Rejected
 from clusterkit.inspection.tasks import listing as task_list
 from clusterkit.inspection.tasks.queries import TaskFilter
-from tests.marks import some_long
 
-engines = pytest.mark.parametrize(
-    "engine", some_long(["sqlite", "postgres", "pgbouncer"], "postgres", "pgbouncer")
-)
+engines = pytest.mark.parametrize("engine", ["sqlite", "postgres", "pgbouncer"])
 
 
 async def pages(client, name, *fields, **values):
@@ -30,7 +27,7 @@ async def pages(client, name, *fields, **values):
         values["after"] = page["after"]
 
 
-ENGINES = some_long(["sqlite", "postgres"], "postgres")
+ENGINES = ["sqlite", "postgres"]
 both = pytest.mark.parametrize("engine", ENGINES)
 
 

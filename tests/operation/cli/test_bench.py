@@ -25,7 +25,6 @@ async def bar(foo, start_node):
         yield node
 
 
-@pytest.mark.long
 async def test_without_a_terminal_bench_prints_one_line_at_the_end(program, foo, bar):
     ran = await program("-p", foo.port, "bench", "--seconds", "1")
     assert (ran.status, ran.err, ran.out.count("\n")) == (0, "", 1)
@@ -36,14 +35,12 @@ async def test_without_a_terminal_bench_prints_one_line_at_the_end(program, foo,
     assert ran.data["casts"]["lost"] == 0
 
 
-@pytest.mark.long
 async def test_json_on_a_terminal_has_the_same_shape(at_foo, bar):
     ran = await at_foo("bench", "bar", "-s", "1", "--json", terminal=True)
     assert (ran.err, ran.out.count("\n")) == ("", 1)
     assert ran.data["to"] == "bar"
 
 
-@pytest.mark.long
 async def test_on_a_terminal_bench_shows_progress_and_then_a_table(
     at_foo, bar, monkeypatch
 ):
@@ -61,7 +58,6 @@ async def test_on_a_terminal_bench_shows_progress_and_then_a_table(
     assert "\x1b" not in ran.out
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("words", "status", "text"),
     [
@@ -100,7 +96,6 @@ async def on_a_terminal(port):
         child.close(force=True)
 
 
-@pytest.mark.long
 async def test_ctrl_c_also_stops_the_bench_on_the_node(foo, bar):
     async with on_a_terminal(foo.port) as child:
         wait_for = lambda what: trio.to_thread.run_sync(child.expect, what)  # noqa: E731

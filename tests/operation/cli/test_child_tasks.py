@@ -76,7 +76,6 @@ async def test_messages_name_a_failed_child_by_its_parent(foo, at_foo, caplog):
         await foo.entity(Parcel, "b").within(0.05).result(Parcel.pack)
 
 
-@pytest.mark.long
 async def test_operators_find_and_check_children(foo, at_foo, monkeypatch):
     async def tasks():
         return (await at_foo("tasks")).data["tasks"]
@@ -107,7 +106,6 @@ async def test_operators_find_and_check_children(foo, at_foo, monkeypatch):
     assert keys == {"a", "b", "down", "up"}
 
 
-@pytest.mark.long
 async def test_a_check_reads_an_outcome_that_is_still_a_post(foo, at_foo, monkeypatch):
     def hold(*_):
         raise NoSuchHandler

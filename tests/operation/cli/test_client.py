@@ -85,7 +85,6 @@ async def test_a_node_with_another_name_is_refused(foo, destination):
             pass
 
 
-@pytest.mark.long
 async def test_the_second_cookie_is_tried_after_the_first(foo, destination):
     to = destination(foo)
     to = type(to)(address=to.address, cookies=(b"ghost", *to.cookies))
@@ -119,7 +118,6 @@ async def test_a_failed_first_connection_is_not_retried(destination, start_node)
         await PersistentConnection(to).run()
 
 
-@pytest.mark.long
 async def test_a_changed_cookie_is_reported_once(start_node, destination):
     messages = []
     async with trio.open_nursery() as nursery:

@@ -78,13 +78,11 @@ def test_the_old_spelling_works():
     assert parse(["posts", "--to", "a"]).values == parse(["posts", "--of", "a"]).values
 
 
-@pytest.mark.long
 async def test_each_list_has_the_action_list(at_foo):
     for name in ("posts", "tasks", "limits", "reminders", "jobs", "locks"):
         assert (await at_foo(name, "list")).data == (await at_foo(name)).data
 
 
-@pytest.mark.long
 async def test_a_misspelt_kind_is_an_error(at_foo, foo):
     await foo.store.save_encoded("gone", "1", 0, b'{"version":1,"state":1}')
     for line in (
@@ -107,7 +105,6 @@ async def test_a_drop_of_reminders_can_be_repeated(at_foo):
     assert (await at_foo("reminders", "drop", "--of", "gone")).data["dropped"] == 0
 
 
-@pytest.mark.long
 async def test_a_change_of_posts_takes_all_pages(at_foo, set_aside, monkeypatch):
     await set_aside(6, 6)
     with monkeypatch.context() as patch:
@@ -122,7 +119,6 @@ async def test_a_change_of_posts_takes_all_pages(at_foo, set_aside, monkeypatch)
     assert (await at_foo("posts")).data["posts"] == []
 
 
-@pytest.mark.long
 async def test_a_failure_between_pages_says_what_is_done(
     at_foo, set_aside, monkeypatch
 ):
@@ -153,7 +149,6 @@ async def test_a_drop_of_reminders_goes_on_until_none_is_left(at_foo, monkeypatc
     assert data == {"action": "drop", "dropped": 3, "more": False}
 
 
-@pytest.mark.long
 async def test_a_terminal_asks_before_each_deletion(at_foo, set_aside, monkeypatch):
     async def answer():
         return b"n\n"
@@ -174,7 +169,6 @@ async def test_a_terminal_asks_before_each_deletion(at_foo, set_aside, monkeypat
     assert len((await at_foo("posts", "drop", "--all", "-y")).data["posts"]) == 1
 
 
-@pytest.mark.long
 async def test_show_tells_why_an_entity_is_stuck(at_foo, foo, set_aside):
     await set_aside(1, 1)
     listed = (await at_foo("posts", "--failed")).data["posts"]

@@ -65,7 +65,6 @@ async def test_an_unknown_command_is_refused(client):
         await ask(client, "nonsense")
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("name", "values"),
     [
@@ -125,7 +124,6 @@ class TakesAll(GenServer):
         self.got.append(event)
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("target", "event", "args", "code", "text"),
     [
@@ -162,7 +160,6 @@ async def test_wrong_values_of_a_tool_never_take_an_actor_away(client, foo):
     assert await counter.call(Counter.add, 5) == 5
 
 
-@pytest.mark.long
 async def test_an_answer_that_is_too_large_is_refused_without_a_crash(client, foo):
     await foo.start("library", Library)
     for _ in range(5):  # more often than an actor may crash
@@ -215,7 +212,6 @@ async def test_a_request_for_events_ends_at_its_timeout(client, foo):
     assert await ask(client, "watch", timeout=0.01) == []
 
 
-@pytest.mark.long
 async def test_a_slow_client_learns_how_many_events_it_lost(client, foo):
     await ask(client, "watch", timeout=0.0)
     weight = 1

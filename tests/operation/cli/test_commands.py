@@ -126,14 +126,12 @@ async def test_meet_unites_two_rings(at_foo, foo, start_node):
         assert [node.id for node in foo.ring.nodes()] == ["baz", "foo"]
 
 
-@pytest.mark.long
 @pytest.mark.usefixtures("time_to_connect")
 async def test_meeting_an_unreachable_node_has_status_3(at_foo, free_port):
     ran = await at_foo("meet", "baz", "127.0.0.1", free_port, "--timeout", "1")
     assert (ran.status, ran.code) == (3, "nodedown")
 
 
-@pytest.mark.long
 async def test_meeting_a_node_with_another_cookie_has_status_4(at_foo, start_node):
     async with start_node("baz", cookie="ghost") as baz:
         ran = await at_foo("meet", *triple(baz))
@@ -148,7 +146,6 @@ async def test_meeting_a_connected_member_at_another_address_is_no_move(
     assert foo.ring.get("bar") == listed
 
 
-@pytest.mark.long
 @pytest.mark.usefixtures("time_to_connect")
 async def test_a_leave_that_waits_for_a_task_says_so_and_goes_on(cli, start_node):
     may_end = trio.Event()
@@ -266,7 +263,6 @@ async def test_removing_at_another_address_is_refused(at_foo, foo, command):
     assert foo.ring.is_defined("x")
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("host", ["LOCALHOST", "127.0.0.1", "127.1"])
 async def test_a_member_may_be_given_by_any_of_its_addresses(at_foo, foo, bar, host):
     assert bar.kernel.address.host in {"127.0.0.1", "localhost"}
@@ -290,7 +286,6 @@ async def test_mremove_skips_the_connected_node(at_foo, foo):
     assert foo.ring.weights() == {"foo": 3, "y": 3}
 
 
-@pytest.mark.long
 @pytest.mark.usefixtures("time_to_connect")
 async def test_a_timeout_in_a_busy_ring_warns_of_a_late_effect(at_foo, foo):
     release = trio.Event()
@@ -380,7 +375,6 @@ async def test_call_reports_a_rejection(at_foo, bar):
     assert "only 3, not 5" in ran.json["error"]["message"]
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("words", "status", "code"),
     [
@@ -397,7 +391,6 @@ async def test_call_reports_failures_with_their_codes(at_foo, bar, words, status
     assert (ran.status, ran.code) == (status, code)
 
 
-@pytest.mark.long
 @pytest.mark.usefixtures("time_to_connect")
 async def test_call_of_a_handler_that_never_answers_times_out(at_foo, bar):
     ran = await at_foo("--timeout", "0.4", "call", "account@bar", "hang")

@@ -151,7 +151,6 @@ async def test_the_error_for_a_missing_cookie_lists_every_way_to_set_it(cli):
     assert "cookie_file" in ran.err
 
 
-@pytest.mark.long
 async def test_run_uses_the_settings_of_the_file(process, cli, folder, monkeypatch):
     cookie = folder / "cookie"
     cookie.write_text("monster\n")
@@ -170,7 +169,6 @@ async def test_run_uses_the_settings_of_the_file(process, cli, folder, monkeypat
     assert (ran.status, ran.out) == (0, "stopped foo\n")
 
 
-@pytest.mark.long
 async def test_a_node_leaves_the_ring_on_exit_if_set(process, start_node):
     async with start_node("bar") as bar, bar.events(MemberUp) as events:
         words = ("--meet", bar.address, "-a", "monster", "--on-exit", "leave")
@@ -204,7 +202,6 @@ WRONG = {
 }
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("how", WRONG)
 async def test_check_and_run_give_the_same_verdict(cli, folder, how):
     (folder / "public").write_text("monster")

@@ -54,7 +54,6 @@ async def test_cookies_shows_fingerprints_of_each_member(at_foo, two):
     assert "old" not in ran.out
 
 
-@pytest.mark.long
 @pytest.mark.usefixtures("time_to_connect")
 async def test_cookies_lists_members_that_do_not_answer(at_foo, two):
     await two[0].gossip.insert("gone@127.0.0.1:1")
@@ -63,7 +62,6 @@ async def test_cookies_lists_members_that_do_not_answer(at_foo, two):
     assert row["error"]
 
 
-@pytest.mark.long
 async def test_reload_makes_the_node_read_its_file_again(at_foo, two, files):
     files(".clusterkit.cookie", "old", "new")
     assert (await at_foo("reload")).data is None
@@ -90,7 +88,6 @@ async def test_reload_all_names_the_members_that_failed(at_foo, two, files):
     assert two[1].kernel.cookies == [b"old"]
 
 
-@pytest.mark.long
 async def test_an_unrelated_cookie_is_accepted_only_with_force(at_foo, two, files):
     file = files("tool.cookie", "old")
     files(".clusterkit.cookie", "another")
@@ -100,7 +97,6 @@ async def test_an_unrelated_cookie_is_accepted_only_with_force(at_foo, two, file
     assert two[0].kernel.cookies == [b"another"]
 
 
-@pytest.mark.long
 async def test_a_rotation_step_by_step_on_two_machines(at_foo, two):
     foo, bar = two
     for step in (1, 2, 3):
@@ -121,7 +117,6 @@ async def test_a_rotation_step_by_step_on_two_machines(at_foo, two):
     assert foo.statistics().rejected == bar.statistics().rejected == {}
 
 
-@pytest.mark.long
 async def test_a_rotation_with_one_file_for_all(cli, start_node, files):
     shared = files(".clusterkit.cookie", "old")
     async with (
@@ -145,7 +140,6 @@ async def test_a_rotation_with_one_file_for_all(cli, start_node, files):
     assert foo.kernel.cookies == bar.kernel.cookies == [new]
 
 
-@pytest.mark.long
 @pytest.mark.usefixtures("time_to_connect")
 async def test_an_unreachable_member_blocks_a_step_without_force(at_foo, two):
     foo, _ = two
@@ -159,7 +153,6 @@ async def test_an_unreachable_member_blocks_a_step_without_force(at_foo, two):
     assert set(ran.data["waiting"]) == {"bar", "gone"}
 
 
-@pytest.mark.long
 @pytest.mark.usefixtures("time_to_connect")
 async def test_a_forced_step_on_all_members_succeeds_while_one_is_down(at_foo, two):
     await two[0].gossip.insert("gone@127.0.0.1:1")
@@ -168,7 +161,6 @@ async def test_a_forced_step_on_all_members_succeeds_while_one_is_down(at_foo, t
     assert "of bar, gone, then bring gone back, then" in ran.data["next"]
 
 
-@pytest.mark.long
 async def test_a_member_that_cannot_read_its_file_gets_the_blame(at_foo, two):
     two[1].cookies.file.chmod(0o640)
     ran = await at_foo("cookie", "rotate", "--all")
@@ -176,7 +168,6 @@ async def test_a_member_that_cannot_read_its_file_gets_the_blame(at_foo, two):
     assert "not all members have confirmed it: not reloaded: bar (others" in ran.err
 
 
-@pytest.mark.long
 async def test_a_member_without_a_file_needs_a_restart(at_foo, two, start_node):
     async with start_node("baz", cookie="old") as baz:
         await two[0].meet(baz.address)
@@ -184,7 +175,6 @@ async def test_a_member_without_a_file_needs_a_restart(at_foo, two, start_node):
     assert "file of bar, then restart baz with a copy of" in ran.data["next"]
 
 
-@pytest.mark.long
 async def test_the_advice_works_beside_a_cookie_in_the_environment(
     at_foo, cli, two, monkeypatch
 ):

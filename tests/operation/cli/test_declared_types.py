@@ -186,7 +186,6 @@ class Shelf(GenServer):
         return repr((*self.pinned, release))
 
 
-@pytest.mark.long
 async def test_the_spelling_reaches_another_node(at_foo, foo, start_node):
     async with start_node("bar", actors={"shelf": Shelf}) as bar:
         await foo.meet(bar.address)

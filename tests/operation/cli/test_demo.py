@@ -19,7 +19,6 @@ from clusterkit.cli.demo.bank import Account, Order
 from clusterkit.cli.demo.tour import NAMES, Demo, NodeProcess, free_ports
 from clusterkit.errors import ClusterError
 from clusterkit.testing import simulated
-from tests.marks import some_long
 
 
 async def test_a_node_that_is_late_is_named(tmp_path, monkeypatch):
@@ -53,7 +52,6 @@ async def test_the_audit_notices_a_lost_cent():
         await Demo({}, "monster", print)._audit(Poorer(), {"ann": 1000})
 
 
-@pytest.mark.long
 @simulated
 async def test_an_order_without_money_or_confirmation_pays_nobody(sim):
     node = await sim.start("foo", entities=[Account, Order], store="db")
@@ -67,7 +65,6 @@ async def test_an_order_without_money_or_confirmation_pays_nobody(sim):
         assert await node.entity(Account, key).call(Account.balance) == 1000
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("has_acted", [True, False])
 @simulated(seeds=[0])
 async def test_a_charge_without_an_answer_is_reversed_once(sim, has_acted):
@@ -93,7 +90,6 @@ async def test_a_charge_without_an_answer_is_reversed_once(sim, has_acted):
     assert await node.entity(Account, "ann").call(Account.balance) == 1000
 
 
-@pytest.mark.long
 def test_the_demo_shows_all_steps_and_its_commands_work_at_the_prompt(tmp_path):
     """The test of the README's first screen runs the demo without a terminal."""
     with closing(at_the_prompt(tmp_path)) as demo:
@@ -128,11 +124,7 @@ def at_the_prompt(folder):
     return demo
 
 
-@pytest.mark.full_cases
-@pytest.mark.long
-@pytest.mark.parametrize(
-    "number", some_long([signal.SIGKILL, signal.SIGHUP], signal.SIGHUP)
-)
+@pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGHUP])
 def test_the_nodes_end_with_a_demo_that_is_killed(tmp_path, number):
     with closing(at_the_prompt(tmp_path)) as demo:
         nodes = children(demo.pid)

@@ -59,7 +59,6 @@ async def place(node, *keys, error="no route to postgresql://me:sesame@db", name
     )
 
 
-@pytest.mark.long
 @both
 async def test_failed_outcomes_follow_the_tasks_page_by_page(foo, at_foo, guard):
     await place(foo, "a", "b", "c", "slow1", "slow2", "slow3")
@@ -84,7 +83,6 @@ async def test_failed_outcomes_follow_the_tasks_page_by_page(foo, at_foo, guard)
     assert (await listed())[0][1] == ["a", "c"]
 
 
-@pytest.mark.long
 @both
 async def test_they_show_errors_and_steps_but_no_secrets(foo, at_foo):
     await place(foo, "a")

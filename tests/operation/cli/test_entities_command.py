@@ -43,7 +43,6 @@ async def bar(foo, start_node):
         yield node
 
 
-@pytest.mark.long
 async def test_entities_are_called_counted_and_listed(at_foo, bar):
     for key in KEYS:
         assert (await at_foo("cast", f"cart/{key}", "put", 5)).status == 0
@@ -66,7 +65,6 @@ async def test_entities_are_called_counted_and_listed(at_foo, bar):
     ]
 
 
-@pytest.mark.long
 async def test_mistakes_are_errors_without_a_wait(at_foo, foo, bar):
     for line, text in {
         "call card/x add 1": "there are hosts for cart",
@@ -87,7 +85,6 @@ async def test_mistakes_are_errors_without_a_wait(at_foo, foo, bar):
             await foo.call("_node@bar", *query)
 
 
-@pytest.mark.long
 async def test_stopped_and_failing_nodes_are_named(
     at_foo, foo, bar, start_node, monkeypatch
 ):
@@ -103,7 +100,6 @@ async def test_stopped_and_failing_nodes_are_named(
     assert "old is not counted: it is dead or stopped" in shown.out
 
 
-@pytest.mark.long
 async def test_kinds_and_their_handlers_are_completed(client, bar):
     names = KnownNames(
         SimpleNamespace(client=client, name="foo", to=SimpleNamespace(timeout=30))
@@ -145,7 +141,6 @@ def test_a_program_gets_the_classes_from_the_environment(monkeypatch):
     assert load_settings().options["entities"] == {"cart": Entity}
 
 
-@pytest.mark.long
 async def test_run_hosts_entities(process, cli):
     entities = ["--entity", f"cart={CART}", "--entity", f"{HERE}:Named"]
     with process("run", "a", "--port", 0, *entities) as node:

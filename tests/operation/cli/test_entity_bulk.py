@@ -29,10 +29,9 @@ from clusterkit.entities.failures import LONGEST_PAUSE
 from clusterkit.errors import CallTimeout, Rejected
 from clusterkit.inspection import export_pages
 from tests.hostile_text import HOSTILE, assert_is_only_text
-from tests.marks import some_long
 from tests.operation.cli.conftest import Terminal
 
-ENGINES = some_long(["sqlite", "postgres"], "postgres")
+ENGINES = ["sqlite", "postgres"]
 KEY = "ключ '\"%s:x\u202e"
 
 
@@ -173,7 +172,6 @@ def failures(ran, by="key"):
     return [(f[by], f["error"]) for f in ran.json["data"]["failures"]]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("engine", ENGINES)
 async def test_export_then_import_gives_the_same_rows(at_foo, foo, file, caplog):
     for key in (KEY, "a", "b"):
@@ -203,7 +201,6 @@ async def test_export_then_import_gives_the_same_rows(at_foo, foo, file, caplog)
     assert str(2**62) not in caplog.text
 
 
-@pytest.mark.long
 async def test_import_overwrites_only_when_told_to(at_foo, foo, file):
     ann = foo.entity(Account, "ann")
     await ann.call(Account.deposit, 5)
@@ -239,7 +236,6 @@ async def test_a_mistake_in_the_file_imports_nothing(at_foo, foo, file, monkeypa
     assert await stored(foo) == {}
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("engine", ENGINES)
 async def test_check_reads_states_posts_and_tasks(at_foo, foo):
     await foo.entity(Account, "ann").call(Account.deposit, 1)
@@ -309,7 +305,6 @@ def carts() -> Iterator[type[Cart]]:
     print("closing")  # noqa: T201
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("name", ["Cart", "carts"])
 async def test_check_runs_the_load_of_a_plain_entity(at_foo, foo, name):
     await foo.store.save("cart", "good", 0, {"items": 1})
@@ -319,7 +314,6 @@ async def test_check_runs_the_load_of_a_plain_entity(at_foo, foo, name):
     assert "loading good" in ran.err
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("engine", ENGINES)
 async def test_rewrite_stores_only_outdated_rows(at_foo, foo):
     new = row(cents=100, notes=[])
@@ -342,7 +336,6 @@ async def test_rewrite_stores_only_outdated_rows(at_foo, foo):
     assert foo.statistics().entities[0].active == 0
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("action", ["export", "import", "check", "rewrite"])
 async def test_a_guard_holds(at_foo, foo, guard, file, action):
     await fill(foo, dict.fromkeys(["a", "vip"], row(1, euros=77)))
@@ -374,7 +367,6 @@ async def test_a_node_can_forbid_values(at_foo, foo, file):
     assert [*file.parent.iterdir()] == []
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("config", [{"max_message": 65_536}])
 async def test_pages_fit_into_messages(at_foo, foo, file):
     sizes = {"a": 40_000, "b": 40_000, "c": 70_000, "d": 1}
@@ -387,7 +379,6 @@ async def test_pages_fit_into_messages(at_foo, foo, file):
     assert ([k for k, _ in failures(ran)], ran.json["data"]["created"]) == (["nc"], 3)
 
 
-@pytest.mark.long
 async def test_ctrl_c_leaves_no_half_file_and_a_repeat_does_the_rest(
     at_foo, foo, file, monkeypatch
 ):
@@ -420,7 +411,6 @@ async def test_a_timeout_is_no_error_of_the_file(at_foo, file, monkeypatch):
     assert (await at_foo("entity", "export", "account", file)).code == "timeout"
 
 
-@pytest.mark.long
 async def test_mistakes_in_the_command_name_their_cause(at_foo, foo, file):
     file.write_text(line("a"))
     (gone := file.with_name("gone")).write_text(
@@ -445,7 +435,6 @@ async def test_mistakes_in_the_command_name_their_cause(at_foo, foo, file):
     assert (file.read_text(), gone.read_text()) == (line("a"), last)
 
 
-@pytest.mark.long
 async def test_pipes_carry_rows_through_a_node_without_a_store(
     program, foo, start_node, monkeypatch
 ):

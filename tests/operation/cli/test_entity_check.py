@@ -99,7 +99,6 @@ def failed_steps(ran):
     return {one["error"].split("'")[1] for one in ran.json["data"]["failures"]}
 
 
-@pytest.mark.long
 @both
 async def test_results_are_read_by_their_functions(foo, check, monkeypatch):
     monkeypatch.setattr(export_pages, "PAGE", 4)
@@ -155,14 +154,12 @@ async def catches(self):
         return
 
 
-@pytest.mark.long
 async def test_a_removed_task_fails(foo, check):
     await begin(foo, "a")
     ran = await check(WithLog)
     assert (ran.status, "has no durable task 'work'" in ran.err) == (1, True)
 
 
-@pytest.mark.long
 async def test_init_meets_the_limits_of_a_log(foo, check, monkeypatch):
     monkeypatch.setattr(entry, "MAX_ENTRY", 100)
     monkeypatch.setattr(logs, "MAX_APPENDS", 5)
@@ -233,7 +230,6 @@ async def test_init_gets_no_paths(foo, check, tmp_path):
     assert (file.exists(), ran.data.get("unchecked")) == (True, 2)  # and its type
 
 
-@pytest.mark.long
 async def test_init_has_no_effects(foo, check, tmp_path):
     file = tmp_path / "effect"
     await foo.entity(Desk, "a").call(Desk.write, str(file))

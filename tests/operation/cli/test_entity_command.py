@@ -23,7 +23,6 @@ from clusterkit.cli.prompt.completion import NameSnapshot, offers
 from clusterkit.cli.prompt.known_names import KnownNames
 from clusterkit.errors import ClusterError, ConfigError, Rejected
 from tests.hostile_text import HOSTILE, assert_is_only_text
-from tests.marks import some_long
 from tests.operation.cli.conftest import COOKIE
 
 KEY = "ключ '\"%s:x\u202e"
@@ -129,7 +128,7 @@ def drafts(home):
     return list(home.glob("clusterkit-edit-*.json"))
 
 
-@pytest.mark.parametrize("engine", some_long(["sqlite", "postgres"], "postgres"))
+@pytest.mark.parametrize("engine", ["sqlite", "postgres"])
 async def test_keys_are_listed_in_pages(entity, foo):
     async def keys(*words):
         page = (await entity("list", *words)).data
@@ -156,7 +155,6 @@ async def test_keys_are_listed_in_pages(entity, foo):
         assert r"\u202e" in shown
 
 
-@pytest.mark.long
 async def test_the_output_of_show_is_a_file_for_edit(entity, foo, order, home, caplog):
     await foo.entity(Order, "1").call(Order.place, "long " * 5000)
     cut = (await entity("show", "order/1", terminal=True)).out
@@ -209,7 +207,6 @@ async def test_an_editor_changes_the_state(entity, order, home, monkeypatch):
     ],
     ids=["type", "field", "syntax", "editor"],
 )
-@pytest.mark.long_cases
 async def test_a_refused_edit_is_kept(entity, order, home, monkeypatch, command, cause):
     monkeypatch.setenv("EDITOR", command)
     ran = await entity("edit", "order/1")
@@ -251,7 +248,6 @@ async def test_a_refused_state_from_standard_input_is_kept(entity, home, monkeyp
     assert drafts(home)[0].read_text() == file.read_text()
 
 
-@pytest.mark.long
 async def test_rows_that_cannot_be_loaded(entity, foo, order, home, monkeypatch):
     rows = {"misfit": b'{"version":1,"state":{"cents":null}}', "torn": b'{"secret-t'}
     for key, row in rows.items():
@@ -269,7 +265,6 @@ async def test_rows_that_cannot_be_loaded(entity, foo, order, home, monkeypatch)
     assert "DurableEntity" in (await entity("edit", "tally/t")).err
 
 
-@pytest.mark.long
 async def test_delete_needs_a_yes(entity, order):
     refused = await entity("delete", "order/1")
     assert (refused.status, "add --yes" in refused.err) == (2, True)
@@ -285,7 +280,6 @@ async def test_delete_needs_a_yes(entity, order):
     assert await order() == ["open", 0]
 
 
-@pytest.mark.long
 async def test_an_entity_that_hangs_is_ended(entity, foo, order, monkeypatch):
     async def hang():
         with pytest.raises(ClusterError):
@@ -304,7 +298,6 @@ async def test_an_entity_that_hangs_is_ended(entity, foo, order, monkeypatch):
     ).out == "order/2 does not run\n"
 
 
-@pytest.mark.long
 async def test_guards_refuse_each_action(entity, foo, order, guard, home, monkeypatch):
     file = home / "new.json"
     file.write_text('{"revision": 1, "state": {}}')
@@ -334,7 +327,6 @@ async def test_a_node_may_forbid_values(cli, start_node, sqlite_url, home):
             assert "show_values" in (await cli("-p", bar.port, "entity", *words)).err
 
 
-@pytest.mark.long
 async def test_mistakes_name_their_cause(entity, monkeypatch):
     monkeypatch.setenv("EDITOR", "true")
     for line, text in {

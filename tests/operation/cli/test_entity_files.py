@@ -76,7 +76,6 @@ def import_(at_foo, home):
     return run
 
 
-@pytest.mark.long
 async def test_an_export_replaces_only_an_export(export, home):
     others = {"a.db": b"SQLite format 3\0", "a.db-wal": b"", "a.json": b'{"key": "a"}'}
     for name, data in others.items():
@@ -102,7 +101,6 @@ FORMS = {
 }
 
 
-@pytest.mark.long
 async def test_an_export_replaces_only_that_of_its_kind(export, home):
     for name, saved in FORMS.items():
         (file := home / name).write_bytes(data := saved(OURS | {"kind": "order"}))
@@ -121,7 +119,6 @@ async def test_an_export_appends_to_a_stream_of_the_shell(export, home):
     assert (before, json.loads(line)["state"]) == ("before", STATE)
 
 
-@pytest.mark.long
 async def test_gzip_is_written_and_read(export, import_, home):
     for _ in range(2):
         assert (await export(home / "rows.gz")).status == 0
@@ -135,7 +132,6 @@ async def test_gzip_is_written_and_read(export, import_, home):
     assert (result["unchanged"], result["created"]) == (1, 1)
 
 
-@pytest.mark.long
 async def test_an_import_names_unknown_and_reset_fields(import_, export, home):
     assert (await import_(lines(STATE, TEA))).err == ""
     changed = lines({"city": "Kiel"}, TEA)
@@ -154,7 +150,6 @@ async def test_an_import_names_unknown_and_reset_fields(import_, export, home):
     assert (again.data["unchanged"], again.err) == (2, "")
 
 
-@pytest.mark.long
 async def test_an_edit_resets_no_field(at_foo, foo, home):
     async def edit(state):
         revision, _ = await foo.store.load_encoded("shopper", "a")

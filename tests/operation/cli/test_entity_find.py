@@ -123,7 +123,6 @@ async def pages(find, query):
     return [*map(keys, found)]
 
 
-@pytest.mark.long
 async def test_it_finds_keys_in_pages(foo, find):
     await put(foo, "b", user=URL, size="it cannot be loaded")
     assert await pages(find, 'status = "stuck"') == [*"abcd"]
@@ -145,7 +144,6 @@ async def test_it_finds_keys_in_pages(foo, find):
         assert "the first page" in (await find(f"parcel {query} --after {by_text}")).err
 
 
-@pytest.mark.long
 async def test_a_value_of_another_type_is_in_no_cursor_and_ends_no_search(foo, find):
     for key in "ab":
         await put(foo, key, at=URL, user=7)
@@ -153,7 +151,6 @@ async def test_a_value_of_another_type_is_in_no_cursor_and_ends_no_search(foo, f
     assert await pages(find, "paid=false") == [*"abcde"]
 
 
-@pytest.mark.long
 async def test_it_says_why_it_cannot_search(foo, find, monkeypatch):
     for line, cause in {
         "parcel": "needs field=value; search by status, or by status and at, or by",
@@ -171,13 +168,11 @@ async def test_it_says_why_it_cannot_search(foo, find, monkeypatch):
     assert "has no `find` for parcel; upgrade it" in (await find("parcel size=0")).err
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("config", [Config(show_values=False, **PATIENT)])
 async def test_a_host_forbids_values(find):
     assert "show_values is off" in (await find("parcel status=stuck")).err
 
 
-@pytest.mark.long
 async def test_a_key_that_middleware_hides_leaves_no_trace(find, guard):
     for event in "inspect:find", "inspect:list", "inspect:show":
         guard.refused = [(event, f"parcel/{key}") for key in "bde"]

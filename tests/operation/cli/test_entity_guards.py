@@ -71,7 +71,6 @@ async def put(node, name, version, state):
     await node.store.save_encoded(*name.split("/"), 0, row)
 
 
-@pytest.mark.long
 async def test_a_guard_of_call_refuses_what_reads_or_changes_state(at_foo, guard, home):
     guard.targets = "payments"
     for line in (
@@ -89,7 +88,6 @@ async def test_a_guard_of_call_refuses_what_reads_or_changes_state(at_foo, guard
     assert (await at_foo("reminders")).status == 0
 
 
-@pytest.mark.long
 async def test_the_error_of_a_row_has_no_secret(foo, at_foo, caplog):
     await put(foo, "payments/old", 1, {"token": "sesame"})
     await put(foo, "payments/odd", 2, {"codes": {"sesame": "sesame"}})

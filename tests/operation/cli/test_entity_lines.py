@@ -77,7 +77,6 @@ def row_of(state):
     return bytes_of(json.dumps(plain, ensure_ascii=False, separators=(",", ":")))
 
 
-@pytest.mark.long
 @given(STATES.map(row_of) | st.binary(min_size=1))
 def test_any_row_comes_back_from_its_line(row):
     (found,) = read(line_of("order", "k", row).encode(), 1000)

@@ -14,10 +14,9 @@ from clusterkit.errors import BadArguments, CallTimeout, Rejected
 from clusterkit.inspection.logs import pages as log_pages
 from tests.durable.inspection.repairs import request
 from tests.hostile_text import HOSTILE, assert_is_only_text
-from tests.marks import some_long
 from tests.operation.cli.chats import Chat, texts
 
-ENGINES = some_long(["sqlite", "postgres"], "postgres")
+ENGINES = ["sqlite", "postgres"]
 AT = "2030-01-31T12:00:00.000001+00:00"
 
 
@@ -141,7 +140,6 @@ async def no_entries_remain(node):
     assert await count(node, "log_entry") == 0
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("engine", ENGINES)
 async def test_an_import_restores_numbers_and_times(at_foo, foo, ann, export, import_):
     await ann.call(Chat.say, *"abcdefgh", HOSTILE)
@@ -168,7 +166,6 @@ async def test_an_import_restores_numbers_and_times(at_foo, foo, ann, export, im
     assert (await ann.call(Chat.say, "next"), await ann.call(Chat.visit)) == (10, 2)
 
 
-@pytest.mark.long
 async def test_a_state_alone_leaves_its_log(at_foo, ann, import_, tmp_path):
     await ann.call(Chat.say, "a")
     assert (await import_([state(value=5)], "--overwrite")).data["replaced"] == 1
@@ -179,7 +176,6 @@ async def test_a_state_alone_leaves_its_log(at_foo, ann, import_, tmp_path):
     assert await texts(ann) == ["a", "b"]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("engine", ENGINES)
 async def test_another_log_needs_overwrite(ann, import_):
     lines = chat(5, 12)
@@ -194,7 +190,6 @@ async def test_another_log_needs_overwrite(ann, import_):
         assert await ann.call(Chat.say, "later") == 13
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("engine", ENGINES)
 async def test_an_interrupted_import_changes_nothing(ann, import_, before_request):
     await ann.call(Chat.say, "old")
@@ -227,7 +222,6 @@ async def test_staged_entries_expire(foo, ann, import_, before_request):
     await no_entries_remain(foo)
 
 
-@pytest.mark.long
 async def test_an_append_during_an_import_is_not_lost(ann, import_, before_request):
     async def append(values):
         if values.get("rows"):
@@ -263,7 +257,6 @@ async def test_an_export_follows_a_busy_entity(
     ]
 
 
-@pytest.mark.long
 async def test_bad_lines_are_named(foo, import_):
     cases = [
         (entry(1, at="2030-01-31 12:00"), "has no zone"),
@@ -303,7 +296,6 @@ async def test_bad_lines_are_named(foo, import_):
     assert [key async for key in foo.store.keys("chat")] == []
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("engine", ENGINES)
 async def test_check_and_rewrite_read_entries(at_foo, foo, ann):
     async def entity(action, *words):

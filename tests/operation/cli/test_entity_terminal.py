@@ -13,8 +13,6 @@ import pytest
 from tests.operation.cli.terminals import SETUPS, Screen, install
 from tests.waiting import TIMEOUT
 
-pytestmark = pytest.mark.long
-
 KEYS = ("a b", "c:d@e.f", "g$(touch made)'!*", "hé", "k1")
 CLI = (sys.executable, "-m", "clusterkit")
 
@@ -101,7 +99,6 @@ def test_questions_and_the_editor_at_the_prompt(port, home, monkeypatch):
     assert not list(home.glob("clusterkit-edit-*.json"))
 
 
-@pytest.mark.full
 def test_the_shells_complete_kinds_and_keys(port, home, monkeypatch):
     piped(port, *(f"call {json.dumps(f'order/{key}')} add" for key in KEYS))
     path = [str(Path(sys.executable).parent), os.environ["PATH"]]

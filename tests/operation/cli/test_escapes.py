@@ -85,7 +85,6 @@ def test_each_command_is_walked():
     assert walked | NO_TEXT_OF_THE_CLUSTER == set(COMMANDS)
 
 
-@pytest.mark.long
 async def test_text_of_the_cluster_is_escaped(at_foo):
     with_escapes = set()
     for line in QUERIES:
@@ -97,7 +96,6 @@ async def test_text_of_the_cluster_is_escaped(at_foo):
     assert with_escapes >= {"state", "actors", "tree", "entities", "call"}
 
 
-@pytest.mark.long
 async def test_typed_text_is_escaped(at_foo, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     typed = f"{HOSTILE}\udc80"
@@ -135,7 +133,6 @@ async def test_an_unexpected_error_is_escaped(cli, monkeypatch):
     assert_is_only_text(ran.err)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("line", LIVE)
 async def test_live_views_are_escaped(foo, line):
     with terminal(foo, *line.split()) as tty:

@@ -162,7 +162,6 @@ sys.exit(main())
 """
 
 
-@pytest.mark.long
 def test_a_real_worker_that_hangs_is_replaced_and_holds_up_no_shutdown(home):
     words = [sys.executable, "-c", HASTY, "run", "foo", "--port", "0", "--workers", "2"]
     env = {"CLUSTERKIT_CONFIG_STUCK_AFTER": "5", "CLUSTERKIT_CONFIG_DRAIN_TIMEOUT": "1"}

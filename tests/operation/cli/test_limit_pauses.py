@@ -25,7 +25,6 @@ async def pauses(sim):
     return limit["paused"], limit["paused_keys"]
 
 
-@pytest.mark.long
 @once
 async def test_each_change_says_what_it_has_done_and_what_is_paused(sim):
     await busy(sim)
@@ -90,7 +89,6 @@ async def test_a_slip_pauses_nothing(sim):
     assert await pauses(sim) == (False, 0)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("guarded", ["a", "b"])
 @once
 async def test_middleware_of_the_host_or_the_connected_node_refuses(sim, guarded):
@@ -108,7 +106,6 @@ async def test_middleware_of_the_host_or_the_connected_node_refuses(sim, guarded
     assert await pauses(sim) == (False, 1)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     "options", [{"secret": True}, {"config": Config(show_values=False)}]
 )
@@ -126,7 +123,6 @@ async def test_the_log_names_the_operator_and_nothing_a_hidden_key(
     assert ["@" in line.fields["user"] for line in changes] == [True, True]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("paused", ["bolt", digest("smtp", "bolt")])
 @once
 async def test_a_listed_digest_stands_for_its_secret_key(sim, paused):

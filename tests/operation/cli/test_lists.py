@@ -37,7 +37,6 @@ async def foo(start_node, url):
         yield node
 
 
-@pytest.mark.long
 @engines
 async def test_reminders_are_paged_filtered_and_dropped(
     foo, client, at_foo, monkeypatch
@@ -74,7 +73,6 @@ async def test_reminders_are_paged_filtered_and_dropped(
 
 
 @engines
-@pytest.mark.long
 async def test_jobs_are_paged_run_and_reset(foo, client, at_foo):
     async def fail(run):
         raise ValueError(HOSTILE)
@@ -136,7 +134,6 @@ async def test_locks_are_paged_with_holders_and_waiters(
             nursery.cancel_scope.cancel()
 
 
-@pytest.mark.long
 async def test_they_need_a_tool_and_a_store(foo, cli, start_node):
     async with (
         start_node("bar") as bar,

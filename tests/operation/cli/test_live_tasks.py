@@ -84,7 +84,6 @@ async def listed(sim, options=""):
     return (await typed(sim, f"tasks list {options}"))["tasks"]
 
 
-@pytest.mark.long
 @on_both_loops
 @pytest.mark.parametrize("verb", ["step", "update"])
 @once
@@ -112,7 +111,6 @@ async def test_a_hung_step_has_its_name_and_age_on_any_host(sim, loop, verb):
     assert revisions() == before
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("fault", ["slow", "dead", "earlier"])
 @once
 async def test_a_host_without_an_answer_leaves_the_list_whole(sim, fault, monkeypatch):
@@ -137,7 +135,6 @@ async def test_a_host_without_an_answer_leaves_the_list_whole(sim, fault, monkey
 
 
 @once
-@pytest.mark.long
 async def test_a_slow_host_does_not_hide_its_kind_from_a_node_without_it(sim):
     await start(sim, "a")
     await begun(sim, lambda _, run: run.step("x", hang), "klmnop", "bc")
@@ -148,7 +145,6 @@ async def test_a_slow_host_does_not_hide_its_kind_from_a_node_without_it(sim):
         sim.resume("b")
 
 
-@pytest.mark.long
 @once
 async def test_an_error_is_present_until_a_try_succeeds(sim):
     async def charge() -> None:
@@ -180,7 +176,6 @@ async def test_an_error_is_present_until_a_try_succeeds(sim):
         await trio.sleep(5)
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("hung_try", [1, 2])
 @once
 async def test_a_hung_branch_and_a_failing_one_both_show(sim, hung_try):
@@ -210,7 +205,6 @@ async def test_middleware_hides_a_running_step(sim):
     assert [key for key, *_ in found] == ["l"]
 
 
-@pytest.mark.long
 @once
 async def test_children_and_waits_for_a_limit_are_found(sim):
     async def keys(options):
@@ -243,7 +237,6 @@ async def test_a_filter_is_never_ignored(option):
             await carry_out_tasks(None, values, None)
 
 
-@pytest.mark.long
 async def test_each_engine_leads_from_a_parent_to_its_children(store_url):
     async with node_with(store_url, entities=[Mail]) as node:
         await node.entity(Mail, 'ü"').post(Mail.fan_out, ["a", "b", "bad"])
@@ -262,7 +255,6 @@ async def test_each_engine_leads_from_a_parent_to_its_children(store_url):
         assert child["outcome"] == "failed"
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     "options", [{}, {"secret": True}, {"node": {"config": Config(show_values=False)}}]
 )
@@ -320,7 +312,6 @@ def test_the_manual_defines_each_state():
 
 
 @once
-@pytest.mark.long
 async def test_each_view_has_the_same_word_for_a_state(sim):
     def unstorable() -> int:
         return object()

@@ -19,7 +19,6 @@ from clusterkit.cli.main import VERSION
 ROOT = Path(clusterkit.__file__).parents[1]
 
 
-@pytest.mark.long
 async def test_a_result_is_one_line_and_nothing_else(program, foo):
     ran = await program("-p", foo.port, "nodes")
     assert ran.out == (
@@ -35,7 +34,6 @@ async def test_a_change_returns_null_and_takes_effect(cli, foo):
     assert foo.ring.weight("bar") == 2
 
 
-@pytest.mark.long
 async def test_a_refused_command_is_one_line_and_status_1(program, foo):
     ran = await program("-p", foo.port, "get", "bar")
     assert ran.out == (
@@ -52,7 +50,6 @@ async def test_a_usage_error_is_one_line_and_status_2(cli):
     assert "Traceback" not in ran.err
 
 
-@pytest.mark.long
 async def test_an_unreachable_node_has_status_3(cli, free_port):
     ran = await cli("-p", free_port, "ping")
     assert (ran.status, ran.code) == (3, "nodedown")
@@ -60,7 +57,6 @@ async def test_an_unreachable_node_has_status_3(cli, free_port):
     assert "Traceback" not in ran.err
 
 
-@pytest.mark.long
 async def test_a_wrong_cookie_has_status_4(cli, foo):
     ran = await cli("-p", foo.port, "-a", "ghost", "ping")
     assert (ran.status, ran.code) == (4, "cookie")
@@ -73,7 +69,6 @@ async def test_version_shows_the_protocol_version(cli):
     assert (ran.status, ran.out, ran.err) == (0, line, "")
 
 
-@pytest.mark.long
 async def test_a_line_of_json_is_printed_for_each_event(foo):
     command = [sys.executable, "-m", "clusterkit", "-p", str(foo.port), "watch"]
     options = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
@@ -99,7 +94,6 @@ async def change_for_ever(node):
         await trio.sleep(0.02)
 
 
-@pytest.mark.long
 async def test_a_broken_pipe_ends_the_program_silently(foo):
     reader, writer = os.pipe()
     os.close(reader)
@@ -147,7 +141,6 @@ NOT_FOR_ONE_COMMAND = {
 }
 
 
-@pytest.mark.long
 async def test_a_command_loads_neither_a_node_nor_a_prompt(foo):
     done = await trio.run_process(
         [sys.executable, "-c", LOADED, "-p", str(foo.port), "nodes"],
@@ -170,7 +163,6 @@ print(gc.get_freeze_count() > 0)
 """
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("name", "arguments", "expected"),
     [
@@ -209,7 +201,6 @@ if __name__ == "__main__":
 """
 
 
-@pytest.mark.long
 async def test_a_spawned_process_does_not_count_as_cluster_cli(tmp_path):
     program = tmp_path / "cluster-cli"
     program.write_text(SPAWNING)
@@ -223,7 +214,6 @@ atexit.register(lambda: print(gc.isenabled(), gc.get_freeze_count() > 0))
 """
 
 
-@pytest.mark.long
 async def test_python_m_clusterkit_counts_as_cluster_cli(tmp_path):
     hook = tmp_path / "sitecustomize.py"
     hook.write_text(AT_THE_END)

@@ -65,7 +65,6 @@ async def test_another_node_answers_for_its_links_and_a_ping(at_foo, bar):
     assert (await at_foo("ping", "bar")).data == "pong"
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("target", "event", "code", "text"),
     [
@@ -87,7 +86,6 @@ async def test_a_cast_that_nothing_takes_on_another_node_is_refused(
     assert await foo.call("shop@bar", "total") == 0  # behind the cast
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("asked", [([], "x", []), ("shop", 1, []), ("shop", "x", None)])
 async def test_a_peer_that_asks_nonsense_about_a_cast_gets_an_error(foo, bar, asked):
     with pytest.raises(BadArguments):
@@ -153,7 +151,6 @@ async def test_a_weight_is_changed_without_the_address(at_foo, foo, bar):
     assert (ran.status, ran.code) == (2, "usage")
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     "words", ["ring", "nodes", "inspect", "weights", "members", "find key"]
 )
@@ -170,7 +167,6 @@ async def test_a_node_without_a_ring_holds_no_keys(at_foo, foo):
     assert rows == [{"id": "foo", "weight": 3, "share": 0.0}]
 
 
-@pytest.mark.long
 async def test_a_member_that_has_shut_down_is_shown_as_stopped(
     at_foo, foo, start_node, home
 ):

@@ -17,7 +17,6 @@ class Slow(GenServer):
         await trio.sleep(0.05)
 
 
-@pytest.mark.long
 @pytest.mark.usefixtures("time_to_connect")
 async def test_a_refused_call_is_not_said_to_take_effect(foo, at_foo):
     ref = (await foo.start("slow", Slow)).within(0.5)

@@ -41,7 +41,6 @@ async def test_a_pending_request_is_repeated_only_if_it_reads(client, foo, only_
                 await request
 
 
-@pytest.mark.long
 async def test_an_answer_that_arrives_during_ctrl_z_is_printed(foo):
     has_begun, may_end = trio.Event(), trio.Event()
 

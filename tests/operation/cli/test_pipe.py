@@ -44,7 +44,6 @@ def pipe(piped):
     return lambda *typed: piped("\n".join(typed).encode())
 
 
-@pytest.mark.long
 async def test_each_command_prints_one_line(program, foo):
     ran = await program("-p", foo.port, stdin=b"ping\ninsert x 127.0.0.1 1\nweight x")
     assert answers(ran) == [
@@ -76,7 +75,6 @@ async def test_json_needs_no_quotes(pipe):
     assert answers(ran)[0]["error"]["code"] == "noproc"
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
 @pytest.mark.parametrize("end", ["\r\n", "\r"], ids=["windows", "mac"])
 async def test_the_form_in_which_an_editor_saves_makes_no_difference(
@@ -104,13 +102,11 @@ async def test_a_separator_in_place_of_a_line_end_hides_no_command(pipe):
     assert second["error"]["code"] == "noproc"
 
 
-@pytest.mark.long
 async def test_empty_input_succeeds(program, foo):
     ran = await program("-p", foo.port, stdin=subprocess.DEVNULL)
     assert (ran.status, ran.out, ran.err) == (0, "", "")
 
 
-@pytest.mark.long
 async def test_standard_input_may_be_a_file(program, foo, tmp_path):
     (tmp_path / "commands").write_text("ping\nnodes\n")
     with (tmp_path / "commands").open() as stdin:
@@ -123,7 +119,6 @@ async def test_a_failed_connection_is_reported_once(piped):
     assert (ran.status, ran.code, ran.out.count("\n")) == (4, "cookie", 1)
 
 
-@pytest.mark.long
 async def test_ctrl_c_ends_the_program_while_it_waits_for_input(foo):
     command = [sys.executable, "-m", "clusterkit", "-p", str(foo.port)]
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}

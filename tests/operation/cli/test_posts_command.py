@@ -15,7 +15,6 @@ from clusterkit.entities import failures
 from clusterkit.errors import Rejected
 from clusterkit.metrics import Metrics
 from tests.hostile_text import HOSTILE, assert_is_only_text
-from tests.marks import some_long
 from tests.operation.cli.conftest import COOKIE
 from tests.operation.metrics.samples import total
 
@@ -104,10 +103,7 @@ async def send(node, to, items, errors):
     await node.entity(Box, "from").call(Box.send, to, items)
 
 
-@pytest.mark.long
-@pytest.mark.parametrize(
-    "engine", some_long(["sqlite", "postgres", "pgbouncer"], "postgres", "pgbouncer")
-)
+@pytest.mark.parametrize("engine", ["sqlite", "postgres", "pgbouncer"])
 async def test_posts_are_listed_retried_and_dropped(at_foo, foo, caplog):
     async def listed(*words):
         return (await at_foo("posts", *words)).data
@@ -167,7 +163,6 @@ async def test_posts_are_listed_retried_and_dropped(at_foo, foo, caplog):
     assert (await at_foo("posts", terminal=True)).out == "no posts\n"
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("engine", ["sqlite", "postgres"])
 @pytest.mark.parametrize(("action", "items"), [("retry", "ab"), ("drop", "b")])
 async def test_a_held_post_keeps_its_place_until_a_command(
@@ -193,7 +188,7 @@ async def test_a_held_post_keeps_its_place_until_a_command(
     await has_items(foo, "to", ["other", *items])
 
 
-@pytest.mark.parametrize("engine", some_long(["sqlite", "postgres"], "postgres"))
+@pytest.mark.parametrize("engine", ["sqlite", "postgres"])
 async def test_a_retrying_post_is_due_now_and_runs_once_in_its_place(
     at_foo, foo, monkeypatch
 ):
@@ -224,7 +219,6 @@ async def test_a_retrying_post_is_due_now_and_runs_once_in_its_place(
     assert (await at_foo("posts")).data["posts"] == []
 
 
-@pytest.mark.long
 async def test_mistakes_name_their_cause(at_foo):
     for line, text in {
         "drop": "say which posts to drop",
@@ -246,7 +240,6 @@ async def test_a_node_without_a_store_or_durable_kinds(cli, start_node, sqlite_u
         assert (await cli("-p", baz.port, "posts")).data["posts"] == []
 
 
-@pytest.mark.long
 async def test_a_client_gains_no_way_around_middleware(at_foo, foo, metrics):
     async def refusals():
         found = {s.name: s.value for f in metrics.collect() for s in f.samples}
@@ -276,8 +269,7 @@ async def test_actions_and_kinds_are_completed(client):
         assert [offer.word for offer in offers(line, names.snapshot)] == words
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("engine", some_long(["sqlite", "postgres"], "postgres"))
+@pytest.mark.parametrize("engine", ["sqlite", "postgres"])
 async def test_a_post_that_is_hurried_after_it_was_read_runs_once(
     at_foo, foo, monkeypatch
 ):

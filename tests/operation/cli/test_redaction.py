@@ -94,7 +94,6 @@ def test_no_command_or_event_is_forgotten():
                 assert field.type != "Any" or field.name in ("value", "info")
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("show_values", [False, True])
 async def test_all_commands_and_pages(foo, at_foo, client, show_values):
     def ask(name, **values):

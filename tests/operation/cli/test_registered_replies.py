@@ -47,7 +47,6 @@ async def foo(start_node, own_names):
         yield node
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("form", "terminal"), [([], True), ([], False), (["--json"], True)]
 )

@@ -69,7 +69,6 @@ OPTIONS = dict(name="a", host="127.0.0.1", port=0, cookie="test", actors={"a": T
 RUN = ["-m", "clusterkit", "run", "a", "--port", "0", "--actor", "a=twice:Twice"]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("front", [*PROGRAMS, "run", "workers"])
 def test_the_shutdown_goes_on(home, front):
     (home / "twice.py").write_text(ACTOR)
@@ -111,7 +110,6 @@ last = Last()
 """
 
 
-@pytest.mark.long
 def test_a_repeated_signal_does_not_kill_a_process_that_exits(home):
     (home / "last.py").write_text(LAST_WORDS)
     words = [sys.executable, *RUN[:-1], "a=last:Idle"]

@@ -116,7 +116,6 @@ async def test_the_end_of_input_leaves_the_prompt(open_prompt, foo):
     assert await ended(session) == 0
 
 
-@pytest.mark.long
 async def test_exit_leaves_the_prompt(open_prompt, foo):
     session = await open_prompt(foo)
     await session.typist.send.send("exit")

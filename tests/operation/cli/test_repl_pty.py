@@ -36,7 +36,6 @@ def screen(node):
         yield screen
 
 
-@pytest.mark.long
 def test_the_banner_and_the_prompt(screen):
     assert screen.lines == [
         'connected to foo · ring "ring" · 1 node · protocol 1',
@@ -44,7 +43,6 @@ def test_the_banner_and_the_prompt(screen):
     ]
 
 
-@pytest.mark.long
 def test_a_session_shows_a_table_a_hint_and_help_until_exit(screen, node):
     screen.type("nodes")
     heading, row = screen.lines[-3:-1]
@@ -63,7 +61,6 @@ def test_a_session_shows_a_table_a_hint_and_help_until_exit(screen, node):
     assert screen.end() == 0
 
 
-@pytest.mark.long
 def test_tab_completes_commands_and_ids(screen):
     screen.child.send("weig\t")
     screen.until(r"^foo> weight$")
@@ -74,7 +71,6 @@ def test_tab_completes_commands_and_ids(screen):
         screen.read(deadline)
 
 
-@pytest.mark.long
 def test_ctrl_c_discards_the_typed_line_and_cancels_the_running_command(screen):
     screen.child.send("remove everything")
     screen.until("everything")
@@ -95,7 +91,6 @@ def test_ctrl_c_discards_the_typed_line_and_cancels_the_running_command(screen):
     assert screen.lines[-2] == "pong"
 
 
-@pytest.mark.long
 def test_ctrl_d_leaves_and_the_up_key_recalls_a_line_of_that_session(screen, node):
     screen.type("weight foo")
     screen.child.send("\x04")
@@ -105,7 +100,6 @@ def test_ctrl_d_leaves_and_the_up_key_recalls_a_line_of_that_session(screen, nod
         again.until(r"^foo> weight foo$")
 
 
-@pytest.mark.long
 def test_the_prompt_shows_a_lost_and_a_restored_connection(process):
     with process("run", "foo", "--port", 0) as node:
         node.read_line()

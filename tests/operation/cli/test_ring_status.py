@@ -17,7 +17,6 @@ def port():
         yield taken.getsockname()[1]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("words", [["leave"], ["leave", "--force"]])
 async def test_a_leave_that_no_member_confirms_fails(at_foo, foo, port, words):
     await foo.gossip.insert(f"x@127.0.0.1:{port}")
@@ -28,7 +27,6 @@ async def test_a_leave_that_no_member_confirms_fails(at_foo, foo, port, words):
     assert (await at_foo(*words)).status == 0  # a lone node has nobody to tell
 
 
-@pytest.mark.long
 async def test_a_node_that_reaches_no_majority_warns(at_foo, foo, port):
     await foo.gossip.minsert([f"{name}@127.0.0.1:{port}" for name in "xyz"])
     await until(lambda: "alive" not in map(foo.members.state, "xyz"))
@@ -41,7 +39,6 @@ async def test_a_node_that_reaches_no_majority_warns(at_foo, foo, port):
     assert (await at_foo("remove", "z")).err == ""
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("command", ["insert", "minsert"])
 async def test_an_insert_says_that_a_member_keeps_its_weight(at_foo, port, command):
     for weight in 5, 5, 6:

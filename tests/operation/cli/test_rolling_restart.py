@@ -6,8 +6,6 @@ import signal
 from contextlib import ExitStack
 from itertools import permutations
 
-import pytest
-
 from tests.waiting import eventually
 
 from .talker import notes
@@ -25,7 +23,6 @@ async def all_have_talked():
     await eventually(lambda: all(len(notes("answered", *p)) > goals[p] for p in PAIRS))
 
 
-@pytest.mark.long
 async def test_restarts_around_a_rotation(cli, program, process, home, monkeypatch):
     monkeypatch.delenv("CLUSTERKIT_COOKIE")
     assert (await cli("cookie", "new")).status == 0

@@ -68,7 +68,6 @@ def run(process, home, monkeypatch):
     return lambda *words: process("run", *words, "--port", "0")
 
 
-@pytest.mark.long
 async def test_run_prints_ready_serves_its_actors_and_prints_stopped(run, cli):
     with run("foo", "--actor", "counter=actors_of_this_test:Counter") as foo:
         assert re.fullmatch(r"ready foo@127\.0\.0\.1:\d+ ring=ring", foo.read_line())
@@ -78,7 +77,6 @@ async def test_run_prints_ready_serves_its_actors_and_prints_stopped(run, cli):
     assert (ran.status, ran.out) == (0, "stopped foo\n")
 
 
-@pytest.mark.long
 def test_ctrl_c_shuts_the_node_down_in_good_order(run):
     with run("foo", "--ring", "blue") as foo:
         assert foo.read_line().endswith(" ring=blue")
@@ -86,7 +84,6 @@ def test_ctrl_c_shuts_the_node_down_in_good_order(run):
         assert foo.wait().status == 0
 
 
-@pytest.mark.long
 def test_a_second_signal_ends_the_node_at_once(run):
     with run("foo", "--actor", "c=actors_of_this_test:Clinging") as foo:
         foo.read_line()
@@ -110,14 +107,12 @@ def logged(node, event):
             return line
 
 
-@pytest.mark.long
 async def test_the_log_is_on_stderr_with_one_event_a_line(run, foo):
     with run("bar", "-p", "0", "--meet", foo.address) as bar:
         line = await trio.to_thread.run_sync(logged, bar, "link_up")
     assert " INFO clusterkit.net link_up peer=foo address=" in line
 
 
-@pytest.mark.long
 async def test_a_wrong_cookie_is_logged_with_its_reason(run, cli):
     with run("foo") as foo:
         foo.read_line()
@@ -128,7 +123,6 @@ async def test_a_wrong_cookie_is_logged_with_its_reason(run, cli):
     assert "ghost" not in line
 
 
-@pytest.mark.long
 async def test_a_node_lives_on_while_nobody_reads_its_log(run, cli):
     with run("foo", "--actor", "talker=actors_of_this_test:Talker") as foo:
         foo.read_line()
@@ -143,7 +137,6 @@ async def test_a_node_lives_on_while_nobody_reads_its_log(run, cli):
     assert ran.err.endswith(" told 0\n")
 
 
-@pytest.mark.long
 async def test_a_node_ends_though_nobody_reads_its_log(run, cli):
     with run("foo", "--actor", "talker=hasty:Talker") as foo:
         foo.read_line()
@@ -153,7 +146,6 @@ async def test_a_node_ends_though_nobody_reads_its_log(run, cli):
         assert foo.popen.wait(TIMEOUT) == 0
 
 
-@pytest.mark.long
 def test_a_node_that_fails_ends_though_nobody_reads_why(run):
     with run("foo", "--actor", "fails=hasty:Fails") as foo:
         assert foo.popen.wait(TIMEOUT) == 1
@@ -164,7 +156,6 @@ def failure(ran):
     return ran.status, json.loads(ran.out)["error"]["code"]
 
 
-@pytest.mark.long
 def test_a_damaged_state_file_is_refused_with_the_remedy(home):
     (home / "state" / "clusterkit" / "ring").mkdir(parents=True)
     (home / "state" / "clusterkit" / "ring" / "foo.state").write_text("{")
@@ -173,7 +164,6 @@ def test_a_damaged_state_file_is_refused_with_the_remedy(home):
     assert "foo.state" in ran.err
 
 
-@pytest.mark.long
 def test_an_impossible_state_file_is_named_in_the_error(home):
     (home / "file").write_text("no folder")
     ran = run_here("run", "foo", "--port", 0, "--state", home / "file" / "foo.state")
@@ -182,7 +172,6 @@ def test_an_impossible_state_file_is_named_in_the_error(home):
     assert "127.0.0.1" not in ran.err
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("words", "expected"),
     [
@@ -208,7 +197,6 @@ def test_a_credential_that_may_come_later_has_status_1(monkeypatch, home):
     assert "later: No such file" in ran.err
 
 
-@pytest.mark.long
 async def test_the_shutdown_logs_what_it_waits_for(run, cli):
     with run("foo") as foo:
         foo.read_line()
@@ -223,7 +211,6 @@ async def test_the_shutdown_logs_what_it_waits_for(run, cli):
     )
 
 
-@pytest.mark.long
 async def test_on_sigterm_others_see_the_node_end_and_keep_it_in_the_ring(
     run, cli, start_node
 ):
@@ -240,7 +227,6 @@ async def test_on_sigterm_others_see_the_node_end_and_keep_it_in_the_ring(
     assert ran.out.endswith("stopped bar\n")
 
 
-@pytest.mark.long
 def test_a_second_node_of_the_same_name_is_told_the_process_of_the_first(process):
     with process("run", "foo", "--port", 0) as first:
         first.read_line()
@@ -252,7 +238,6 @@ def test_a_second_node_of_the_same_name_is_told_the_process_of_the_first(process
     )
 
 
-@pytest.mark.long
 def test_a_used_state_file_is_reported_with_the_process_that_uses_it(process, home):
     state = ("--port", 0, "--state", home / "shared.state")
     with process("run", "foo", *state) as first:

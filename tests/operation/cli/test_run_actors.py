@@ -80,7 +80,6 @@ def refused(process, home, monkeypatch):
     sys.modules.pop("good", None)
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("place", "expected"),
     [
@@ -104,7 +103,6 @@ def test_a_mistake_in_an_actor_s_code_has_status_2(refused, place, expected):
     assert message.startswith(f"actor c ({place}): {expected}")
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("spec", ["c=.good:Good", "c=good.:Good", "c=:Good", "c=good:"])
 def test_an_actor_without_module_and_class_has_status_2(refused, spec):
     status, message, _ = refused(spec)
@@ -119,7 +117,6 @@ def test_a_reserved_actor_name_has_status_2(refused):
     )
 
 
-@pytest.mark.long
 def test_an_error_in_a_constructor_shows_the_actor_and_its_lines(refused):
     status, message, lines = refused("a=good:Good", "c=good:Boom", own_process=True)
     assert message == "actor c (good:Boom): ValueError: no database at db:5432"
@@ -129,7 +126,6 @@ def test_an_error_in_a_constructor_shows_the_actor_and_its_lines(refused):
     assert lines[1].strip() == 'raise ValueError("no database at db:5432")'
 
 
-@pytest.mark.long
 def test_an_error_in_init_shows_its_cause(refused):
     status, message, lines = refused("c=good:Late", "d=good:Good")
     expected = (
@@ -145,7 +141,6 @@ def test_a_syntax_error_shows_where_it_is(refused):
     assert any("class A(:" in line for line in lines)
 
 
-@pytest.mark.long
 def test_an_instance_can_be_an_actor(process, home, monkeypatch):
     monkeypatch.chdir(home)
     (home / "good.py").write_text(GOOD)
@@ -153,7 +148,6 @@ def test_an_instance_can_be_an_actor(process, home, monkeypatch):
         assert foo.read_line().startswith("ready ")
 
 
-@pytest.mark.long
 def test_the_error_for_a_port_in_use_names_the_option():
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", 0))
@@ -167,7 +161,6 @@ def test_the_error_for_a_port_in_use_names_the_option():
     )
 
 
-@pytest.mark.long
 def test_the_error_for_a_foreign_address_names_the_option(process):
     with process("run", "foo", "-p", "0", "--host", "192.0.2.1") as foo:
         ran = foo.wait()
@@ -176,7 +169,6 @@ def test_the_error_for_a_foreign_address_names_the_option(process):
     assert ran.err.endswith("; choose another address with --host\n")
 
 
-@pytest.mark.long
 def test_run_collects_garbage_seldom_before_it_imports_the_actors(refused, home):
     (home / "tells.py").write_text("import gc\nraise OSError(gc.get_threshold()[0])\n")
     _, message, _ = refused("c=tells:A", own_process=True)

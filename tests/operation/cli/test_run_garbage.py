@@ -9,8 +9,6 @@ from clusterkit.cli.run.garbage import YOUNG_OBJECTS
 from tests.operation.cli.conftest import run_here
 from tests.waiting import TIMEOUT
 
-pytestmark = pytest.mark.long
-
 CHURN = """
 import collections, gc, sys
 from clusterkit.cli.run.garbage import Freezer, YOUNG_OBJECTS

@@ -24,7 +24,6 @@ def ready(node):
     return node.read_line().rpartition(" http=")[2]
 
 
-@pytest.mark.long
 def test_run_serves_health_checks_and_operators(process, secret_file):
     words = ["--http", "127.0.0.1:0", "--operator-secret-file", str(secret_file)]
     with process("run", "foo", "--port", "0", *words) as foo:
@@ -42,7 +41,6 @@ def test_run_serves_health_checks_and_operators(process, secret_file):
     assert (ran.status, ran.out) == (0, "stopped foo\n")
 
 
-@pytest.mark.long
 def test_the_operators_secret_may_be_in_a_variable(process, monkeypatch):
     monkeypatch.setenv("CLUSTERKIT_OPERATOR_SECRET", SECRET)
     with process("run", "foo", "--port", "0", "--http", "127.0.0.1:0") as foo:
@@ -53,7 +51,6 @@ def test_the_operators_secret_may_be_in_a_variable(process, monkeypatch):
         assert foo.wait().status == 0
 
 
-@pytest.mark.long
 def test_without_a_secret_operator_requests_are_refused(process, monkeypatch):
     monkeypatch.setenv("CLUSTERKIT_HTTP", "127.0.0.1:0")
     with process("run", "foo", "--port", "0") as foo:
@@ -65,7 +62,6 @@ def test_without_a_secret_operator_requests_are_refused(process, monkeypatch):
         assert foo.wait().status == 0
 
 
-@pytest.mark.long
 def test_the_server_is_imported_before_the_node_runs(process, home, monkeypatch):
     (home / "early.py").write_text(
         "import sys, clusterkit\n"
@@ -79,7 +75,6 @@ def test_the_server_is_imported_before_the_node_runs(process, home, monkeypatch)
         assert foo.read_line() == "True"
 
 
-@pytest.mark.long
 async def test_an_address_in_use_is_reported(cli):
     with socket.create_server(("127.0.0.1", 0)) as taken:
         bind = f"127.0.0.1:{taken.getsockname()[1]}"

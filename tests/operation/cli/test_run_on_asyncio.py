@@ -6,8 +6,6 @@ import pytest
 
 from tests.signals import insist
 
-pytestmark = pytest.mark.long
-
 ACTORS = """
 import asyncio
 from clusterkit import aio

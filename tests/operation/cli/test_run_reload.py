@@ -102,8 +102,6 @@ def run(home, monkeypatch):
         yield start
 
 
-@pytest.mark.full_cases
-@pytest.mark.long
 @pytest.mark.parametrize("workers", [[], ["--workers", "2"]], ids=["one", "two"])
 async def test_entities_keep_their_state_through_a_change(run, home, cli, workers):
     count, keys = 2 if workers else 1, ["durable/a", "plain/a", "durable/b", "plain/b"]
@@ -133,7 +131,6 @@ async def test_entities_keep_their_state_through_a_change(run, home, cli, worker
     assert not list(home.glob("clusterkit-reload-*"))
 
 
-@pytest.mark.long
 def test_a_mistake_in_the_settings_waits_for_a_change_or_for_ctrl_c(run, home):
     file = home / "settings.toml"
     file.write_text('entities = ["missing:Cart"]\nseed_file = "seeds"\n')
@@ -149,7 +146,6 @@ def test_a_mistake_in_the_settings_waits_for_a_change_or_for_ctrl_c(run, home):
     assert command.end()[0] == 0
 
 
-@pytest.mark.long
 async def test_the_temporary_store_ends_with_the_worker_of_a_killed_supervisor(
     run, home
 ):
@@ -190,7 +186,6 @@ def closing() -> Iterator[aio.GenServer]:
 """
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(("stage", "status"), [("opening", 130), ("closing", 1)])
 def test_ctrl_c_ends_a_factory_that_blocks(run, home, stage, status):
     (home / "app.py").write_text(BLOCKS)
@@ -279,7 +274,6 @@ async def watching(folder):
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.long
 async def test_the_watcher_sees_links_and_moved_folders_beside_odd_names(
     tmp_path, monkeypatch, request
 ):

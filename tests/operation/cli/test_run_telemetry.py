@@ -12,7 +12,6 @@ import pytest
 from clusterkit import blocking, load_settings
 from clusterkit.errors import ConfigError, RemoteFault
 from clusterkit.metrics import Metrics
-from tests.marks import some_long
 
 TELEMETRY = """
 from opentelemetry.sdk.trace import TracerProvider
@@ -24,8 +23,7 @@ def tracing():
 """
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("form", some_long(["json", "text"], "text"))
+@pytest.mark.parametrize("form", ["json", "text"])
 def test_run_traces_measures_and_logs(process, home, monkeypatch, form):
     (home / "telemetry.py").write_text(TELEMETRY)
     monkeypatch.chdir(home)

@@ -18,7 +18,6 @@ def terminated(home):
     return sorted(path.stem for path in home.glob("*.terminated"))
 
 
-@pytest.mark.long
 def test_workers_form_a_cluster_and_take_a_signal_to_their_group_once(run, home):
     (home / "hold").touch()
     command = run(2, "--log-format", "json", "-a", "monster")
@@ -38,7 +37,6 @@ def test_workers_form_a_cluster_and_take_a_signal_to_their_group_once(run, home)
     assert {json.loads(line).get("worker") for line in lines} == {None, *names}
 
 
-@pytest.mark.long
 def test_a_dead_worker_returns_at_its_ports_also_after_its_code_was_wrong(
     run, home, monkeypatch
 ):
@@ -77,7 +75,6 @@ def test_a_dead_worker_returns_at_its_ports_also_after_its_code_was_wrong(
     assert terminated(home) == ["foo", "foo.2"]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("file", "workers", "status", "message", "ended"),
     [
@@ -98,7 +95,6 @@ def test_a_worker_that_cannot_start_ends_the_whole(
     assert terminated(home) == ended
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(("option", "host"), [("--port", ""), ("--http", "127.0.0.1:")])
 def test_a_port_in_use_is_reported_with_the_ports_that_workers_need(run, option, host):
     with socket.create_server(("127.0.0.1", 0)) as holder:
@@ -108,7 +104,6 @@ def test_a_port_in_use_is_reported_with_the_ports_that_workers_need(run, option,
     assert message.endswith(f"with {option}; 2 workers need 2 free ports in a row")
 
 
-@pytest.mark.long
 def test_a_second_signal_kills_the_workers(run, home):
     (home / "foo.blocks").touch()
     command = run(1)
@@ -119,7 +114,6 @@ def test_a_second_signal_kills_the_workers(run, home):
     assert command.end() == (1, "")
 
 
-@pytest.mark.long
 def test_a_signal_at_the_start_ends_the_whole_in_good_order(run):
     command = run(3)
     command.pid("foo")
@@ -128,7 +122,6 @@ def test_a_signal_at_the_start_ends_the_whole_in_good_order(run):
     assert command.end() == (0, "stopped foo\n")
 
 
-@pytest.mark.long
 def test_workers_end_with_a_killed_supervisor_even_if_one_hangs(run, home, monkeypatch):
     monkeypatch.setenv("CLUSTERKIT_CONFIG_DRAIN_TIMEOUT", "4")
     (home / "foo.2.blocks").touch()

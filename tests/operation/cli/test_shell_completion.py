@@ -25,7 +25,6 @@ COMPLETED = {
 }
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("shell", SETUPS)
 def test_tab_completes(shell, home):
     install(shell, home)

@@ -54,7 +54,6 @@ async def show(start_node, foo, at_foo):
         yield partial(at_foo, "--timeout", TIMEOUT, "show")
 
 
-@pytest.mark.long
 async def test_an_actor_of_another_node_as_text_and_as_json(show, monkeypatch):
     text = (await show("shop@bar", terminal=True)).out
     text = re.sub(r"\x1b\[[01]m", "", text)

@@ -72,7 +72,6 @@ def run_node(start, actor, **options):
     return start("run", "foo", "--port", "0", "--actor", f"slow={actor}", **options)
 
 
-@pytest.mark.long
 def test_sigterm_ends_a_node_whose_actor_starts(start):
     node = run_node(start, "actors_at_start:Waits")
     assert node.stdout.readline() == "init\n"
@@ -81,7 +80,6 @@ def test_sigterm_ends_a_node_whose_actor_starts(start):
     assert node.wait(TIMEOUT) == 0
 
 
-@pytest.mark.long
 def test_a_second_signal_ends_a_node_that_starts_at_once(start):
     node = run_node(start, "actors_at_start:Clings")
     assert node.stdout.readline() == "init\n"
@@ -97,14 +95,12 @@ def test_sigterm_ends_a_node_whose_modules_are_imported(start):
     assert node.wait(TIMEOUT) == 0
 
 
-@pytest.mark.long
 def test_sigterm_ends_a_node_while_clusterkit_itself_is_imported(start):
     node = run_node(start, "actors_at_start:Waits", number=signal.SIGTERM)
     out, err = node.communicate(timeout=TIMEOUT)
     assert (node.returncode, out, err) == (0, "", "")
 
 
-@pytest.mark.long
 def test_a_sigterm_that_is_blocked_while_python_starts_ends_the_node(start):
     blocked = signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
     try:
@@ -115,13 +111,11 @@ def test_a_sigterm_that_is_blocked_while_python_starts_ends_the_node(start):
     assert node.wait(TIMEOUT) == 0
 
 
-@pytest.mark.long
 def test_sigterm_at_the_start_of_another_command_has_its_default_action(start):
     command = start("--version", number=signal.SIGTERM)
     assert command.wait(TIMEOUT) == -signal.SIGTERM
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("early", [True, False])
 def test_a_sighup_at_the_start_reloads_the_cookies(start, home, monkeypatch, early):
     monkeypatch.delenv("CLUSTERKIT_COOKIE")

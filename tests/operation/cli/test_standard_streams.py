@@ -37,7 +37,6 @@ FULL = "cluster-cli: cannot write to stdout: No space left on device\n"
 CLOSED = "cluster-cli: cannot write to stdout: it is closed\n"
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("words", ["--version", "help", "nonsense", "-p 1 nodes"])
 def test_a_full_stdout_is_reported_once_with_status_1(shell, words):
     status, _, err = shell(words, ">/dev/full")
@@ -45,24 +44,20 @@ def test_a_full_stdout_is_reported_once_with_status_1(shell, words):
     assert "Traceback" not in err
 
 
-@pytest.mark.long
 def test_the_demo_ends_if_stdout_is_full(shell):
     assert shell("demo", ">/dev/full") == (1, "", FULL)
 
 
-@pytest.mark.long
 def test_run_ends_if_stdout_is_full(shell):
     status, _, err = shell("run foo -p 0", ">/dev/full")
     assert (status, err.splitlines()[-1] + "\n") == (1, FULL)
     assert "Traceback" not in err
 
 
-@pytest.mark.long
 def test_a_closed_stdout_is_reported_before_connecting(shell):
     assert shell("-p 1 nodes", ">&-") == (1, "", CLOSED)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("redirection", ["2>&-", "2>/dev/full"])
 def test_the_exit_status_is_the_same_without_stderr(shell, redirection):
     status, out, _ = shell("-p 1 nodes", redirection)
@@ -70,12 +65,10 @@ def test_the_exit_status_is_the_same_without_stderr(shell, redirection):
     assert "nodedown" in out
 
 
-@pytest.mark.long
 def test_a_closed_stdin_is_like_an_empty_one(shell):
     assert shell("-p 1", "<&-")[0] == 3
 
 
-@pytest.mark.long
 def test_without_standard_streams_the_status_is_1(shell):
     assert shell("-p 1 nodes", "<&- >&- 2>&-") == (1, "", "")
 
@@ -96,7 +89,6 @@ def interrupted(tmp_path, monkeypatch):
     return run
 
 
-@pytest.mark.long
 def test_ctrl_c_during_start_up_shows_no_traceback(interrupted):
     done = interrupted("-m", "clusterkit", "run", "foo")
     assert (done.returncode, done.stdout, done.stderr) == (INTERRUPTED, b"", b"")

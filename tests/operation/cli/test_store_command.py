@@ -14,7 +14,6 @@ def unreachable(home, monkeypatch):
     return f"postgresql://me:hunter2@/app?host={home}&port=1&password=hunter2"
 
 
-@pytest.mark.long_cases
 async def test_the_printed_sql_makes_a_store_and_check_makes_none(
     cli, store_url, request
 ):
@@ -37,7 +36,7 @@ async def test_the_printed_sql_makes_a_store_and_check_makes_none(
     ("words", "status"),
     [
         # The documented unit restarts after all but 2.
-        pytest.param("run a -p 0 --store", 3, marks=pytest.mark.long),
+        ("run a -p 0 --store", 3),
         ("store check", 3),
         ("config show --store", 0),
         ("run a --stor", 2),
@@ -69,7 +68,6 @@ async def test_config_check_neither_connects_nor_creates(cli, home, unreachable)
     assert not (home / "app.db").exists()
 
 
-@pytest.mark.long
 async def test_check_says_how_many_nodes_fit(cli, postgres, pgbouncer, sqlite_url):
     async def connections(url):
         return (await cli("store", "check", url)).data["connections"]

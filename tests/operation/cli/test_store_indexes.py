@@ -3,14 +3,11 @@
 import sqlite3
 from contextlib import closing
 
-import pytest
-
 from tests.durable.inspection.indexed_stores import STORED, Order
 
 PLACE = f"{Order.__module__}:Order"
 
 
-@pytest.mark.long
 async def test_the_indexes_follow_the_tables(cli, sqlite_url):
     plain = (await cli("store", "sql", sqlite_url)).out
     sql = (await cli("store", "sql", sqlite_url, "--entity", PLACE)).out

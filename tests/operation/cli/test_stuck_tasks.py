@@ -66,7 +66,6 @@ async def until_stuck(node, *failures):
     )
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("hidden_by", [None, "class", "config"])
 async def test_errors_have_a_line_and_may_hide_their_text(foo, at_foo, hidden_by):
     line = f"{__file__}:{fail.__code__.co_firstlineno + 1}"
@@ -82,7 +81,6 @@ async def test_errors_have_a_line_and_may_hide_their_text(foo, at_foo, hidden_by
                 assert ("4242-x" in text) == (hidden_by is None)
 
 
-@pytest.mark.long
 async def test_only_the_retry_of_its_entity_accepts_a_divergence(foo, at_foo):
     for key in "random", "typo":
         await foo.entity(Order, key).call(Order.place)

@@ -35,7 +35,6 @@ async def test_options_that_do_not_fit_are_wrong_usage():
         await tasks(None, action="cancel", all=True)
 
 
-@pytest.mark.long
 @once
 async def test_a_terminal_gets_groups_and_up_to_ten_tasks(sim):
     web = await cluster(sim)
@@ -75,7 +74,6 @@ async def test_only_text_repeats_the_filters(sim):
     }
 
 
-@pytest.mark.long
 @once
 async def test_the_pages_of_a_group_are_full_and_the_last_has_no_cursor(sim):
     web = await cluster(sim)
@@ -95,7 +93,6 @@ async def test_the_pages_of_a_group_are_full_and_the_last_has_no_cursor(sim):
             assert (keys, page["after"]) == ([*"0123"], None)
 
 
-@pytest.mark.long
 @once
 async def test_an_overview_reads_no_more_pages_than_it_counts(sim, monkeypatch):
     async def ask(values):
@@ -130,7 +127,6 @@ async def test_failed_narrows_a_group_of_running_tasks(sim):
     assert (await tasks(web, group=group["group"], failed=True))["tasks"] == []
 
 
-@pytest.mark.long
 @once
 async def test_the_commands_that_active_groups_suggest_spare_parked_tasks(sim):
     web = await cluster(sim)

@@ -6,7 +6,6 @@ import pytest
 
 from clusterkit import DurableEntity, saga
 from clusterkit.cli.entity import check
-from tests.marks import some_long
 
 
 @dataclass
@@ -31,7 +30,7 @@ class Renamed(DurableEntity[None], kind="mail"):
         return RenamedReceipt()
 
 
-@pytest.fixture(params=some_long(["sqlite", "postgres"], "postgres"))
+@pytest.fixture(params=["sqlite", "postgres"])
 async def foo(start_node, request, monkeypatch):
     monkeypatch.setattr(check, "_checked", set())
     store = request.getfixturevalue(f"{request.param}_url")
@@ -42,7 +41,6 @@ async def foo(start_node, request, monkeypatch):
         yield node
 
 
-@pytest.mark.long
 async def test_a_check_reads_the_results_that_have_not_expired(foo, at_foo):
     done = await at_foo("entity", "check", "mail", f"{__name__}:Mail")
     assert (done.status, done.data["results"]) == (0, 2)

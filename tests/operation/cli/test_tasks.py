@@ -100,7 +100,6 @@ def states(data):
     return {each["key"]: each["state"] for each in data["tasks"]}
 
 
-@pytest.mark.long
 @both
 async def test_it_lists_filters_and_pages(foo, at_foo):
     assert (await at_foo("tasks", terminal=True)).out == "no tasks\n"
@@ -132,7 +131,6 @@ async def test_it_lists_filters_and_pages(foo, at_foo):
     assert "until approval" in (await at_foo("tasks", terminal=True)).out
 
 
-@pytest.mark.long
 @both
 async def test_retry_and_cancel_reach_running_tasks(foo, at_foo, caplog):
     await place(foo, "a", "bad1", "bad2", "bad3")
@@ -151,7 +149,6 @@ async def test_retry_and_cancel_reach_running_tasks(foo, at_foo, caplog):
     )
 
 
-@pytest.mark.long
 async def test_a_cancel_of_many_reaches_the_tasks_that_it_has_counted(
     foo, at_foo, monkeypatch
 ):
@@ -174,7 +171,6 @@ async def test_a_cancel_of_many_reaches_the_tasks_that_it_has_counted(
     assert asked == ["Cancel 1 task of order?", "Cancel 2 tasks of order?"]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("engine", ["sqlite", "postgres"])
 async def test_operators_reach_parked_tasks(foo, at_foo, tmp_path):
     keys = "bad", "cancel", "edit", "import"
@@ -254,7 +250,6 @@ async def test_pages_of_failing_tasks_are_the_same_with_their_index(foo):
         await build(FAILING_INDEX, database)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("engine", ["sqlite", "postgres"])
 async def test_a_change_of_a_group_outlasts_its_connection(
     foo, at_foo, guard, monkeypatch
@@ -279,7 +274,6 @@ async def test_a_change_of_a_group_outlasts_its_connection(
     assert states((await at_foo("tasks")).data) == {"good": "waiting"}
 
 
-@pytest.mark.long
 async def test_a_change_that_is_not_made_is_an_error(foo, at_foo):
     await place(foo, "a")
     await foo.entity(Order, "a").call(Order.nap)
@@ -311,7 +305,6 @@ async def test_a_change_that_is_not_made_is_an_error(foo, at_foo):
     )
 
 
-@pytest.mark.long
 async def test_middleware_guards_each_action(foo, at_foo, guard):
     await place(foo, "bad1", "bad2")
     guard.refused = "order/bad1"
@@ -328,7 +321,6 @@ async def test_middleware_guards_each_action(foo, at_foo, guard):
     assert [each["state"] for each in await stored_tasks(foo)] == ["retrying"] * 2
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("config", [{}, {"show_values": False}])
 async def test_steps_are_shown_without_results_and_secrets(foo, at_foo, config):
     OUTAGE[0] += HOSTILE
@@ -346,7 +338,6 @@ async def test_steps_are_shown_without_results_and_secrets(foo, at_foo, config):
             assert_is_only_text(text)
 
 
-@pytest.mark.long
 @both
 async def test_show_is_bounded(foo, at_foo, monkeypatch):
     monkeypatch.setattr(task_list, "MAX_STEPS", 30)
@@ -376,7 +367,6 @@ async def test_show_is_bounded(foo, at_foo, monkeypatch):
     assert "damaged" in text
 
 
-@pytest.mark.long
 async def test_many_retries_are_logged_with_a_count(foo, at_foo, caplog):
     await place(foo, *(f"bad{n}" for n in range(15)))
     assert (await at_foo("tasks", "retry", "--of", "order")).data["changed"] == 15
@@ -387,7 +377,6 @@ async def test_many_retries_are_logged_with_a_count(foo, at_foo, caplog):
     assert caplog.text.count("task_cancelled") == 15
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("words", [(), ("--all",)])
 async def test_a_retry_finds_each_failing_task_among_others(foo, at_foo, words):
     await place(foo, *(f"bad{n}" for n in range(5)))
@@ -397,7 +386,6 @@ async def test_a_retry_finds_each_failing_task_among_others(foo, at_foo, words):
     assert ran.data["changed"] == 5
 
 
-@pytest.mark.long
 async def test_a_node_that_refuses_the_list_retries_in_batches(
     foo, at_foo, monkeypatch
 ):

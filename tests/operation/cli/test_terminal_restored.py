@@ -57,8 +57,6 @@ def terminal(lasting_foo):
         terminal.close()
 
 
-@pytest.mark.full_cases
-@pytest.mark.long_cases
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
 @pytest.mark.parametrize("term", ["xterm-256color", "dumb"])
 @pytest.mark.parametrize("raw", [True, False], ids=["raw", "at once"])
@@ -80,7 +78,6 @@ def test_a_signal_restores_the_terminal(terminal, term, number, raw):
     )
 
 
-@pytest.mark.long
 def test_the_prompt_ends_with_its_terminal(lasting_foo):
     screen = pexpect.spawn(
         sys.executable, ["-m", "clusterkit", "-p", str(lasting_foo.port)], timeout=30

@@ -20,7 +20,6 @@ async def locked(start_node):
         yield node
 
 
-@pytest.mark.long
 async def test_a_command_works_with_a_certificate(cli, locked):
     ran = await cli("-p", locked.port, *words(), "ping")
     assert (ran.status, ran.data) == (0, "pong")
@@ -28,7 +27,6 @@ async def test_a_command_works_with_a_certificate(cli, locked):
     assert (ran.status, ran.data) == (0, "pong")
 
 
-@pytest.mark.long
 async def test_the_certificate_may_come_from_variables(cli, locked, monkeypatch):
     for name, path in zip(("CERT", "KEY", "CA"), words()[1::2], strict=True):
         monkeypatch.setenv(f"CLUSTERKIT_TLS_{name}", path)
@@ -49,14 +47,12 @@ async def test_a_node_without_tls_is_refused(cli, foo):
     assert "--tls-cert" not in ran.err
 
 
-@pytest.mark.long
 async def test_a_certificate_of_another_ca_is_refused(cli, locked):
     ran = await cli("-p", locked.port, *words(ca="theirs"), "ping")
     assert (ran.status, ran.code) == (4, "tls")
     assert "its certificate is refused" in ran.err
 
 
-@pytest.mark.long
 async def test_incomplete_tls_options_have_status_2(cli, locked):
     ran = await cli("-p", locked.port, *words()[:4], "ping")
     assert (ran.status, ran.code) == (2, "config")
@@ -77,7 +73,6 @@ async def test_an_expired_certificate_is_reported_before_connecting(cli):
     assert "certificate has expired" in ran.err
 
 
-@pytest.mark.long
 def test_a_node_run_with_tls_accepts_commands(process):
     with process("run", "foo", "--port", 0, *words("foo")) as foo:
         assert foo.read_line().startswith("ready foo@127.0.0.1:")
@@ -89,7 +84,6 @@ def test_a_node_run_with_tls_accepts_commands(process):
         assert foo.wait().status == 0
 
 
-@pytest.mark.long
 def test_a_node_with_incomplete_tls_does_not_start(process):
     with process("run", "foo", "--port", 0, *words("foo")[:2]) as foo:
         ran = foo.wait()
@@ -97,7 +91,6 @@ def test_a_node_with_incomplete_tls_does_not_start(process):
     assert "tls_key is not set: give --tls-key to cluster-cli run" in ran.err
 
 
-@pytest.mark.full
 def test_the_demo_ignores_tls_variables(process, monkeypatch):
     monkeypatch.setenv("CLUSTERKIT_TLS_CERT", "nothing")
     with process("demo") as demo:

@@ -32,7 +32,6 @@ async def bar(foo, start_node):
         yield node
 
 
-@pytest.mark.long
 async def test_top_follows_keys_and_the_size_of_the_terminal(
     foo, bar, at_foo, monkeypatch
 ):
@@ -50,7 +49,6 @@ async def test_top_follows_keys_and_the_size_of_the_terminal(
         assert set(re.findall(r"\x1b\[([\d;]*)m", tty.read())) == {"0"}
 
 
-@pytest.mark.long
 async def test_all_three_run_at_the_prompt(foo, bar, at_foo):
     with terminal(foo) as tty:
         await tty.expect("foo>")
@@ -70,8 +68,6 @@ async def test_all_three_run_at_the_prompt(foo, bar, at_foo):
         assert await tty.status() == 128 + signal.SIGTERM
 
 
-@pytest.mark.full_cases
-@pytest.mark.long
 @pytest.mark.parametrize("name", ["INT", "TERM", "HUP", "QUIT", "USR1"])
 async def test_a_signal_restores_the_terminal(foo, name):
     with terminal(foo, "top") as tty:
@@ -80,8 +76,6 @@ async def test_a_signal_restores_the_terminal(foo, name):
         assert await tty.status() == 128 + number
 
 
-@pytest.mark.full_cases
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("line", "shown"),
     [
@@ -102,7 +96,6 @@ async def test_a_node_that_goes_is_waited_for(foo, start_node, line, shown):
         assert await tty.status() == 130
 
 
-@pytest.mark.long
 async def test_an_entity_is_traced_as_json(foo, bar, at_foo):
     await until(lambda: foo._runtime.router.owner("cart/a b"))
     with terminal(foo, "trace", "--json", "cart/a b") as tty:
@@ -113,14 +106,12 @@ async def test_an_entity_is_traced_as_json(foo, bar, at_foo):
     await until(lambda: not bar._runtime.middleware.is_active)
 
 
-@pytest.mark.long
 async def test_trace_says_that_a_star_is_no_pattern(foo, bar):
     await until(lambda: foo._runtime.router.owner("cart/*"))
     with terminal(foo, "trace", "cart/*") as tty:
         await tty.expect("not a pattern")
 
 
-@pytest.mark.long
 async def test_without_a_terminal_top_prints_one_snapshot(foo, at_foo):
     await foo.start("worker", Worker)
     await at_foo("call", "worker", "fail")

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 
-import pytest
 import trio
 
 from clusterkit import Entity, GenServer, Supervisor, call, cast, task
@@ -69,7 +68,6 @@ async def test_a_crash_from_a_wrong_argument_is_shown(at_foo, foo):
     assert rows["store"]["error"].startswith("TypeError: ")
 
 
-@pytest.mark.long
 async def test_the_oldest_tasks_of_another_node_stand_below_their_actors(
     at_foo, foo, start_node, monkeypatch
 ):

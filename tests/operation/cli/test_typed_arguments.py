@@ -111,7 +111,6 @@ async def foo(start_node, own_names, sqlite_url):
         yield node
 
 
-@pytest.mark.long
 async def test_the_handler_gets_the_instance_or_does_not_run(at_foo, foo, start_node):
     async with start_node("bar", actors={"hall": Hall}) as bar:
         await foo.meet(bar.address)

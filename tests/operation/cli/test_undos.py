@@ -18,8 +18,6 @@ from tests.durable.tasks.sagas import events
 from tests.fronts.web.dashboard.pages import Page
 from tests.operation.cli.listings import both, eventually, stored_tasks
 
-pytestmark = pytest.mark.long
-
 CARD = "4111-sesame"
 UNDONE = defaultdict(list)
 

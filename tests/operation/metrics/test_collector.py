@@ -24,7 +24,6 @@ OPTIONS = {"port": 0, "cookie": COOKIE, "actors": WORKER}
 node = partial(blocking.create_cluster, **OPTIONS)
 
 
-@pytest.mark.long
 def test_threads_collect_two_busy_nodes_from_one_registry():
     registry = CollectorRegistry()
     registry.register(m := Metrics(timeout=60))

@@ -28,7 +28,6 @@ def about(seconds):
     return pytest.approx(seconds, abs=6)
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("rate", [None, (1000, DAY)])
 @once
 async def test_steps_that_hang_stall_their_queue(sim, rate):
@@ -38,7 +37,6 @@ async def test_steps_that_hang_stall_their_queue(sim, rate):
     assert figures(metrics) == [2, 3, about(40), about(40)]
 
 
-@pytest.mark.long
 @once
 async def test_a_queue_that_moves_grows_old_without_a_stall_and_then_has_no_series(sim):
     saga = queue(lambda _: Limit("smtp", concurrency=1), 9)
@@ -51,7 +49,6 @@ async def test_a_queue_that_moves_grows_old_without_a_stall_and_then_has_no_seri
     assert not labels(metrics, "limit")
 
 
-@pytest.mark.long
 @once
 async def test_a_wait_for_a_slow_rate_is_no_stall(sim):
     saga = queue(lambda _: Limit("smtp", rate=(1, DAY)), 1)
@@ -65,7 +62,6 @@ async def test_a_wait_for_a_slow_rate_is_no_stall(sim):
         assert oldest > 0.9 * DAY
 
 
-@pytest.mark.long
 @once
 async def test_a_stall_begins_only_when_a_step_waits(sim):
     saga = queue(lambda _: Limit("smtp", concurrency=1))
@@ -77,7 +73,6 @@ async def test_a_stall_begins_only_when_a_step_waits(sim):
     assert figures(metrics) == [1, 1, about(10), about(10)]
 
 
-@pytest.mark.long
 @once
 async def test_longer_queues_hide_no_stalled_one(sim, monkeypatch):
     monkeypatch.setattr(usage, "LONGEST", 1)
@@ -88,7 +83,6 @@ async def test_longer_queues_hide_no_stalled_one(sim, monkeypatch):
     assert labels(metrics, "limit") == {"b", "z"}
 
 
-@pytest.mark.long
 @once
 async def test_another_host_reports_the_stall_of_a_kind_without_a_host(sim):
     saga, metrics = queue(lambda _: Limit("smtp", concurrency=5)), Metrics()

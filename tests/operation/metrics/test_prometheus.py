@@ -48,7 +48,6 @@ def queries():
         yield rule.rsplit(" ", 2)[0]
 
 
-@pytest.mark.long
 def test_each_alert_fires_when_it_should():
     alerts = set(re.findall(r"alert: (\w+)", ALERTS.read_text()))
     assert alerts == set(re.findall(r"alertname: (\w+)", CASES.read_text()))
@@ -109,7 +108,6 @@ def firing(alerts):
     return [f'ALERTS{{alertname="{alert}", alertstate="firing"}}' for alert in alerts]
 
 
-@pytest.mark.long
 def test_a_single_event_fires_its_alert_for_ten_minutes(tmp_path):
     alerts = firing(["ClusterkitActorGivenUp", "ClusterkitEntityLost"])
     names = ["actors_given_up", "entity_values_lost"]
@@ -129,7 +127,6 @@ def test_alerts_for_lasting_trouble_fire_if_it_began_before_the_first_scrape(tmp
     evaluate(tmp_path, [history(counters.values(), "20+20x20", None, expected)])
 
 
-@pytest.mark.long
 def test_a_panel_of_rare_events_shows_each_for_five_minutes(tmp_path):
     counters = {
         f"{query} > 0": counter[1]
@@ -167,7 +164,6 @@ async def start_prometheus(nursery, folder, target):
     return f"http://{(await until(lambda: listening.search(log.read_text())))[1]}"
 
 
-@pytest.mark.long
 async def test_every_query_has_a_result(tmp_path):
     async def ask(page, **params):
         answer = await client.get(f"{prometheus}/api/v1/{page}", params=params)

@@ -9,8 +9,6 @@ from clusterkit.sagas import line_count
 from tests.durable.limits.queues import queue
 from tests.durable.tasks.sagas import STORE, once
 
-pytestmark = pytest.mark.long
-
 SMTP = Limit("smtp", concurrency=1)
 
 

@@ -9,7 +9,6 @@ from tests.durable.tasks.sagas import DAY, STORE, Saga, once
 from tests.operation.metrics.samples import labels, total
 
 
-@pytest.mark.long
 @once
 async def test_outcomes_and_retries_count_once_although_the_task_starts_again(sim):
     errors = [OSError() for _ in range(11)]
@@ -46,7 +45,6 @@ async def test_outcomes_and_retries_count_once_although_the_task_starts_again(si
     assert labels(m, "task") == {"work"}
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("cause", ["held", "unreadable"])
 @once
 async def test_a_step_that_needs_help_counts_as_stuck_at_once(sim, cause):

@@ -6,7 +6,6 @@ from tests.durable.tasks.families import Family
 from tests.durable.tasks.sagas import on_both_loops, once
 
 
-@pytest.mark.long_cases
 @on_both_loops
 @pytest.mark.parametrize("delay", [0, 8])
 @once

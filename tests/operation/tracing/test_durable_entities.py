@@ -67,7 +67,6 @@ async def test_a_turn_whose_commit_fails_is_no_success(sim, traces):
     assert [code for _, code in handled(traces)] == ["ok", NotSaved.code, "ok"]
 
 
-@pytest.mark.long
 @once
 @pytest.mark.parametrize("message", [("note", "x"), ("read",)])
 async def test_failed_commits_are_counted_although_most_turns_are_not_timed(

@@ -22,7 +22,6 @@ def instrumented(traces, monkeypatch):
     instrumentor.uninstrument()
 
 
-@pytest.mark.long
 async def test_the_store_works_after_the_instrumentation_has_ended(
     instrumented, postgres_url
 ):
@@ -33,7 +32,6 @@ async def test_the_store_works_after_the_instrumentation_has_ended(
             assert await node.store.load("k", "a") == (0, None)
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("store", ["postgres_url", "pgbouncer_url"])
 def test_a_host_makes_no_traces_of_its_own(request, own_names, store):
     class Cart(DurableEntity[int], kind="cart"):

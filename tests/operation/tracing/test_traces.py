@@ -243,8 +243,6 @@ print(*sent)
 """
 
 
-@pytest.mark.full_cases
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("names", "keys"),
     [

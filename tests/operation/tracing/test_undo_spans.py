@@ -10,7 +10,6 @@ from tests.durable.undo.trips import Trip, refuse
 from tests.operation.metrics.samples import total
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("outcome", ["failed", "cancelled"])
 @once
 async def test_only_the_tries_of_undos_count(sim, traces, outcome):

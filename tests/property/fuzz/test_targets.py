@@ -37,7 +37,6 @@ def test_every_folder_of_the_corpus_belongs_to_a_target():
     assert {folder.name for folder in CORPUS.iterdir()} <= TARGETS.keys()
 
 
-@pytest.mark.long
 def test_an_input_depends_only_on_target_seed_and_number():
     again = "from tests.property.fuzz.mutator import mutated; print(mutated('session', 3, 4))"
     done = subprocess.run(
@@ -46,7 +45,6 @@ def test_an_input_depends_only_on_target_seed_and_number():
     assert done.stdout.strip() == repr(mutated("session", 3, 4))
 
 
-@pytest.mark.long
 def test_mutated_inputs_pass_authentication_often_enough(monkeypatch):
     """Otherwise a run would test little, as most inputs would be refused at once."""
     outcomes = {name: [] for name in ("listener", "dialer", "session")}

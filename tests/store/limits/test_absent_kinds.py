@@ -19,7 +19,6 @@ def park(queue, asks):
 
 
 @Promise("the steps of one key are served first in, first out")
-@pytest.mark.long_cases
 @pytest.mark.parametrize("seed", range(12))
 def test_only_hosted_kinds_get_slots_in_their_order_and_none_idles(seed, monkeypatch):
     rng = Random(seed)
@@ -49,7 +48,6 @@ def test_only_hosted_kinds_get_slots_in_their_order_and_none_idles(seed, monkeyp
         assert not queue.recounts
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("keys", [1, 1000])
 def test_a_long_queue_is_set_aside_in_few_transactions_and_then_rests(keys):
     with queue_of(Numbers(per_host=1)) as queue:

@@ -9,8 +9,6 @@ from tests.promises import Promise
 from tests.store.limits.queues import Queue, done, in_memory, request, transaction_of
 from tests.store.nodes import node_with
 
-pytestmark = pytest.mark.long
-
 BACKLOGS = {
     "one key": (Numbers(2), lambda _: ""),
     "many keys": (Numbers(2), str),

@@ -65,7 +65,6 @@ async def test_a_slot_is_taken_for_15_seconds_from_its_last_renewal(store_url):
 @Promise(
     "The keys of a limit take turns, and the steps of one key are served first in, first out"
 )
-@pytest.mark.long
 @pytest.mark.parametrize("per_key", [0, 1])
 async def test_keys_take_turns_and_each_keeps_its_order(store_url, per_key):
     """The order of arrival is neither that of the names nor that of the rows."""
@@ -85,7 +84,6 @@ async def test_keys_take_turns_and_each_keeps_its_order(store_url, per_key):
 
 
 @Promise("A Limit caps tries and undos across all hosts of a store")
-@pytest.mark.long
 @pytest.mark.parametrize("slots", [1, 2], ids=["new", "in use"])
 async def test_two_open_transactions_do_not_share_the_last_slot(postgres, store, slots):  # noqa: F811
     def ask_beside():

@@ -46,7 +46,6 @@ def test_a_limit_without_pauses_needs_no_further_statement(numbers):
     assert statements(is_migrated=True) == statements(is_migrated=False)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("backlog", ["paused", "urgent"])
 def test_neither_a_step_nor_a_poll_reads_the_backlog(backlog):
     def cost(count):
@@ -148,7 +147,6 @@ def test_an_old_step_brings_no_cap_back_to_a_limit_without_numbers():
         assert queue.limit.numbers == Numbers()
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(("paused", "left"), [("", [1, 3]), ("a", [1]), ("b", [])])
 async def test_a_stuck_step_stays_only_if_it_is_paused_and_has_no_offer(
     store_url, paused, left
@@ -167,7 +165,6 @@ async def test_a_stuck_step_stays_only_if_it_is_paused_and_has_no_offer(
         await node.store.database().transact(play)
 
 
-@pytest.mark.long
 async def test_a_missed_offer_goes_to_the_next_step_unless_it_is_outdated(store_url):
     def play(transaction):
         def miss(offer):

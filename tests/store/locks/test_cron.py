@@ -106,10 +106,10 @@ def test_a_refusal_names_the_cause(text, cause):
     [
         (BERLIN, "2024-03-31"),
         (BERLIN, "2024-10-27"),
-        pytest.param("America/Havana", "2024-03-10", marks=pytest.mark.long),
-        pytest.param("America/Santiago", "2024-04-07", marks=pytest.mark.long),
+        ("America/Havana", "2024-03-10"),
+        ("America/Santiago", "2024-04-07"),
         ("America/Nuuk", "2024-03-31"),
-        pytest.param("Pacific/Apia", "2011-12-30", marks=pytest.mark.long),
+        ("Pacific/Apia", "2011-12-30"),
     ],
 )
 def test_catching_up_counts_what_single_steps_find(zone, jump):

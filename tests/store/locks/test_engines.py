@@ -69,7 +69,6 @@ async def test_a_semaphore_has_one_size_while_it_is_in_use(store_url):
 
 @Promise("A writer's lease overlaps no other")
 @Promise("Each writer's token exceeds all earlier ones")
-@pytest.mark.long
 @also_pooled
 async def test_contending_writers_never_overlap(store_url):
     tokens = []
@@ -108,7 +107,6 @@ async def test_a_claim_counts_until_its_last_moment(store_url, left):
 
 
 @Promise("A writer's lease overlaps no other, and a semaphore keeps its size")
-@pytest.mark.long
 @pytest.mark.parametrize("size", [None, 2], ids=["lock", "semaphore"])
 async def test_a_place_is_taken_until_its_lease_ends_by_the_store(store_url, size):
     async with node_with(store_url) as node:
@@ -133,7 +131,6 @@ async def test_a_place_is_taken_until_its_lease_ends_by_the_store(store_url, siz
 
 
 @Promise("Nodes that wait for a lock or semaphore are served in order")
-@pytest.mark.long
 async def test_nodes_enter_in_their_order(store_url):
     async with (
         node_with(store_url) as a,
@@ -176,7 +173,6 @@ async def holder_process(url, name):
             await process.wait()
 
 
-@pytest.mark.long
 async def test_killed_and_frozen_holders_are_replaced_and_fenced(store_url):
     def create(transaction):
         transaction.execute("create table ck_report (id {i}, fence {i}, body text)")
@@ -213,7 +209,6 @@ def test_the_fence_is_that_of_the_docs():
 
 
 @Promise("A writer's lease overlaps no other")
-@pytest.mark.long
 async def test_a_frozen_server_cancels_the_block(postgres, postgres_url):
     async with node_with(postgres_url) as node:
         holder = await holding(node, node.lock("x", ttl=1))
@@ -224,7 +219,6 @@ async def test_a_frozen_server_cancels_the_block(postgres, postgres_url):
 
 
 @Promise("A writer's lease overlaps no other")
-@pytest.mark.long
 async def test_a_lock_outlives_a_crash_of_the_server(postgres, postgres_url):
     async with node_with(postgres_url) as node:
         holder = await holding(node, node.lock("x"))
@@ -234,7 +228,6 @@ async def test_a_lock_outlives_a_crash_of_the_server(postgres, postgres_url):
         assert await is_free(node)
 
 
-@pytest.mark.long
 def test_the_nightly_example_sends_one_mail(store_url):
     run = run_python("docs/examples/nightly.py", store_url)
     assert (run.returncode, run.stderr) == (0, "")

@@ -315,7 +315,6 @@ async def test_a_dead_holder_keeps_its_place_for_30_seconds(sim, size):
 
 
 @Promise("Nodes that wait for a lock or semaphore are served in order")
-@pytest.mark.long
 @scenario
 async def test_nodes_enter_in_the_order_in_which_they_have_asked(sim):
     first, *others = await start(sim, "agcfbed")

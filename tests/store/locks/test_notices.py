@@ -1,6 +1,5 @@
 """Which waiters listen for releases, and how soon the others notice one."""
 
-import pytest
 import trio
 
 from clusterkit.locks.claim import FRONT
@@ -11,7 +10,6 @@ PG = "postgresql://db/app"
 scenario = simulated(seeds=[0])
 
 
-@pytest.mark.long
 @scenario
 async def test_only_the_front_of_a_queue_listens_and_only_while_it_waits(sim):
     first, *others = await start(sim, "abcdefg", PG)
@@ -33,7 +31,6 @@ async def test_only_the_front_of_a_queue_listens_and_only_while_it_waits(sim):
     assert not listeners
 
 
-@pytest.mark.long
 @scenario
 async def test_without_notices_waiters_look_more_often_while_their_queue_moves(sim):
     async def work(node):

@@ -53,7 +53,6 @@ async def with_faults(sim, seed, begin):
     store.latency(0.002)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("kind", ["lock", "semaphore"])
 def test_leases_never_exceed_the_size(sim_seed, kind):
     size = 100 if kind == "lock" else 2
@@ -99,7 +98,6 @@ def test_leases_never_exceed_the_size(sim_seed, kind):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("attempts", [1, 3])
 def test_each_due_time_is_run_or_told_as_missed(sim_seed, attempts):
     async def main(sim):

@@ -7,7 +7,6 @@ import trio
 
 from clusterkit.errors import ConfigError, LockTimeout, SizeDiffers
 from clusterkit.testing import simulated
-from tests.marks import some_long
 from tests.promises import Promise
 from tests.store.locks.holders import DB, holding, start, take, waiting
 from tests.store.nodes import node_with
@@ -20,9 +19,7 @@ KINDS = {
 }
 
 
-@pytest.mark.parametrize(
-    "fault", some_long(["crash", "pause", "outage"], "pause", "outage")
-)
+@pytest.mark.parametrize("fault", ["crash", "pause", "outage"])
 @pytest.mark.parametrize("kind", KINDS)
 @scenario
 async def test_a_dead_waiter_costs_seconds_and_is_never_the_holder(sim, kind, fault):
@@ -60,9 +57,7 @@ async def test_a_waiter_keeps_its_place_and_then_gets_its_whole_ttl(sim):
 
 
 @Promise("a semaphore keeps its size")
-@pytest.mark.parametrize(
-    ("before", "after"), [(2, 3), pytest.param(3, 2, marks=pytest.mark.long)]
-)
+@pytest.mark.parametrize(("before", "after"), [(2, 3), (3, 2)])
 async def test_a_semaphore_in_use_changes_its_size(store_url, before, after):
     async with node_with(store_url) as node:
 

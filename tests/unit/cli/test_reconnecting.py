@@ -55,7 +55,6 @@ async def ping_next_node(network, kept, **options):
         return await kept.client.ask(COMMANDS["ping"], {}, 5)
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("other", "error", "text"),
     [
@@ -100,7 +99,6 @@ async def trip_throttle(outdated, monkeypatch):
             await ping(outdated)
 
 
-@pytest.mark.long
 @virtual
 async def test_old_cookies_of_others_do_not_keep_a_tool_out(network, monkeypatch):
     to = tool(network)
@@ -115,7 +113,6 @@ async def test_old_cookies_of_others_do_not_keep_a_tool_out(network, monkeypatch
             await ping(replace(to, timeout=0.5))
 
 
-@pytest.mark.long
 @virtual
 async def test_old_certificates_of_others_do_not_keep_a_tool_out(network, monkeypatch):
     to = tool(network, files("tool"))

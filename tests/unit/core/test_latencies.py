@@ -25,7 +25,6 @@ def test_count_minimum_maximum_and_mean_are_exact(times):
     assert latencies.mean == pytest.approx(sum(times) / len(times))
 
 
-@pytest.mark.long
 @given(TIMES, st.sampled_from([0.01, 0.5, 0.9, 0.99, 1.0]))
 def test_quantile_is_at_most_a_tenth_too_high(times, share):
     ordered = sorted(times)

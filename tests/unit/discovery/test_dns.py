@@ -206,7 +206,6 @@ HELPFUL = {
 }
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("how", HELPFUL)
 async def test_a_thousand_records_are_found_over_udp_and_tcp(how):
     node = Node()
@@ -325,7 +324,6 @@ USELESS = {
 }
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("how", USELESS)
 async def test_an_unusable_answer_is_counted_and_logged(how, monkeypatch):
     monkeypatch.setattr(dns_srv, "RESOLVE_WITHIN", 0.3)

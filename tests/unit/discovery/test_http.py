@@ -106,7 +106,6 @@ async def test_the_error_says_why_the_proxy_failed(monkeypatch):
     assert text.endswith(f"connect to 127.0.0.1:{port} failed: Connection refused")
 
 
-@pytest.mark.long
 async def test_the_error_says_what_was_late():
     async with server(answer=None) as (port, _):
         text = await refused(f"http://127.0.0.1:{port}/", within=0.3)
@@ -137,7 +136,6 @@ def has_own_mounts():
     return False
 
 
-@pytest.mark.long
 @pytest.mark.skipif(not has_own_mounts(), reason="needs user namespaces")
 async def test_a_ca_that_the_machine_trusts_is_trusted(tmp_path):
     tls = files("foo")

@@ -179,7 +179,6 @@ async def test_a_silent_server_is_given_up_after_the_timeout(server, monkeypatch
     assert "no answer within" in str(node.logged[0][1]["error"])
 
 
-@pytest.mark.long
 async def test_the_next_round_waits_as_long_as_the_server_asks(server):
     server.status, server.headers = 503, {"Retry-After": "1"}
     node = Node()
@@ -265,7 +264,6 @@ WRONG = {
 }
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("how", WRONG)
 async def test_a_broken_answer_fails_only_this_round(how, monkeypatch):
     ends_by_timeout = how in ("endless interim", "in drops", "in bytes")
@@ -285,7 +283,6 @@ REFUSALS = {
 }
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("how", REFUSALS)
 async def test_a_failed_upload_is_tried_again_in_the_next_round(how, monkeypatch):
     monkeypatch.setattr(master_list, "UPLOAD_PAUSE", 0.001)
@@ -416,7 +413,6 @@ async def test_a_current_list_is_not_uploaded_again(server):
     assert "PUT" not in server.requests
 
 
-@pytest.mark.long
 async def test_a_conflicting_upload_is_merged_and_repeated(server):
     server.put_there([])
 
@@ -504,7 +500,6 @@ def test_a_secret_that_is_no_valid_header_is_refused_and_not_shown(auth):
     assert "shed" not in str(caught.value)
 
 
-@pytest.mark.long
 async def test_the_secret_is_never_logged(server, caplog):
     server.status = 401
     node = Node()

@@ -85,7 +85,6 @@ async def test_an_unreadable_file_is_counted(tmp_path):
     assert not node.found
 
 
-@pytest.mark.long
 async def test_lines_beyond_the_limit_are_reported(tmp_path):
     path, node = tmp_path / "seeds", Node()
     path.write_text("".join(f"h{i}:7022\n" for i in range(10_050)))
@@ -125,7 +124,6 @@ async def test_a_long_file_does_not_block_other_tasks(tmp_path):
     assert turn <= 2 * TURN  # one of two tasks may run twice in a row
 
 
-@pytest.mark.long
 async def test_invalid_lines_count_towards_the_limit(tmp_path):
     path, node = tmp_path / "seeds", Node()
     path.write_text("x\n" * 20_000)

@@ -72,7 +72,6 @@ def test_an_invalid_base_url_is_refused(url):
         read_url(url)
 
 
-@pytest.mark.long
 @given(st.text(max_size=100) | st.from_regex(r"https?://[a-z@:/?#\[\].0-9]{0,30}"))
 def test_any_text_is_normalised_or_refused(text):
     try:

@@ -140,7 +140,6 @@ async def test_nodes_of_one_event_loop_do_not_poll_for_each_other():
     assert polls.count == 0
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("is_on", [False, True])
 @pytest.mark.parametrize("is_client", [False, True])
 async def test_both_ends_poll_unless_it_is_turned_off(is_on, is_client):

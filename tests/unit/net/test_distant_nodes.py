@@ -25,7 +25,6 @@ async def apart(delay, **options):
         yield a, b
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("delay", [0.05, 0.1, 0.2, 0.35, 0.6])
 @virtual
 async def test_distant_nodes_meet_and_stay_connected(delay):

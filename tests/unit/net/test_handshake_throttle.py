@@ -162,7 +162,6 @@ async def guess(network, times, **how):
     return answers
 
 
-@pytest.mark.long
 @virtual
 async def test_most_guesses_are_refused_unchecked(caplog):
     network = MemoryNetwork(Random(0))
@@ -196,7 +195,6 @@ async def flood(network):
         await trio.sleep(0.05)
 
 
-@pytest.mark.long
 @virtual
 async def test_an_honest_node_behind_the_same_address_gets_in():
     network = MemoryNetwork(Random(0))
@@ -310,7 +308,6 @@ async def fail_tls_handshakes(network, hello, times):
     return answered
 
 
-@pytest.mark.long
 @virtual
 async def test_most_failing_tls_handshakes_are_not_answered():
     network, hello = MemoryNetwork(Random(0)), client_hello()
@@ -324,7 +321,6 @@ async def test_most_failing_tls_handshakes_are_not_answered():
             await b.kernel.connect(a.address)
 
 
-@pytest.mark.long
 @virtual
 async def test_an_honest_node_gets_in_despite_failing_tls_handshakes():
     network, hello = MemoryNetwork(Random(0)), client_hello()

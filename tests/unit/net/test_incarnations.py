@@ -146,7 +146,6 @@ async def test_an_old_process_that_wakes_after_its_successor_ended_ends():
         network.heal()
 
 
-@pytest.mark.long
 @virtual
 async def test_an_old_process_that_shuts_down_finishes_its_work():
     """Its successor may start at the same address as soon as the port is free."""

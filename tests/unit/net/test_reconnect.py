@@ -104,7 +104,6 @@ async def test_a_call_survives_short_outages():
         assert link_of(a).reconnects == 4
 
 
-@pytest.mark.long
 @virtual
 async def test_a_cut_link_is_back_within_a_third_of_a_second():
     async with pair() as (a, _):
@@ -116,7 +115,6 @@ async def test_a_cut_link_is_back_within_a_third_of_a_second():
             assert trio.current_time() - began <= 0.31
 
 
-@pytest.mark.long
 @virtual
 async def test_pauses_between_dials_grow_and_have_two_caps():
     lines = []
@@ -155,7 +153,6 @@ async def test_connect_gives_up_after_two_seconds():
         assert trio.current_time() - began == pytest.approx(2, abs=0.05)
 
 
-@pytest.mark.long
 @virtual
 async def test_connect_dials_at_once_even_during_a_long_pause():
     network = MemoryNetwork(Random(0))
@@ -183,7 +180,6 @@ async def test_connect_can_fail_several_times():
             assert trio.current_time() - began == pytest.approx(2, abs=0.05)
 
 
-@pytest.mark.long
 @virtual
 async def test_a_link_reconnects_to_a_restarted_node_by_itself():
     network = MemoryNetwork(Random(0))
@@ -264,7 +260,6 @@ async def test_casts_sent_during_outages_arrive_once_and_in_order():
         assert await a.call("sink@b", "read") == list(range(200))
 
 
-@pytest.mark.long
 @virtual
 async def test_a_half_open_connection_loses_nothing():
     """One end gets a reset, and for the other the connection is silent for ever."""
@@ -279,7 +274,6 @@ async def test_a_half_open_connection_loses_nothing():
             assert await a.call("sink@b", "read") == list(range(60))
 
 
-@pytest.mark.long
 @virtual
 async def test_nodes_connect_if_only_one_can_reach_the_other():
     for walled in (("a", "b"), ("b", "a")):
@@ -297,7 +291,6 @@ async def test_nodes_connect_if_only_one_can_reach_the_other():
             assert await b.call("sink@a", "read") == [0, 1, 2]
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("seed", range(10))
 @virtual
 async def test_simultaneous_dials_settle_on_one_session(seed):

@@ -23,7 +23,6 @@ def sinks(config):
     return pair(actors={"sink": Sink}, config=config)
 
 
-@pytest.mark.long
 @virtual
 async def test_by_default_a_link_is_never_given_up():
     async with sinks({}) as (a, _):

@@ -81,7 +81,6 @@ async def test_calls_and_casts_go_both_ways(first, second):
         assert a.statistics().rejected == b.statistics().rejected == {}
 
 
-@pytest.mark.long
 @BOTH_WAYS
 @virtual
 async def test_nothing_is_lost_or_repeated_when_the_connection_breaks(first, second):

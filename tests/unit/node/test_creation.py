@@ -56,7 +56,6 @@ async def test_an_interrupted_shutdown_still_closes_the_kernel(error):
     assert node.kernel.ended
 
 
-@pytest.mark.long
 @virtual
 async def test_a_start_that_is_cancelled_at_any_step_ends():
     async def cancel_after(steps, scope):

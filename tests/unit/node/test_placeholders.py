@@ -32,7 +32,6 @@ HOSTS = st.tuples(
 ).map("".join)
 
 
-@pytest.mark.long
 @given(HOSTS, HOSTS, st.sampled_from(["{host}", "web-{host}-{pid}", "{host}.{host}"]))
 def test_any_hosts_get_valid_names_that_differ_if_they_do(one, other, name):
     assert (on(one, name) == on(other, name)) == (one == other)
@@ -43,7 +42,6 @@ def test_an_unknown_placeholder_is_refused_with_the_known_ones():
         on("a", "web-{hostname}")
 
 
-@pytest.mark.long
 def test_nodes_and_clients_fill_their_names(monkeypatch):
     monkeypatch.setattr("socket.gethostname", lambda: "Host." * 50)
 

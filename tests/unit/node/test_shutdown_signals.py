@@ -81,7 +81,6 @@ print(has_terminal(), flush=True)
 """
 
 
-@pytest.mark.long
 def test_has_terminal_notices_a_closed_terminal():
     ours, theirs = pty.openpty()
     command = [sys.executable, "-c", PROGRAM, os.ttyname(theirs)]

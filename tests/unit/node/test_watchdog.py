@@ -95,7 +95,6 @@ async def test_culprit_has_the_line_at_which_the_thread_is():
         assert culprit(node._runtime.registry, thread.ident) == {}
 
 
-@pytest.mark.long
 async def test_a_blocked_loop_is_measured_and_logged_with_the_actor(caplog):
     config = Config(held_after=0.2)
     with caplog.at_level(logging.WARNING, "clusterkit.cluster"):
@@ -111,7 +110,6 @@ async def test_a_blocked_loop_is_measured_and_logged_with_the_actor(caplog):
     assert "cause=" not in line
 
 
-@pytest.mark.long
 @pytest.mark.skipif(not has_gil(), reason="it needs whole stacks")
 @pytest.mark.parametrize("form", ["plain", "waiting", "timer"])
 async def test_many_short_handlers_are_named_as_such(form, caplog):
@@ -202,7 +200,6 @@ def watched_node():
     return create_cluster("a", port=0, cookie="c", config=Config(held_after=0.1))
 
 
-@pytest.mark.long
 @pytest.mark.skipif(not has_gil() or sys.platform != "linux", reason="GIL, Linux")
 async def test_busy_threads_are_named_and_yield_sooner_while_they_last(caplog):
     def system_call():
@@ -225,7 +222,6 @@ async def test_busy_threads_are_named_and_yield_sooner_while_they_last(caplog):
                 await trio.sleep(0.01)
 
 
-@pytest.mark.long
 async def test_code_that_blocks_is_named_beside_a_busy_thread(caplog):
     def block():
         time.sleep(0.8)  # noqa: TID251
@@ -236,7 +232,6 @@ async def test_code_that_blocks_is_named_beside_a_busy_thread(caplog):
             await repeat_until_logged(caplog, block, line)
 
 
-@pytest.mark.long
 async def test_a_garbage_collection_is_named(caplog):
     class Slow:
         def __del__(self):
@@ -254,7 +249,6 @@ async def test_a_garbage_collection_is_named(caplog):
     assert gc.callbacks == before
 
 
-@pytest.mark.long
 async def test_a_blocked_loop_alone_leaves_the_switch_interval(caplog):
     def block():
         for _ in range(30):

@@ -58,7 +58,6 @@ CALLS = {
 }
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("make", CALLS.values(), ids=CALLS)
 @virtual
 async def test_a_peer_that_calls_and_reads_no_answers_is_given_up(make):
@@ -95,7 +94,6 @@ async def test_a_peer_that_reads_no_chokes_is_given_up():
         assert link.given_up == "unread"
 
 
-@pytest.mark.long
 @virtual
 async def test_refusals_of_one_frame_are_bounded_too():
     async with pair(actors={"sink": Sink}, config=FEW) as (a, b):
@@ -130,7 +128,6 @@ async def test_a_tool_that_reads_no_answers_is_disconnected():
         del link.cut_off  # unlike a tool, a link comes back with its unread answers
 
 
-@pytest.mark.long
 @virtual
 async def test_chokes_of_a_peer_are_bounded_in_number_and_length():
     async with pair(actors={"sink": Sink}) as (a, _):
@@ -142,7 +139,6 @@ async def test_chokes_of_a_peer_are_bounded_in_number_and_length():
         assert await a.call("sink@b", "add", 1) == 1
 
 
-@pytest.mark.long
 @virtual
 async def test_monitors_of_a_peer_are_bounded_and_further_ones_fire_at_once():
     async with pair(actors={"sink": Sink}) as (_, b):
@@ -160,7 +156,6 @@ async def test_monitors_of_a_peer_are_bounded_and_further_ones_fire_at_once():
         assert not monitors.held_by(link)
 
 
-@pytest.mark.long
 @virtual
 async def test_reports_of_refused_casts_do_not_flood_the_log(caplog):
     caplog.set_level(logging.WARNING)

@@ -280,7 +280,6 @@ async def settled(a, b):
 
 
 @Promise("Only a killed process loses casts without a trace")
-@pytest.mark.long_cases
 @pytest.mark.parametrize("row", FLOODS)
 @virtual
 async def test_every_message_is_handled_or_counted_and_published_once(row):
@@ -337,7 +336,6 @@ async def test_a_call_that_timed_out_in_the_mailbox_is_counted():
         a.network.heal()
 
 
-@pytest.mark.long
 @virtual
 async def test_refused_calls_of_a_peer_that_reads_slowly_are_counted():
     class Minting(GenServer):

@@ -90,7 +90,6 @@ def test_an_empty_file_has_no_values(written):
     assert read_toml(written("")).values == {}
 
 
-@pytest.mark.long
 def test_a_long_value_is_parsed_quickly(written):
     # Parsing again at each line, to see whether the value is complete, takes minutes.
     long = "k = [\n" + "  1,\n" * 20_000 + "]\nlast = 1\n"
@@ -114,7 +113,6 @@ def test_lines_are_counted_across_comments_and_long_text(shapes):
     assert found == expected
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("content", "message"),
     [
@@ -194,7 +192,6 @@ def test_lines_in_another_encoding_do_not_hide_other_mistakes(written):
     assert ":3: write false" in wrong[1]
 
 
-@pytest.mark.long
 def test_a_file_full_of_mistakes_is_refused_quickly(written):
     wrong = []
     assert read_toml(written("a = [\n" * 30_000), wrong).values == {}

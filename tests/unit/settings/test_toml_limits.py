@@ -34,7 +34,6 @@ def test_dots_outside_of_keys_are_not_limited(tmp_path):
     assert read_toml(str(path)).lines == {("x",): 1, ("y",): 2, ("z",): 3}
 
 
-@pytest.mark.long
 def test_a_list_with_thousands_of_lines_is_parsed_quickly(tmp_path):
     path = tmp_path / "x.toml"
     path.write_text("meet = [\n" + '  "a@[::1]:7022",\n' * 12_000 + "]\nz = 1")

@@ -118,7 +118,6 @@ async def test_now_is_the_clock_of_the_node(sim, base):
     assert now().timestamp() == pytest.approx(sim.wall(), abs=1e-5)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("base", [DurableEntity, aio.DurableEntity])
 def test_now_moves_within_a_turn_and_a_seed_repeats_it(base):
     class Watch(base[int], kind="watch"):
@@ -153,7 +152,6 @@ async def test_now_is_simulated_on_asyncio_and_in_its_threads(sim):
 # entity
 
 
-@pytest.mark.long
 @few_seeds
 async def test_an_entity_gets_one_host_and_outlives_it(sim):
     plan = await sim.entity(Durable)
@@ -170,7 +168,6 @@ async def test_an_entity_gets_one_host_and_outlives_it(sim):
     assert seen - due >= 2 * DAY
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("cls", [Durable, OnAsyncio])
 @pytest.mark.parametrize("is_awake", [False, True])
 @few_seeds
@@ -184,7 +181,6 @@ async def test_the_reference_of_a_crashed_node_raises(sim, cls, is_awake):
         await plan.call(cls.read)
 
 
-@pytest.mark.long
 @few_seeds
 async def test_two_kinds_reach_each_other_and_join_the_running_nodes(sim):
     class Shop(DurableEntity[Plan], kind="shop"):
@@ -221,8 +217,6 @@ async def test_what_entity_refuses(sim):
 # skip
 
 
-@pytest.mark.full_cases
-@pytest.mark.long_cases
 @pytest.mark.parametrize("cls", [Plain, Durable, OnAsyncio])
 @few_seeds
 async def test_a_skip_delivers_each_reminder_at_its_time(sim, cls):
@@ -234,7 +228,6 @@ async def test_a_skip_delivers_each_reminder_at_its_time(sim, cls):
     assert sim.now < 3
 
 
-@pytest.mark.long
 @simulated
 async def test_a_reminder_counts_from_the_skipped_clock_and_is_never_early(sim):
     plan = await sim.entity(Durable)
@@ -249,7 +242,6 @@ async def test_a_reminder_counts_from_the_skipped_clock_and_is_never_early(sim):
     assert_on_time(await plan.call(Durable.read), 1)
 
 
-@pytest.mark.long
 @simulated
 async def test_a_skip_lets_a_cast_arrive_first(sim):
     plan = await sim.entity(Plain)
@@ -258,7 +250,6 @@ async def test_a_skip_lets_a_cast_arrive_first(sim):
     assert_on_time(await plan.call(Plain.read), 1)
 
 
-@pytest.mark.long
 @simulated
 async def test_a_skip_waits_for_slow_hooks_on_several_hosts(sim):
     class Slow(Durable):
@@ -278,7 +269,6 @@ async def test_a_skip_waits_for_slow_hooks_on_several_hosts(sim):
         assert_on_time(await plan.call(Slow.read), 3)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("base", [DurableEntity, aio.DurableEntity])
 @simulated
 async def test_a_skip_waits_for_the_task_of_each_reminder(sim, base):
@@ -300,7 +290,6 @@ async def test_a_skip_waits_for_the_task_of_each_reminder(sim, base):
     assert_on_time(await plan.call(Reporter.read), 3)
 
 
-@pytest.mark.long
 @few_seeds
 async def test_a_task_without_an_end_holds_up_a_skip_for_a_minute(sim):
     class Listener(GenServer):
@@ -316,7 +305,6 @@ async def test_a_task_without_an_end_holds_up_a_skip_for_a_minute(sim):
     assert 60 < sim.now < 61
 
 
-@pytest.mark.long
 @few_seeds
 async def test_what_an_outage_holds_up_comes_afterwards(sim):
     plan = await sim.entity(Durable, store="s.db")
@@ -328,7 +316,6 @@ async def test_what_an_outage_holds_up_comes_afterwards(sim):
     assert [missed for *_, missed in await plan.call(Durable.read)] == [4]
 
 
-@pytest.mark.long
 @few_seeds
 async def test_a_skip_ends_beside_a_job_that_hangs(sim):
     node = await sim.start("a", store="s.db")
@@ -337,7 +324,6 @@ async def test_a_skip_ends_beside_a_job_that_hangs(sim):
     assert any("the skip waits for <JobRunner of" in line for line in sim.lines)
 
 
-@pytest.mark.long
 @simulated
 async def test_a_skip_runs_each_job_once_at_its_time(sim):
     runs = []
@@ -354,7 +340,6 @@ async def test_a_skip_runs_each_job_once_at_its_time(sim):
     assert sim.now < 20
 
 
-@pytest.mark.long
 @few_seeds
 async def test_a_skip_repeats_a_post_after_each_pause(sim):
     tries = []

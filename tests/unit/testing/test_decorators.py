@@ -8,7 +8,6 @@ import pytest
 import trio
 
 from clusterkit.testing import on_trio, simulated
-from tests.marks import some_long
 from tests.unit.testing.pytest_process import run_pytest
 
 MODES = {
@@ -96,10 +95,7 @@ async def test_real_sockets(five, n):
 """
 
 
-@pytest.mark.full_cases
-@pytest.mark.parametrize(
-    "mode", some_long(MODES, "no mode", "asyncio", "trio", "anyio")
-)
+@pytest.mark.parametrize("mode", MODES)
 def test_decorated_tests_pass_under_every_plugin(mode, tmp_path):
     (tmp_path / "test_actors.py").write_text(TESTS)
     (tmp_path / "pytest.ini").write_text(

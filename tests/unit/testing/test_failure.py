@@ -76,7 +76,6 @@ def lines(recording):
     return [m.text for m in recording.moments]
 
 
-@pytest.mark.long
 def test_command_in_the_report_repeats_the_failure_only(tmp_path, monkeypatch):
     monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")  # they load slowly
     (tmp_path / "tests").mkdir()
@@ -97,7 +96,6 @@ def test_command_in_the_report_repeats_the_failure_only(tmp_path, monkeypatch):
     assert "test_number[it's], seed 5" in texts(Path(files[0]).read_text())
 
 
-@pytest.mark.long
 def test_outside_of_pytest_the_command_is_the_one_that_ran(tmp_path):
     program = tmp_path / "check.py"
     program.write_text(FAILING + "\n\ntest_number(text='x')\n")

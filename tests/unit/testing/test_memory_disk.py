@@ -156,7 +156,6 @@ def test_a_crash_leaves_the_old_or_the_new_file():
     assert {play(main, seed) for seed in range(20)} == {b"old", b"new"}
 
 
-@pytest.mark.long
 def test_a_crash_leaves_a_random_part_of_an_append():
     async def main(seed):
         disk = MemoryDisk(Random(seed), latency=1.0)

@@ -65,7 +65,6 @@ def test_after_a_cut_a_new_stream_can_be_opened():
     play(main)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("delay", [0.0, 1.0])
 def test_a_cut_leaves_a_random_part_of_the_unread_bytes(delay):
     async def main(seed):

@@ -191,7 +191,6 @@ steps = st.lists(
 )
 
 
-@pytest.mark.long
 @given(steps, st.integers(0, 2**32))
 def test_all_bytes_arrive_in_order_despite_any_faults(steps, seed):
     async def main():

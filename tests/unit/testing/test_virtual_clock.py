@@ -141,7 +141,6 @@ def test_a_paused_task_runs_on_when_it_is_resumed():
     assert sorted(late) == ["9.500000 child", "9.500000 parent"]
 
 
-@pytest.mark.long
 def test_cancelled_sleepers_are_removed():
     async def main(sim):
         for _ in range(MANY):

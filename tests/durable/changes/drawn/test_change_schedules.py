@@ -27,31 +27,26 @@ def check(seed, styles=STYLES):
     assert not breaches, f"python -m tests.durable.changes.drawn.law {seed} 1{flag}"
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("seed", FOUND.values(), ids=list(FOUND))
 def test_a_pair_that_has_found_a_fault(seed):
     check(seed)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("number", range(PAIRS))
 def test_a_drawn_change_that_the_check_passes_does_no_harm(number, sim_seed):
     check(schedule_seeds(sim_seed, PAIRS)[number])
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("seed", [124, 62], ids=["from attrs", "to a named tuple"])
 def test_a_class_that_changes_its_form_in_messages(seed):
     check(seed, TUPLES)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("number", range(PAIRS // 2))
 def test_a_drawn_change_of_named_tuples_and_attrs_classes(number, sim_seed):
     check(schedule_seeds(sim_seed, PAIRS // 2)[number], TUPLES)
 
 
-@pytest.mark.long
 def test_a_deploy_against_the_advice_fails():
     outcome = play(draw_pair(87), SEPARATE, forced_order=HOSTS)
     assert any("NewerState" in text for text in outcome.faults)

@@ -40,7 +40,6 @@ def advance(page, call, replay, **changes):
     expect(page.locator("#summary")).to_have_attribute("data-number", number)
 
 
-@pytest.mark.long
 def test_three_nodes_under_a_prefix_with_markup_as_text(page, replay):
     outer = Starlette(routes=[Mount("/a/b", replay.app)])
     with in_thread(serving(outer)) as (url, call):
@@ -70,7 +69,6 @@ def test_three_nodes_under_a_prefix_with_markup_as_text(page, replay):
         assert page.context.storage_state() == {"cookies": [], "origins": []}
 
 
-@pytest.mark.long
 def test_an_operator_goes_to_an_entity_and_back_behind_a_login(page, tmp_path):
     shop = real_shop(tmp_path / "app.db", lambda app: LoginProxy(app, "basic"))
     with in_thread(shop) as (url, _):
@@ -124,7 +122,6 @@ PLACES = """element => {
 }"""
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("name", ["\u2069\u202eabc\u2067", "\u05d0\u05d1"])
 def test_no_name_reorders_the_text_around_it(page, replay, name):
     first, *others = replay.current.members
@@ -142,7 +139,6 @@ def test_no_name_reorders_the_text_around_it(page, replay, name):
         expect(page.locator("#key")).to_have_value(name)
 
 
-@pytest.mark.long
 def test_an_update_keeps_focus_text_details_and_scroll(page, replay):
     with in_thread(serving(replay.app)) as (url, call):
         page.goto(f"{url}/ui")
@@ -172,7 +168,6 @@ def test_an_update_keeps_focus_text_details_and_scroll(page, replay):
         assert (page.evaluate("scrollY"), page.locator("*").count()) == (top, size)
 
 
-@pytest.mark.full
 @pytest.mark.timeout(600)
 def test_more_nodes_than_the_page_lists(page):
     count = 200 if os.environ.get("CLUSTERKIT_TEST_CROWD") else 60
@@ -194,7 +189,6 @@ def test_more_nodes_than_the_page_lists(page):
         expect(page.locator("#actors .node")).to_have_text(["n057", "n057"])
 
 
-@pytest.mark.long
 def test_an_operator_acts_on_another_node_after_a_confirmation(page):
     @asynccontextmanager
     async def cluster():
@@ -236,8 +230,6 @@ def test_an_operator_acts_on_another_node_after_a_confirmation(page):
         expect(page.locator("[data-action]")).to_have_count(0)
 
 
-@pytest.mark.full_cases
-@pytest.mark.long
 @pytest.mark.parametrize("way", ["basic", "sets", "strips"])
 def test_an_operator_acts_behind_a_login_proxy(page, way):
     @asynccontextmanager
@@ -278,7 +270,6 @@ def advance_all(tabs, call, replay):
         expect(tab.locator("#summary")).to_have_attribute("data-number", number)
 
 
-@pytest.mark.full
 @pytest.mark.timeout(300)
 def test_eight_tabs_share_one_stream_and_outlive_the_tab_that_has_it(page, replay):
     with in_thread(serving(replay.app)) as (url, call):
@@ -294,7 +285,6 @@ def test_eight_tabs_share_one_stream_and_outlive_the_tab_that_has_it(page, repla
         call(until, lambda: replay.dashboard.streams.open == 1)
 
 
-@pytest.mark.long
 @pytest.mark.timeout(300)
 def test_tabs_of_different_nodes_behind_one_host_have_one_stream(page, replay):
     outer = Starlette(routes=[Mount("/{node}", replay.app)])
@@ -304,7 +294,6 @@ def test_tabs_of_different_nodes_behind_one_host_have_one_stream(page, replay):
         call(until, lambda: replay.dashboard.streams.open == 1)
 
 
-@pytest.mark.long
 def test_behind_a_proxy_that_buffers_the_page_polls_and_says_so(page, replay):
     async def proxy(scope, receive, send):
         async def hold(_):
@@ -320,7 +309,6 @@ def test_behind_a_proxy_that_buffers_the_page_polls_and_says_so(page, replay):
         call(until, lambda: replay.dashboard.streams.open == 0)
 
 
-@pytest.mark.long
 def test_a_stale_picture_is_marked_until_the_page_has_reconnected(
     page, replay, monkeypatch
 ):
@@ -342,7 +330,6 @@ def test_a_stale_picture_is_marked_until_the_page_has_reconnected(
         expect(page.locator("#notice")).to_contain_text("too many open pages")
 
 
-@pytest.mark.full
 @pytest.mark.timeout(300)
 def test_in_the_demo_a_node_dies_and_comes_back(page):
     with demo() as (url, secret):
@@ -354,7 +341,6 @@ def test_in_the_demo_a_node_dies_and_comes_back(page):
         expect(page.locator("#crashes")).to_contain_text("KeyError: 'unicorn'")
 
 
-@pytest.mark.long
 @pytest.mark.timeout(300)
 def test_by_keyboard_from_a_group_to_timelines_and_to_its_repair(page, tmp_path):
     batches = Batches()
@@ -431,7 +417,6 @@ def test_by_keyboard_from_a_group_to_timelines_and_to_its_repair(page, tmp_path)
         expect(page.locator("#task_groups")).to_have_count(0)
 
 
-@pytest.mark.full
 def test_an_operator_reads_retries_and_cancels_one_saga(page, tmp_path):
     @asynccontextmanager
     async def cluster():
@@ -467,7 +452,6 @@ def test_an_operator_reads_retries_and_cancels_one_saga(page, tmp_path):
         expect(timeline.locator("button")).to_have_count(0)
 
 
-@pytest.mark.long
 def test_a_node_without_a_store_shows_the_limits_of_a_host(page, tmp_path, monkeypatch):
     monkeypatch.setattr("clusterkit.sagas.limits.poller.POLL", 0.2)
     limits = {
@@ -504,7 +488,6 @@ def test_a_node_without_a_store_shows_the_limits_of_a_host(page, tmp_path, monke
         expect(rows).to_have_count(1, timeout=60_000)
 
 
-@pytest.mark.full
 def test_an_operator_pauses_and_resumes_on_a_node_without_a_store(
     page, tmp_path, monkeypatch
 ):

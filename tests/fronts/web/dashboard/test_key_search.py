@@ -3,7 +3,6 @@
 import json
 from contextlib import asynccontextmanager
 
-import pytest
 from playwright.sync_api import expect
 
 from clusterkit import web
@@ -25,7 +24,6 @@ async def parcels(store):
         yield url
 
 
-@pytest.mark.long
 def test_an_operator_types_a_query_and_turns_its_pages(page, tmp_path):
     with in_thread(parcels(tmp_path / "app.db")) as (url, _):
         page.goto(f"{url}/ui?entities=parcel&where=status%3Dopen")

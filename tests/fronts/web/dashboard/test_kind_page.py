@@ -35,7 +35,6 @@ async def shop(sim, **options):
     return Page(front), host
 
 
-@pytest.mark.long
 @once
 async def test_an_operator_sees_all_of_an_entity(sim):
     page, host = await shop(sim)
@@ -70,7 +69,6 @@ async def test_an_operator_sees_all_of_an_entity(sim):
     await sim.crash("host")
 
 
-@pytest.mark.long
 @once
 async def test_odd_rows_and_keys_are_shown_and_start_nothing(sim):
     page, _ = await shop(sim)
@@ -100,7 +98,6 @@ async def test_odd_rows_and_keys_are_shown_and_start_nothing(sim):
     assert "not running" in (await page.cards(prefix="order-01"))["entity"]
 
 
-@pytest.mark.long
 @once
 async def test_only_operators_cause_requests_and_guards_refuse_them(sim):
     guard = Guard(lambda _: False)
@@ -135,7 +132,6 @@ async def test_a_host_forbids_values(sim):
         assert "private" not in cards.get("timers", "")
 
 
-@pytest.mark.long
 @once
 async def test_each_part_says_why_it_is_missing(sim, monkeypatch):
     page, _ = await shop(sim)
@@ -160,7 +156,6 @@ async def test_each_part_says_why_it_is_missing(sim, monkeypatch):
     assert "order-00" in cards["keys"]
 
 
-@pytest.mark.long
 @once
 async def test_a_kind_without_a_store_has_a_page(sim):
     host = await sim.start("host", **APPLICATION)

@@ -17,7 +17,6 @@ from tests.operation.cli.busy_limit import SMTP, TENANTS, busy
 from tests.operation.cli.listings import Guard
 
 
-@pytest.mark.long
 @once
 async def test_a_pause_needs_the_secret_a_right_body_and_middleware(sim, caplog):
     caplog.set_level(logging.INFO, "clusterkit")
@@ -41,7 +40,6 @@ async def test_a_pause_needs_the_secret_a_right_body_and_middleware(sim, caplog)
     assert events(caplog, "limit_paused")[0].fields["user"] == "/ui from 127.0.0.1"
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     "hidden_by", [None, "secret", "show_values", "order/b3", "order"]
 )
@@ -65,7 +63,6 @@ async def test_all_see_a_pause_and_only_operators_its_key(sim, hidden_by):
     assert ("bolt" in html, "hunter2" in html) == (hidden_by is None, False)
 
 
-@pytest.mark.long
 @once
 async def test_a_limit_stays_on_an_operators_page_when_it_becomes_idle(sim):
     async def script(self, run):

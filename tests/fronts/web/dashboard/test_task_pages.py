@@ -88,7 +88,6 @@ async def test_only_operators_see_and_change_tasks_and_guards_refuse_them(sim, c
     assert not events(caplog, "task_cancelled")
 
 
-@pytest.mark.long
 @once
 async def test_hidden_values_stay_hidden_and_bad_input_changes_nothing(sim, caplog):
     page, group, child = await failing(sim, config=Config(show_values=False))
@@ -121,7 +120,6 @@ async def test_pages_share_a_slow_read_and_do_not_wait_for_it(sim):
     sim.store("app.db").up()
 
 
-@pytest.mark.long
 @once
 async def test_a_step_that_hangs_in_a_later_try_has_its_age_and_its_error(sim):
     async def upload() -> None:

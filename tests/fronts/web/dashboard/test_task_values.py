@@ -41,7 +41,6 @@ async def text_of(page, choices):
     return text
 
 
-@pytest.mark.long
 @once
 async def test_an_open_saga_shows_its_values_without_secrets(sim, monkeypatch):
     page, choices = await bought(sim, "large")
@@ -170,7 +169,6 @@ def test_a_trace_hides_the_arguments_only_for_a_secret_as_plain_data():
     assert "ann" in traced("other", "ann")
 
 
-@pytest.mark.long
 @once
 async def test_the_guard_of_a_childs_result_applies_on_the_parents_page(sim):
     def refuses(message):
@@ -182,7 +180,6 @@ async def test_the_guard_of_a_childs_result_applies_on_the_parents_page(sim):
     assert "packer of XL" not in text
 
 
-@pytest.mark.long
 @once
 async def test_damaged_values_leave_the_page_whole(sim):
     page, choices = await bought(sim, "held")
@@ -197,7 +194,6 @@ async def test_damaged_values_leave_the_page_whole(sim):
     assert "ftp://ann:**********@labels" in text
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("key", ["done", "held"])
 @pytest.mark.parametrize("rule", ["show_values", "secret"])
 @once
@@ -211,7 +207,6 @@ async def test_the_rules_that_hide_values_apply(sim, key, rule, monkeypatch):
     assert not any(value in text for value in ("Ann", "R-17", "gift", "packer"))
 
 
-@pytest.mark.long
 @once
 async def test_the_result_of_an_ended_saga_has_the_guards_of_a_result(sim):
     guard = Guard(lambda _: False)
@@ -224,7 +219,6 @@ async def test_the_result_of_an_ended_saga_has_the_guards_of_a_result(sim):
     assert "ResultNot shown: /ui may not use" in await text_of(page, choices)
 
 
-@pytest.mark.long
 @once
 async def test_the_buttons_need_an_operator_whom_the_guards_admit(sim, caplog):
     guard = Guard(lambda message: message.event == "inspect:cancel_tasks")
@@ -247,7 +241,6 @@ async def test_the_buttons_need_an_operator_whom_the_guards_admit(sim, caplog):
     assert "/ui from" in events(caplog, "task_retried")[0].getMessage()
 
 
-@pytest.mark.long
 async def test_each_engine_reads_values_and_counts_a_parked_task_once(store_url):
     async with node_with(store_url, entities=checkout.CLASSES) as node:
         read = node.store.database().read_in_background

@@ -10,7 +10,6 @@ from clusterkit.errors import JobFailed
 from clusterkit.locks.jobs.progress import JobProgress
 from clusterkit.locks.schedule import describe, parse_schedule
 from clusterkit.testing import simulated
-from tests.marks import some_long
 from tests.promises import Promise
 from tests.store.locks.jobs.runs import DB, Work
 from tests.waiting import until
@@ -34,7 +33,6 @@ async def ran_once(sim, every="22:14"):
 
 
 @Promise("missed counts the skipped due times")
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("options", "first"),
     [
@@ -72,7 +70,6 @@ async def test_a_rollback_is_a_change_too(sim):
 
 
 @Promise("One node runs a due job")
-@pytest.mark.long
 @scenario
 async def test_two_schedules_side_by_side_are_both_kept(sim):
     work = Work()
@@ -126,9 +123,7 @@ def test_a_zone_without_a_name_is_described_by_its_offsets():
 
 @Promise("up to attempts times")
 @Promise("A run that a shutdown cuts uses up no attempt")
-@pytest.mark.parametrize(
-    "end", some_long(["stop", "cancel", "raise", "ignore"], "cancel", "ignore")
-)
+@pytest.mark.parametrize("end", ["stop", "cancel", "raise", "ignore"])
 @scenario
 async def test_only_failures_use_up_attempts(sim, end):
     attempts = []
@@ -159,7 +154,6 @@ async def test_only_failures_use_up_attempts(sim, end):
 
 
 @Promise("up to attempts times. A run that a shutdown cuts uses up no attempt")
-@pytest.mark.long
 @scenario
 async def test_a_shutdown_adds_no_attempt_to_the_next_due_time(sim):
     await (cut := Work(seconds=20)).on(sim, "a", every=HOUR, attempts=2)
@@ -184,8 +178,7 @@ async def test_an_interrupted_run_is_missed_if_the_next_is_due(sim):
     assert work.runs == [("14 22:14", 1, 0), ("14 22:15", 1, 1)]
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("every", some_long([None, 5], None))
+@pytest.mark.parametrize("every", [None, 5])
 @scenario
 async def test_an_offline_node_begins_runs_only_when_it_is_online(sim, every, caplog):
     work, node = Work(), await sim.start("a", store=DB)
@@ -215,8 +208,7 @@ async def test_a_node_that_goes_offline_in_the_queue_leaves_the_run(sim):
 
 
 @Promise("One node runs a due job")
-@pytest.mark.long_cases
-@pytest.mark.parametrize("every", some_long([60, "* * * * *"], "* * * * *"))
+@pytest.mark.parametrize("every", [60, "* * * * *"])
 @pytest.mark.parametrize("story", ["ran", "failed", "created", "rescheduled"])
 @scenario
 async def test_a_job_goes_on_after_the_clock_was_ahead(sim, every, story, caplog):

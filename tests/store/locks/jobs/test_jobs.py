@@ -21,7 +21,6 @@ scenario = simulated(seeds=[0])
 
 
 @Promise("One node runs a due job")
-@pytest.mark.long
 @scenario
 async def test_one_node_runs_it_by_the_clock_of_the_store(sim):
     work = Work()
@@ -39,7 +38,6 @@ async def test_one_node_runs_it_by_the_clock_of_the_store(sim):
 
 
 @Promise("missed counts the skipped due times")
-@pytest.mark.long_cases
 @pytest.mark.parametrize("every", ["00:00", time(0), 86_400, timedelta(days=1)])
 @scenario
 async def test_missed_runs_are_told_but_none_before_the_first_start(sim, every):
@@ -54,7 +52,6 @@ async def test_missed_runs_are_told_but_none_before_the_first_start(sim, every):
 
 
 @Promise("One node runs a due job")
-@pytest.mark.long
 @scenario
 async def test_a_run_that_others_did_before_the_first_answer_counts(sim):
     work = Work()
@@ -85,7 +82,6 @@ async def test_a_migration_runs_one_time_ever(sim):
 @Promise(
     "A run that a shutdown cuts uses up no attempt, unless attempts=1: then it is not repeated"
 )
-@pytest.mark.long_cases
 @pytest.mark.parametrize("attempts", [1, 2])
 @pytest.mark.parametrize("end", ["crash", "stop", "cancel"])
 @scenario
@@ -107,7 +103,6 @@ async def test_an_interrupted_run_begins_again_if_it_may(sim, end, attempts):
 
 @Promise("up to attempts times")
 @Promise("missed counts the skipped due times")
-@pytest.mark.long
 @scenario
 async def test_a_task_that_raises_is_retried_and_given_up(sim, caplog):
     work = Work(failures=3)
@@ -121,7 +116,6 @@ async def test_a_task_that_raises_is_retried_and_given_up(sim, caplog):
 
 
 @Promise("One node runs a due job, up to attempts times")
-@pytest.mark.long
 @scenario
 async def test_three_crashes_use_up_the_attempts(sim):
     work = Work(seconds=100)

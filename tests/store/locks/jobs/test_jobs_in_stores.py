@@ -24,7 +24,6 @@ async def leave(node, kind, progress):
 
 @Promise("One node runs a due job")
 @Promise("missed counts the skipped due times")
-@pytest.mark.long
 async def test_one_node_makes_up_for_all_missed_times(store_url):
     async def task(run):
         runs.append((run.due, run.attempt, run.missed))
@@ -57,7 +56,6 @@ async def test_the_third_attempt_is_the_last(store_url, crashes, expected):
 
 
 @Promise("A run that a shutdown cuts uses up no attempt")
-@pytest.mark.long
 async def test_two_shutdowns_use_up_neither_of_two_attempts(store_url):
     async def cut(run):
         attempts.append(run.attempt)

@@ -29,7 +29,6 @@ async def is_free(node):
 
 
 @Promise("One node runs a due job")
-@pytest.mark.long_cases
 @pytest.mark.parametrize("end", ["stop", "cancel", "time_limit"])
 @simulated(seeds=[0])
 async def test_the_lock_is_renewed_while_a_cancelled_run_goes_on(sim, end):
@@ -72,7 +71,6 @@ async def in_branch(work):
 
 
 @Promise("One node runs a due job")
-@pytest.mark.long_cases
 @pytest.mark.parametrize("way", [to_thread, in_executor, in_branch])
 @pytest.mark.parametrize("end", ["cancel", "time_limit", "own timeout", "shutdown"])
 @pytest.mark.parametrize("run_in", ["loop", "thread"])

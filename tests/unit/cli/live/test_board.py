@@ -38,7 +38,6 @@ def test_keys_sort_scroll_filter_and_pause():
     assert first_after(board, "p") == ""
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("width", [1, 7, 40, 200])
 def test_any_text_fits_any_screen_and_cannot_control_it(width):
     node = LiveRow({"NODE": HOSTILE, "NOTE": HOSTILE}, {}, is_alarming=False)

@@ -94,7 +94,6 @@ def test_a_lone_number_sign_begins_a_comment(line, words):
     assert list(commands_of(f"{line}\nping")) == [line, "ping"]
 
 
-@pytest.mark.long
 def test_quotes_are_read_as_by_a_shell_or_refused():
     rng, read = random.Random(0), 0
     pieces = [

@@ -55,7 +55,6 @@ def test_only_the_wrong_word_is_quoted(line, message):
     assert said(parse, line.split())[0] == message
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("typed", WITH_PASSWORD)
 def test_no_command_echoes_a_password(typed):
     echoes = set()

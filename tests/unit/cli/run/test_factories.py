@@ -144,7 +144,6 @@ def options(*entities, **actors):
     return {"name": "foo", "port": 0, "cookie": "monster", **found}, places
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     "name",
     [

@@ -65,7 +65,6 @@ async def client_with(file):
         yield client, reaches
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("damage", DAMAGES)
 @virtual
 async def test_a_client_outlasts_a_damaged_file_and_takes_the_next(
@@ -80,7 +79,6 @@ async def test_a_client_outlasts_a_damaged_file_and_takes_the_next(
     assert caplog.text.count("cookies_not_reloaded") == (damage != "half a cookie")
 
 
-@pytest.mark.long
 @virtual
 async def test_the_former_cookie_lasts_until_a_node_accepts_the_new_one(file):
     async with client_with(file) as (_, reaches):
@@ -90,7 +88,6 @@ async def test_the_former_cookie_lasts_until_a_node_accepts_the_new_one(file):
         assert not await reaches("old")
 
 
-@pytest.mark.long
 @virtual
 async def test_an_unchanged_file_does_not_undo_replace(file):
     async with client_with(file) as (client, reaches):

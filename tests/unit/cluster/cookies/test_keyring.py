@@ -104,7 +104,6 @@ async def test_a_dial_in_progress_switches_to_the_new_cookie():
         assert await a.ping("b") == "pong"
 
 
-@pytest.mark.long
 @virtual
 async def test_replacing_cookies_by_the_same_ones_changes_nothing(caplog):
     caplog.set_level(logging.INFO, "clusterkit")
@@ -134,7 +133,6 @@ async def test_an_invalid_cookie_changes_nothing(none):
         assert node.kernel.cookies == [b"old"]
 
 
-@pytest.mark.long
 @virtual
 async def test_concurrent_changes_are_made_one_after_the_other():
     async with alone(cookie="one") as node, trio.open_nursery() as nursery:

@@ -76,7 +76,6 @@ def test_a_node_that_announces_itself_comes_before_retries(candidates):
     assert candidates.next(1.0) is candidate
 
 
-@pytest.mark.long
 def test_the_queues_are_bounded(candidates):
     for i in range(3 * MAX_FOUND):
         candidate = candidates.add(NodeInfo(f"n{i}", "h", 1), "list", 0.0)

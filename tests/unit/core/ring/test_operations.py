@@ -125,7 +125,6 @@ def test_minsert_refuses_a_name_with_two_addresses():
         play.a.minsert(["b@host:1", "b@host:2"])
 
 
-@pytest.mark.long
 def test_insert_into_a_full_ring_is_refused():
     play = Playbook("a")
     play.a.minsert([f"n{i}@host:{i + 1}" for i in range(MAX_NAMES - 1)])
@@ -134,7 +133,6 @@ def test_insert_into_a_full_ring_is_refused():
     assert len(play.a.members) == MAX_NAMES
 
 
-@pytest.mark.long
 def test_merge_with_too_many_names_is_dropped():
     play = Playbook("ab").ring("a", "b")
     play.b.minsert([f"n{i}@host:{i + 1}" for i in range(MAX_NAMES - 2)])

@@ -117,7 +117,6 @@ def test_contexts_are_not_reloaded():
 CAS = ("ours", "theirs")
 
 
-@pytest.mark.long
 def test_a_ca_can_be_replaced_node_by_node_without_an_outage(tmp_path):
     """Install both CAs, then the new certificates, then the new CA alone."""
     nodes = {name: Folder(tmp_path, name) for name in "ab"}

@@ -97,7 +97,6 @@ FORMS = {
 }
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("form", FORMS)
 def test_certificate_key_and_every_ca_are_read_however_they_were_saved(form, tmp_path):
     ours, theirs = files("foo"), files("foo", "theirs")
@@ -186,7 +185,6 @@ def test_a_certificate_of_another_ca_is_refused():
     assert "--tls-ca" in text
 
 
-@pytest.mark.long
 def test_a_self_signed_certificate_is_refused_unless_it_is_the_ca(tmp_path):
     key, certificate = tmp_path / "self.key", tmp_path / "self.pem"
     line = f"req -x509 -newkey rsa:2048 -nodes -keyout {key} -out {certificate}"
@@ -230,7 +228,6 @@ def one_role(use, folder):
     return Tls(certificate=certificate, key=key, ca=ca)
 
 
-@pytest.mark.long
 def test_with_hostnames_the_certificate_must_name_the_node_s_host():
     tls = files("foo", hosts=("foo.example",), hostnames=True)
     assert load(tls, "foo.example").own

@@ -76,7 +76,6 @@ async def test_calls_are_made_64_at_a_time():
         assert result["per_second"] == pytest.approx(64 / (2 * DELAY), rel=0.1)
 
 
-@pytest.mark.long
 @virtual
 async def test_bytes_per_second_count_the_payload_of_large_calls():
     async with bench() as (_, _, client):
@@ -110,7 +109,6 @@ async def test_casts_are_counted_by_the_target(monkeypatch):
         assert b.statistics().dropped == {}
 
 
-@pytest.mark.long
 @virtual
 async def test_a_part_ends_after_its_most_messages(monkeypatch):
     monkeypatch.setattr("clusterkit.node.commands.bench.MAX_MESSAGES", 200)
@@ -157,7 +155,6 @@ async def test_a_node_runs_a_bench_for_one_tool_at_a_time():
         assert (await measure(other, "calls", 1.0))["count"] > 0
 
 
-@pytest.mark.long
 @virtual
 async def test_two_nodes_cannot_measure_a_third_one_at_once():
     async with bench() as (a, b, client):
@@ -174,7 +171,6 @@ async def test_two_nodes_cannot_measure_a_third_one_at_once():
                 assert (await measure(other, "calls", 1.0))["count"] > 0
 
 
-@pytest.mark.long
 @virtual
 async def test_a_node_that_runs_a_bench_is_no_target():
     async with bench() as (a, b, client), tool(a.network, "other", at="b") as other:
@@ -213,7 +209,6 @@ async def third(a, b, *, task_status):
             await trio.sleep(0.5)
 
 
-@pytest.mark.long
 @virtual
 async def test_both_nodes_are_free_at_once_after_the_last_part(monkeypatch):
     monkeypatch.setattr("clusterkit.node.commands.bench.MAX_MESSAGES", 100)
@@ -223,7 +218,6 @@ async def test_both_nodes_are_free_at_once_after_the_last_part(monkeypatch):
         assert (await measure(other, "round_trip"))["count"] > 0
 
 
-@pytest.mark.long
 @virtual
 async def test_both_nodes_stay_reserved_between_the_parts(monkeypatch):
     monkeypatch.setattr("clusterkit.node.commands.bench.MAX_MESSAGES", 100)

@@ -86,7 +86,6 @@ def test_a_value_that_contains_itself_is_an_error():
         json_value(value)
 
 
-@pytest.mark.long
 @given(
     st.recursive(
         st.none()

@@ -60,7 +60,6 @@ async def bursting(*, is_cut=False, **config):
 
 
 @Promise("runs at most once, in its sender's order")
-@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("send", "added"),
     [
@@ -161,7 +160,6 @@ async def test_a_choke_stops_the_next_cast():
             await ref.cast(Log.put, 0)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("limit", "most"), [({"outbox_messages": 50}, 50), ({"outbox_bytes": 4400}, 400)]
 )

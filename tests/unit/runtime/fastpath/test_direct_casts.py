@@ -126,7 +126,6 @@ def test_all_casts_of_several_frames_are_handled_at_once(compared):
 @Promise(
     "An accepted cast is begun at most once, in its sender's order, and handled to its end"
 )
-@pytest.mark.long_cases
 @pytest.mark.parametrize("deed", DEEDS)
 @pytest.mark.parametrize("before", [0, 4, 20])
 def test_a_cast_meets_the_actor_as_the_one_before_has_left_it(compared, deed, before):

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import pytest
 import trio
 
 from clusterkit import GenServer, Supervisor, cast
@@ -90,7 +89,6 @@ async def test_a_supervisor_that_is_stopping_is_cut_when_its_own_supervisor_cras
         assert log == ["-leaf", "-mid", "-top", "+leaf", "+mid", "+top"]
 
 
-@pytest.mark.long
 @virtual
 async def test_a_child_that_hangs_from_its_first_message_is_cut():
     class Top(Family):

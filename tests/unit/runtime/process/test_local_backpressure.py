@@ -142,7 +142,6 @@ async def test_casts_to_oneself_pass_a_full_mailbox_in_order(event, policy):
 
 
 @Promise("it arrives far beyond the mailbox's limit and is refused")
-@pytest.mark.long
 @virtual
 async def test_casts_to_oneself_are_bounded():
     class Talking(GenServer):

@@ -88,7 +88,6 @@ async def settled(sender, owner):
     await trio.sleep(3)
 
 
-@pytest.mark.long_cases
 @WHERE
 @SEEDS
 @virtual
@@ -112,7 +111,6 @@ async def test_wait_loses_only_casts_sent_before_the_choke_arrived(where, seed):
 
 
 @Promise("you chose drop_oldest")
-@pytest.mark.long_cases
 @WHERE
 @SEEDS
 @virtual
@@ -141,7 +139,6 @@ async def test_raise_makes_no_cast_wait_and_handles_all_it_accepted(where, seed)
         assert got(owner) == sorted(got(owner))
 
 
-@pytest.mark.long_cases
 @WHERE
 @SEEDS
 @virtual

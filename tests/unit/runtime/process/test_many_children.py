@@ -33,7 +33,6 @@ def counted_lines():
         sys.settrace(before)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("case", CASES, ids=str)
 def test_a_start_a_restart_and_a_stop(case):
     with counted_lines() as lines:

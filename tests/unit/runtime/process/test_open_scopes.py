@@ -147,7 +147,6 @@ async def test_a_failed_task_of_the_client_is_a_crash(sim, cls, waits):
     assert story == ["opened", "closed", "ConnectionError", "opened"]
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("first", ["client", "handler"])
 @pytest.mark.parametrize("closes", [True, False])
 @pytest.mark.parametrize("cls", [Plain, Keyed])

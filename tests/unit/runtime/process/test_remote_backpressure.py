@@ -20,7 +20,6 @@ from tests.waiting import until
 
 
 @Promise("By default, a slow actor slows its senders")
-@pytest.mark.long
 @virtual
 async def test_a_paused_actor_chokes_its_senders_and_loses_no_cast():
     async with pair(actors={"sink": Sink}) as (a, b):
@@ -44,7 +43,6 @@ async def test_a_paused_actor_chokes_its_senders_and_loses_no_cast():
 
 
 @Promise("By default, a slow actor slows its senders")
-@pytest.mark.long
 @virtual
 async def test_senders_of_the_smallest_casts_are_choked_in_time():
     class S(GenServer):

@@ -66,7 +66,6 @@ def in_order(layout):
     return names
 
 
-LONG = pytest.mark.long
 FLAT = writers(200)
 NESTED = {"old": writers(70, "a"), "mid": {"low": writers(70, "b"), **writers(60)}}
 SMALL = {"db": 0.1, "mid": {"writer": 0.1, "web": 0.1, "api": 0.1}, "last": 0.1}
@@ -147,9 +146,7 @@ async def test_an_actor_that_ends_before_its_turn_holds_up_no_shutdown():
 
 @Promise("ends them before itself")
 @pytest.mark.parametrize("crashes", ["top", "first"])
-@pytest.mark.parametrize(
-    "busy", [None, pytest.param("w100", marks=LONG), pytest.param("mid", marks=LONG)]
-)
+@pytest.mark.parametrize("busy", [None, "w100", "mid"])
 @virtual
 async def test_all_children_finish_before_a_restart(crashes, busy):
     ended, layout = [], {"first": 0.1, "slow": 3, "mid": writers(120)}
@@ -164,7 +161,6 @@ async def test_all_children_finish_before_a_restart(crashes, busy):
 
 
 @Promise("ends them before itself")
-@LONG
 @virtual
 async def test_a_stop_waits_for_all_children():
     ended = []

@@ -23,7 +23,6 @@ class Maker(GenServer):
         return object()
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("handler", [Maker.plain, Maker.serial, Maker.beside])
 @pytest.mark.parametrize("is_local", [False, True])
 @virtual

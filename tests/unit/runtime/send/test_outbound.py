@@ -279,7 +279,6 @@ async def test_an_error_with_a_name_too_long_to_send_still_fails_the_call():
         assert await a.call("_node@b", "ping") == "pong"
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("size", [1, 100_000])
 @pytest.mark.parametrize("there", ["a", "b"])
 @virtual

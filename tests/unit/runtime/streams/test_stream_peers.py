@@ -171,7 +171,6 @@ async def test_a_third_node_cannot_send_to_a_stream_of_others():
             assert await anext(s) == 2
 
 
-@pytest.mark.long
 @virtual
 async def test_inbound_calls_limits_the_number_of_streams():
     async with pair(actors={"files": Files}, config={"inbound_calls": 100}) as nodes:
@@ -190,7 +189,6 @@ async def test_inbound_calls_limits_the_number_of_streams():
         assert await b.call("files", "ping") == "pong"
 
 
-@pytest.mark.long
 @virtual
 async def test_with_many_streams_the_windows_are_smaller():
     async with files_there() as nodes:
@@ -309,7 +307,6 @@ async def test_additional_fields_of_a_request_are_ignored():
         assert server_of(nodes).log == ["wait begins"]
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize("window", [0, -5, 2**64 - 1])
 @virtual
 async def test_any_window_and_any_idle_timeout_are_accepted(window):
@@ -381,7 +378,6 @@ ENDS = {
 }
 
 
-@pytest.mark.long_cases
 @pytest.mark.parametrize(("code", "details", "error"), ENDS.values(), ids=ENDS)
 @virtual
 async def test_an_end_with_any_error_fails_the_stream_without_a_crash(

@@ -364,7 +364,6 @@ print(codec.decode(sys.stdin.buffer.read())[0][2])
 """
 
 
-@pytest.mark.long
 def test_only_an_array_that_arrives_imports_numpy():
     body = b"\x91" + encode(np.arange(3))
     command = [sys.executable, "-c", FIRST_ARRAY]

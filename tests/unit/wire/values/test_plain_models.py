@@ -205,7 +205,7 @@ def test_both_ways_agree_on_each_type(ways):
             assert_same(ways, cls.model_construct(x=value))
 
 
-@pytest.mark.parametrize("count", [20, pytest.param(300, marks=pytest.mark.long)])
+@pytest.mark.parametrize("count", [20, 300])
 def test_both_ways_agree_on_random_models(ways, count):
     chance = random.Random(count)
     for _ in range(count):

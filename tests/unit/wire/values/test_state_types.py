@@ -166,9 +166,7 @@ def test_the_law_covers_each_leaf_of_a_state():
     assert LEAVES.keys() <= {annotation for annotation, _ in ALL}
 
 
-@pytest.mark.parametrize(
-    "seed", [0, *(pytest.param(n, marks=pytest.mark.full) for n in (1, 2, 7))]
-)
+@pytest.mark.parametrize("seed", [0, 1, 2, 7])
 def test_what_a_state_holds_arrives_and_loads(seed):
     draw = random.Random(seed)
     for annotation, value in ALL:
@@ -186,7 +184,6 @@ class Count:
     turns: int = 0
 
 
-@pytest.mark.long
 @simulated(seeds=[0])
 async def test_each_way_carries_each_type(sim, caplog):
     caplog.set_level(logging.DEBUG, "clusterkit")
@@ -329,7 +326,6 @@ for line in sys.stdin:
 """
 
 
-@pytest.mark.long
 def test_0_4_0_names_the_class_that_it_lacks(release_without_holds):
     new = [*NEW_KEYS, *({key: 1} for key in NEW_KEYS), deque(), Counter()]
     old = {(key, 1): {key: 1} for key in OLD_KEYS if key is not Tone.LOW}

@@ -1,0 +1,99 @@
+"""The recorded times decide which runs have a case, and no promise drops out of CI."""
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+from tests import durations
+from tests.selection import FULL_MS, LONG_MS, RELEASE_CASE_MS, RELEASE_TEST_MS
+
+TOP = Path(__file__).parents[2]
+SLOW = max(FULL_MS, RELEASE_TEST_MS) + 1
+
+SHOW_MARKS = """
+def pytest_collection_finish(session):
+    for item in session.items:
+        marks = filter(item.get_closest_marker, ["long", "full", "release"])
+        print("case", item.name, *marks)
+"""
+
+TESTS = """
+import pytest
+from tests.promises import Promise
+
+ID = "call-at-most-once"
+
+@pytest.mark.parametrize("case", ["a", "b", "c", "new"])
+def test_cases(case): pass
+
+def test_slow(): pass
+
+def test_new(): pass
+
+@Promise(ID)
+@pytest.mark.parametrize("case", ["sqlite", "postgres-1", "postgres-2"])
+def test_promise(case): pass
+
+def test_block():
+    with Promise(ID): pass
+"""
+
+
+def run(top, files, recorded, *options):
+    (top / "tests").mkdir()
+    (top / "pytest.ini").touch()
+    for name, text in files.items():
+        (top / name).write_text(text)
+    durations.save(top, recorded)
+    plugins = ["-p", "tests.durations", "-p", "tests.selection"]
+    variables = {"PYTHONPATH": str(TOP), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    return subprocess.run(
+        [sys.executable, "-m", "pytest", "-q", *plugins, *options],
+        cwd=top,
+        env=os.environ | variables,
+        stdout=subprocess.PIPE,
+        text=True,
+        check=False,
+    ).stdout.splitlines()
+
+
+def test_the_marks_follow_from_the_times(tmp_path):
+    files = {"conftest.py": SHOW_MARKS, "test_a.py": TESTS}
+    files["test_b.py"] = "def test_alone(): pass"
+    times = {
+        "test_cases": {"a": LONG_MS, "b": LONG_MS + 1, "c": RELEASE_CASE_MS + 1},
+        "test_slow": {"": SLOW},
+        "test_promise": {
+            "gone": 1,
+            "sqlite": SLOW,
+            "postgres-1": 3 * SLOW,
+            "postgres-2": 2 * SLOW,
+        },
+        "test_block": {"": SLOW},
+    }
+    recorded = {"test_a.py": times, "test_b.py": {"test_alone": {"": LONG_MS + 1}}}
+    lines = run(tmp_path, files, recorded, "--collect-only")
+    assert [line[5:] for line in lines if line.startswith("case ")] == [
+        "test_cases[a]",
+        "test_cases[b] long",
+        "test_cases[c] long release",
+        "test_cases[new] long",
+        "test_slow long full release",
+        "test_new",
+        "test_promise[sqlite] long full",
+        "test_promise[postgres-1] long full release",
+        "test_promise[postgres-2] long full",
+        "test_block long full",
+        "test_alone",
+    ]
+
+
+def test_a_run_records_only_the_cases_that_pass(tmp_path):
+    text = "def test_passes(): pass\ndef test_fails(): 1 / 0\ndef test_other(): pass"
+    old = {f"test_{name}": {"": -1} for name in ("passes", "fails", "other", "gone")}
+    options = ["--record-durations", "-k", "not other"]
+    run(tmp_path, {"test_a.py": text}, {"test_a.py": old}, *options)
+    new = durations.load(tmp_path)["test_a.py"]
+    assert new.pop("test_passes")[""] >= 0
+    assert new == {"test_fails": {"": -1}, "test_other": {"": -1}}
