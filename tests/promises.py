@@ -1,8 +1,8 @@
-"""The promises of `docs/promises.md`, as tests quote them.
+"""The promises of `docs/promises.md`, which tests name by their ids.
 
 A written test shows a promise at its edge, and has `@Promise(…)` as its first decorator.
 
-A world of random faults quotes a promise at each check. `bin/explore` plays new seeds, which
+A world of random faults names a promise at each check. `bin/explore` plays new seeds, which
 may fail only for a broken promise. So it turns `STRICT` off. The other runs have fixed seeds,
 and add the stricter checks.
 
@@ -15,10 +15,11 @@ and add the stricter checks.
 from __future__ import annotations
 
 import os
-from typing import NamedTuple
 
 import pytest
 import trio
+
+from tests.promise_page import page_items
 
 STRICT = os.environ.get("CLUSTERKIT_TEST_ONLY_PROMISES") != "1"
 
@@ -27,18 +28,19 @@ OVERTIME = 0.0 if STRICT else 1200.0
 the longest pause that it allows after a fault."""
 
 
-class Promise(NamedTuple):
-    """A quotation from `docs/promises.md`.
+class Promise:
+    """A promise of `docs/promises.md`, or several that one check guards together.
 
-    As a block, it adds itself to each error. As a decorator, it gives a test the mark `promise`.
+    As a block, it adds the page's words to each error. As a decorator, it gives a test the
+    mark `promise`. Write the ids as literals, since `structure/test_promises.py` looks them up.
     """
 
-    words: str
-    """A part of one promise, without markup. Write it as a literal, since
-    `structure/test_promises.py` looks it up."""
+    def __init__(self, first, *more):
+        self.ids = first, *more
 
     def __str__(self):
-        return f'docs/promises.md promises: "{self.words}"'
+        words = " ".join(page_items()[one].words for one in self.ids)
+        return f'docs/promises.md promises ({", ".join(self.ids)}): "{words}"'
 
     def __call__(self, test):
         return pytest.mark.promise(self)(test)

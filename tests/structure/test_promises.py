@@ -1,37 +1,46 @@
-"""Each sentence of the page of promises has a written test, and each promise a break."""
+"""Each promise on the page of promises has a written test.
+
+A promise and those indented under it form a *group*. Each group has a break, and each group
+about the store has a test on PostgreSQL.
+"""
 
 import re
 
 import pytest
 
 from tests import promises
+from tests.promise_page import Item, items_of, page_items
 from tests.promises import STRICTER, Promise, Stricter, judge
 from tests.structure.breaks.table import FILES, breaks_in
-from tests.structure.quotations import (
-    SENTENCES,
-    quotations,
-    sentences_of,
-    sentences_with,
-    written_tests,
-)
+from tests.structure.quotations import quotations, written_tests
 
-ONCE = Promise("A call to a plain actor or entity runs at most once")
+ONCE = Promise("call-at-most-once")
 KINDS = {"twice": [ONCE], "slow": STRICTER}
 
 BREAKS = [one for path in FILES for one in breaks_in(path)]
 
-ABOUT_THE_STORE = re.compile(
-    "Durable entities|Posts and reminders|Tasks and sagas|Limits|Locks and jobs"
-    "|What save has|A durable entity's snapshots|Stored data|Neighbouring releases"
-)
-"""Headings, and the first words of promises under other headings."""
+ABOUT_THE_STORE = {
+    "Durable entities",
+    "Posts and reminders",
+    "Tasks and sagas",
+    "Limits",
+    "Locks and jobs",
+    "save-is-never-lost",
+    "stale-save-refused",
+    "feed-shows-only-committed",
+    "arguments-keep-parameters",
+    "old-data-opens",
+    "neighbouring-releases-cooperate",
+}
+"""Headings, and the ids of promises under other headings."""
 
 ON_POSTGRES = re.compile(r"store_url|postgres|pgbouncer")
 """The first letters of the fixtures that give a test a real server."""
 
 
-def promises_with(words):
-    return {sentence.promise for sentence in sentences_with(words)}
+def groups_of(ids):
+    """Return the groups of these promises, each as the id of its first promise."""
+    return {item.parent or one for one, item in page_items().items() if one in ids}
 
 
 def assert_none(advice, found):
@@ -40,37 +49,33 @@ def assert_none(advice, found):
 
 
 def test_each_quotation_is_part_of_one_promise():
-    quoted = [(one.path, one.words) for one in quotations()]
-    quoted += [(one.name, one.promise) for one in BREAKS]
-    stale = [f"{at}: {words}" for at, words in quoted if len(promises_with(words)) != 1]
-    assert_none("quote the new words, or correct the check:", stale)
+    named = [(one.path, one.promise) for one in quotations()]
+    named += [(one.name, one.promise) for one in BREAKS]
+    unknown = [f"{at}: {one}" for at, one in named if one not in page_items()]
+    assert_none("docs/promises.md has no promise with these ids:", unknown)
 
 
 def test_each_sentence_has_a_written_test():
-    assert len(SENTENCES) > 100
-    unquoted = [one for one in SENTENCES if not written_tests({one})]
+    assert len(page_items()) > 100
+    unquoted = [one for one in page_items() if not written_tests(one)]
     assert_none("put @Promise(…) above a test that shows each at its edge:", unquoted)
 
 
 def test_each_promise_about_the_store_has_a_written_test_on_postgres():
-    wanted = {
-        one.promise
-        for one in SENTENCES
-        if ABOUT_THE_STORE.fullmatch(one.heading) or ABOUT_THE_STORE.match(one.promise)
-    }
+    items = page_items()
+    assert not ABOUT_THE_STORE - {*items, *(item.heading for item in items.values())}
+    wanted = {one for one in items if {one, items[one].heading} & ABOUT_THE_STORE}
     tested = {
-        promise
+        one.promise
         for one in quotations()
         if one.test and any(ON_POSTGRES.match(it.arg) for it in one.test.args.args)
-        for promise in promises_with(one.words)
     }
-    assert len(wanted) > 20
-    assert_none("quote each in a test that takes `store_url`:", wanted - tested)
+    untested = groups_of(wanted) - groups_of(tested)
+    assert_none("name each above a test that takes `store_url`:", untested)
 
 
 def test_each_promise_has_a_break():
-    broken = {promise for one in BREAKS for promise in promises_with(one.promise)}
-    spared = {one.promise for one in SENTENCES} - broken
+    spared = groups_of(page_items()) - groups_of({one.promise for one in BREAKS})
     assert_none("add a break for each to tests/structure/breaks:", spared)
 
 
@@ -82,14 +87,25 @@ def test_each_break_still_fits_the_package(path):
 
 
 def test_other_words_and_what_is_not_promised_are_no_promise():
-    assert promises_with(ONCE.words)
-    assert not promises_with("A call runs twice")
-    page = "Text.\n## H\n- **A** [b](c.md):\n  1. `d`.\n- E is `x.y=1`. F.\n"
-    page += "\n## Not promised\n\n- G.\n"
-    assert list(map(str, sentences_of(page))) == ["A b: 1. d.", "E is x.y=1.", "F."]
+    page = 'Text.\n## H\n- <a id="a"></a>**A** [b](c.md):\n  1. `d`.\n'
+    page += '  - <a id="e-f"></a>E. F.\n\n### I\n\nText.\n\n- <a id="j"></a>J.\n'
+    page += '\n## Not promised\n\n- <a id="g"></a>G.\n'
+    assert items_of(page) == {
+        "a": Item("H", None, "A b: 1. d."),
+        "e-f": Item("H", "a", "E. F."),
+        "j": Item("H", None, "J."),
+    }
+
+
+@pytest.mark.parametrize("item", ["- B.", "  - B.", '- <a id="a"></a>B.'])
+def test_a_promise_needs_an_id_of_its_own(item):
+    with pytest.raises(ValueError, match="needs an id of its own"):
+        items_of(f'\n## H\n- <a id="a"></a>A.\n{item}\n\n## Not promised\n')
 
 
 def test_a_failure_quotes_its_promise():
+    both = Promise("call-at-most-once", "post-once")
+    assert all(page_items()[one].words in str(both) for one in both.ids)
     with pytest.raises(AssertionError, match=re.escape(str(ONCE))), ONCE:
         raise AssertionError
     with pytest.raises(AssertionError, match=re.escape(f"twice: call 7\n{ONCE}")):

@@ -1,4 +1,4 @@
-"""Plants each break in a copy of the checkout, and runs the written tests that quote its sentence."""
+"""Plants each break in a copy of the checkout, and runs the written tests of its promise."""
 
 import argparse
 import os
@@ -10,7 +10,7 @@ from pathlib import Path
 
 from tests.structure.breaks.table import FILES, breaks_in
 from tests.structure.mutation.trials import planted, run
-from tests.structure.quotations import TOP, sentences_with, written_tests
+from tests.structure.quotations import TOP, written_tests
 
 SECONDS = 120
 """For one test, as in other runs, and of CPU time for one break."""
@@ -21,7 +21,7 @@ def main():
     parser.add_argument(
         "patterns",
         nargs="*",
-        help="the name of a table, or a regular expression for a break's name or promise",
+        help="the name of a table, or a regular expression for a break's name or its promise's id",
     )
     chosen = choose(parser.parse_args().patterns)
     if not chosen:
@@ -64,12 +64,12 @@ def enter_copy(copy):
 
 def catcher_of(one):
     """Return the test that fails with the break, or None; print the verdict."""
-    tests = [quoted.test_id for quoted in written_tests(sentences_with(one.promise))]
+    tests = [quoted.test_id for quoted in written_tests(one.promise)]
     failure = None
     if tests:
         with planted(Path("clusterkit", one.file), one.source(Path.cwd())):
             failure = run(list(dict.fromkeys(tests)), SECONDS, SECONDS)
-    _, reason = failure or (None, f"the {len(set(tests))} tests of its sentence pass")
+    _, reason = failure or (None, f"the {len(set(tests))} tests of its promise pass")
     failed = re.match(r"FAILED (\S+?::\w+)", reason)
     print(f"{'caught' if failed else 'MISSED'}: {one.name}\n    {reason}", flush=True)  # noqa: T201
     return failed and failed[1]

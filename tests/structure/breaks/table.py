@@ -4,7 +4,7 @@ Each file `*.toml` here has the breaks for some headings of `docs/promises.md`:
 
     [[break]]
     name = "a key lasts one hour"
-    promise = "for one entity and at least 24 hours"  # a quotation
+    promise = "idempotency-key-once"  # its id on that page
     file = "durable/answers/pruning.py"
     old = "KEEP = 24 * HOUR"  # stands once in that file
     new = "KEEP = HOUR"
