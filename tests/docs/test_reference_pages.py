@@ -22,7 +22,7 @@ API = pages.FOLDER / "api.md"
 BOTH = [API, pages.FOLDER / "api-more.md"]
 
 
-@Promise("Documented names, arguments and settings keep their meaning")
+@Promise("api-keeps-meaning")
 @pytest.mark.parametrize("file", pages.PAGES)
 def test_the_committed_page_is_what_the_code_says(file):
     assert (pages.FOLDER / file).read_text() == pages.PAGES[file](), (

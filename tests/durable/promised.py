@@ -5,65 +5,39 @@ The audits describe their kinds. See `tests/promises.py` for the stricter checks
 
 from tests.promises import STRICTER, Promise
 
-CALL = Promise("A durable call takes effect once")
-REPEATED = Promise("clusterkit repeats it until its deadline")
-KEY = Promise("An idempotency key takes effect once")
-POST = Promise("A post takes effect once, or is set aside for an operator")
-REMINDER = Promise("A durable entity's reminder takes effect once when due")
-HOOK = Promise("A durable task's hook and each run.update take effect once")
-LOG = Promise("A log has each committed append once, in order")
-READ = Promise("A read sees every turn answered before it began")
-COMMITTED = Promise("An answer means the turn is committed")
-MESSAGE_ID = Promise(
-    "message_id is the same in each run of one message, step, update or hook, and no other message, step, update or hook has that id"
-)
-STARTS_AGAIN = Promise(
-    "A durable task starts after the commit, and again after a crash or a move"
-)
-ATTEMPTS = Promise(
-    "Only crashes and lost hosts use up attempts; it gives up after the last"
-)
-STEP = Promise(
-    "A stored step never runs again under its name. Each time the task starts again, it gets the step's stored result or failure"
-)
-RACE = Promise("races and run.timeout take the same path")
-STUCK = Promise(
-    "A bug between steps makes a saga stuck, and so does a replay that diverges from the stored steps. A stuck saga keeps its steps, is listed, and goes on after a fix"
-)
-LIMIT = Promise("A Limit caps tries and undos across all hosts of a store")
-FAIR = Promise(
-    "The keys of a limit take turns, and the steps of one key are served first in, first out"
-)
-PAUSED = Promise(
-    "Once the pause of a limit or key commits, its steps get no slot until the resume"
-)
-STOPS = Promise(
-    "If you cancel a task or delete its entity, the task's turns and steps stop"
-)
-REMOVED = Promise("What trim or delete removes leaves the store within minutes")
-CONFIRMED = Promise("committed() waits until the store confirms the earlier turns")
-IN_ORDER = Promise(
-    "Posts from one sender to one receiver keep their order, except those set aside"
-)
-PARKING = Promise(
-    "Parking, which takes a waiting saga out of memory, changes no outcome"
-)
-FACT = Promise("a post that was sent before the deadline wins")
-PARENT = Promise("A parent's end cancels its open children")
-RESULT = Promise(
-    "A child or posted task starts once, and each waiting caller gets its result"
-)
-KEEPS_WORKING = Promise(
-    "Documented names, arguments and settings keep their meaning, even deprecated ones"
-)
+CALL = Promise("durable-call-once")
+REPEATED = Promise("durable-call-retried")
+KEY = Promise("idempotency-key-once")
+POST = Promise("post-once")
+REMINDER = Promise("reminder-takes-effect")
+HOOK = Promise("hook-and-update-once")
+LOG = Promise("log-append-once")
+READ = Promise("read-is-current")
+COMMITTED = Promise("answer-means-committed")
+MESSAGE_ID = Promise("message-id-is-stable")
+STARTS_AGAIN = Promise("durable-task-restarts")
+ATTEMPTS = Promise("only-crashes-use-attempts")
+STEP = Promise("stored-step-never-reruns", "replay-takes-same-path")
+RACE = Promise("replay-takes-same-path")
+STUCK = Promise("bug-makes-saga-stuck", "stuck-saga-resumes")
+LIMIT = Promise("limit-caps-all-hosts")
+FAIR = Promise("limit-is-fair")
+PAUSED = Promise("pause-stops-slots")
+STOPS = Promise("cancel-stops-task")
+REMOVED = Promise("removed-data-leaves-store")
+CONFIRMED = Promise("committed-waits")
+IN_ORDER = Promise("posts-in-order")
+PARKING = Promise("parking-changes-nothing")
+FACT = Promise("post-beats-deadline")
+PARENT = Promise("parent-cancels-children")
+RESULT = Promise("child-starts-once")
+KEEPS_WORKING = Promise("api-keeps-meaning")
 
 SPIKES = {
     "counted": [CALL, POST, HOOK],
-    "refused": [Promise('A call refused as "not run" is safe to repeat')],
-    "recovers": [
-        Promise("An overloaded actor or host keeps answering at its capacity")
-    ],
-    "room": [Promise("On a full host, durable tasks wait for a place")],
+    "refused": [Promise("not-run-is-retryable")],
+    "recovers": [Promise("answers-at-capacity")],
+    "room": [Promise("tasks-wait-on-full-host")],
     "goodput": STRICTER,
     "reruns": STRICTER,
     "deaths": STRICTER,
@@ -76,10 +50,8 @@ BANK = SPIKES | {
         CALL,
         KEY,
         POST,
-        Promise(
-            'A call changes nothing if it raises Rejected, has the outcome "not sent", or crashes its handler'
-        ),
-        Promise('After the outcome "unknown" it takes effect once or never'),
+        Promise("failed-call-changes-nothing"),
+        Promise("unknown-once-or-never"),
     ],
     "posts": [POST],
     "order": [IN_ORDER],
@@ -121,13 +93,9 @@ WORKSHOPS = (
     }
 )
 
-WAITS = Promise(
-    "A sure bug or a dead host does not give up, reorder or compensate stored work, except in tasks without @saga, and in sagas that set attempts"
-)
-HELD = Promise("Work that kills hosts is held, and goes on after a timely rollback")
-FAILS_ON = Promise(
-    "A failing step is retried until Rejected, or until errors in fails_on (by default, all but sure bugs) use up its tries"
-)
+WAITS = Promise("stored-work-survives")
+HELD = Promise("host-killing-work-held")
+FAILS_ON = Promise("step-is-retried")
 
 RELEASES = SPIKES | {
     "progress": [
@@ -146,7 +114,7 @@ RELEASES = SPIKES | {
     "given-up": [WAITS, ATTEMPTS],
     "gives-up": [ATTEMPTS],
     "kills": [HELD],
-    "freezes": [HELD, Promise("Work that keeps failing pauses")],
+    "freezes": [HELD, Promise("failing-work-backs-off")],
     "neighbours": STRICTER,
     "money": [
         MESSAGE_ID,
@@ -157,9 +125,7 @@ RELEASES = SPIKES | {
     "outcome": [KEEPS_WORKING],
     "paths": [RACE],
     "line": [
-        Promise(
-            "With queue=True, a further run waits for the earlier ones, and they start in order"
-        ),
+        Promise("queued-runs-in-order"),
         IN_ORDER,
     ],
     "result": [RESULT],
@@ -167,9 +133,9 @@ RELEASES = SPIKES | {
 }
 
 BATCHES = SPIKES | {
-    "agree": [Promise("In a durable turn, a pause or resume commits with the state")],
+    "agree": [Promise("pause-commits-with-state")],
     "paused": [PAUSED],
-    "priority": [Promise("A free slot goes to the highest priority that may run")],
+    "priority": [Promise("highest-priority-first")],
     "line": [*RELEASES["line"], HOOK],
     "secret": STRICTER,
     "retry": STRICTER,

@@ -64,11 +64,8 @@ async def counts(node):
     return found
 
 
-@Promise(
-    "An answer means the turn is committed: its state, logs, posts, reminders and tasks together"
-)
-@Promise("A call changes nothing if it raises Rejected")
-@Promise("or crashes its handler")
+@Promise("answer-means-committed")
+@Promise("failed-call-changes-nothing")
 async def test_only_a_turn_that_returns_stores_its_parts(store_url):
     async with busy_host(store_url) as node:
         for end, error in ("reject", Rejected), ("crash", RemoteFault):
@@ -80,7 +77,7 @@ async def test_only_a_turn_that_returns_stores_its_parts(store_url):
         assert await counts(node) == (1, 1, 1, 1, 1)
 
 
-@Promise("its state, logs, posts, reminders and tasks together")
+@Promise("answer-means-committed")
 async def test_a_part_that_the_store_refuses_leaves_no_other_and_no_answer(store_url):
     if store_url.startswith("postgres"):
         refuse = (
@@ -105,9 +102,7 @@ async def test_a_part_that_the_store_refuses_leaves_no_other_and_no_answer(store
             assert await counts(node) == (0, 0, 0, 0, 0), table
 
 
-@Promise(
-    "A read sees every turn answered before it began, even in a partition. committed() waits until the store confirms the earlier turns"
-)
+@Promise("read-is-current", "committed-waits")
 async def test_hosts_that_do_not_reach_each_other_read_each_others_turns(store_url):
     confirmed = []
 

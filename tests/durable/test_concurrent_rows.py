@@ -29,7 +29,7 @@ async def overtaken(postgres, database, change, work):
             other.commit()
 
 
-@Promise("A post takes effect once")
+@Promise("post-once")
 async def test_a_post_that_is_updated_meanwhile_is_taken(postgres, postgres_url):
     async with opened(postgres_url) as (tables, database):
         await commit(tables, "a", rows=POST)
@@ -70,7 +70,7 @@ async def test_posts_are_taken_by_the_index_among_dead_rows(postgres, postgres_u
         assert "Seq Scan" not in plan
 
 
-@Promise("A durable entity's reminder takes effect once")
+@Promise("reminder-takes-effect")
 @pytest.mark.parametrize("cleared", [False, True])
 async def test_a_reminder_that_is_claimed_meanwhile_ends(
     postgres, postgres_url, cleared
@@ -84,7 +84,7 @@ async def test_a_reminder_that_is_claimed_meanwhile_ends(
         assert await database.read("select name from ck_reminder") == []
 
 
-@Promise("A durable entity's reminder takes effect once")
+@Promise("reminder-takes-effect")
 @pytest.mark.parametrize(
     "change",
     [partial(renewed, DAILY), partial(postponed, DAILY, 1, 5.0)],

@@ -195,7 +195,7 @@ async def test_watchers_get_a_snapshot_of_the_deleted_state(sim):
             assert (await anext(found)).value == []
 
 
-@Promise("A post takes effect once")
+@Promise("post-once")
 @pytest.mark.parametrize("latency", [0, 0.05])
 @simulated(seeds=range(3))
 async def test_own_posts_end_wherever_they_are_when_the_key_is_deleted(sim, latency):
@@ -219,7 +219,7 @@ def store(request, tmp_path):
     return request.getfixturevalue("postgres_url")
 
 
-@Promise("A post takes effect once")
+@Promise("post-once")
 async def test_a_deletion_removes_own_and_set_aside_posts_and_no_others(store, caplog):
     cls = member_with(seen=(seen := []))
     options = {"port": 0, "cookie": "x", "entities": [cls], "store": store}
@@ -251,7 +251,7 @@ async def test_a_deletion_removes_own_and_set_aside_posts_and_no_others(store, c
     assert not seen
 
 
-@Promise("A post takes effect once")
+@Promise("post-once")
 @once
 async def test_posts_that_wait_for_another_try_end_only_if_they_are_its_own(sim):
     cls = member_with(seen=(seen := []))
@@ -278,7 +278,7 @@ async def test_a_second_deletion_leaves_nothing_of_init(sim):
         assert rows(sim) == [0, 0, 0, 0]
 
 
-@Promise("A post takes effect once")
+@Promise("post-once")
 @once
 async def test_a_post_arrives_although_init_deletes_the_new_key(sim):
     class Tidy(member_with(), kind="member"):

@@ -54,7 +54,7 @@ async def slow_host(sim, cls=Diary, **options):
 # Answers
 
 
-@Promise("An answer means the turn is committed")
+@Promise("answer-means-committed")
 @pytest.mark.parametrize("caller", ["a", "b"])
 @once
 async def test_no_shortcut_answers_before_the_commit(sim, caller):
@@ -76,7 +76,7 @@ async def test_each_cast_of_a_burst_is_a_turn(sim):
     assert await plain(b, "read") == stored(sim) == ["0", *texts]
 
 
-@Promise("An answer means the turn is committed")
+@Promise("answer-means-committed")
 @once
 async def test_waiting_turns_share_a_commit_and_keep_their_own_answers(sim, commits):
     node = await slow_host(sim)
@@ -109,7 +109,7 @@ async def test_an_entity_pauses_while_its_gate_is_full(sim, monkeypatch, limit, 
     assert answers == [stored(sim)] * 8
 
 
-@Promise("An answer means the turn is committed")
+@Promise("answer-means-committed")
 @once
 async def test_a_commit_that_the_store_refuses_fails_no_other_key(sim):
     node = await host(sim)
@@ -128,8 +128,8 @@ async def test_a_commit_that_the_store_refuses_fails_no_other_key(sim):
 # Commits that are not confirmed
 
 
-@Promise("An answer means the turn is committed")
-@Promise("A read sees every turn answered before it began")
+@Promise("answer-means-committed")
+@Promise("read-is-current")
 @once
 async def test_a_stale_commit_fails_all_later_turns_and_ends_the_entity(sim):
     node = await slow_host(sim)
@@ -144,8 +144,8 @@ async def test_a_stale_commit_fails_all_later_turns_and_ends_the_entity(sim):
     assert await plain(node, "note", "3") == stored(sim) == ["other", "3"]
 
 
-@Promise("An answer means the turn is committed")
-@Promise('After the outcome "unknown" it takes effect once or never, perhaps later')
+@Promise("answer-means-committed")
+@Promise("unknown-once-or-never")
 @once
 async def test_only_the_turns_of_a_commit_without_an_answer_are_in_doubt(sim):
     node = await slow_host(sim, store_timeout=2)
@@ -157,7 +157,7 @@ async def test_only_the_turns_of_a_commit_without_an_answer_are_in_doubt(sim):
     assert await plain(node, "read") == ["0", "1"]
 
 
-@Promise("An answer means the turn is committed")
+@Promise("answer-means-committed")
 @once
 async def test_a_turn_that_runs_while_a_commit_fails_does_not_count(sim):
     class Slow(Diary):
@@ -185,7 +185,7 @@ async def test_casts_that_are_not_committed_are_counted(sim):
 # The end of a run
 
 
-@Promise("or crashes its handler")
+@Promise("failed-call-changes-nothing")
 @once
 async def test_the_turns_before_a_crash_commit_and_those_after_it_see_them(sim):
     node = await slow_host(sim, call_timeout=10)
@@ -199,7 +199,7 @@ async def test_the_turns_before_a_crash_commit_and_those_after_it_see_them(sim):
     assert isinstance(fault, RemoteFault)
 
 
-@Promise("An answer means the turn is committed")
+@Promise("answer-means-committed")
 @pytest.mark.parametrize("reason", ["shutdown", "moved", "idle", "normal"])
 @once
 async def test_a_run_ends_after_its_commits(sim, reason):
@@ -254,7 +254,7 @@ async def test_only_turns_write_the_row(sim):
     assert [row(sim, key) for key in keys] == rows
 
 
-@Promise("through deploys, outages and up to three crashes")
+@Promise("durable-call-retried")
 @once
 async def test_a_host_that_alone_has_lost_the_store_gives_up_its_keys(sim):
     a = await host(sim)
@@ -268,7 +268,7 @@ async def test_a_host_that_alone_has_lost_the_store_gives_up_its_keys(sim):
 # Reads
 
 
-@Promise("A read sees every turn answered before it began")
+@Promise("read-is-current")
 @pytest.mark.parametrize("event", ["read", "refuse", "crash"])
 @once
 async def test_a_turn_that_changes_nothing_is_checked(sim, event, commits):
@@ -280,7 +280,7 @@ async def test_a_turn_that_changes_nothing_is_checked(sim, event, commits):
     assert len(commits) == 1
 
 
-@Promise("A read sees every turn answered before it began")
+@Promise("read-is-current")
 @once
 async def test_a_cast_that_changes_nothing_ends_a_stale_entity(sim):
     node = await slow_host(sim)
@@ -290,7 +290,7 @@ async def test_a_cast_that_changes_nothing_ends_a_stale_entity(sim):
     assert await plain(node, "read") == ["other"]
 
 
-@Promise("A read sees every turn answered before it began")
+@Promise("read-is-current")
 @once
 async def test_a_check_that_is_under_way_confirms_no_later_read(sim, monkeypatch):
     node, check = await host(sim), Tables.check
@@ -311,7 +311,7 @@ async def test_a_check_that_is_under_way_confirms_no_later_read(sim, monkeypatch
     assert isinstance(second, NotSaved)
 
 
-@Promise("A read sees every turn answered before it began, even in a partition")
+@Promise("read-is-current")
 @once
 async def test_an_entity_answers_nothing_without_the_store(sim):
     node = await host(sim, store_timeout=1)
@@ -390,7 +390,7 @@ async def witnessed(sim, way=""):
     return node, witness.seen
 
 
-@Promise("committed() waits until the store confirms the earlier turns")
+@Promise("committed-waits")
 @pytest.mark.parametrize("way", WAYS)
 @once
 async def test_a_direct_effect_waits_for_the_earlier_commits(sim, way):
@@ -400,7 +400,7 @@ async def test_a_direct_effect_waits_for_the_earlier_commits(sim, way):
     assert seen == [(3, ["0", "1", "2"])]
 
 
-@Promise("committed() waits until the store confirms the earlier turns")
+@Promise("committed-waits")
 @pytest.mark.parametrize("way", WAYS)
 @once
 async def test_nobody_sees_a_value_that_never_counts(sim, way, caplog):

@@ -14,12 +14,12 @@ from tests.durable.kept_stores import (
 from tests.promises import Promise
 
 
-@Promise("Stored data of every release opens")
+@Promise("old-data-opens")
 async def test_a_kept_file_works(sqlite_url):
     await use_kept(shutil.copy(KEPT / "store.db", sqlite_url))
 
 
-@Promise("Stored data of every release opens")
+@Promise("old-data-opens")
 async def test_a_kept_dump_works(postgres):
     postgres.execute("drop schema if exists kept_durable cascade")
     postgres.execute((KEPT / "postgres.sql").read_text(encoding="utf-8"))

@@ -43,12 +43,12 @@ async def use_kept(url):
                 await trio.sleep(0.02)
 
 
-@Promise("Stored data of every release opens")
+@Promise("old-data-opens")
 async def test_a_kept_file_works(sqlite_url):
     await use_kept(shutil.copy(KEPT / "store.db", sqlite_url))
 
 
-@Promise("Stored data of every release opens")
+@Promise("old-data-opens")
 async def test_a_kept_dump_works(postgres):
     postgres.execute("drop schema if exists kept_logs cascade")
     postgres.execute((KEPT / "postgres.sql").read_text(encoding="utf-8"))

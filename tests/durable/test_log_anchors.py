@@ -27,7 +27,7 @@ async def notes(node):
     return [entry.value for entry in await node.entity(Shop, "k").read(Shop.notes)]
 
 
-@Promise("A log has each committed append once, in order")
+@Promise("log-append-once")
 @pytest.mark.parametrize("damage", DAMAGE.values(), ids=DAMAGE)
 async def test_a_living_key_keeps_its_entries(store_url, damage):
     await leave_store(store_url, damage)
@@ -39,7 +39,7 @@ async def test_a_living_key_keeps_its_entries(store_url, damage):
         assert len(await node.store.database().read("select 1 from ck_entity_log")) == 2
 
 
-@Promise("What trim or delete removes leaves the store within minutes")
+@Promise("removed-data-leaves-store")
 @pytest.mark.parametrize("new", [["new"], []], ids=["used again", "unused"])
 @pytest.mark.parametrize(
     "deletion", ["update ck_state set value = null", "delete from ck_state"]
@@ -55,7 +55,7 @@ async def test_a_deletion_that_has_left_the_head_holds(store_url, deletion, new)
         assert await stored_entries(node) == len(new)
 
 
-@Promise("A log has each committed append once, in order")
+@Promise("log-append-once")
 async def test_a_log_that_was_begun_anew_keeps_the_rows_of_both_heads(store_url):
     second = "insert into ck_log values ('shop', 'k', 'notes', 7, 1, 0, 'notes')"
     await leave_store(store_url, LOSE, second)

@@ -32,7 +32,7 @@ def fill(url, ranges, width, size, transaction):
     transaction.execute(RANGES, count=ranges, width=width)
 
 
-@Promise("What trim or delete removes leaves the store within minutes")
+@Promise("removed-data-leaves-store")
 @pytest.mark.parametrize(
     ("ranges", "width", "size"), [(600, 1, 10), (2, 300, 10), (2, 3, 100_000)]
 )
@@ -64,7 +64,7 @@ async def test_a_transaction_is_bounded_in_statements_entries_and_bytes(
         assert await database.read("select id from ck_log_removal") == []
 
 
-@Promise("What trim or delete removes leaves the store within minutes")
+@Promise("removed-data-leaves-store")
 @pytest.mark.parametrize("long_id", [-1, 0], ids=["import", "deletion"])
 async def test_a_long_range_takes_turns_with_later_ones(store_url, long_id):
     long = f"""insert into ck_log_removal values ({long_id}, 0, 'chat', 'k', 'history', 3, 1, 3000)"""
@@ -83,7 +83,7 @@ async def test_a_long_range_takes_turns_with_later_ones(store_url, long_id):
         assert await database.read(left) == []
 
 
-@Promise("What trim or delete removes leaves the store within minutes")
+@Promise("removed-data-leaves-store")
 async def test_a_long_range_without_entries_is_removed(store_url):
     """An import that was given up leaves such a range."""
     async with node_with(store_url) as node:
@@ -94,7 +94,7 @@ async def test_a_long_range_without_entries_is_removed(store_url):
         assert await database.read("select id from ck_log_removal") == []
 
 
-@Promise("What trim or delete removes leaves the store within minutes")
+@Promise("removed-data-leaves-store")
 async def test_only_the_range_of_an_import_waits_for_its_time(store_url):
     """The others get a later time only from a clock that is ahead."""
     ahead = "update ck_log_removal set due = {wall} + 3600000000, id = 5 - 4 * first"
@@ -190,7 +190,7 @@ async def test_a_large_range_has_its_turn_before_later_small_ones(sim):
         assert execute("select first from ck_log_removal order by id") == left
 
 
-@Promise("What trim or delete removes leaves the store within minutes")
+@Promise("removed-data-leaves-store")
 @once
 async def test_the_cleaner_works_a_second_after_a_wake_and_sweeps_every_four_minutes(
     sim, times_of
@@ -205,7 +205,7 @@ async def test_the_cleaner_works_a_second_after_a_wake_and_sweeps_every_four_min
     assert [round(at - began) for at in sweeps] == [240, 480]
 
 
-@Promise("What trim or delete removes leaves the store within minutes")
+@Promise("removed-data-leaves-store")
 @pytest.mark.parametrize(("late", "period"), [(580, 5), (600, 1)])
 @once
 async def test_the_cleaner_takes_a_fifth_of_the_time_until_it_is_ten_minutes_late(
@@ -269,7 +269,7 @@ async def test_a_long_erasure_removes_copies_after_each_ten_seconds(
     assert (done, hidden(sim)) == ([15, 30, 33] if erases else [], 0)
 
 
-@Promise("What trim or delete removes leaves the store within minutes")
+@Promise("removed-data-leaves-store")
 @once
 async def test_the_cleaner_reports_a_failure_and_goes_on(sim, caplog):
     log_cleaner = (await store_with(sim, 1)).log_cleaner()

@@ -116,7 +116,7 @@ async def test_pages_match_a_copy_on_both_engines(store_url):
         await assert_no_garbage(node, ref)
 
 
-@Promise("A log has each committed append once, in order")
+@Promise("log-append-once")
 @once
 async def test_a_read_skips_what_an_unconfirmed_turn_has_trimmed(sim):
     ref = (await host(sim, Journal)).entity(Journal, "k")
@@ -127,7 +127,7 @@ async def test_a_read_skips_what_an_unconfirmed_turn_has_trimmed(sim):
     assert await in_order(*calls) == [None, None]
 
 
-@Promise("A log has each committed append once, in order")
+@Promise("log-append-once")
 @pytest.mark.parametrize(
     "rows", ["true", "kind like 'diary%'", "kind = 'diary/next'", "key like 'k%'"]
 )

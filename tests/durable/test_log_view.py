@@ -42,8 +42,8 @@ def old_host(release_without_sagas):
     )
 
 
-@Promise("Stored data of every release opens")
-@Promise("Neighbouring releases work together")
+@Promise("old-data-opens")
+@Promise("neighbouring-releases-cooperate")
 async def test_a_host_replaces_the_view_and_the_release_goes_on(store_url, old_host):
     old_host(store_url)
     async with node_with(store_url) as node:
@@ -55,7 +55,7 @@ async def test_a_host_replaces_the_view_and_the_release_goes_on(store_url, old_h
                 await trio.sleep(0.02)
         await trio.to_thread.run_sync(old_host, store_url)
         assert not await database.transact(is_outdated)
-        with Promise("Stored data of every release opens"):
+        with Promise("old-data-opens"):
             assert await database.read(LAST) == [(2,), (1,)]
 
 

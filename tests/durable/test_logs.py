@@ -50,9 +50,8 @@ def visible(sim):
     return values(sim, "ck_entity_log")
 
 
-@Promise("A call changes nothing if it raises Rejected")
-@Promise("or crashes its handler")
-@Promise("A log has each committed append once, in order")
+@Promise("failed-call-changes-nothing")
+@Promise("log-append-once")
 @once
 async def test_an_append_commits_with_its_turn_and_stores_the_state(sim):
     _, ref = await started(sim)
@@ -71,7 +70,7 @@ async def test_an_append_commits_with_its_turn_and_stores_the_state(sim):
     assert first.at.tzinfo is UTC
 
 
-@Promise("A log has each committed append once, in order")
+@Promise("log-append-once")
 @once
 async def test_a_read_joins_stored_and_unconfirmed_entries(sim):
     _, ref = await started(sim)
@@ -94,7 +93,7 @@ async def test_a_read_joins_stored_and_unconfirmed_entries(sim):
     assert found[2:] == [[5, 6], [4, 5, 6], [2, 3, 4], [3, 4, 5], [2, 3], [], []]
 
 
-@Promise("A log has each committed append once, in order")
+@Promise("log-append-once")
 @once
 async def test_a_failed_read_repeats_the_turn(sim):
     _, ref = await started(sim)
@@ -109,8 +108,8 @@ async def test_a_failed_read_repeats_the_turn(sim):
     assert found == [(1, "a"), (2, "b")]
 
 
-@Promise("A log has each committed append once, in order")
-@Promise("What trim or delete removes leaves the store within minutes")
+@Promise("log-append-once")
+@Promise("removed-data-leaves-store")
 @once
 async def test_a_trim_hides_at_once_and_keeps_the_numbers(sim):
     _, ref = await started(sim)
@@ -123,8 +122,8 @@ async def test_a_trim_hides_at_once_and_keeps_the_numbers(sim):
     assert await ref.call(Journal.add, "d") == 4
 
 
-@Promise("A log has each committed append once, in order")
-@Promise("What trim or delete removes leaves the store within minutes")
+@Promise("log-append-once")
+@Promise("removed-data-leaves-store")
 @once
 async def test_a_log_begins_again_after_a_deletion(sim):
     _, ref = await started(sim)
@@ -140,7 +139,7 @@ async def test_a_log_begins_again_after_a_deletion(sim):
     assert (stored(sim), visible(sim), values(sim)) == ([], "g", "g")
 
 
-@Promise("What trim or delete removes leaves the store within minutes")
+@Promise("removed-data-leaves-store")
 @pytest.mark.parametrize("cls", [Journal, Plain])
 @pytest.mark.parametrize("way", ["delete", "erase", "store"])
 @once
@@ -165,7 +164,7 @@ async def test_each_deletion_removes_the_entries_also_after_a_crash(
     assert not any(sim.store(STORE).execute(f"select 1 from {t}") for t in tables)
 
 
-@Promise("What trim or delete removes leaves the store within minutes")
+@Promise("removed-data-leaves-store")
 @pytest.mark.parametrize("step", [3, "delete"], ids=["trim", "delete"])
 @once
 async def test_another_host_removes_hidden_entries_within_five_minutes(sim, step):
@@ -183,7 +182,7 @@ async def test_another_host_removes_hidden_entries_within_five_minutes(sim, step
     assert values(sim) == ("c" if step == 3 else "")
 
 
-@Promise("A log has each committed append once, in order")
+@Promise("log-append-once")
 @once
 async def test_what_init_appends_to_a_deleted_key_counts_only_with_a_change(sim):
     class Greeter(Journal, kind="diary"):
@@ -200,7 +199,7 @@ async def test_what_init_appends_to_a_deleted_key_counts_only_with_a_change(sim)
     assert (stored(sim), visible(sim)) == ([], "ha")
 
 
-@Promise("A log has each committed append once, in order")
+@Promise("log-append-once")
 @once
 async def test_init_moves_a_list_into_the_log_and_a_task_appends(sim):
     class Mover(Journal, kind="diary"):
@@ -229,7 +228,7 @@ async def test_init_moves_a_list_into_the_log_and_a_task_appends(sim):
     assert (stored(sim), visible(sim)) == ([], "abct")
 
 
-@Promise("A log has each committed append once, in order")
+@Promise("log-append-once")
 @pytest.mark.parametrize(
     ("handler", "arguments", "text"),
     [
@@ -314,7 +313,7 @@ async def test_a_deletion_counts_no_entries_in_a_store_without_logs(sim):
     assert await node.store.database().transact(partial(discard, "diary", "k")) == 0
 
 
-@Promise("What trim or delete removes leaves the store within minutes")
+@Promise("removed-data-leaves-store")
 @once
 async def test_each_hidden_entry_is_listed_for_removal_once(sim):
     _, ref = await started(sim)
@@ -365,7 +364,7 @@ async def test_a_page_ends_with_the_entry_that_fills_four_mebibytes(sim):
     assert await pages((5, 1), (6, 1), (0, 9), (6, 1)) == [[6], [7]]
 
 
-@Promise("A log has each committed append once, in order")
+@Promise("log-append-once")
 @once
 async def test_a_page_does_not_jump_to_new_entries_over_one_that_the_store_lacks(sim):
     _, ref = await started(sim, Pager)

@@ -25,8 +25,8 @@ class AioJournal(Steps, aio.DurableEntity[Pages], kind="diary"):
     pass
 
 
-@Promise("A log has each committed append once, in order")
-@Promise("What trim or delete removes leaves the store within minutes")
+@Promise("log-append-once")
+@Promise("removed-data-leaves-store")
 async def test_entries_are_read_hidden_and_removed(store_url):
     async with node_with(store_url, entities=[Journal]) as node:
         ref, database = node.entity(Journal, KEY), node.store.database()
@@ -54,8 +54,8 @@ async def test_entries_are_read_hidden_and_removed(store_url):
         assert await database.read("select 1 from ck_log_entry") == []
 
 
-@Promise("A log has each committed append once, in order")
-@Promise("What trim or delete removes leaves the store within minutes")
+@Promise("log-append-once")
+@Promise("removed-data-leaves-store")
 async def test_turns_that_share_a_commit_append_once_and_in_order(store_url):
     async def fill(ref):
         await ref.call(Journal.add, "a")
@@ -79,7 +79,7 @@ async def test_turns_that_share_a_commit_append_once_and_in_order(store_url):
         assert sorted(left) == [("l", 6), ("l", 7)]
 
 
-@Promise("A log has each committed append once, in order")
+@Promise("log-append-once")
 async def test_a_page_has_no_entry_of_another_generation(store_url):
     # Generations are random, so a deleted log may have a lower or a higher one.
     leftover = """insert into ck_log_entry (kind, key, name, generation, number, at, data)

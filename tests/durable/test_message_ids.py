@@ -59,9 +59,7 @@ def desk_with(ids):
     return Desk
 
 
-@Promise(
-    "message_id is the same in each run of one message, step, update or hook, and no other message, step, update or hook has that id"
-)
+@Promise("message-id-is-stable")
 async def test_work_that_another_host_repeats_keeps_an_id_of_its_own(
     store_url, monkeypatch
 ):
@@ -101,7 +99,7 @@ async def test_work_that_another_host_repeats_keeps_an_id_of_its_own(
     assert len(set.union(*distinct)) == 30
 
 
-@Promise("and no other message, step, update or hook has that id")
+@Promise("message-id-is-stable")
 @once
 async def test_work_that_begins_at_the_same_moment_has_different_ids(sim):
     """Unlike a real store's clock, the simulator's stands still during a commit."""

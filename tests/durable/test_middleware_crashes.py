@@ -32,7 +32,7 @@ class Flaky(Middleware):
             raise type("DecodeError", (Exception,), {})("bad token")
 
 
-@Promise("A call changes nothing if it raises Rejected")
+@Promise("failed-call-changes-nothing")
 @once
 async def test_the_caller_gets_a_fault_and_the_key_stays_free(sim):
     a = await sim.start(
@@ -50,7 +50,7 @@ async def test_the_caller_gets_a_fault_and_the_key_stays_free(sim):
     assert await keyed.call(Till.ask, "ann") == 5
 
 
-@Promise("Neighbouring releases work together")
+@Promise("neighbouring-releases-cooperate")
 @once
 async def test_the_rejection_of_an_earlier_host_is_a_fault(sim):
     web, a = await cluster(sim, "a")
@@ -60,7 +60,7 @@ async def test_the_rejection_of_an_earlier_host_is_a_fault(sim):
     assert caught.value.type == "MiddlewareFailed"
 
 
-@Promise("Stored data of every release opens")
+@Promise("old-data-opens")
 @once
 async def test_a_crash_that_an_earlier_release_has_stored_is_a_fault(sim):
     errors = [old_crash()]

@@ -132,7 +132,7 @@ async def test_a_post_and_an_idempotency_key_may_overtake_the_creation(sim):
         assert await order.idempotent("hook").call(Order.pay, 10) == 11
 
 
-@Promise("A failing step is retried")
+@Promise("step-is-retried")
 @once
 async def test_a_step_and_an_update_are_tried_until_the_entity_exists(sim, caplog):
     node = await host(sim, Order)

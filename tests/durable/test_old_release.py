@@ -151,7 +151,7 @@ async def test_old_hosts_raise_the_alert_without_a_call(sim):
     assert alert() == 1
 
 
-@Promise("A call changes nothing if it raises Rejected")
+@Promise("failed-call-changes-nothing")
 @once
 async def test_a_call_in_doubt_does_not_claim_to_have_changed_nothing(sim):
     old, _, _, name = await mid_deploy(sim)

@@ -208,7 +208,7 @@ async def test_a_real_node_undoes_a_crash_while_a_task_keeps_the_instance(sim):
     assert stored(sim) == ["a", "b"]
 
 
-@Promise("A read sees every turn answered before it began")
+@Promise("read-is-current")
 @once
 async def test_it_answers_only_what_the_store_has(sim):
     _, ref = await diary(sim)
@@ -261,7 +261,7 @@ async def test_a_random_default_of_a_stored_state_is_saved_before_it_is_read(sim
     assert (await node.entity(Newer, "k").call(Newer.id)).encode() in row(sim)[1]
 
 
-@Promise("Repeats get the first answer")
+@Promise("repeat-gets-first-answer")
 @once
 async def test_an_idempotency_key_keeps_its_answer(sim):
     _, ref = await diary(sim)

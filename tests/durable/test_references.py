@@ -144,7 +144,7 @@ async def test_a_post_in_a_turn_is_checked_and_seen_by_middleware(sim):
     assert await bob.call(Till.add, 0) == 5
 
 
-@Promise("An answer means the turn is committed")
+@Promise("answer-means-committed")
 @once
 async def test_a_turn_that_does_not_await_its_post_commits_with_it(sim):
     class Hasty(Till):
@@ -176,7 +176,7 @@ async def test_a_turn_cannot_post_to_hosts_with_another_store(sim):
     assert await safe.call(Safe.add, 0) == 1
 
 
-@Promise("A durable call takes effect once")
+@Promise("durable-call-once")
 @once
 async def test_each_run_of_a_node_is_another_caller(sim):
     web, a = await cluster(sim, "a", seeds=["a@a:7022"])
@@ -195,7 +195,7 @@ def test_posts_and_repeats_are_found_without_validation(mark):
     assert not any(map(may_be_post_or_repeat, ([], [7], [[*head][:7]])))
 
 
-@Promise("Neighbouring releases work together")
+@Promise("neighbouring-releases-cooperate")
 def test_a_head_may_grow_but_must_be_valid():
     head = CallHeader("add", bytes(12), 2, 1, 5)
     assert unwrap([7, [*head, "later"]]) == (head, [7])

@@ -24,7 +24,7 @@ async def store(database, kind, key, kept):
     await database.transact(partial(sql.change_all, kind, [request]))
 
 
-@Promise("A durable entity's reminder takes effect once when due")
+@Promise("reminder-takes-effect")
 async def test_one_look_finds_the_first_claim_of_each_kind(url):
     async with opened(url) as (_, database):
         await store(database, "plain", "a", Schedule(7, 0, 1, 0, 7))
@@ -50,8 +50,8 @@ async def test_the_search_after_a_jump_of_the_clock_reads_pages(url, cron):
     assert pages == [["a", "c"], [], ["g"]]
 
 
-@Promise("A durable entity's reminder takes effect once when due")
-@Promise("Work that keeps failing pauses between its tries")
+@Promise("reminder-takes-effect")
+@Promise("failing-work-backs-off")
 @pytest.mark.parametrize("cron", ["", "UTC 0 0 * * *"])
 async def test_a_claim_takes_a_reminder_at_its_time_or_after_its_pause(store_url, cron):
     async with opened(store_url) as (_, database):

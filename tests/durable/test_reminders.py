@@ -93,7 +93,7 @@ class Script:
         return datetime.fromtimestamp(now / 1e6, UTC)
 
 
-@Promise("A durable entity's reminder takes effect once when due")
+@Promise("reminder-takes-effect")
 @once
 async def test_a_reminder_is_on_time_and_never_early(sim):
     alarm = await Script().start(sim)
@@ -107,7 +107,7 @@ async def test_a_reminder_is_on_time_and_never_early(sim):
     assert (await alarm.rung(), alarm.rows()) == (["a"], [])
 
 
-@Promise("A durable entity's reminder takes effect once when due")
+@Promise("reminder-takes-effect")
 @once
 async def test_a_delivery_does_nothing_just_before_the_time_or_again_after_it(sim):
     alarm = await Script().start(sim)
@@ -119,7 +119,7 @@ async def test_a_delivery_does_nothing_just_before_the_time_or_again_after_it(si
         assert await alarm.rung() == rung
 
 
-@Promise("A durable entity's reminder takes effect once")
+@Promise("reminder-takes-effect")
 @once
 async def test_a_crash_around_the_commit_neither_loses_nor_doubles_a_reminder(sim):
     alarm = await Script().start(sim)
@@ -135,7 +135,7 @@ async def test_a_crash_around_the_commit_neither_loses_nor_doubles_a_reminder(si
     assert 6 < len(alarm.runs) < 12  # some crashes came before the commit, some after
 
 
-@Promise("A periodic reminder arrives once for all its missed periods")
+@Promise("missed-reminders-coalesce")
 @pytest.mark.parametrize(("late", "missed"), [(179.5, 2), (180, 3)])
 @pytest.mark.parametrize("every", [60, "* * * * *"])
 @once
@@ -151,7 +151,7 @@ async def test_missed_periods_arrive_as_one(sim, every, late, missed):
     assert arrived == [(timedelta(0), missed), *following]
 
 
-@Promise("A call changes nothing if it raises Rejected")
+@Promise("failed-call-changes-nothing")
 @pytest.mark.parametrize("end", ["reject", "crash"])
 @once
 async def test_an_undone_turn_leaves_the_reminders_alone(sim, end):
@@ -179,7 +179,7 @@ async def test_a_turn_lists_its_own_changes_and_those_of_turns_at_the_gate(sim):
     assert list(await alarm.do("list")) == ["e"]
 
 
-@Promise("An answer means the turn is committed")
+@Promise("answer-means-committed")
 @once
 async def test_the_last_turn_of_a_shared_commit_decides(sim):
     alarm = await Script().start(sim)
@@ -197,7 +197,7 @@ async def test_the_last_turn_of_a_shared_commit_decides(sim):
     assert [row[2] for row in alarm.rows()] == ["b", "d"]
 
 
-@Promise("A durable entity's reminder takes effect once when due")
+@Promise("reminder-takes-effect")
 @pytest.mark.parametrize("times", [{"every": 60}, DAILY])
 @once
 async def test_a_period_alone_does_not_restart_its_reminder(sim, times):
@@ -211,7 +211,7 @@ async def test_a_period_alone_does_not_restart_its_reminder(sim, times):
     assert len(alarm.rows()) == 1
 
 
-@Promise("A durable entity's reminder takes effect once when due")
+@Promise("reminder-takes-effect")
 @once
 async def test_init_does_not_put_off_its_reminder(sim):
     alarm = await Script(init=[("a", {"after": 10, "every": 10})]).start(sim)
@@ -221,8 +221,8 @@ async def test_init_does_not_put_off_its_reminder(sim):
     assert await alarm.rung() == ["a", "a"]
 
 
-@Promise("message_id is the same in each run of one message")
-@Promise("A durable entity's reminder takes effect once")
+@Promise("message-id-is-stable")
+@Promise("reminder-takes-effect")
 @once
 async def test_a_hook_that_fails_is_undone_and_runs_again_with_the_same_id(sim):
     hooks = [[("a", None), "reject"], [("a", {"after": 500}), "crash"], []]
@@ -234,7 +234,7 @@ async def test_a_hook_that_fails_is_undone_and_runs_again_with_the_same_id(sim):
     assert await alarm.rung() == ["a", "a"]
 
 
-@Promise("A durable entity's reminder takes effect once")
+@Promise("reminder-takes-effect")
 @pytest.mark.parametrize(
     ("hook", "rung", "left"),
     [
@@ -254,7 +254,7 @@ async def test_a_hook_decides_what_follows_it(sim, hook, rung, left):
     assert (len(await alarm.rung()), len(alarm.rows())) == (rung, left)
 
 
-@Promise("A durable entity's reminder takes effect once when due")
+@Promise("reminder-takes-effect")
 @once
 async def test_a_cron_line_goes_on_to_its_next_time(sim):
     alarm = await Script().start(sim)
@@ -264,7 +264,7 @@ async def test_a_cron_line_goes_on_to_its_next_time(sim):
     assert (second - first, first.second) == (timedelta(minutes=1), 0)
 
 
-@Promise("A durable entity's reminder takes effect once")
+@Promise("reminder-takes-effect")
 @once
 async def test_a_second_delivery_waits_for_the_commit_of_the_first(sim):
     alarm = await Script().start(sim)
@@ -275,7 +275,7 @@ async def test_a_second_delivery_waits_for_the_commit_of_the_first(sim):
     assert await alarm.rung() == [f"a{n}" for n in range(6)]
 
 
-@Promise("A durable entity's reminder takes effect once when due")
+@Promise("reminder-takes-effect")
 @once
 async def test_an_outage_during_a_read_of_reminders_is_a_pause(sim):
     alarm = await Script().start(sim)
@@ -307,7 +307,7 @@ async def test_bad_arguments_are_refused_as_for_any_entity(sim):
             await alarm.at(node).do(step)
 
 
-@Promise("A durable entity's reminder takes effect once")
+@Promise("reminder-takes-effect")
 @pytest.mark.parametrize("engine", ["sqlite", "postgres", "pgbouncer"])
 async def test_reminders_are_set_handled_and_deleted(engine, request):
     alarm = Script()
@@ -324,8 +324,8 @@ async def test_reminders_are_set_handled_and_deleted(engine, request):
         assert (await alarm.do("list"), left) == ({}, [(2,)])
 
 
-@Promise("A durable entity's reminder takes effect once when due")
-@Promise("A periodic reminder arrives once for all its missed periods")
+@Promise("reminder-takes-effect")
+@Promise("missed-reminders-coalesce")
 async def test_each_store_delivers_what_is_due_once(store_url):
     alarm, hour = Script(hooks=[["reject"]]), timedelta(hours=1)
     async with node_with(store_url, entities=[alarm.Alarm]) as node:

@@ -41,8 +41,8 @@ async def checked(url):
     return found["durable"], [text for text in found["warnings"] if "durable" in text]
 
 
-@Promise("Stored data of every release opens")
-@Promise("Neighbouring releases work together")
+@Promise("old-data-opens")
+@Promise("neighbouring-releases-cooperate")
 async def test_only_hosts_add_the_tables_and_the_format_stays(store_url):
     async def host():
         async with opened(store_url):

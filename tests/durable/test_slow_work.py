@@ -40,7 +40,7 @@ OUTCOMES = {
 }
 
 
-@Promise("A durable call takes effect once")
+@Promise("durable-call-once")
 @pytest.mark.parametrize("how", OUTCOMES)
 @once
 async def test_a_slow_handler_runs_once(sim, how):
@@ -50,7 +50,7 @@ async def test_a_slow_handler_runs_once(sim, how):
     assert seen.runs == [how]
 
 
-@Promise("A durable call takes effect once")
+@Promise("durable-call-once")
 @pytest.mark.parametrize("caller", ["client", "node"])
 @pytest.mark.parametrize("how", OUTCOMES)
 @once
@@ -78,7 +78,7 @@ async def test_a_repeat_joins_the_try_that_is_running(sim, how, caller):
 # Posts from outside
 
 
-@Promise("A post takes effect once")
+@Promise("post-once")
 @pytest.mark.parametrize("how", OUTCOMES)
 @once
 async def test_posts_pass_slow_handlers_and_outlast_their_undo(sim, how):
@@ -108,7 +108,7 @@ async def test_a_post_passes_a_call_that_arrived_with_it(sim):
         await desk.within(1).post(cls.note, "a")
 
 
-@Promise("A post takes effect once")
+@Promise("post-once")
 @once
 async def test_posts_beside_a_turn_keep_their_keys_and_their_bound(sim, monkeypatch):
     monkeypatch.setattr(post_poller, "MAX_BACKLOG", 2)
@@ -165,7 +165,7 @@ async def change_row(sim, key):
     )
 
 
-@Promise("committed() waits until the store confirms the earlier turns")
+@Promise("committed-waits")
 @once
 async def test_committed_confirms_the_revision_as_of_its_call(sim):
     cls = desk_with(seen := Seen())

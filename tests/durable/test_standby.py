@@ -55,7 +55,7 @@ def servers(pair):
     return pair
 
 
-@Promise("An answer means the turn is committed")
+@Promise("answer-means-committed")
 @pytest.mark.parametrize("end", ["restart", "terminate", "unnoticed"])
 async def test_a_commit_that_only_the_primary_has_is_not_shown(
     servers, end, monkeypatch
@@ -102,7 +102,7 @@ async def test_a_commit_that_only_the_primary_has_is_not_shown(
         assert await till.call(Till.add, 0) == 101
 
 
-@Promise("snapshots, and the events of its turns, show only what is committed")
+@Promise("feed-shows-only-committed")
 async def test_reads_that_wait_for_the_standby_show_its_rows_once_it_is_promoted(
     postgres_server, monkeypatch
 ):

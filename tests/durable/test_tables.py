@@ -30,7 +30,7 @@ def url(request):
     return request.getfixturevalue(f"{request.param}_url")
 
 
-@Promise("its state, logs, posts, reminders and tasks together")
+@Promise("answer-means-committed")
 async def test_only_the_commits_that_pass_the_check_write_their_parts(url):
     async with opened(url) as (tables, database):
         keys = ["stale", "ключ '\"%s:x", "new", "new", "gone"]
@@ -51,8 +51,8 @@ async def test_only_the_commits_that_pass_the_check_write_their_parts(url):
         assert [one.data for one in loaded] == [b"old", b"new", b"new", b"new", None]
 
 
-@Promise("An answer means the turn is committed")
-@Promise("A read sees every turn answered before it began")
+@Promise("answer-means-committed")
+@Promise("read-is-current")
 async def test_a_commit_keeps_replaces_or_deletes_the_value(store_url):
     async with opened(store_url) as (tables, _):
         steps = [
@@ -70,8 +70,8 @@ async def test_a_commit_keeps_replaces_or_deletes_the_value(store_url):
             ) == [False, True, False, False]
 
 
-@Promise("A durable call takes effect once")
-@Promise("An idempotency key takes effect once")
+@Promise("durable-call-once")
+@Promise("idempotency-key-once")
 async def test_a_load_has_the_answers_even_if_they_seem_expired(store_url):
     async with opened(store_url) as (tables, _):
         rows = [("c1", LATER, b"x"), ("c1", LATER, b"\0"), ("c2", LATER, b"")]
@@ -108,8 +108,8 @@ def lose_one_answer(database, monkeypatch, meanwhile=None):
     monkeypatch.setattr(engine, "run", lose)
 
 
-@Promise("A durable call takes effect once")
-@Promise("A log has each committed append once, in order")
+@Promise("durable-call-once")
+@Promise("log-append-once")
 async def test_a_repeated_commit_writes_no_row_again(url, monkeypatch):
     async with opened(url) as (tables, database):
         versions = {"old": await commit(tables, "old"), "new": 0, "changed": 0}
@@ -123,7 +123,7 @@ async def test_a_repeated_commit_writes_no_row_again(url, monkeypatch):
         assert await database.read("select count(*) from ck_post") == [(3,)]
 
 
-@Promise("its state, logs, posts, reminders and tasks together")
+@Promise("answer-means-committed")
 async def test_a_part_that_fails_undoes_the_commit(url):
     broken = CommitStatement(
         "broken", {"n": int}, "insert into ck_lock (size) select n from given"
@@ -134,7 +134,7 @@ async def test_a_part_that_fails_undoes_the_commit(url):
         assert (await tables.load("k", "a")).version < 0
 
 
-@Promise("A read sees every turn answered before it began")
+@Promise("read-is-current")
 async def test_a_swept_tombstone_does_not_pass_for_a_key_that_nobody_wrote(store_url):
     async with opened(store_url) as (tables, database):
         fresh = (await tables.load("k", "a")).version
@@ -154,7 +154,7 @@ async def test_a_swept_tombstone_does_not_pass_for_a_key_that_nobody_wrote(store
         assert await commit(tables, "a") > tombstone
 
 
-@Promise("An answer means the turn is committed")
+@Promise("answer-means-committed")
 async def test_a_commit_replaces_all_rows_of_a_reminder(store_url):
     def rows(key, name, due, cron=None):
         main = ReminderRow("k", key, name, due, 0, 0, due)

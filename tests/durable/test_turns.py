@@ -54,7 +54,7 @@ async def diary(sim, cls=Diary, **options):
 # Undoing
 
 
-@Promise("A call changes nothing if it raises Rejected")
+@Promise("failed-call-changes-nothing")
 @once
 async def test_a_rejection_undoes_its_turn_and_keeps_the_instance(sim):
     ref = await diary(sim)
@@ -89,7 +89,7 @@ async def test_a_rejection_leaves_its_frames_to_no_collector(sim):
         gc.enable()
 
 
-@Promise("or crashes its handler")
+@Promise("failed-call-changes-nothing")
 @once
 async def test_a_handler_that_always_raises_changes_nothing_and_blocks_nobody(sim):
     ref = await diary(sim)
@@ -129,7 +129,7 @@ class Clumsy(Diary):
         await trio.sleep(2)
 
 
-@Promise("or crashes its handler")
+@Promise("failed-call-changes-nothing")
 @pytest.mark.parametrize(
     ("how", "text"),
     [
@@ -149,7 +149,7 @@ async def test_a_turn_that_cannot_be_committed_is_undone(sim, how, text):
     assert await ref.call(Diary.note, "1") == stored(sim) == ["0", "1"]
 
 
-@Promise("or crashes its handler")
+@Promise("failed-call-changes-nothing")
 @once
 async def test_a_time_limit_undoes_its_turn(sim):
     ref = await diary(sim, Clumsy)
@@ -205,7 +205,7 @@ class Open(Diary):
             raise ValueError(message)
 
 
-@Promise("An answer means the turn is committed")
+@Promise("answer-means-committed")
 @once
 async def test_init_and_the_methods_for_other_messages_are_turns(sim):
     node = await host(sim, Open)
@@ -220,7 +220,7 @@ async def test_init_and_the_methods_for_other_messages_are_turns(sim):
     assert stored(sim) == ["init", "call", "info", "cast", "call"]
 
 
-@Promise("A call changes nothing if it raises Rejected")
+@Promise("failed-call-changes-nothing")
 @once
 async def test_an_init_that_raises_changes_nothing(sim):
     class Broken(Diary):
@@ -301,7 +301,7 @@ class Erasing(Diary):
         return self.state.notes
 
 
-@Promise("An answer means the turn is committed")
+@Promise("answer-means-committed")
 @once
 async def test_delete_joins_the_commit(sim):
     ref = await diary(sim, Erasing)
@@ -314,7 +314,7 @@ async def test_delete_joins_the_commit(sim):
     assert await ref.call(Diary.note, "1") == stored(sim) == ["1"]
 
 
-@Promise("An answer means the turn is committed")
+@Promise("answer-means-committed")
 @pytest.mark.parametrize("erases_last", [True, False])
 @once
 async def test_the_last_turn_of_a_commit_decides_on_the_value(sim, erases_last):
@@ -332,7 +332,7 @@ async def test_the_last_turn_of_a_commit_decides_on_the_value(sim, erases_last):
 # Who has the state
 
 
-@Promise("An answer means the turn is committed")
+@Promise("answer-means-committed")
 @once
 async def test_the_tasks_of_a_handler_share_its_turn(sim):
     class Busy(Diary):

@@ -279,9 +279,7 @@ class Deployment:
         assert any(line.endswith(" back") for line in sales)
 
 
-@Promise(
-    "Neighbouring releases work together, in one cluster and store, until you use a new feature"
-)
+@Promise("neighbouring-releases-cooperate")
 async def test_no_call_fails_and_each_takes_effect_once(
     tmp_path, postgres, previous_release, monkeypatch
 ):
@@ -353,13 +351,11 @@ async def test_no_call_fails_and_each_takes_effect_once(
             await team.until_held(FORGOTTEN, 1)
             await team.cli("limits", "resume", TILL.name, FORGOTTEN.key)
             team.report("the second upgrade")
-            with Promise(
-                "Neighbouring releases work together, in one cluster and store"
-            ):
+            with Promise("neighbouring-releases-cooperate"):
                 await team.audit()
 
 
-@Promise("Stored data of every release opens, after the steps in Upgrade")
+@Promise("old-data-opens")
 def test_the_owner_brings_an_older_store_up_to_date(
     tmp_path, postgres, release_without_sagas
 ):

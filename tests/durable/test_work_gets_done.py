@@ -151,8 +151,8 @@ async def split(sim):
     await trio.sleep(10)
 
 
-@Promise("A post takes effect once")
-@Promise("A durable entity's reminder takes effect once when due")
+@Promise("post-once")
+@Promise("reminder-takes-effect")
 @pytest.mark.parametrize("seconds", [25, 600])
 @pytest.mark.parametrize("way", WAYS)
 @once
@@ -165,7 +165,7 @@ async def test_slow_work_runs_once(sim, way, seconds):
     assert (len(World.begun), await a.call("job/k", "done")) == (1, [name])
 
 
-@Promise("Work that keeps failing pauses between its tries")
+@Promise("failing-work-backs-off")
 @pytest.mark.parametrize("hosts", ["a", "abc"])
 @pytest.mark.parametrize("way", WAYS)
 @once
@@ -181,7 +181,7 @@ async def test_a_killer_slows_down_and_its_neighbours_get_through(sim, way, host
     assert await sim.nodes["a"].call(f"job/{keys[1]}", "done") == ["neighbour 20"]
 
 
-@Promise("Work that kills hosts is held")
+@Promise("host-killing-work-held")
 @pytest.mark.parametrize("way", ["reminder", "plain"])
 @once
 async def test_the_claimer_counts_the_death_of_the_owner(sim, way):
@@ -196,9 +196,8 @@ async def test_the_claimer_counts_the_death_of_the_owner(sim, way):
     assert counts(sim, way) == [2]  # the second is counted before it runs
 
 
-@Promise("A post takes effect once")
-@Promise("A durable entity's reminder takes effect once")
-@Promise("a plain entity's at least once")
+@Promise("post-once")
+@Promise("reminder-takes-effect")
 @pytest.mark.parametrize("way", WAYS)
 @once
 async def test_one_side_of_a_partition_finishes_slow_work(sim, way):
@@ -213,7 +212,7 @@ async def test_one_side_of_a_partition_finishes_slow_work(sim, way):
     assert len(World.begun) <= (7 if way == "post" else 10)
 
 
-@Promise("A post takes effect once")
+@Promise("post-once")
 @once
 async def test_a_slow_post_gets_through_on_the_only_side_that_writes(sim):
     a, b = await start(sim, "post", "ab")
@@ -264,7 +263,7 @@ async def test_lost_races_slow_down_and_do_not_count(sim, way):
     assert await b.call("job/k", "done") == ["slow 3"]
 
 
-@Promise("does not give up, reorder or compensate stored work")
+@Promise("stored-work-survives")
 @pytest.mark.parametrize("fault", ["shutdown", "outage"])
 @pytest.mark.parametrize("way", WAYS)
 @once
@@ -285,7 +284,7 @@ async def test_a_shutdown_or_an_outage_is_no_try(sim, way, fault):
             sim.store(STORE).up()
 
 
-@Promise("A post takes effect once")
+@Promise("post-once")
 @once
 async def test_a_post_that_ends_during_a_shutdown_takes_effect_once(sim):
     [a] = await start(sim, "post")
@@ -297,7 +296,7 @@ async def test_a_post_that_ends_during_a_shutdown_takes_effect_once(sim):
     assert await (await sim.restart("a")).call("job/k", "done") == ["slow 1"]
 
 
-@Promise("A durable entity's reminder takes effect once when due")
+@Promise("reminder-takes-effect")
 @pytest.mark.parametrize("has_value", [False, True])
 @pytest.mark.parametrize("way", ["post", "reminder"])
 @once
@@ -315,7 +314,7 @@ async def test_work_that_runs_during_a_deletion_revives_nothing(sim, way, has_va
     assert await a.call("job/k", "done") == ["next 0"]
 
 
-@Promise("A post takes effect once")
+@Promise("post-once")
 @once
 async def test_a_post_outlives_the_deletion_of_its_sender(sim):
     [a] = await start(sim, "post")

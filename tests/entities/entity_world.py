@@ -158,7 +158,7 @@ class EntityWorld:
                 bag = self.web.ref(Bag, "bag", key=key).within(TIMEOUT + OVERTIME)
                 items = await bag.call(Bag.all)
                 assert self.places(key) == list(self.owners(key)), key
-            with Promise("its save is stale: it is refused, and stores nothing"):
+            with Promise("stale-save-refused"):
                 assert self.not_saved.isdisjoint(items), key
             if missing := self.acknowledged[key] - items:
                 self.lost[key] = missing

@@ -209,7 +209,7 @@ def with_other_addresses(main, seed):
     return simulate(main, seed=seed)
 
 
-@Promise("The simulator repeats the run of a seed")
+@Promise("simulator-repeats-seed")
 @pytest.mark.skipif(not STRICT, reason="the manual excludes the order of sets")
 def test_addresses_do_not_change_a_run(sim_seed):
     first, second = (with_other_addresses(crowd, sim_seed) for _ in range(2))
@@ -233,7 +233,7 @@ def test_another_process_has_the_same_run(sim_seed):
         capture_output=True,
         text=True,
     )
-    with Promise("The simulator repeats the run of a seed"):
+    with Promise("simulator-repeats-seed"):
         assert other.stdout.strip() == hashes(sim_seed)
 
 

@@ -117,7 +117,7 @@ FAULTS = {
 }
 
 
-@Promise("If the store no longer has the value that the entity last read or wrote")
+@Promise("stale-save-refused")
 @pytest.mark.parametrize("then", ["waits", "saves", "stops"])
 @pytest.mark.parametrize("fault", FAULTS)
 @once
@@ -156,7 +156,7 @@ async def test_a_change_that_is_undone_after_a_lost_answer_is_undone_in_the_row(
     assert await row(a) == [1]
 
 
-@Promise("its save is stale: it is refused, and stores nothing")
+@Promise("stale-save-refused")
 @once
 async def test_a_background_save_never_replaces_that_of_another_writer(sim):
     a = await host(sim)
@@ -168,7 +168,7 @@ async def test_a_background_save_never_replaces_that_of_another_writer(sim):
     assert await cart(a).call(Cart.get) == ["other"]
 
 
-@Promise("What save has committed is never lost")
+@Promise("save-is-never-lost")
 @simulated(seeds=range(3))
 async def test_no_background_save_undoes_or_disturbs_a_save(sim):
     a = await host(sim)
@@ -237,7 +237,7 @@ async def test_a_subclass_of_a_container_is_saved_as_the_plain_value(sim, cls, c
     assert not errors(caplog)
 
 
-@Promise("A move that ends in time loses no value or cast")
+@Promise("move-loses-nothing")
 @once
 async def test_a_counter_moves_with_its_key_without_a_store(sim):
     cls = tally(Counter, Counter)
@@ -250,7 +250,7 @@ async def test_a_counter_moves_with_its_key_without_a_store(sim):
     assert await cart(b).call(cls.add, "x") == 2
 
 
-@Promise("What save has committed is never lost")
+@Promise("save-is-never-lost")
 @once
 async def test_a_load_that_keeps_the_plain_value_is_an_error_and_loses_nothing(
     sim, caplog

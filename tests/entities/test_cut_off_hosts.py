@@ -32,7 +32,7 @@ def events(caplog):
     return [r.event for r in caplog.records if r.event.startswith("keys_")]
 
 
-@Promise("A move that ends in time loses no value or cast")
+@Promise("move-loses-nothing")
 @pytest.mark.parametrize("silent", SILENT)
 @once
 async def test_keys_move_with_their_unsaved_changes_and_come_back(sim, caplog, silent):
@@ -162,7 +162,7 @@ async def test_the_last_host_takes_its_keys_back_without_the_store(sim):
     assert await cart(web).call(Cart.get) == [1]
 
 
-@Promise("A move that ends in time loses no value or cast")
+@Promise("move-loses-nothing")
 @pytest.mark.parametrize("other", ["earlier release", "another store", "no store"])
 @once
 async def test_it_gives_nothing_to_a_host_that_would_lose_changes(sim, other):

@@ -37,7 +37,7 @@ class Brief(Cart):
     idle = 8
 
 
-@Promise("A key has one running entity while all hosts reach each other")
+@Promise("one-entity-per-key")
 @once
 async def test_all_nodes_reach_one_entity_at_the_owner_of_its_key(sim):
     nodes = web, a, _ = await hosts(sim, "ab")
@@ -180,7 +180,7 @@ def failing(times, own_casts=0):
     return Failing, starts
 
 
-@Promise("keep waiting casts through a crash")
+@Promise("casts-survive-crash")
 @pytest.mark.parametrize("times", [1, 12])
 @once
 async def test_a_failed_start_costs_one_cast(sim, times):
@@ -264,9 +264,7 @@ async def test_a_full_host_refuses_new_keys_rather_than_lose_values(sim):
     assert (counts(a).active, counts(a).mailbox) == (1, 1)
 
 
-@Promise(
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
-)
+@Promise("cast-is-handled")
 @once
 async def test_casts_to_a_long_key_keep_their_order_under_backpressure(sim):
     web, _ = await hosts(sim, "a", type("Small", (Cart,), {"mailbox": 20}))
@@ -301,7 +299,7 @@ async def test_an_entity_is_an_actor_like_others(sim):
             assert await anext(aiter(items)) == [1]
 
 
-@Promise("A move that ends in time loses no value or cast")
+@Promise("move-loses-nothing")
 @once
 async def test_a_client_follows_the_owner(sim):
     web, *_ = await hosts(sim, "ab")

@@ -43,8 +43,8 @@ async def test_a_drain_hands_over_thousands_of_keys(sim, n):
     await assert_kept(web, keys)
 
 
-@Promise("A move that ends in time loses no value or cast")
-@Promise("A key has one running entity while all hosts reach each other")
+@Promise("move-loses-nothing")
+@Promise("one-entity-per-key")
 @pytest.mark.parametrize("seeds", [[], [at("dead"), at("web")]])
 @once
 async def test_a_new_host_that_calls_at_once_gets_the_values(sim, seeds):
@@ -59,7 +59,7 @@ async def test_a_new_host_that_calls_at_once_gets_the_values(sim, seeds):
     assert 0 < counts(b).active < len(KEYS)
 
 
-@Promise("A move that ends in time loses no value or cast")
+@Promise("move-loses-nothing")
 @once
 async def test_a_dead_seed_or_a_silent_member_fails_no_call(sim):
     alone = await sim.start("alone", entities={"cart": Cart}, seeds=[at("dead")])
@@ -80,10 +80,8 @@ async def test_settled_hosts_are_not_asked(sim):
     assert a._runtime.local("_entities").handled == before
 
 
-@Promise("A move that ends in time loses no value or cast")
-@Promise(
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
-)
+@Promise("move-loses-nothing")
+@Promise("cast-is-handled")
 @once
 async def test_a_move_waits_for_the_handler_and_takes_the_mailbox_along(sim):
     ends = []
@@ -100,7 +98,7 @@ async def test_a_move_waits_for_the_handler_and_takes_the_mailbox_along(sim):
     assert (counts(a).active, counts(a).moved) == (0, 1)
 
 
-@Promise("A move that ends in time loses no value or cast")
+@Promise("move-loses-nothing")
 @once
 async def test_a_move_takes_along_more_casts_than_fit_into_one_message(sim):
     class Heavy(Cart):
@@ -121,8 +119,8 @@ async def test_a_move_takes_along_more_casts_than_fit_into_one_message(sim):
     assert counts(b).handled > 12
 
 
-@Promise("A key has one running entity while all hosts reach each other")
-@Promise("A move that ends in time loses no value or cast")
+@Promise("one-entity-per-key")
+@Promise("move-loses-nothing")
 @pytest.mark.parametrize("store", [None, "app.db"])
 @once
 async def test_the_next_host_starts_an_entity_only_after_its_end(sim, store):
@@ -152,7 +150,7 @@ async def test_the_next_host_starts_an_entity_only_after_its_end(sim, store):
     assert story == ["a starts", "a ends", "b starts"]
 
 
-@Promise("A move that ends in time loses no value or cast")
+@Promise("move-loses-nothing")
 @once
 async def test_open_streams_and_promises_do_not_keep_a_value_from_moving(sim):
     web, *_ = await hosts(sim, "ab", Streaming)
@@ -172,8 +170,8 @@ async def after(seconds, function, *args):
     await function(*args)
 
 
-@Promise("A move that ends in time loses no value or cast")
-@Promise("A key has one running entity while all hosts reach each other")
+@Promise("move-loses-nothing")
+@Promise("one-entity-per-key")
 @once
 async def test_a_lost_answer_neither_loses_nor_doubles_a_value(sim, monkeypatch):
     web, a, b = await hosts(sim, "ab", config=Config(down_after=0.2))
@@ -197,7 +195,7 @@ async def test_a_lost_answer_neither_loses_nor_doubles_a_value(sim, monkeypatch)
     assert counts(b).lost == 0
 
 
-@Promise("A move that ends in time loses no value or cast")
+@Promise("move-loses-nothing")
 @once
 async def test_a_value_outlives_a_failed_start_at_its_new_host(sim):
     class Picky(Cart):
@@ -216,7 +214,7 @@ async def test_a_value_outlives_a_failed_start_at_its_new_host(sim):
     assert await ref.call(Cart.get) == [1]
 
 
-@Promise("A move that ends in time loses no value or cast")
+@Promise("move-loses-nothing")
 @pytest.mark.parametrize(
     ("value", "reason"),
     [(object(), "cannot travel"), ("x" * 99_000, "max_message of b")],
@@ -264,7 +262,7 @@ class Merging(Cart):
         self.items.append({"merged": value})
 
 
-@Promise("merge gets the other's unsaved value")
+@Promise("merge-after-partition")
 @pytest.mark.parametrize("names", ["ab", "abc"])
 @once
 async def test_the_owner_merges_the_value_of_each_other_side_once(sim, names):
@@ -297,7 +295,7 @@ async def test_messages_after_a_crash_wait_for_the_next_owner(sim):
     assert await ref.call(Cart.get) == [1]
 
 
-@Promise("A move that ends in time loses no value or cast")
+@Promise("move-loses-nothing")
 @once
 async def test_hosts_without_standing_links_lose_nothing(sim):
     config = Config(full_mesh=2, idle_close=1)
@@ -311,7 +309,7 @@ async def test_hosts_without_standing_links_lose_nothing(sim):
     await assert_kept(web)
 
 
-@Promise("Work that fits into a shutdown's time is not lost")
+@Promise("shutdown-loses-no-work")
 @once
 async def test_actors_of_the_last_host_use_its_entities_until_they_end(sim, caplog):
     seen, ends = [], []

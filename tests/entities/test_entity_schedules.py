@@ -36,7 +36,7 @@ def test_a_store_keeps_what_was_acknowledged_through_all_faults(sim_seed):
     world = played(sim_seed, ALL, store=STORE)
     with SAVED:
         assert world.lost == {}
-    with Promise("its save is stale: it is refused, and stores nothing"):
+    with Promise("stale-save-refused"):
         assert (
             max(world.sizes.values(), default=1) == 1
         )  # no version is acknowledged twice
@@ -56,19 +56,17 @@ def test_hosts_that_lose_the_store_lose_nothing_and_double_nothing(sim_seed, sav
 
 def test_partitions_lose_nothing_if_values_merge(sim_seed):
     world = played(sim_seed, PARTITIONS)
-    with Promise("merge gets the other's unsaved value"):
+    with Promise("merge-after-partition"):
         assert world.lost == {}
 
 
 def test_after_crashes_each_key_has_one_entity_and_nothing_ran_twice(sim_seed):
     world = played(sim_seed, CRASHES, casts=True)
-    with Promise(
-        "it returns the handler's value, or an error that says whether it may have run"
-    ):
+    with Promise("call-ends-in-time"):
         assert set(world.errors) <= {"NodeDown", "CallTimeout"}
 
 
-@Promise("The simulator repeats the run of a seed")
+@Promise("simulator-repeats-seed")
 def test_a_seed_repeats_its_run():
     first, second = (played(3, ALL, 4, store=STORE, keys=10) for _ in range(2))
     assert first.sim.lines == second.sim.lines

@@ -96,9 +96,7 @@ async def test_a_concurrent_handler_keeps_the_task(sim):
     assert await cart(node, "k").call(Busy.slowly, 1) == []
 
 
-@Promise(
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
-)
+@Promise("cast-is-handled")
 @pytest.mark.parametrize("cls", [Cart, Busy])
 @once
 async def test_no_message_is_lost_while_the_task_ends(sim, cls):
@@ -266,7 +264,7 @@ async def test_it_ends_when_it_is_idle_for_long(sim):
     assert ends == [("k", "idle")]
 
 
-@Promise("A move that ends in time loses no value or cast")
+@Promise("move-loses-nothing")
 @once
 async def test_it_moves_and_is_saved_at_a_shutdown(sim):
     web, *_ = await hosts(sim, "ab", store="app.db")

@@ -72,7 +72,7 @@ async def test_an_entity_that_ends_saves_later_and_casts_wait(sim, fail, end):
     assert (await row(a), counts(a).lost) == ([0, 1, 2], 0)
 
 
-@Promise("A move that ends in time loses no value or cast")
+@Promise("move-loses-nothing")
 @once
 async def test_the_save_follows_its_key_through_a_rolling_restart(sim, fail):
     a, b = await form(sim, "ab", entities={"cart": Cart}, store=STORE)
@@ -128,7 +128,7 @@ async def test_on_a_full_disk_calls_see_the_unsaved_value_even_after_failures(si
     assert (await row(a), counts(a).active, counts(a).lost) == ([0, 1, 2], 0, 0)
 
 
-@Promise("its save is stale: it is refused, and stores nothing")
+@Promise("stale-save-refused")
 @once
 async def test_it_never_replaces_what_another_has_saved_since(sim):
     a = await sim.start("a", entities={"cart": Brief}, store=STORE)
@@ -157,7 +157,7 @@ async def test_entities_that_cannot_save_do_not_fill_the_memory(sim):
     assert await cart(a, "g").call(Cart.add, 1) == [1]
 
 
-@Promise("A move that ends in time loses no value or cast")
+@Promise("move-loses-nothing")
 @once
 async def test_it_stays_if_the_next_host_is_of_an_earlier_release(sim):
     web, a, b = await hosts(sim, "ab", store=STORE)

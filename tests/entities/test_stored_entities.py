@@ -60,7 +60,7 @@ async def test_saving_without_a_store_is_an_error(sim):
     assert raised.value.type == ConfigError.__name__
 
 
-@Promise("What save has committed is never lost")
+@Promise("save-is-never-lost")
 @once
 async def test_a_crash_keeps_what_was_saved_and_a_shutdown_of_all_keeps_all(sim):
     web, *_ = await hosts(sim, "abc", store=STORE)
@@ -87,7 +87,7 @@ async def test_reading_writes_no_row_and_none_deletes_it(sim):
     assert sim.store(STORE).execute("select key from ck_state") == [("k",)]
 
 
-@Promise("its save is stale: it is refused, and stores nothing")
+@Promise("stale-save-refused")
 @pytest.mark.parametrize(
     "handler", [Cart.buy, Careless.swallow, Careless.beside], ids=repr
 )
@@ -102,7 +102,7 @@ async def test_a_stale_save_is_told_whatever_the_handler_does(sim, handler):
     assert await cart(web).call(Cart.buy, 3) == ["other", 3]
 
 
-@Promise("What save has committed is never lost")
+@Promise("save-is-never-lost")
 @pytest.mark.parametrize(
     ("message", "reason"),
     [((Careless.hurry, 2), "cancelled"), ((Careless.spoil,), "EncodeError")],
@@ -117,7 +117,7 @@ async def test_a_save_that_breaks_off_is_told(sim, message, reason):
     assert await cart(web).call(Cart.get) in ([1], [1, 2])
 
 
-@Promise("What save has committed is never lost")
+@Promise("save-is-never-lost")
 @once
 async def test_concurrent_handlers_save_in_turn(sim):
     web, a = await hosts(sim, "a", Careless, store=STORE)
@@ -153,7 +153,7 @@ async def test_entities_outlast_a_store_that_is_away_for_a_minute(sim):
     assert await cart(a).call(Cart.buy, 3) == [1, 3]
 
 
-@Promise("A move that ends in time loses no value or cast")
+@Promise("move-loses-nothing")
 @once
 async def test_a_host_with_a_store_takes_over_from_one_without(sim):
     web, a = await hosts(sim, "a")
@@ -203,7 +203,7 @@ async def test_an_idle_entity_keeps_its_changes_until_the_store_is_back(sim, fau
     assert await cart(a).call(Cart.get) == [1]
 
 
-@Promise("A move that ends in time loses no value or cast")
+@Promise("move-loses-nothing")
 @once
 async def test_an_idle_entity_that_cannot_save_lets_its_key_move(sim):
     web, a, b = await hosts(sim, "ab", Brief, store=STORE)

@@ -130,7 +130,5 @@ def test_a_node_that_has_ended_is_never_alive_again(sim_seed, part):
         world.run(world.patience())
         if not world.agrees():
             world.run(OVERTIME)
-        with Promise(
-            "Nodes that reach each other come to agree on the ring, who is alive, published keys, services and masters"
-        ):
+        with Promise("nodes-agree"):
             assert world.agrees(), seed

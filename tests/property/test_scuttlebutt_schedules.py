@@ -21,10 +21,8 @@ ALL = frozenset(range(BUCKETS))
 NODES = ["a", "b", "c", "d"]
 KEYS = ["k0", "k1", "k2", "k3", "k4"]
 
-IN_ORDER = Promise("They see each node's changes in order")
-COPIED = Promise(
-    "Nodes that reach each other come to agree on the ring, who is alive, published keys, services and masters"
-)
+IN_ORDER = Promise("node-changes-in-order")
+COPIED = Promise("nodes-agree")
 
 
 def cost(_):

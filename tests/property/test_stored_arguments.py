@@ -161,7 +161,7 @@ def stays_with_its_name(deploy, pairs):
 SEEDS = [range(400), range(400, 6000)]
 
 
-@Promise("Stored arguments keep their parameters")
+@Promise("arguments-keep-parameters")
 @pytest.mark.parametrize("seeds", SEEDS)
 def test_a_post_or_task_gets_its_arguments_or_is_refused(seeds):
     seen = Counter()
@@ -224,7 +224,7 @@ def undo_takers(slots, row):
     return [(given[one.name], one) for one in slots if given[one.name] != DEFAULT]
 
 
-@Promise("Stored arguments keep their parameters")
+@Promise("arguments-keep-parameters")
 @pytest.mark.parametrize("seeds", [range(100), range(100, 2000)])
 def test_an_undo_gets_its_arguments_or_fails(seeds):
     seen = Counter()

@@ -34,7 +34,7 @@ PROMISES = {
     "reordered": [DELIVERED, CALLED_ONCE],
     "lost": [DELIVERED, UNDELIVERED],
     "misreported": [NOT_SENT, UNDELIVERED],
-    "stray": [Promise("it returns the handler's value")],
+    "stray": [Promise("call-ends-in-time")],
     "protocol": STRICTER,
     "half resumed": STRICTER,
     "stuck": STRICTER,

@@ -76,7 +76,7 @@ async def test_sleeps_and_timeouts_take_virtual_time(sim):
     assert await ref.call(Worker.work) == pytest.approx(3.75)
 
 
-@Promise("The simulator repeats the run of a seed")
+@Promise("simulator-repeats-seed")
 @once
 async def test_equal_sleeps_end_in_the_order_in_which_they_began(sim):
     async def sleepers():
@@ -235,7 +235,7 @@ async def has_children(done):
         await asyncio.shield(cleans_up_slowly(done))
 
 
-@Promise("can crash a node at any moment")
+@Promise("simulator-repeats-seed")
 @pytest.mark.parametrize("work", [cleans_up_slowly, ignores_cancellation, has_children])
 @pytest.mark.parametrize("way", ["begin", "spawn"])
 @pytest.mark.parametrize("is_paused", [False, True])

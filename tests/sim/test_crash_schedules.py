@@ -210,7 +210,7 @@ FEATURES = [
 ]
 
 
-@Promise("can crash a node at any moment")
+@Promise("simulator-repeats-seed")
 def test_a_crash_at_any_moment_raises_nothing(sim_seed):
     async def main(sim):
         rng, seeds = sim.generator("crashes"), []
@@ -234,5 +234,5 @@ def test_a_crash_at_any_moment_raises_nothing(sim_seed):
                     await sim.crash(name, silent=rng.random() < 0.5)
             await sim.restart(name)
 
-    with Promise("can crash a node at any moment"):
+    with Promise("simulator-repeats-seed"):
         simulate(main, seed=sim_seed)

@@ -121,13 +121,13 @@ def hash_in_new_process(seed, hash_seed):
     return done.stdout.strip()
 
 
-@Promise("The simulator repeats the run of a seed")
+@Promise("simulator-repeats-seed")
 def test_two_processes_give_the_same_trace():
     hashes = {hash_in_new_process(7, hash_seed) for hash_seed in (1, 2)}
     assert hashes == {simulate(everything, seed=7).hash}
 
 
-@Promise("The simulator repeats the run of a seed")
+@Promise("simulator-repeats-seed")
 def test_the_same_seed_gives_the_same_lines(sim_seed):
     first, second = (simulate(everything, seed=sim_seed) for _ in range(2))
     assert first.lines == second.lines
@@ -266,7 +266,7 @@ def test_trio_and_random_are_left_as_they_were(fails):
     assert state() == before
 
 
-@Promise("The simulator repeats the run of a seed")
+@Promise("simulator-repeats-seed")
 def test_the_global_random_follows_the_seed():
     drawn = []
 

@@ -90,7 +90,7 @@ async def disturb(sim):
     await sim.nodes["anna"].gossip.remove("dora")
 
 
-@Promise("The simulator repeats the run of a seed")
+@Promise("simulator-repeats-seed")
 def test_a_run_of_trio_in_another_thread_does_not_change_the_trace():
     async def race(note):
         async def one(i):
@@ -125,7 +125,7 @@ def trace_in_new_process(seed, hash_seed):
     return done.stdout.splitlines()
 
 
-@Promise("The simulator repeats the run of a seed")
+@Promise("simulator-repeats-seed")
 @pytest.mark.parametrize("seed", [1, 2])
 def test_nodes_give_the_same_trace_in_every_process(seed):
     here = list(simulate(everything, seed=seed).lines)
@@ -133,7 +133,7 @@ def test_nodes_give_the_same_trace_in_every_process(seed):
         assert trace_in_new_process(seed, hash_seed) == here
 
 
-@Promise("The simulator repeats the run of a seed")
+@Promise("simulator-repeats-seed")
 def test_nodes_give_the_same_trace_for_the_same_seed(sim_seed):
     first, second = (simulate(everything, seed=sim_seed) for _ in range(2))
     assert first.lines == second.lines
@@ -151,7 +151,7 @@ async def same_names(sim):
             sim.trace(f"{type(error).__name__} {error}")
 
 
-@Promise("The simulator repeats the run of a seed")
+@Promise("simulator-repeats-seed")
 def test_meeting_a_node_of_the_same_name_depends_on_the_seed_only():
     traces = [simulate(same_names, seed=1).lines for _ in range(3)]
     assert any("NameTaken" in line for line in traces[0])

@@ -39,7 +39,7 @@ async def generated_names(sim, options):
     return names
 
 
-@Promise("The simulator repeats the run of a seed")
+@Promise("simulator-repeats-seed")
 @pytest.mark.parametrize("options", [{}, {"disk": False}])
 def test_a_generated_name_never_comes_back_but_a_seed_repeats_it(options):
     async def main(sim):

@@ -39,7 +39,7 @@ def test_a_paused_node_is_silent_until_it_is_resumed(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("can crash a node at any moment")
+@Promise("simulator-repeats-seed")
 def test_a_paused_node_can_be_killed(sim_seed):
     async def main(sim):
         await form(sim, "ab")
@@ -55,7 +55,7 @@ def test_a_paused_node_can_be_killed(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("can crash a node at any moment")
+@Promise("simulator-repeats-seed")
 @pytest.mark.parametrize("moment", ["idle", "handler", "terminate"])
 def test_a_crash_lets_no_work_of_its_node_go_on(moment):
     story = []

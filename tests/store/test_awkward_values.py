@@ -74,7 +74,7 @@ async def test_they_travel_in_calls_and_with_their_entities(sim, store):
         assert await b.call(f"e/{key}", "swap", None) == values()
 
 
-@Promise("Stored data of every release opens")
+@Promise("old-data-opens")
 @few_seeds
 async def test_rows_of_the_first_release_open(sim, caplog):
     store = (await sim.start("a", store="app.db")).store

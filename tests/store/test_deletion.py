@@ -78,7 +78,7 @@ class Account(Entity):
         return self.cents
 
 
-@Promise("its save is stale: it is refused, and stores nothing")
+@Promise("stale-save-refused")
 async def test_an_entity_loses_its_reminders_and_cannot_save_the_past(store_url):
     async with node_with(store_url, entities={"account": Account}) as node:
         for key in "ab":
@@ -92,7 +92,7 @@ async def test_an_entity_loses_its_reminders_and_cannot_save_the_past(store_url)
         assert await node.call("account/a", "add") == 1
 
 
-@Promise("What save has committed is never lost")
+@Promise("save-is-never-lost")
 @few_seeds
 async def test_a_repeated_delete_spares_a_later_value(sim):
     a, b = [(await sim.start(name, store="app.db")).store for name in "ab"]

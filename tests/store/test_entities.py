@@ -10,7 +10,7 @@ from tests.waiting import until
 KEYS = ["alice@example.com", 'a/b "c" \\ %s :kind', "鍵 🙂", "007", "null"]
 
 
-@Promise("What save has committed is never lost")
+@Promise("save-is-never-lost")
 @also_pooled
 async def test_values_outlive_their_node_and_stale_entities_end(store_url):
     async with node_with(store_url, entities={"cart": Cart}) as node:

@@ -30,7 +30,7 @@ def refuse_large_writes(store):
     store.execute(f"pragma max_page_count = {pages}")
 
 
-@Promise("Work that keeps failing pauses between its tries")
+@Promise("failing-work-backs-off")
 @on_both_loops
 @once
 async def test_a_step_whose_result_finds_no_room_pauses(sim, loop):

@@ -54,7 +54,7 @@ async def test_random_saves_leave_the_same_rows(postgres_url, seed):
         await node.store.database().transact(work)
 
 
-@Promise("its save is stale: it is refused, and stores nothing")
+@Promise("stale-save-refused")
 async def test_the_highest_version_is_stale(postgres_url):
     """The planner of a lone save computes with the version before any row is compared."""
     async with node_with(postgres_url) as node:

@@ -14,7 +14,7 @@ from tests.store.nodes import ROUNDS, node_with, together
 from tests.waiting import until
 
 
-@Promise("What save has committed is never lost")
+@Promise("save-is-never-lost")
 @pytest.mark.parametrize(
     ("fault", "how"),
     [
@@ -31,7 +31,7 @@ async def test_savers_notice_only_a_pause(postgres, postgres_url, fault, how):
             await progress()
 
 
-@Promise("What save has committed is never lost")
+@Promise("save-is-never-lost")
 async def test_a_frozen_server_is_down_and_a_late_save_replaces_nothing(
     postgres, postgres_url
 ):

@@ -14,8 +14,8 @@ from tests.store.faults import losing_the_answer
 from tests.store.nodes import together
 
 
-@Promise("can crash a node at any moment")
-@Promise("What save has committed is never lost")
+@Promise("simulator-repeats-seed")
+@Promise("save-is-never-lost")
 @few_seeds
 async def test_a_crash_cuts_the_store_at_once_and_loses_nothing(sim):
     node = await sim.start("a", store="app.db")
@@ -55,7 +55,7 @@ async def test_a_lost_answer_is_never_stale_and_never_applied_twice(sim):
     assert (error.outcome, await a.contains("new")) == ("unknown", False)
 
 
-@Promise("What save has committed is never lost")
+@Promise("save-is-never-lost")
 @few_seeds
 async def test_a_late_commit_arrives_after_its_node_has_given_up_and_crashed(sim):
     a = await sim.start("a", store="app.db", config=Config(store_timeout=0.1))
@@ -139,7 +139,7 @@ async def test_queues_are_bounded_and_drop_cancelled_saves(sim, monkeypatch):
     assert sim.store("app.db").execute("select count(*) from ck_state") == [(1,)]
 
 
-@Promise("its save is stale: it is refused, and stores nothing")
+@Promise("stale-save-refused")
 @few_seeds
 async def test_versions_grow_across_sweeps_and_a_clock_that_goes_back(sim, monkeypatch):
     monkeypatch.setattr("clusterkit.store.sweep.INTERVAL", 61)
@@ -231,7 +231,7 @@ async def appends_under_faults(sim):
     sim.trace(f"{found} {database.execute('select * from ck_format, ck_state')}")
 
 
-@Promise("The simulator repeats the run of a seed")
+@Promise("simulator-repeats-seed")
 def test_updates_take_effect_as_reported_and_a_seed_repeats_its_run(sim_seed):
     first, second = (simulate(appends_under_faults, seed=sim_seed) for _ in range(2))
     assert first.lines == second.lines

@@ -39,7 +39,7 @@ async def alone(store, save, version):
 both_statements = pytest.mark.parametrize("run", [alone, with_company])
 
 
-@Promise("its save is stale: it is refused, and stores nothing")
+@Promise("stale-save-refused")
 @both_statements
 async def test_a_save_of_another_version_changes_no_row(store_url, run):
     async with node_with(store_url) as node:
@@ -61,8 +61,8 @@ async def test_a_save_of_another_version_changes_no_row(store_url, run):
             assert await store.database().read(ROWS) == before
 
 
-@Promise("its save is stale: it is refused, and stores nothing")
-@Promise("What save has committed is never lost")
+@Promise("stale-save-refused")
+@Promise("save-is-never-lost")
 @both_statements
 async def test_a_save_that_has_waited_for_another_writer_is_stale(postgres, run):
     """Its statement still sees the expected version, and only the locked row has another."""
@@ -92,7 +92,7 @@ async def test_a_save_that_has_waited_for_another_writer_is_stale(postgres, run)
                 assert await store.rows().load("k", key) == (seen + 1, data)
 
 
-@Promise("its save is stale: it is refused, and stores nothing")
+@Promise("stale-save-refused")
 async def test_of_two_saves_of_one_version_in_a_batch_one_is_stale(store_url):
     async with node_with(store_url) as node:
         store = node.store
@@ -110,8 +110,8 @@ class Replacing(Cart):
         await self.save()
 
 
-@Promise("If the store no longer has the value that the entity last read or wrote")
-@Promise("What save has committed is never lost")
+@Promise("stale-save-refused")
+@Promise("save-is-never-lost")
 @pytest.mark.parametrize("last", ["read", "wrote"])
 async def test_an_entity_saves_nothing_over_the_change_of_another(store_url, last):
     changes = [([], ["theirs"]), (["first"], ["theirs"]), (["first"], [])]
@@ -134,7 +134,7 @@ async def test_an_entity_saves_nothing_over_the_change_of_another(store_url, las
             assert await ref.call(Cart.get) == theirs
 
 
-@Promise("its save is stale: it is refused, and stores nothing")
+@Promise("stale-save-refused")
 async def test_a_save_in_doubt_excuses_only_its_own_change_of_the_row(store_url):
     async with node_with(store_url) as node:
         store = node.store
@@ -151,7 +151,7 @@ async def test_a_save_in_doubt_excuses_only_its_own_change_of_the_row(store_url)
             assert (type(error), stored) == expected
 
 
-@Promise("its save is stale: it is refused, and stores nothing")
+@Promise("stale-save-refused")
 async def test_a_save_in_doubt_does_not_excuse_the_deletion_by_another(store_url):
     async with node_with(store_url) as node:
         store = node.store

@@ -95,12 +95,12 @@ async def use_kept(url):
             assert await store.database().read(f"select * from ck_{table}")
 
 
-@Promise("Stored data of every release opens")
+@Promise("old-data-opens")
 async def test_a_kept_file_of_format_1_works(sqlite_url):
     await use_kept(shutil.copy(KEPT / "store.db", sqlite_url))
 
 
-@Promise("Stored data of every release opens")
+@Promise("old-data-opens")
 async def test_a_kept_dump_of_format_1_works(postgres):
     postgres.execute("drop schema if exists kept cascade")
     postgres.execute((KEPT / "postgres.sql").read_text(encoding="utf-8"))

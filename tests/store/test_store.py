@@ -22,8 +22,8 @@ from tests.store.nodes import node_with, together
 from tests.waiting import until
 
 
-@Promise("its save is stale: it is refused, and stores nothing")
-@Promise("What save has committed is never lost")
+@Promise("stale-save-refused")
+@Promise("save-is-never-lost")
 async def test_a_value_outlives_its_node(store_url):
     async with node_with(store_url) as node:
         assert await node.store.load("k", "a") == (0, None)
@@ -44,7 +44,7 @@ async def test_a_value_outlives_its_node(store_url):
         assert await node.store.save("k", "a", 0, 4) > second
 
 
-@Promise("What save has committed is never lost")
+@Promise("save-is-never-lost")
 async def test_a_commit_waits_for_the_disk(store_url):
     def setting(transaction):
         if transaction.dialect.engine == "sqlite":
@@ -56,7 +56,7 @@ async def test_a_commit_waits_for_the_disk(store_url):
         assert await node.store.database().transact(setting)
 
 
-@Promise("its save is stale: it is refused, and stores nothing")
+@Promise("stale-save-refused")
 async def test_of_many_writers_with_one_version_one_saves(store_url):
     async with node_with(store_url) as a, node_with(store_url, "b") as b:
         versions = [0]
@@ -180,7 +180,7 @@ async def test_notices_reach_other_nodes_also_after_a_restart(
     await until(lambda: not postgres.backends())
 
 
-@Promise("What save has committed is never lost")
+@Promise("save-is-never-lost")
 async def test_a_sweep_removes_only_what_is_unused(store_url, monkeypatch):
     def fill(transaction):
         for rows in (

@@ -26,7 +26,7 @@ async def test_a_sweep_that_finds_little_stops_and_another_node_goes_on(
             assert await database.read(kept) == places
 
 
-@Promise("What save has committed is never lost")
+@Promise("save-is-never-lost")
 async def test_a_sweep_passes_a_row_that_a_commit_has_locked(postgres):
     name = postgres.fresh_name()
     async with node_with(f"{postgres.url()}&schema={name}") as node:

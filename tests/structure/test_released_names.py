@@ -70,15 +70,13 @@ LOGGERS = {
 }
 
 
-@Promise("Programs keep working. Documented names")
+@Promise("programs-keep-working", "api-keeps-meaning")
 @pytest.mark.parametrize("path", [*DOCUMENTED, *MOVED])
 def test_a_released_path_can_be_imported(path):
     assert pkgutil.resolve_name(path) is not None
 
 
-@Promise(
-    "Programs keep working. Documented names, arguments and settings keep their meaning, even deprecated ones. The changelog lists what programs can notice"
-)
+@Promise("programs-keep-working", "api-keeps-meaning", "changelog-lists-changes")
 def test_names_and_arguments_stay_and_the_changelog_has_each_new_default(
     previous_release,
 ):
@@ -103,13 +101,13 @@ def test_names_and_arguments_stay_and_the_changelog_has_each_new_default(
     assert (moved, unlisted) == ([], [])
 
 
-@Promise("Stored data of every release opens")
+@Promise("old-data-opens")
 def test_the_row_of_an_undo_names_no_module_of_ours():
     row = Step("open", "step", 0).noted(undoes="room")
     assert with_function(row, unwinding._undo, object()) == row
 
 
-@Promise("Programs keep working. Documented names")
+@Promise("programs-keep-working", "api-keeps-meaning")
 def test_the_loggers_keep_their_names():
     arguments = {
         argument

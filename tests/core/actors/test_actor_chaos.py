@@ -216,7 +216,7 @@ async def judge(node):
     while len(downs) < len(asked) and trio.current_time() < deadline:
         await trio.sleep(1)
         asked, downs = await node.call("watcher", "read")
-    with Promise("A monitor fires once"):
+    with Promise("monitor-fires-once"):
         assert downs == dict.fromkeys(asked, 1)
 
 

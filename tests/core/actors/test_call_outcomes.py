@@ -69,7 +69,7 @@ async def failing(error, node, *message):
         yield errors
 
 
-@Promise("Within its timeout it returns the handler's value, or an error")
+@Promise("call-ends-in-time")
 @to_each
 @from_each
 @once
@@ -85,7 +85,7 @@ async def test_a_call_has_its_whole_timeout_and_no_more(sim, kind, sender):
     assert ran == ["in time", "late"]
 
 
-@Promise("an error that says whether it may have run")
+@Promise("call-ends-in-time")
 @pytest.mark.parametrize("is_sent", [True, False])
 @once
 async def test_a_timeout_says_not_sent_only_if_the_call_never_runs(sim, is_sent):
@@ -102,7 +102,7 @@ async def test_a_timeout_says_not_sent_only_if_the_call_never_runs(sim, is_sent)
     assert is_sent or ran == []
 
 
-@Promise("Within its timeout it returns the handler's value, or an error")
+@Promise("call-ends-in-time")
 @once
 async def test_the_wait_for_a_host_counts_towards_the_timeout(sim):
     node, to, ran = await start(sim, "entity")
@@ -121,8 +121,8 @@ async def test_the_wait_for_a_host_counts_towards_the_timeout(sim):
     assert ran == ["late"]
 
 
-@Promise("A call to a plain actor or entity runs at most once")
-@Promise("an error that says whether it may have run")
+@Promise("call-at-most-once")
+@Promise("call-ends-in-time")
 @to_each
 @once
 async def test_a_call_whose_host_is_killed_is_not_repeated(sim, kind):
@@ -134,8 +134,8 @@ async def test_a_call_whose_host_is_killed_is_not_repeated(sim, kind):
     assert (errors[0].outcome, ran) == ("unknown", ["cut"])
 
 
-@Promise("A call to a plain actor or entity runs at most once")
-@Promise("an error that says whether it may have run")
+@Promise("call-at-most-once")
+@Promise("call-ends-in-time")
 @to_each
 @from_each
 @once
@@ -148,8 +148,8 @@ async def test_the_calls_that_a_crash_ends_are_not_repeated(sim, kind, sender):
     assert ran == ["cut", "crash"]
 
 
-@Promise("runs at most once, in its sender's order")
-@Promise("An accepted cast is begun at most once, in its sender's order")
+@Promise("call-at-most-once")
+@Promise("cast-is-handled")
 @to_each
 @from_each
 @once

@@ -21,11 +21,9 @@ PATIENT = (3, 5.0, 4.0)
 IN_ORDER = ("one_for_all", "rest_for_one")
 CONFIG = Config(call_timeout=30.0, drain_timeout=0.3)
 
-COMES_BACK = Promise(
-    "If its intensity has pauses between restarts, it is never given up"
-)
-ENDS_FIRST = Promise("ends them before itself")
-BEGINS_LATER = Promise("A supervisor starts its children in order")
+COMES_BACK = Promise("supervisor-keeps-restarting")
+ENDS_FIRST = Promise("supervisor-order")
+BEGINS_LATER = Promise("supervisor-order")
 
 
 class Tree:

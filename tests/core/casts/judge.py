@@ -250,47 +250,31 @@ def healthy_members_live(ledger, _history):
             yield f"{observer.node} took {name} for dead at {at:.2f} s"
 
 
-LAW = Promise(
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
-)
+LAW = Promise("cast-is-handled")
 
-FITTING_WORK = Promise("Work that fits into a shutdown's time is not lost")
+FITTING_WORK = Promise("shutdown-loses-no-work")
 
 CHECKS = {
     begun_at_most_once: LAW,
     begun_in_order: LAW,
     returned_casts_keep_their_order: None,  # the manual promises none across a move
     no_deadlock: LAW,
-    nobody_given_up: Promise(
-        "Such an entity or actor is not given up if a few waiting casts crash it again, or if it crashes because another actor is briefly down"
-    ),
-    no_refusal: Promise(
-        "a slow actor slows its senders, and refuses no cast while it makes progress"
-    ),
-    calls_are_answered: Promise(
-        "a call from a cast's handler waits for a full or restarting callee, within its timeout"
-    ),
-    moves_wait_for_calls: Promise(
-        "Callers of entities notice only a pause in a rolling restart"
-    ),
+    nobody_given_up: Promise("few-crashes-tolerated"),
+    no_refusal: Promise("backpressure"),
+    calls_are_answered: Promise("call-from-cast-waits"),
+    moves_wait_for_calls: Promise("restart-is-a-pause"),
     handled_to_its_end: LAW,
-    losses_are_counted: Promise("Only a killed process loses casts without a trace"),
-    loops_end_with_their_instance: Promise(
-        "keep waiting casts through a crash, except an actor's own loop of casts"
-    ),
+    losses_are_counted: Promise("lost-cast-leaves-trace"),
+    loops_end_with_their_instance: Promise("casts-survive-crash"),
     poison_is_limited: None,  # the count is tuning
     returns_are_needed: FITTING_WORK,
     terminate_finishes: FITTING_WORK,
-    quick_terminate_is_in_time: Promise(
-        "a terminate that needs little time runs within drain_timeout. A handler or init that was already hanging when the shutdown began does not prevent that"
-    ),
+    quick_terminate_is_in_time: Promise("terminate-in-time", "terminate-despite-hang"),
     values_are_kept: FITTING_WORK,
-    timers_go_on: Promise("An entity with a timer starts on its next host"),
+    timers_go_on: Promise("timer-survives-move"),
     shutdowns_end_in_time: None,  # the manual allows twice `drain_timeout`
     mailboxes_are_bounded: None,  # its bound is below that of the manual
-    healthy_members_live: Promise(
-        "A node that returns from a partition does not make healthy members dead"
-    ),
+    healthy_members_live: Promise("return-spares-healthy-members"),
 }
 
 PROMISES = {check.__name__: promise for check, promise in CHECKS.items()}

@@ -25,7 +25,7 @@ def worker(base, done):
     return Worker
 
 
-@Promise("Only a killed process loses casts without a trace")
+@Promise("lost-cast-leaves-trace")
 @pytest.mark.parametrize("target", ["worker/1", "named"])
 @once
 async def test_casts_in_a_mailbox_are_dropped(sim, target):
@@ -48,7 +48,7 @@ async def test_casts_in_a_mailbox_are_dropped(sim, target):
     assert a.statistics().dropped == {"actor_ended": left}
 
 
-@Promise("Only a killed process loses casts without a trace")
+@Promise("lost-cast-leaves-trace")
 @once
 async def test_casts_are_counted_if_the_shutdown_is_cut_short(sim):
     done = []
@@ -61,8 +61,8 @@ async def test_casts_are_counted_if_the_shutdown_is_cut_short(sim):
     assert a.statistics().dropped == {"actor_ended": 100 - len(done)}
 
 
-@Promise("Only a killed process loses casts without a trace")
-@Promise("Senders get Undelivered for the casts that a dead peer never acknowledged")
+@Promise("lost-cast-leaves-trace")
+@Promise("undelivered-event")
 @once
 async def test_casts_for_a_node_that_is_away_are_undelivered(sim):
     a, b = await sim.start("a"), await sim.start("b")

@@ -45,9 +45,7 @@ def journal(got, *, in_init=None):
     return Journal
 
 
-@Promise(
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
-)
+@Promise("cast-is-handled")
 @pytest.mark.parametrize("silent", [False, True])
 def test_casts_wait_while_the_store_is_away(silent, sim_seed):
     got = {}
@@ -81,9 +79,7 @@ async def remind(entity):
     await entity.remind("later", after=3600)
 
 
-@Promise(
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
-)
+@Promise("cast-is-handled")
 @pytest.mark.parametrize("in_init", [save, remind])
 def test_casts_wait_while_init_cannot_write(in_init, sim_seed):
     got = {}
@@ -102,7 +98,7 @@ def test_casts_wait_while_init_cannot_write(in_init, sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("Only a killed process loses casts without a trace")
+@Promise("lost-cast-leaves-trace")
 def test_casts_are_dropped_and_counted_if_init_is_at_fault(sim_seed):
     async def fail(entity):
         entity.count = object()
@@ -145,9 +141,7 @@ def gated(**attributes):
     return type("Gated", (Gated,), {"gate": trio.Event(), "got": [], **attributes})
 
 
-@Promise(
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
-)
+@Promise("cast-is-handled")
 def test_casts_wait_for_room_on_a_full_host(sim_seed):
     async def main(sim):
         cls = gated()
@@ -210,9 +204,7 @@ def test_a_full_waiting_list_stops_casts_to_the_whole_kind(sim_seed, monkeypatch
     simulate(main, seed=sim_seed)
 
 
-@Promise(
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
-)
+@Promise("cast-is-handled")
 @pytest.mark.parametrize("max_entities", [1, 100])
 def test_a_host_that_shuts_down_passes_on_held_casts(max_entities, sim_seed):
     class Slow(Entity):
@@ -239,9 +231,7 @@ def test_a_host_that_shuts_down_passes_on_held_casts(max_entities, sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise(
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
-)
+@Promise("cast-is-handled")
 @pytest.mark.parametrize("sender", ["node", "client"])
 def test_casts_that_wait_for_room_find_the_next_host(sender, sim_seed):
     async def main(sim):

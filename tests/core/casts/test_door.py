@@ -39,8 +39,8 @@ async def restart_under_load(sim, a, to, *, count=200, gap=0.05):
         await restart(sim, "b")
 
 
-@Promise("a shutdown or move runs out of time")
-@Promise("Work that fits into a shutdown's time is not lost")
+@Promise("cast-is-handled")
+@Promise("shutdown-loses-no-work")
 @pytest.mark.parametrize("disk", [True, False])
 @once
 async def test_concurrent_casts_at_work_finish(sim, disk):
@@ -51,10 +51,8 @@ async def test_concurrent_casts_at_work_finish(sim, disk):
     assert sorted(done) == list(range(200))
 
 
-@Promise(
-    "it comes from work that began during a shutdown, and its receiver has already stopped"
-)
-@Promise("Work that fits into a shutdown's time is not lost")
+@Promise("cast-is-handled")
+@Promise("shutdown-loses-no-work")
 @once
 async def test_a_pipeline_finishes_in_any_order_of_its_starts(sim):
     actors = {"relay": relay("sink"), "sink": sink(done := [], 0.06)}
@@ -64,7 +62,7 @@ async def test_a_pipeline_finishes_in_any_order_of_its_starts(sim):
     assert done == list(range(200))
 
 
-@Promise("Work that fits into a shutdown's time is not lost")
+@Promise("shutdown-loses-no-work")
 @pytest.mark.parametrize(("count", "fits"), [(60, True), (100, False)])
 @once
 async def test_only_a_backlog_that_is_too_long_goes_back(sim, count, fits):
@@ -79,7 +77,7 @@ async def test_only_a_backlog_that_is_too_long_goes_back(sim, count, fits):
     assert done == list(range(count))
 
 
-@Promise("Work that fits into a shutdown's time is not lost")
+@Promise("shutdown-loses-no-work")
 @pytest.mark.parametrize("source", ["loop", "timer", "task"])
 @once
 async def test_endless_sources_wait_while_their_receiver_finishes(sim, source):
@@ -120,7 +118,7 @@ async def test_endless_sources_wait_while_their_receiver_finishes(sim, source):
     assert done == sent
 
 
-@Promise("Work that fits into a shutdown's time is not lost")
+@Promise("shutdown-loses-no-work")
 @pytest.mark.trio_only("its worker is a task in a nursery")
 @pytest.mark.parametrize("owner", ["init", "program"])
 @once
@@ -158,7 +156,7 @@ async def test_a_handler_may_wait_for_a_task_that_casts(sim, owner):
     assert sim.now < (0.5 if owner == "init" else 5)
 
 
-@Promise("Work that fits into a shutdown's time is not lost")
+@Promise("shutdown-loses-no-work")
 @once
 async def test_a_handler_on_asyncio_may_wait_for_a_task_that_casts(sim):
     class Stage(aio.GenServer):
@@ -187,7 +185,7 @@ async def test_a_handler_on_asyncio_may_wait_for_a_task_that_casts(sim):
     assert sim.now < 0.5
 
 
-@Promise("Work that fits into a shutdown's time is not lost")
+@Promise("shutdown-loses-no-work")
 @once
 async def test_an_actor_that_a_handler_polls_gets_its_timers(sim):
     done = []
@@ -220,7 +218,7 @@ async def test_an_actor_that_a_handler_polls_gets_its_timers(sim):
     assert sim.now < 2.5
 
 
-@Promise("Work that fits into a shutdown's time is not lost")
+@Promise("shutdown-loses-no-work")
 @once
 async def test_a_callee_may_need_a_cast_to_another_actor_for_its_answer(sim):
     done = []
@@ -250,9 +248,7 @@ async def test_a_callee_may_need_a_cast_to_another_actor_for_its_answer(sim):
     assert done == list(range(10))
 
 
-@Promise(
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
-)
+@Promise("cast-is-handled")
 @pytest.mark.parametrize("size", [0, 70_000])
 @once
 async def test_a_node_that_leaves_first_delivers_its_held_casts(sim, size):
@@ -280,9 +276,7 @@ async def test_a_node_that_leaves_first_delivers_its_held_casts(sim, size):
     assert done == list(range(60))
 
 
-@Promise(
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
-)
+@Promise("cast-is-handled")
 @once
 async def test_no_cast_is_accepted_after_the_link_has_drained(sim):
     _, b = await two_nodes(sim, {"sink": sink([])}, disk=True)
@@ -291,7 +285,7 @@ async def test_no_cast_is_accepted_after_the_link_has_drained(sim):
         await b.cast("sink@a", "put", 0)
 
 
-@Promise("Work that fits into a shutdown's time is not lost")
+@Promise("shutdown-loses-no-work")
 @once
 async def test_a_callee_may_cast_and_call_back(sim):
     done = []
@@ -331,7 +325,7 @@ async def test_held_casts_do_not_choke_their_sender(sim, disk):
     assert done == list(range(40))
 
 
-@Promise("Work that fits into a shutdown's time is not lost")
+@Promise("shutdown-loses-no-work")
 @once
 async def test_casts_that_have_waited_for_a_slow_actor_enter_before_the_stop(sim):
     actors = {"sink": sink(done := []), "slow": sink([], 0.1)}
@@ -368,7 +362,7 @@ async def test_an_ending_node_does_not_wait_long_for_another_to_restart(sim):
     assert done == [0, 1, 2, "ended"]
 
 
-@Promise("Work that fits into a shutdown's time is not lost")
+@Promise("shutdown-loses-no-work")
 @once
 async def test_a_promise_still_gets_its_answer_by_cast(sim):
     class Desk(GenServer):
@@ -397,7 +391,7 @@ async def shut_down_soon(node):
     await node.shutdown()
 
 
-@Promise("Work that fits into a shutdown's time is not lost")
+@Promise("shutdown-loses-no-work")
 @once
 async def test_a_sender_with_a_long_promise_does_not_outlast_its_receiver(sim):
     class Orders(relay("sink")):
@@ -418,7 +412,7 @@ async def test_a_sender_with_a_long_promise_does_not_outlast_its_receiver(sim):
     assert done == list(range(200))
 
 
-@Promise("a terminate that needs little time runs within drain_timeout")
+@Promise("terminate-in-time")
 @pytest.mark.parametrize("has_begun", [False, True])
 @once
 async def test_terminate_gets_an_answer_by_cast(sim, has_begun):
@@ -444,7 +438,7 @@ async def test_terminate_gets_an_answer_by_cast(sim, has_begun):
     assert heard == ["bye", "done"]
 
 
-@Promise("a terminate that needs little time runs within drain_timeout")
+@Promise("terminate-in-time")
 @once
 async def test_a_stream_does_not_keep_terminate_from_earlier_actors(sim):
     class Feed(GenServer):
@@ -499,9 +493,7 @@ async def test_a_call_behind_a_held_cast_or_to_a_stopped_actor_gets_node_down(si
             await trio.sleep(0.1)
 
 
-@Promise(
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
-)
+@Promise("cast-is-handled")
 @once
 async def test_held_casts_go_back_from_an_actor_that_pauses(sim):
     done = []
@@ -523,7 +515,7 @@ async def test_held_casts_go_back_from_an_actor_that_pauses(sim):
     await until(lambda: done)
 
 
-@Promise("Only a killed process loses casts without a trace")
+@Promise("lost-cast-leaves-trace")
 @pytest.mark.parametrize("concurrent", [False, True])
 @once
 async def test_a_cut_handler_is_counted_while_the_node_has_listeners(sim, concurrent):
@@ -537,9 +529,7 @@ async def test_a_cut_handler_is_counted_while_the_node_has_listeners(sim, concur
     assert a.statistics().dropped == {"actor_ended": 1}
 
 
-@Promise(
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
-)
+@Promise("cast-is-handled")
 @once
 async def test_a_moving_entity_begins_no_concurrent_cast(sim):
     done = []
@@ -562,7 +552,7 @@ async def test_a_moving_entity_begins_no_concurrent_cast(sim):
     await until(lambda: len(done) == 12)
 
 
-@Promise("Only a killed process loses casts without a trace")
+@Promise("lost-cast-leaves-trace")
 @once
 async def test_listeners_of_a_client_get_its_last_undelivered(sim):
     async def listen(task_status):
@@ -583,7 +573,7 @@ async def test_listeners_of_a_client_get_its_last_undelivered(sim):
     assert heard == [20 - len(done)]
 
 
-@Promise("Work that fits into a shutdown's time is not lost")
+@Promise("shutdown-loses-no-work")
 @pytest.mark.parametrize("has_other_sender", [False, True])
 @once
 async def test_the_held_casts_of_a_client_that_has_closed_are_handled(

@@ -73,9 +73,7 @@ async def choked(a):
     await until(lambda: a.kernel.peers["b"].choked)
 
 
-@Promise(
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
-)
+@Promise("cast-is-handled")
 @pytest.mark.parametrize("size", [0, 70_000, 300_000])
 @once
 async def test_a_backlog_waits_in_the_outbox_and_others_pass_it(sim, size):
@@ -92,9 +90,7 @@ async def test_a_backlog_waits_in_the_outbox_and_others_pass_it(sim, size):
     await until(lambda: a.kernel.links()[0].outbox_bytes == 0)
 
 
-@Promise(
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
-)
+@Promise("cast-is-handled")
 @once
 async def test_a_mailbox_that_is_full_by_bytes_holds_casts_too(sim):
     a, b = await two(sim, Config(mailbox_bytes=1000, window_bytes=200_000))
@@ -117,7 +113,7 @@ async def test_others_pass_casts_that_have_filled_the_outbox(sim):
     await until(lambda: got(b, "other") == [*range(50)])
 
 
-@Promise("runs at most once, in its sender's order")
+@Promise("call-at-most-once")
 @once
 async def test_a_call_does_not_overtake_held_casts(sim):
     a, b = await two(sim)
@@ -128,7 +124,7 @@ async def test_a_call_does_not_overtake_held_casts(sim):
     assert b.statistics().busy == {}
 
 
-@Promise("A monitor fires once")
+@Promise("monitor-fires-once")
 @pytest.mark.parametrize("is_held", [False, True])
 @once
 async def test_a_down_follows_only_the_held_casts_of_its_watcher(sim, is_held):
@@ -147,7 +143,7 @@ async def test_a_down_follows_only_the_held_casts_of_its_watcher(sim, is_held):
     await until(lambda: got(b) == [*range(200), "down"])
 
 
-@Promise("refuses no cast while it makes progress")
+@Promise("backpressure")
 @once
 async def test_a_surplus_fails_no_cast_while_the_actor_makes_progress(sim):
     a, b = await two(sim, Config(busy_wait=0.05, refused_interval=0.01))
@@ -159,7 +155,7 @@ async def test_a_surplus_fails_no_cast_while_the_actor_makes_progress(sim):
     await until(lambda: got(b) == [*range(600)])
 
 
-@Promise("refuses no cast while it makes progress")
+@Promise("backpressure")
 @pytest.mark.parametrize(
     "small",
     [
@@ -184,9 +180,7 @@ async def test_a_node_with_small_limits_refuses_no_peer_with_the_defaults(sim, s
     assert got(b) == [*range(50)]
 
 
-@Promise(
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
-)
+@Promise("cast-is-handled")
 @once
 async def test_nodes_and_clients_together_lose_no_cast(sim):
     b = await sim.start("b", actors={"tiny": Tiny})
@@ -212,9 +206,7 @@ async def test_nodes_and_clients_together_lose_no_cast(sim):
         assert [number for by, number in got(b) if by == name] == [*range(40)]
 
 
-@Promise(
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
-)
+@Promise("cast-is-handled")
 @once
 async def test_a_sender_that_shuts_down_sends_its_held_casts(sim):
     a, b = await two(sim)
@@ -226,9 +218,7 @@ async def test_a_sender_that_shuts_down_sends_its_held_casts(sim):
     await until(lambda: got(b) == [*range(200)])
 
 
-@Promise(
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
-)
+@Promise("cast-is-handled")
 @once
 async def test_held_casts_go_to_the_next_process_of_their_node(sim):
     a, b = await two(sim)
@@ -240,7 +230,7 @@ async def test_held_casts_go_to_the_next_process_of_their_node(sim):
     await until(lambda: got(b) == [*range(lost, 200)])
 
 
-@Promise("Only a killed process loses casts without a trace")
+@Promise("lost-cast-leaves-trace")
 @once
 async def test_held_casts_are_reported_if_their_link_is_dropped(sim):
     a, b = await two(sim)
@@ -250,8 +240,8 @@ async def test_held_casts_are_reported_if_their_link_is_dropped(sim):
     assert a.statistics().undelivered == {"b": 200 - queued(b)}
 
 
-@Promise("it arrives far beyond the mailbox's limit and is refused")
-@Promise("Only a killed process loses casts without a trace")
+@Promise("cast-is-handled")
+@Promise("lost-cast-leaves-trace")
 @once
 async def test_a_peer_that_holds_nothing_is_refused_beyond_its_allowance(
     sim, monkeypatch

@@ -53,8 +53,8 @@ def names(node):
     return {actor.name for actor in node.statistics().actors}
 
 
-@Promise("Only a killed process loses casts without a trace")
-@Promise("Entities and actors with keep_casts=True keep waiting casts through a crash")
+@Promise("lost-cast-leaves-trace")
+@Promise("casts-survive-crash")
 @pytest.mark.parametrize("end", ["bad", "exit"])
 @pytest.mark.parametrize("keeps", [True, False])
 @once
@@ -71,10 +71,8 @@ async def test_the_keyword_decides_whether_queued_casts_survive(sim, end, keeps)
     assert a.statistics().dropped == ({} if keeps else {"actor_ended": 2})
 
 
-@Promise(
-    "Such an entity or actor is not given up if a few waiting casts crash it again"
-)
-@Promise("Entities and actors with keep_casts=True keep waiting casts through a crash")
+@Promise("few-crashes-tolerated")
+@Promise("casts-survive-crash")
 @pytest.mark.parametrize("base", [GenServer, Entity, DurableEntity[int]])
 @pytest.mark.parametrize("sender", ["a", "b"])
 @once
@@ -106,7 +104,7 @@ def test_the_keyword_takes_only_a_bool():
         worker([], keep_casts="yes")
 
 
-@Promise("Entities and actors with keep_casts=True keep waiting casts through a crash")
+@Promise("casts-survive-crash")
 @once
 async def test_they_survive_a_sibling_and_a_failed_init(sim):
     inits = []
@@ -133,9 +131,7 @@ async def test_they_survive_a_sibling_and_a_failed_init(sim):
     assert (done, len(inits)) == (list(range(10)), 3)
 
 
-@Promise(
-    "Such an entity or actor is not given up if a few waiting casts crash it again"
-)
+@Promise("few-crashes-tolerated")
 @once
 async def test_crashes_by_kept_casts_end_no_actor_and_fail_no_call(sim):
     a = await sim.start("a", actors={"worker": worker(done := [], keep_casts=True)})
@@ -146,11 +142,9 @@ async def test_crashes_by_kept_casts_end_no_actor_and_fail_no_call(sim):
     assert (done, restarts(a)) == ([1], 10)
 
 
-@Promise("Only a killed process loses casts without a trace")
-@Promise("Entities and actors with keep_casts=True keep waiting casts through a crash")
-@Promise(
-    "Such an entity or actor is not given up if a few waiting casts crash it again"
-)
+@Promise("lost-cast-leaves-trace")
+@Promise("casts-survive-crash")
+@Promise("few-crashes-tolerated")
 @once
 async def test_after_20_crashes_in_a_row_the_other_kept_casts_are_dropped(sim):
     a = await sim.start("a", actors={"worker": worker(done := [], keep_casts=True)})
@@ -162,7 +156,7 @@ async def test_after_20_crashes_in_a_row_the_other_kept_casts_are_dropped(sim):
     assert a.statistics().dropped == {"actor_ended": 79}
 
 
-@Promise("except an actor's own loop of casts")
+@Promise("casts-survive-crash")
 @pytest.mark.parametrize("concurrent", [False, True])
 @pytest.mark.parametrize("begins", ["init", "timer"])
 @once
@@ -199,7 +193,7 @@ async def test_a_loop_of_casts_to_itself_ends_with_its_instance(
     assert set(strays) == {False}
 
 
-@Promise("a chain of casts to itself that init or a timer has begun")
+@Promise("casts-survive-crash")
 @once
 async def test_other_casts_of_an_actor_are_no_loop_of_its_own(sim):
     done = []
@@ -247,7 +241,7 @@ async def outlasts(sim, error, seconds, intensity=(3, 5.0)):
     return done == [1]
 
 
-@Promise("or if it crashes because another actor is briefly down")
+@Promise("few-crashes-tolerated")
 @pytest.mark.parametrize(
     "error",
     [ActorDown, CallTimeout, MailboxFull, NodeDown, NodeUnknown, OutboxFull, passed_on],
@@ -257,8 +251,8 @@ async def test_an_outage_of_nearly_30_s_ends_no_actor(sim, error):
     assert await outlasts(sim, error, 29.9)
 
 
-@Promise("or if it crashes because another actor is briefly down")
-@Promise("If its intensity has pauses between restarts, it is never given up")
+@Promise("few-crashes-tolerated")
+@Promise("supervisor-keeps-restarting")
 @pytest.mark.parametrize("intensity", [(3, 5.0), (3, 5.0, 2.0)])
 @once
 async def test_only_an_actor_with_pauses_outlasts_a_longer_outage(sim, intensity):
@@ -266,7 +260,7 @@ async def test_only_an_actor_with_pauses_outlasts_a_longer_outage(sim, intensity
     assert await outlasts(sim, NodeDown, 32.1, intensity) == is_paused
 
 
-@Promise("or if it crashes because another actor is briefly down")
+@Promise("few-crashes-tolerated")
 @once
 async def test_an_outage_pauses_the_actor_and_ends_it_after_30_s(sim):
     a = await sim.start("a", actors={"worker": worker(done := [], keep_casts=True)})
@@ -281,7 +275,7 @@ async def test_an_outage_pauses_the_actor_and_ends_it_after_30_s(sim):
     assert 20 < sim.now - began < 70
 
 
-@Promise("or if it crashes because another actor is briefly down")
+@Promise("few-crashes-tolerated")
 @once
 async def test_each_outage_has_its_own_30_s(sim):
     a = await sim.start("a", actors={"worker": worker(done := [], keep_casts=True)})
@@ -291,7 +285,7 @@ async def test_each_outage_has_its_own_30_s(sim):
     assert done == [0, 1, 2]
 
 
-@Promise("Entities and actors with keep_casts=True keep waiting casts through a crash")
+@Promise("casts-survive-crash")
 @once
 async def test_a_restarting_actor_begins_no_concurrent_cast(sim):
     done = []
@@ -311,7 +305,7 @@ async def test_a_restarting_actor_begins_no_concurrent_cast(sim):
     assert restarts(a) == 1
 
 
-@Promise("keep waiting casts through a crash")
+@Promise("casts-survive-crash")
 def test_they_survive_an_exit_beside_a_loop_of_casts_while_the_node_leaves():
     worker = Actor("w0", "c", calls="desk@a", loop="init", keep=True, exits=(2,))
     sources = Source(via="c", to="w0", count=3), Source(via="a", to="w0", count=1)

@@ -73,7 +73,7 @@ async def readings_of(web, keys):
     ]
 
 
-@Promise("Work that fits into a shutdown's time is not lost")
+@Promise("shutdown-loses-no-work")
 @pytest.mark.parametrize("gap", [0.01, 0.0, 0.3])
 @once
 async def test_hosts_that_end_together_lose_no_cast_and_no_change(sim, gap):
@@ -86,9 +86,7 @@ async def test_hosts_that_end_together_lose_no_cast_and_no_change(sim, gap):
     assert sorted(await readings_of(web, range(12))) == list(range(240))
 
 
-@Promise(
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
-)
+@Promise("cast-is-handled")
 @pytest.mark.parametrize("next_host", ["b", "new", "sender", "client"])
 @pytest.mark.parametrize("disk", [True, False])
 @once
@@ -124,7 +122,7 @@ async def test_returned_casts_go_to_the_next_owner_of_their_key(sim, next_host, 
             assert await readings_of(sender, [key]) == list(range(key, 124, 4))
 
 
-@Promise("Work that fits into a shutdown's time is not lost")
+@Promise("shutdown-loses-no-work")
 @once
 async def test_a_host_beside_an_offline_one_finishes_its_work_itself(sim):
     kinds = {"meter": meter(0.02, to="total/all"), "total": meter()}
@@ -139,7 +137,7 @@ async def test_a_host_beside_an_offline_one_finishes_its_work_itself(sim):
     assert sorted(await web.call("total/all", "read")) == list(range(40))
 
 
-@Promise("Work that fits into a shutdown's time is not lost")
+@Promise("shutdown-loses-no-work")
 @once
 async def test_hosts_that_end_together_under_a_client_keep_each_answer(sim, caplog):
     class Closer(GenServer):
@@ -179,9 +177,7 @@ async def test_hosts_that_end_together_under_a_client_keep_each_answer(sim, capl
     assert "_lost" not in caplog.text
 
 
-@Promise(
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
-)
+@Promise("cast-is-handled")
 @pytest.mark.parametrize("concurrent", [False, 2])
 @once
 async def test_the_only_host_returns_what_it_has_no_time_for(sim, concurrent):
@@ -205,7 +201,7 @@ async def test_a_local_backlog_that_is_too_long_costs_no_handled_change(sim):
     assert await readings_of(web, "k") == list(range(300 - lost))
 
 
-@Promise("Work that fits into a shutdown's time is not lost")
+@Promise("shutdown-loses-no-work")
 @once
 async def test_entities_finish_before_the_actors_that_they_cast_to(sim):
     actors = {"sink": sink(done := []), "relay": relay("meter/k")}
@@ -217,7 +213,7 @@ async def test_entities_finish_before_the_actors_that_they_cast_to(sim):
     assert done == list(range(30))
 
 
-@Promise("Work that fits into a shutdown's time is not lost")
+@Promise("shutdown-loses-no-work")
 @once
 async def test_a_terminate_may_cast_to_an_entity_of_the_only_host(sim):
     class Closer(GenServer):
@@ -229,7 +225,7 @@ async def test_a_terminate_may_cast_to_an_entity_of_the_only_host(sim):
     assert await readings_of(web, "k") == [1]
 
 
-@Promise("Work that fits into a shutdown's time is not lost")
+@Promise("shutdown-loses-no-work")
 @once
 async def test_an_entity_gets_the_timer_for_an_answer_that_it_has_promised(sim):
     class Slow(meter()):
@@ -256,9 +252,7 @@ async def test_an_entity_gets_the_timer_for_an_answer_that_it_has_promised(sim):
     assert done == list(range(20))
 
 
-@Promise(
-    "A handler or init that was already hanging when the shutdown began does not prevent that"
-)
+@Promise("terminate-despite-hang")
 @pytest.mark.parametrize("names", ["a", "ab"])
 @pytest.mark.parametrize("concurrent", [False, True])
 @once
@@ -285,9 +279,7 @@ async def test_an_entity_that_hangs_delays_no_terminate_and_no_save(
     assert await readings_of(web, [hanging, other]) == [0, 1]
 
 
-@Promise(
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
-)
+@Promise("cast-is-handled")
 @once
 async def test_an_entity_that_crashes_in_a_shutdown_returns_its_casts(sim):
     class Order(Entity):
@@ -306,7 +298,7 @@ async def test_an_entity_that_crashes_in_a_shutdown_returns_its_casts(sim):
     assert len(await readings_of(web, "k")) >= 29
 
 
-@Promise("a terminate that needs little time runs within drain_timeout")
+@Promise("terminate-in-time")
 @once
 async def test_a_given_timeout_leaves_a_move_time_for_terminate(sim):
     class Slow(meter(concurrent=True)):
@@ -322,7 +314,7 @@ async def test_a_given_timeout_leaves_a_move_time_for_terminate(sim):
     assert await readings_of(web, [key]) == [1]
 
 
-@Promise("Work that fits into a shutdown's time is not lost")
+@Promise("shutdown-loses-no-work")
 @once
 async def test_a_concurrent_cast_finishes_if_the_next_host_ends_too(sim):
     web = await start_hosts(sim, "ab", meter(3, concurrent=True))

@@ -51,7 +51,7 @@ async def with_full_sink(sim, place, outcomes, seconds, policy=None):
     return a
 
 
-@Promise("a call from a cast's handler waits for a full or restarting callee")
+@Promise("call-from-cast-waits")
 @pytest.mark.parametrize("place", ["a", "b"])
 @once
 async def test_a_full_callee_answers_when_it_has_room(sim, place):
@@ -64,7 +64,7 @@ async def test_a_full_callee_answers_when_it_has_room(sim, place):
     assert answer in (3, 4)
 
 
-@Promise("for a full or restarting callee, within its timeout")
+@Promise("call-from-cast-waits")
 @pytest.mark.parametrize("place", ["a", "b"])
 @pytest.mark.parametrize(("policy", "waits"), [("wait", 2), ("raise", 0)])
 @once
@@ -75,8 +75,8 @@ async def test_a_callee_that_stays_full_refuses(sim, place, policy, waits):
     assert [(type(e), s) for e, s in outcomes] == [(MailboxFull, pytest.approx(waits))]
 
 
-@Promise("an error that says whether it may have run")
-@Promise("for a full or restarting callee, within its timeout")
+@Promise("call-ends-in-time")
+@Promise("call-from-cast-waits")
 @once
 async def test_a_call_that_was_sent_after_the_wait_may_have_run(sim):
     a = await with_full_sink(sim, "a", outcomes := [], 1)
@@ -85,7 +85,7 @@ async def test_a_call_that_was_sent_after_the_wait_may_have_run(sim):
     assert [(type(e), s) for e, s in outcomes] == [(CallTimeout, pytest.approx(2.5))]
 
 
-@Promise("a call from a cast's handler waits for a full or restarting callee")
+@Promise("call-from-cast-waits")
 @once
 async def test_a_full_entity_is_waited_for(sim):
     class Slow(Entity):
@@ -109,7 +109,7 @@ async def test_a_full_entity_is_waited_for(sim):
     assert outcomes[0][0] == "here"
 
 
-@Promise("a call from a cast's handler waits for a full or restarting callee")
+@Promise("call-from-cast-waits")
 @pytest.mark.parametrize("disk", [True, False])
 @once
 async def test_a_restarting_callee_answers_when_it_is_back(sim, disk):
@@ -125,7 +125,7 @@ async def test_a_restarting_callee_answers_when_it_is_back(sim, disk):
     assert outcomes[1][0] == 0
 
 
-@Promise("a call from a cast's handler waits for a full or restarting callee")
+@Promise("call-from-cast-waits")
 @pytest.mark.parametrize("disk", [True, False])
 @once
 async def test_a_timeout_of_30_s_covers_a_restart_that_is_nearly_as_long(sim, disk):
@@ -139,7 +139,7 @@ async def test_a_timeout_of_30_s_covers_a_restart_that_is_nearly_as_long(sim, di
     assert outcomes[0][0] == 0
 
 
-@Promise("for a full or restarting callee, within its timeout")
+@Promise("call-from-cast-waits")
 @once
 async def test_the_wait_ends_with_the_timeout_and_30_s_after_the_end(sim):
     actors = {"caller": caller(sim, outcomes := [])}, {"sink": sink([])}
@@ -155,7 +155,7 @@ async def test_the_wait_ends_with_the_timeout_and_30_s_after_the_end(sim):
     ]
 
 
-@Promise("an error that says whether it may have run")
+@Promise("call-ends-in-time")
 @once
 async def test_a_call_without_an_answer_after_a_restart_is_in_doubt(sim):
     class Mute(GenServer):
@@ -173,7 +173,7 @@ async def test_a_call_without_an_answer_after_a_restart_is_in_doubt(sim):
     assert [(type(e), e.outcome) for e, _ in outcomes] == [(NodeDown, "unknown")]
 
 
-@Promise("a call from a cast's handler waits for a full or restarting callee")
+@Promise("call-from-cast-waits")
 @once
 async def test_a_callee_that_starts_after_its_node_is_waited_for(sim):
     a, b = await two_nodes(sim, {"caller": caller(sim, outcomes := [])}, disk=True)
@@ -210,9 +210,7 @@ async def after_b_has_left(sim, done):
     return a
 
 
-@Promise(
-    "its receiver has ended for good, or its sender ends while the receiver is away"
-)
+@Promise("cast-is-handled")
 @once
 async def test_a_handlers_casts_for_a_node_that_has_left_wait_in_an_outbox(sim):
     a = await after_b_has_left(sim, done := [])
@@ -226,10 +224,8 @@ async def test_a_handlers_casts_for_a_node_that_has_left_wait_in_an_outbox(sim):
     assert (done, restarts(a)) == ([0, 1, 2, 3], 0)
 
 
-@Promise(
-    "its receiver has ended for good, or its sender ends while the receiver is away"
-)
-@Promise("Only a killed process loses casts without a trace")
+@Promise("cast-is-handled")
+@Promise("lost-cast-leaves-trace")
 @once
 async def test_they_are_undelivered_after_30_s(sim):
     a, began = await after_b_has_left(sim, []), sim.now
@@ -246,9 +242,7 @@ async def test_they_do_not_delay_the_shutdown_of_their_sender(sim):
     assert a.statistics().undelivered == {"b": 3}
 
 
-@Promise(
-    "its receiver has ended for good, or its sender ends while the receiver is away"
-)
+@Promise("cast-is-handled")
 @pytest.mark.parametrize("returns", [True, False])
 @once
 async def test_casts_that_a_leaving_node_has_returned_are_kept_as_long(sim, returns):
@@ -292,7 +286,7 @@ async def test_a_moving_entity_of_an_ending_host_waits_for_no_restart(sim):
     assert done == [0]
 
 
-@Promise("Work that fits into a shutdown's time is not lost")
+@Promise("shutdown-loses-no-work")
 @pytest.mark.parametrize("sender", ["a", "c"])
 @once
 async def test_a_call_to_a_node_that_is_away_costs_a_shutdown_no_backlog(sim, sender):
@@ -307,9 +301,7 @@ async def test_a_call_to_a_node_that_is_away_costs_a_shutdown_no_backlog(sim, se
     assert done == list(range(40))
 
 
-@Promise(
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
-)
+@Promise("cast-is-handled")
 @pytest.mark.parametrize("disk", [True, False])
 @once
 async def test_a_handlers_cast_waits_for_the_restart_of_the_only_host(sim, disk):

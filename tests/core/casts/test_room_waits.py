@@ -26,7 +26,7 @@ async def spread(sim, place, first, second, **options):
     return await two_nodes(sim, on_a, on_b, **options)
 
 
-@Promise("refuses no cast while it makes progress")
+@Promise("backpressure")
 @PLACES
 @once
 async def test_a_handler_waits_for_as_long_as_its_receiver_works(sim, place):
@@ -79,10 +79,8 @@ def queued(node, actor):
     return len(node._runtime.local(actor).mailbox.queue)
 
 
-@Promise(
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
-)
-@Promise("By default, a slow actor slows its senders")
+@Promise("cast-is-handled")
+@Promise("backpressure")
 @PLACES
 @once
 async def test_other_code_waits_in_line_and_overdraws_no_mailbox(sim, place):
@@ -120,9 +118,7 @@ async def test_all_in_a_line_raise_at_a_standstill(sim, place):
     assert waited == [pytest.approx(Config().busy_wait)] * 20
 
 
-@Promise(
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
-)
+@Promise("cast-is-handled")
 @pytest.mark.parametrize("base", [GenServer, aio.GenServer])
 @once
 async def test_a_newcomer_passes_nobody_and_need_not_wait_if_there_is_room(sim, base):
@@ -161,7 +157,7 @@ async def test_a_line_costs_calls_none_of_their_room(sim):
         nursery.cancel_scope.cancel()
 
 
-@Promise("refuses no cast while it makes progress")
+@Promise("backpressure")
 @once
 async def test_calls_do_not_starve_a_line(sim):
     done = []
@@ -270,7 +266,7 @@ async def test_senders_that_come_back_at_once_do_not_keep_a_line_alive(
     assert next(lined) < 300
 
 
-@Promise("refuses no cast while it makes progress")
+@Promise("backpressure")
 @PLACES
 @pytest.mark.parametrize("base", [GenServer, aio.GenServer])
 @once
@@ -336,9 +332,7 @@ async def test_a_cycle_behind_other_senders_does_not_hang(sim, place, allowance)
     assert ("raised" in ended) == (not allowance)
 
 
-@Promise(
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
-)
+@Promise("cast-is-handled")
 @PLACES
 @once
 async def test_two_actors_that_fill_each_other_go_on(sim, place):
@@ -363,7 +357,7 @@ async def test_two_actors_that_fill_each_other_go_on(sim, place):
     assert restarts(a) + restarts(b) == 0
 
 
-@Promise("refuses no cast while it makes progress")
+@Promise("backpressure")
 @PLACES
 @once
 async def test_an_actor_may_exceed_the_mailbox_of_one_that_calls_it(sim, place):
@@ -394,7 +388,7 @@ async def test_an_actor_may_exceed_the_mailbox_of_one_that_calls_it(sim, place):
     assert restarts(a) + restarts(b) == 0
 
 
-@Promise("refuses no cast while it makes progress")
+@Promise("backpressure")
 @once
 async def test_a_long_ring_of_full_actors_goes_on(sim):
     done, size = [], 100
@@ -421,9 +415,7 @@ async def test_a_long_ring_of_full_actors_goes_on(sim):
     assert restarts(a) == 0
 
 
-@Promise(
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
-)
+@Promise("cast-is-handled")
 @pytest.mark.parametrize("disk", [True, False])
 @once
 async def test_a_cast_handler_waits_out_a_restart_with_a_full_outbox(sim, disk):
@@ -439,9 +431,7 @@ async def test_a_cast_handler_waits_out_a_restart_with_a_full_outbox(sim, disk):
     assert (done, restarts(a)) == (list(range(20)), 0)
 
 
-@Promise(
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
-)
+@Promise("cast-is-handled")
 @once
 async def test_a_handler_waits_for_an_actor_that_starts_late(sim):
     done, config = [], Config(window_records=4)
@@ -457,9 +447,7 @@ async def test_a_handler_waits_for_an_actor_that_starts_late(sim):
     assert (done, restarts(a)) == (list(range(20)), 0)
 
 
-@Promise(
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
-)
+@Promise("cast-is-handled")
 @once
 async def test_concurrent_handlers_begin_in_order(sim):
     begun = []

@@ -39,7 +39,7 @@ def supervising(actors):
     return Parent
 
 
-@Promise("Work that fits into a shutdown's time is not lost")
+@Promise("shutdown-loses-no-work")
 @pytest.mark.parametrize("disk", [True, False])
 @pytest.mark.parametrize(("count", "seconds"), [(3, 1.2), (70, 0.1), (2, 4.0)])
 @once
@@ -54,9 +54,7 @@ async def test_a_node_that_never_returns_finishes_a_backlog_that_fits(
     assert done == list(range(count))
 
 
-@Promise(
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
-)
+@Promise("cast-is-handled")
 @pytest.mark.parametrize("disk", [True, False])
 @pytest.mark.parametrize("seconds", [0.3, 2.4, 3.7])
 @once
@@ -80,7 +78,7 @@ async def test_the_last_cast_of_a_long_backlog_reaches_the_next_stage(
     assert done == list(range(count))
 
 
-@Promise("Work that fits into a shutdown's time is not lost")
+@Promise("shutdown-loses-no-work")
 @pytest.mark.parametrize("disk", [True, False])
 @once
 async def test_a_backlog_that_can_go_back_does_not_become_a_local_one(sim, disk):
@@ -94,7 +92,7 @@ async def test_a_backlog_that_can_go_back_does_not_become_a_local_one(sim, disk)
     assert done == list(range(150))
 
 
-@Promise("Work that fits into a shutdown's time is not lost")
+@Promise("shutdown-loses-no-work")
 @once
 async def test_a_slow_local_backlog_does_not_starve_another_actor(sim):
     actors = {"slow": sink([], 1), "sink": sink(done := [], 0.1)}
@@ -107,9 +105,7 @@ async def test_a_slow_local_backlog_does_not_starve_another_actor(sim):
     assert done == list(range(30))
 
 
-@Promise(
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
-)
+@Promise("cast-is-handled")
 @once
 async def test_a_crash_returns_the_casts_of_peers(sim):
     done = []
@@ -130,7 +126,7 @@ async def test_a_crash_returns_the_casts_of_peers(sim):
     assert done == list(range(5))
 
 
-@Promise("Work that fits into a shutdown's time is not lost")
+@Promise("shutdown-loses-no-work")
 @pytest.mark.parametrize("order", [1, -1])
 @once
 async def test_the_casts_of_answered_calls_are_handled(sim, order):
@@ -153,7 +149,7 @@ async def test_the_casts_of_answered_calls_are_handled(sim, order):
     assert sorted(done) == list(range(70))
 
 
-@Promise("Work that fits into a shutdown's time is not lost")
+@Promise("shutdown-loses-no-work")
 @pytest.mark.parametrize("seed", range(8))
 def test_a_cast_that_has_waited_for_room_reaches_the_next_stage(seed):
     first = Actor("first", "a", mailbox=1, seconds=2.0, to=("second",))
@@ -188,10 +184,8 @@ async def test_steady_calls_and_local_casts_do_not_keep_a_node(sim):
         nursery.cancel_scope.cancel()
 
 
-@Promise("a terminate that needs little time runs within drain_timeout")
-@Promise(
-    "A handler or init that was already hanging when the shutdown began does not prevent that"
-)
+@Promise("terminate-in-time")
+@Promise("terminate-despite-hang")
 @pytest.mark.parametrize("supervised", [False, True])
 @pytest.mark.parametrize("concurrent", [False, True])
 @once
@@ -212,7 +206,7 @@ async def test_a_quick_terminate_runs_in_time_beside_a_handler_that_hangs(
     assert a.statistics().dropped == {"actor_ended": 1}
 
 
-@Promise("or init that was already hanging")
+@Promise("terminate-despite-hang")
 @pytest.mark.parametrize("work", [0, 7.4])
 @pytest.mark.parametrize("start", ["supervised", "restart", "first", "entity"])
 @once
@@ -257,8 +251,8 @@ async def test_a_quick_terminate_runs_in_time_beside_an_init_that_hangs(
     assert max(ended) - began < 10
 
 
-@Promise("Work that fits into a shutdown's time is not lost")
-@Promise("a terminate that needs little time runs within drain_timeout")
+@Promise("shutdown-loses-no-work")
+@Promise("terminate-in-time")
 @pytest.mark.parametrize("supervised", [False, True])
 @pytest.mark.parametrize(("sender", "count"), [("a", 15), ("b", 18)])
 @once
@@ -293,7 +287,7 @@ async def test_a_quick_terminate_runs_beside_a_backlog_that_does_not_fit(sim, co
     assert trio.current_time() - began <= 20
 
 
-@Promise("a terminate that needs little time runs within drain_timeout")
+@Promise("terminate-in-time")
 @once
 async def test_the_others_stop_in_turn_beside_a_terminate_that_hangs(sim):
     actors = {
@@ -309,7 +303,7 @@ async def test_the_others_stop_in_turn_beside_a_terminate_that_hangs(sim):
     assert trio.current_time() - began <= 15
 
 
-@Promise("Work that fits into a shutdown's time is not lost")
+@Promise("shutdown-loses-no-work")
 @once
 async def test_a_slow_cast_leaves_a_terminate_its_time(sim):
     actors = {"sink": sink(done := [], 6), "closer": closer(ended := [], 6)}
@@ -335,7 +329,7 @@ async def test_a_given_timeout_covers_both_phases(sim, timeout):
     assert sim.now - began <= timeout
 
 
-@Promise("Work that fits into a shutdown's time is not lost")
+@Promise("shutdown-loses-no-work")
 @pytest.mark.parametrize("supervised", [False, True])
 @pytest.mark.parametrize(
     ("count", "seconds"), [(70, 0.08), (6, 1.2), (1, 6.5), (300, 0.0)]
@@ -351,9 +345,7 @@ async def test_the_casts_of_many_terminates_are_handled(
     assert sorted(done) == sorted(devices)
 
 
-@Promise(
-    "it comes from work that began during a shutdown, and its receiver has already stopped"
-)
+@Promise("cast-is-handled")
 @pytest.mark.parametrize("supervised", [False, True])
 @pytest.mark.parametrize("before", [0, 5])
 @once

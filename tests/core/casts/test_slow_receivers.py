@@ -16,7 +16,7 @@ from .programs import Actor, Program, Source
 from .scenes import once, two_nodes, until
 from .world import breaches_of
 
-PROGRESS = Promise("refuses no cast while it makes progress")
+PROGRESS = Promise("backpressure")
 
 CASTS = 12
 

@@ -38,7 +38,7 @@ CATCH_UP = 10.0
 PROMISES = {
     "deploy": [ONLY_A_PAUSE],
     "cart": [SAVED, AT_MOST_ONCE, NOT_SENT],
-    "client": [Promise("A client reconnects by itself, to its nodes and channels")],
+    "client": [Promise("client-reconnects")],
 }
 """By the kind of a fault that the world finds."""
 
@@ -235,9 +235,7 @@ class ClientWorld(World):
             states = {m.state for n in self.up() for m in self.node(n).members.all()}
             return states == {"alive"} and not self.faults()
 
-        meets_again = Promise(
-            "Nodes that reach each other come to agree on the ring, who is alive, published keys, services and masters"
-        )
+        meets_again = Promise("nodes-agree")
         with meets_again, trio.fail_after(SETTLED + OVERTIME):
             while not is_settled():
                 await trio.sleep(0.1)

@@ -38,7 +38,7 @@ async def end(sim, name, how):
         await sim.crash(name, silent=how == "power")
 
 
-@Promise("A client reconnects by itself")
+@Promise("client-reconnects")
 @pytest.mark.parametrize("address", [None, "elsewhere"])
 @pytest.mark.parametrize("how", ["stop", "kill", "power"])
 def test_an_idle_client_reaches_a_host_that_was_away(sim_seed, how, address):
@@ -78,7 +78,7 @@ def test_a_link_with_queued_casts_does_not_wait_for_its_next_dial(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("A client reconnects by itself, to its nodes")
+@Promise("client-reconnects")
 @pytest.mark.parametrize("how", ["stop", "kill"])
 def test_a_member_stands_in_for_the_only_given_node(sim_seed, how):
     async def main(sim):
@@ -97,7 +97,7 @@ def test_a_member_stands_in_for_the_only_given_node(sim_seed, how):
     simulate(main, seed=sim_seed)
 
 
-@Promise("A client reconnects by itself, to its nodes")
+@Promise("client-reconnects")
 @pytest.mark.parametrize(
     ("back", "target"), [("ab", "counter"), ("ab", "counter@b"), ("b", "counter@b")]
 )
@@ -121,7 +121,7 @@ def test_the_first_call_after_a_long_outage_of_all_hosts_dials(sim_seed, back, t
     simulate(main, seed=sim_seed)
 
 
-@Promise("A client reconnects by itself")
+@Promise("client-reconnects")
 def test_a_given_node_is_dialled_where_it_has_moved_last(sim_seed):
     async def main(sim):
         await hosts(sim, "ab")

@@ -117,7 +117,7 @@ def test_owners_are_those_that_the_members_know(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("A client reconnects by itself, to its nodes")
+@Promise("client-reconnects")
 def test_another_node_takes_over_when_the_connected_one_crashes(sim_seed):
     async def main(sim):
         await cluster(sim)
@@ -133,7 +133,7 @@ def test_another_node_takes_over_when_the_connected_one_crashes(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("A client reconnects by itself, to its nodes")
+@Promise("client-reconnects")
 def test_a_node_that_shuts_down_hands_its_clients_over_first(sim_seed):
     async def main(sim):
         nodes = {node.name: node for node in await cluster(sim, "ab")}
@@ -259,7 +259,7 @@ def test_each_call_runs_once_or_says_whether_it_may_have(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("A client reconnects by itself, to its nodes")
+@Promise("client-reconnects")
 def test_a_node_that_has_moved_is_found_through_another(sim_seed):
     async def main(sim):
         await cluster(sim, "ab", disk=True)
@@ -329,7 +329,7 @@ def test_events_of_members_and_of_published_state(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("A client reconnects by itself, to its nodes and channels")
+@Promise("client-reconnects")
 def test_subscriptions_go_on_at_the_next_node(sim_seed):
     async def main(sim):
         nodes = {node.name: node for node in await cluster(sim)}
@@ -361,7 +361,7 @@ def test_subscriptions_go_on_at_the_next_node(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("A client reconnects by itself, to its nodes and channels")
+@Promise("client-reconnects")
 @pytest.mark.parametrize(("outage", "seconds"), [("crash", 0), ("partition", 40)])
 def test_an_idle_client_returns_to_its_only_node_and_its_channels(
     sim_seed, outage, seconds
@@ -394,7 +394,7 @@ def test_an_idle_client_returns_to_its_only_node_and_its_channels(
     simulate(main, seed=sim_seed)
 
 
-@Promise("Channels deliver at most once, in each sender's order")
+@Promise("channel-at-most-once")
 def test_channels_between_clients_and_members(sim_seed):
     async def main(sim):
         a, b = await cluster(sim, "ab")
@@ -439,7 +439,7 @@ def test_a_wrong_cookie_is_an_error_at_the_start(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("A client reconnects by itself, to its nodes")
+@Promise("client-reconnects")
 def test_a_client_may_start_before_the_nodes(sim_seed):
     async def main(sim):
         async with client_of(sim, "ab") as client:
@@ -462,7 +462,7 @@ def test_a_client_may_start_before_the_nodes(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("A client reconnects by itself, to its nodes")
+@Promise("client-reconnects")
 def test_an_idle_client_still_dials_after_ten_minutes_without_any_node(sim_seed):
     async def main(sim):
         await sim.start("a")

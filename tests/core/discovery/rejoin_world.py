@@ -31,7 +31,7 @@ PROMISES = {
     "visitor": OVERLAP,
     "ended": NOBODY_LOST,
     "error": NOBODY_LOST,
-    "two": Promise("A process ends when it learns that a newer one"),
+    "two": Promise("replaced-process-exits"),
 }
 """The promise that each kind of fault breaks. The other kinds are about links and the log,
 and count only on fixed seeds."""

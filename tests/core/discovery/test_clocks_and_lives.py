@@ -96,7 +96,7 @@ def links_of_others_end(sim, name):
     return all(name not in links(node) for node in others)
 
 
-@Promise("A process ends when it learns that a newer one")
+@Promise("replaced-process-exits")
 @pytest.mark.parametrize("source", ["seeds", "state_file"])
 @pytest.mark.parametrize("restarts", [False, True], ids=["alone", "while_c_restarts"])
 def test_a_former_process_that_wakes_ends(sim_seed, source, restarts):

@@ -37,7 +37,7 @@ def test_a_node_removed_while_it_was_down_comes_back(sim_seed, directory, disk):
     simulate(main, seed=sim_seed)
 
 
-@Promise("A change of the ring holds until a later one")
+@Promise("ring-change-holds")
 @BY
 def test_a_removed_node_stays_alone_until_it_is_restarted(sim_seed, directory, disk):
     async def main(sim):
@@ -160,7 +160,7 @@ def test_a_member_removed_by_remove_after_comes_back(sim_seed, restarts):
     simulate(main, seed=sim_seed)
 
 
-@Promise("A change of the ring holds until a later one")
+@Promise("ring-change-holds")
 def test_a_node_that_left_stays_alone_until_it_is_restarted(sim_seed, directory):
     async def main(sim):
         _, _, c = await directory.start(sim, "abc")

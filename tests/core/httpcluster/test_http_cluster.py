@@ -49,7 +49,7 @@ def test_ten_nodes_learn_of_each_other_and_of_all_keys(sim_seed):
     run_world(scenario, sim_seed)
 
 
-@Promise("who is alive, published keys")
+@Promise("nodes-agree")
 def test_all_nodes_notice_a_crash_and_a_restart(sim_seed):
     async def scenario(world):
         nodes = await formed(world, 10, interval=1.0)
@@ -387,7 +387,7 @@ def test_a_node_ignores_itself_among_its_seeds(sim_seed):
     run_world(scenario, sim_seed)
 
 
-@Promise("who is alive, published keys")
+@Promise("nodes-agree")
 def test_events_report_new_members_and_new_keys(sim_seed):
     async def scenario(world):
         a = await world.start("a")

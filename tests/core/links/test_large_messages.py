@@ -56,7 +56,7 @@ async def two(sim, **options):
     return a, b
 
 
-@Promise("runs at most once, in its sender's order")
+@Promise("call-at-most-once")
 def test_small_messages_overtake_large_ones_for_other_actors_only(sim_seed):
     async def main(sim):
         a, _ = await two(sim)
@@ -155,9 +155,7 @@ def test_a_call_that_times_out_half_sent_never_runs():
     simulate(main)
 
 
-@Promise(
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
-)
+@Promise("cast-is-handled")
 def test_broken_links_lose_no_large_messages(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab", actors={"list": Collector})

@@ -12,9 +12,7 @@ from tests.promises import Promise
 from tests.sim.rings import Collector, form, links, until
 
 
-@Promise(
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
-)
+@Promise("cast-is-handled")
 def test_links_broken_at_any_byte_lose_no_message(sim_seed):
     async def main(sim):
         async with pair(sim) as ledger:
@@ -26,9 +24,7 @@ def test_links_broken_at_any_byte_lose_no_message(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise(
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
-)
+@Promise("cast-is-handled")
 def test_links_broken_with_a_full_window_lose_no_message(sim_seed):
     async def main(sim):
         config = Config(window_bytes=2000, window_records=20, ack_bytes=500)
@@ -40,7 +36,7 @@ def test_links_broken_with_a_full_window_lose_no_message(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("A call to a plain actor or entity runs at most once")
+@Promise("call-at-most-once")
 def test_mixed_faults_lose_no_cast_and_repeat_no_call(sim_seed):
     async def main(sim):
         async with pair(sim) as ledger:

@@ -75,9 +75,7 @@ def test_messages_during_restarts_are_delivered_or_reported(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise(
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
-)
+@Promise("cast-is-handled")
 def test_casts_to_a_crashed_peer_reach_its_next_incarnation(sim_seed):
     async def main(sim):
         a, _ = await form(sim, "ab", actors={"list": Collector}, disk=True)
@@ -98,7 +96,7 @@ def test_casts_to_a_crashed_peer_reach_its_next_incarnation(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("an error that says whether it may have run")
+@Promise("call-ends-in-time")
 def test_a_call_to_a_process_that_crashes_has_an_unknown_outcome(sim_seed):
     async def main(sim):
         a, _ = await form(sim, "ab", actors={"slow": Slow}, disk=True)
@@ -137,9 +135,7 @@ def test_a_peer_is_down_after_two_seconds_without_a_session(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise(
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
-)
+@Promise("cast-is-handled")
 def test_casts_to_a_peer_that_is_down_arrive_when_it_is_back(sim_seed):
     async def main(sim):
         a, _ = await form(sim, "ab", actors={"list": Collector})
@@ -190,7 +186,7 @@ def test_an_idle_link_stays_up(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("Work that fits into a shutdown's time is not lost")
+@Promise("shutdown-loses-no-work")
 def test_a_shutdown_sends_queued_messages(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab", actors={"list": Collector})
@@ -203,7 +199,7 @@ def test_a_shutdown_sends_queued_messages(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("Work that fits into a shutdown's time is not lost")
+@Promise("shutdown-loses-no-work")
 def test_a_shutdown_lets_actors_finish_their_calls(sim_seed):
     async def main(sim):
         a, _ = await form(sim, "ab", actors={"slow": Slow})
@@ -236,7 +232,7 @@ def test_a_shutdown_has_a_deadline(sim_seed, timeout):
     simulate(main, seed=sim_seed)
 
 
-@Promise("Work that fits into a shutdown's time is not lost")
+@Promise("shutdown-loses-no-work")
 def test_a_cancelled_block_also_sends_queued_messages(sim_seed):
     async def main(sim):
         b = await sim.start("b", actors={"list": Collector})
@@ -307,7 +303,7 @@ def test_calls_on_a_node_that_has_shut_down_raise_node_down(on_exit):
     simulate(main)
 
 
-@Promise("refuses no cast while it makes progress")
+@Promise("backpressure")
 def test_a_slow_actor_gets_all_awaited_casts(sim_seed):
     async def main(sim):
         config = Config(busy_wait=60.0)
@@ -372,7 +368,7 @@ def test_a_sender_that_cannot_wait_gets_mailbox_full_at_once(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("refuses no cast while it makes progress")
+@Promise("backpressure")
 def test_a_burst_at_a_full_mailbox_arrives_whole(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab", actors={"slow": Slow})
@@ -386,7 +382,7 @@ def test_a_burst_at_a_full_mailbox_arrives_whole(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("refuses no cast while it makes progress")
+@Promise("backpressure")
 def test_backpressure_ends_though_the_link_breaks(sim_seed):
     async def main(sim):
         config = Config(busy_wait=60.0)
@@ -407,7 +403,7 @@ def test_backpressure_ends_though_the_link_breaks(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("Within its timeout it returns the handler's value")
+@Promise("call-ends-in-time")
 def test_a_late_answer_does_not_affect_later_calls(sim_seed):
     async def main(sim):
         a, _ = await form(sim, "ab", actors={"slow": Slow})

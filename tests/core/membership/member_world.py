@@ -38,9 +38,7 @@ member that was removed has left. It may be in any state when it is a member aga
 
 STEPS = 30
 
-ALIVE = Promise(
-    "Nodes that reach each other come to agree on the ring, who is alive, published keys, services and masters"
-)
+ALIVE = Promise("nodes-agree")
 
 
 class Subscriber:

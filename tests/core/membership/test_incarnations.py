@@ -49,7 +49,7 @@ def test_a_node_joins_again_after_its_clock_was_set_back(first, sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("A process ends when it learns that a newer one")
+@Promise("replaced-process-exits")
 @pytest.mark.parametrize("restarted", ["", "a", "ac"])
 def test_an_old_process_that_wakes_up_ends(restarted, sim_seed):
     """Its successor keeps the name, also if members restart meanwhile."""

@@ -37,8 +37,8 @@ def views(nodes):
     }
 
 
-@Promise("They see each node's changes in order")
-@Promise("who is alive, published keys")
+@Promise("node-changes-in-order")
+@Promise("nodes-agree")
 def test_all_members_see_sets_and_deletes(sim_seed):
     async def main(sim):
         nodes = await form(sim, "abc")
@@ -65,7 +65,7 @@ def test_all_members_see_sets_and_deletes(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("who is alive, published keys")
+@Promise("nodes-agree")
 def test_keys_set_before_a_meeting_spread_after_it(sim_seed):
     async def main(sim):
         a, b = await sim.start("a"), await sim.start("b")
@@ -123,7 +123,7 @@ def test_a_key_is_deleted_after_its_ttl(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("who is alive, published keys")
+@Promise("nodes-agree")
 def test_a_restart_drops_old_keys_and_keeps_new_ones(sim_seed):
     """In node-gossip, peers ignore a restarted node until it has written as much."""
 
@@ -169,7 +169,7 @@ def test_the_keys_of_a_removed_member_are_dropped(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("who is alive, published keys")
+@Promise("nodes-agree")
 def test_keys_are_reconciled_after_a_partition(sim_seed):
     async def main(sim):
         nodes = await form(sim, "abcd")
@@ -187,7 +187,7 @@ def test_keys_are_reconciled_after_a_partition(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("They see each node's changes in order")
+@Promise("node-changes-in-order")
 def test_changes_that_were_missed_arrive_in_the_order_of_their_writes(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab")
@@ -208,7 +208,7 @@ def test_changes_that_were_missed_arrive_in_the_order_of_their_writes(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("who is alive, published keys")
+@Promise("nodes-agree")
 def test_deletions_older_than_the_tombstones_still_reach_a_member(sim_seed):
     async def main(sim):
         config = Config(state_tombstone_ttl=20.0)

@@ -36,7 +36,7 @@ def all_alive(nodes):
     )
 
 
-@Promise("Nobody leaves the ring without cause")
+@Promise("membership-is-stable")
 def test_a_forgotten_member_is_not_dialled_and_loses_its_keys(sim_seed):
     async def main(sim):
         a, b, c = await form(sim, "abc", config=FORGETS, disk=True)
@@ -79,7 +79,7 @@ def test_nodes_reconnect_after_a_partition_longer_than_forget_after(sim_seed, gr
     simulate(main, seed=sim_seed)
 
 
-@Promise("Nobody leaves the ring without cause")
+@Promise("membership-is-stable")
 def test_dead_members_are_removed_if_configured_but_not_by_a_minority(sim_seed):
     async def main(sim):
         c = (await form(sim, "abcde", config=REMOVES))[2]
@@ -97,7 +97,7 @@ def test_dead_members_are_removed_if_configured_but_not_by_a_minority(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("Nobody leaves the ring without cause")
+@Promise("membership-is-stable")
 def test_a_member_is_removed_only_after_it_has_been_dead_without_a_break(sim_seed):
     async def main(sim):
         a, *_ = await form(sim, "abc", config=REMOVES, disk=True)
@@ -115,7 +115,7 @@ def test_a_member_is_removed_only_after_it_has_been_dead_without_a_break(sim_see
     simulate(main, seed=sim_seed)
 
 
-@Promise("Nobody leaves the ring without cause")
+@Promise("membership-is-stable")
 def test_a_minority_that_was_cut_off_removes_no_member_and_rejoins(sim_seed):
     async def main(sim):
         nodes = a, b, *rest = await form(sim, "abcde", config=REMOVES)
@@ -130,7 +130,7 @@ def test_a_minority_that_was_cut_off_removes_no_member_and_rejoins(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("Nobody leaves the ring without cause")
+@Promise("membership-is-stable")
 def test_a_member_that_shut_down_is_not_removed(sim_seed):
     async def main(sim):
         a, *_ = await form(sim, "abc", config=REMOVES, disk=True)

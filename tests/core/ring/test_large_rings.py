@@ -54,7 +54,7 @@ def test_a_change_reaches_every_member_in_a_few_rounds(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("Nodes that reach each other come to agree on the ring")
+@Promise("nodes-agree")
 def test_a_change_reaches_every_member_by_anti_entropy_alone(sim_seed):
     """The rumour is lost in a partition."""
 

@@ -28,7 +28,7 @@ from tests.sim.rings import (
 )
 
 
-@Promise("Nodes that meet end in one ring")
+@Promise("meeting-makes-one-ring")
 def test_meeting_unites_two_nodes_in_one_ring(sim_seed):
     async def main(sim):
         a, b = await sim.start("a"), await sim.start("b")
@@ -41,7 +41,7 @@ def test_meeting_unites_two_nodes_in_one_ring(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("Nodes that meet end in one ring")
+@Promise("meeting-makes-one-ring")
 def test_meeting_unites_all_members_of_both_rings(sim_seed):
     async def main(sim):
         a, _ = await form(sim, "ab")
@@ -53,7 +53,7 @@ def test_meeting_unites_all_members_of_both_rings(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("A change of the ring holds until a later one")
+@Promise("ring-change-holds")
 def test_an_inserted_node_leaves_its_former_ring(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab")
@@ -160,7 +160,7 @@ def test_updating_an_absent_node_inserts_it(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("A change of the ring holds until a later one")
+@Promise("ring-change-holds")
 def test_an_update_without_a_weight_keeps_it(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab")
@@ -221,7 +221,7 @@ def test_an_invalid_weight_is_rejected(weight):
     simulate(main)
 
 
-@Promise("A change of the ring holds until a later one")
+@Promise("ring-change-holds")
 def test_a_removed_node_learns_of_it_and_is_alone(sim_seed):
     async def main(sim):
         a, b, c = await form(sim, "abc")
@@ -264,7 +264,7 @@ def test_a_node_cannot_remove_itself():
     simulate(main)
 
 
-@Promise("A change of the ring holds until a later one")
+@Promise("ring-change-holds")
 def test_all_members_drop_a_node_that_leaves(sim_seed):
     async def main(sim):
         a, b, c = await form(sim, "abc")
@@ -355,7 +355,7 @@ def test_a_node_can_return_after_a_leave_that_no_member_confirmed(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("Nodes that meet end in one ring")
+@Promise("meeting-makes-one-ring")
 def test_two_seeds_of_different_rings_are_united(sim_seed):
     async def main(sim):
         a, b = await sim.start("a"), await sim.start("b")
@@ -367,7 +367,7 @@ def test_two_seeds_of_different_rings_are_united(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("Nodes that meet end in one ring")
+@Promise("meeting-makes-one-ring")
 def test_a_seed_is_tried_until_it_is_met(sim_seed):
     async def main(sim):
         b = await sim.start("b", seeds=[at("a")])
@@ -378,7 +378,7 @@ def test_a_seed_is_tried_until_it_is_met(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("Nodes that meet end in one ring")
+@Promise("meeting-makes-one-ring")
 def test_nodes_with_each_other_as_seeds_form_one_ring(sim_seed):
     async def main(sim):
         names = "abcd"
@@ -437,7 +437,7 @@ def test_a_forced_remove_drops_queued_messages(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("They see each node's changes in order")
+@Promise("node-changes-in-order")
 def test_every_change_is_published_once_and_in_order(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab")

@@ -17,7 +17,7 @@ from tests.promises import Promise
 from tests.sim.rings import at, causes, form, listening, members, quiet, until
 
 
-@Promise("A change of the ring holds until a later one")
+@Promise("ring-change-holds")
 def test_concurrent_inserts_both_succeed(sim_seed):
     async def main(sim):
         a, b, c = await form(sim, "abc")
@@ -30,7 +30,7 @@ def test_concurrent_inserts_both_succeed(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("Nodes that reach each other come to agree on the ring")
+@Promise("nodes-agree")
 def test_inserts_on_both_sides_of_a_partition_all_succeed(sim_seed):
     async def main(sim):
         nodes = await form(sim, "abcd")
@@ -46,7 +46,7 @@ def test_inserts_on_both_sides_of_a_partition_all_succeed(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("A change of the ring holds until a later one")
+@Promise("ring-change-holds")
 def test_a_remove_wins_over_a_concurrent_update(sim_seed):
     async def main(sim):
         a, b, c = await form(sim, "abc")
@@ -63,7 +63,7 @@ def test_a_remove_wins_over_a_concurrent_update(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("Nodes that reach each other come to agree on the ring")
+@Promise("nodes-agree")
 def test_concurrent_updates_converge_and_are_reported_as_a_conflict(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab")
@@ -104,7 +104,7 @@ def test_a_conflict_over_a_removed_member_shows_no_node(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("Nodes that reach each other come to agree on the ring")
+@Promise("nodes-agree")
 def test_a_concurrent_insert_and_remove_converge(sim_seed):
     async def main(sim):
         a, b, c = await form(sim, "abc")
@@ -122,7 +122,7 @@ def test_a_concurrent_insert_and_remove_converge(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("old data brings nobody back within tombstone_ttl of the removal")
+@Promise("membership-is-stable")
 def test_a_member_with_an_old_state_does_not_restore_a_removed_node(sim_seed):
     async def main(sim):
         a, b, _ = await form(sim, "abc", disk=True)
@@ -139,7 +139,7 @@ def test_a_member_with_an_old_state_does_not_restore_a_removed_node(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("old data brings nobody back within tombstone_ttl of the removal")
+@Promise("membership-is-stable")
 @pytest.mark.parametrize("outage", ["crash", "partition"])
 def test_a_removal_is_remembered_for_seven_days(sim_seed, outage):
     async def main(sim):
@@ -203,7 +203,7 @@ def test_a_meeting_during_a_leave_unites_the_other_members(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("A change of the ring holds until a later one")
+@Promise("ring-change-holds")
 def test_a_removed_node_can_return_by_a_meeting(sim_seed):
     async def main(sim):
         a, b, c = await form(sim, "abc")
@@ -216,8 +216,8 @@ def test_a_removed_node_can_return_by_a_meeting(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("A change of the ring holds until a later one")
-@Promise("Nodes that reach each other come to agree on the ring")
+@Promise("ring-change-holds")
+@Promise("nodes-agree")
 def test_a_changed_weight_is_published_on_all_members(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab")

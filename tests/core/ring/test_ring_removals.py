@@ -17,7 +17,7 @@ async def remove_as_dead(sim, name):
     await sim.nodes["a"].gossip.remove_dead(name)
 
 
-@Promise("old data brings nobody back")
+@Promise("membership-is-stable")
 def test_a_newcomer_whose_seed_was_removed_does_not_bring_it_back():
     async def main(sim):
         a = await sim.start("a")

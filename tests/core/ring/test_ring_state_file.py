@@ -89,7 +89,7 @@ def test_a_member_with_a_wiped_disk_gets_the_ring_again(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("A change of the ring holds until a later one")
+@Promise("ring-change-holds")
 def test_a_node_removed_while_it_was_down_learns_of_it(sim_seed):
     async def main(sim):
         a, b, _ = await form(sim, "abc", disk=True)
@@ -108,7 +108,7 @@ def test_a_node_removed_while_it_was_down_learns_of_it(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("A change of the ring holds until a later one")
+@Promise("ring-change-holds")
 def test_a_confirmed_change_survives_an_immediate_crash(sim_seed):
     async def main(sim):
         a, *_ = await form(sim, "abc", disk=True)
@@ -124,7 +124,7 @@ def test_a_confirmed_change_survives_an_immediate_crash(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("A change of the ring holds until a later one")
+@Promise("ring-change-holds")
 def test_a_leave_survives_an_immediate_crash(sim_seed):
     async def main(sim):
         a, b, c = await form(sim, "abc", disk=True)
@@ -141,7 +141,7 @@ def test_a_leave_survives_an_immediate_crash(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("Nobody leaves the ring without cause")
+@Promise("membership-is-stable")
 def test_a_node_with_a_state_file_stays_in_the_ring_at_shutdown(sim_seed):
     async def main(sim):
         a, _ = await form(sim, "ab", disk=True)
@@ -317,7 +317,7 @@ def test_a_lone_node_keeps_its_weight_when_a_ring_meets_it():
     simulate(main)
 
 
-@Promise("Nobody leaves the ring without cause")
+@Promise("membership-is-stable")
 def test_the_file_of_an_idle_ring_does_not_become_too_old(sim_seed):
     async def main(sim):
         config = Config(tombstone_ttl=60.0)

@@ -58,7 +58,7 @@ def test_a_cut_off_side_dissolves_no_ring(sim_seed, small, removal, way_back):
     simulate(main, seed=sim_seed)
 
 
-@Promise("old data brings nobody back within tombstone_ttl of the removal")
+@Promise("membership-is-stable")
 @pytest.mark.parametrize("outage", ["crash", "pause", "partition"])
 def test_a_stale_node_does_not_bring_back_a_removed_majority(sim_seed, outage):
     async def main(sim):
@@ -88,7 +88,7 @@ def test_a_stale_node_does_not_bring_back_a_removed_majority(sim_seed, outage):
     simulate(main, seed=sim_seed)
 
 
-@Promise("Nobody leaves the ring without cause")
+@Promise("membership-is-stable")
 @pytest.mark.parametrize("pair", ["ad", "da"])
 def test_a_meeting_keeps_a_member_that_the_other_ring_once_removed(sim_seed, pair):
     async def main(sim):
@@ -104,7 +104,7 @@ def test_a_meeting_keeps_a_member_that_the_other_ring_once_removed(sim_seed, pai
     simulate(main, seed=sim_seed)
 
 
-@Promise("Nobody leaves the ring without cause")
+@Promise("membership-is-stable")
 def test_a_removed_node_does_not_expel_members_through_its_neighbour(sim_seed):
     async def main(sim):
         a, _, _, d, _ = await form(sim, "abcde")
@@ -119,7 +119,7 @@ def test_a_removed_node_does_not_expel_members_through_its_neighbour(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("Nobody leaves the ring without cause")
+@Promise("membership-is-stable")
 @pytest.mark.parametrize(("seconds", "seed"), [(3, 0), (10, 2)])
 def test_gossip_that_was_queued_in_a_partition_dissolves_no_ring(seconds, seed):
     async def main(sim):

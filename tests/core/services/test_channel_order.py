@@ -152,7 +152,7 @@ def test_strangers_and_invalid_notices_join_nothing():
     simulate(main)
 
 
-@Promise("Channels deliver at most once, in each sender's order")
+@Promise("channel-at-most-once")
 @pytest.mark.parametrize("receiver", ["a", "b"])
 def test_a_kept_message_stays_behind_earlier_ones(sim_seed, receiver):
     async def main(sim):
@@ -174,7 +174,7 @@ def test_a_kept_message_stays_behind_earlier_ones(sim_seed, receiver):
     simulate(main, seed=sim_seed)
 
 
-@Promise("Channels deliver at most once, in each sender's order")
+@Promise("channel-at-most-once")
 def test_a_kept_message_precedes_later_ones(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab", actors=DESK)
@@ -187,7 +187,7 @@ def test_a_kept_message_precedes_later_ones(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("A member that returns gets each sender's last message with keep=True")
+@Promise("channel-kept-message")
 def test_late_handlers_get_the_kept_messages_of_all_senders_oldest_first(sim_seed):
     async def main(sim):
         nodes = await form(sim, "abc")
@@ -205,7 +205,7 @@ def test_late_handlers_get_the_kept_messages_of_all_senders_oldest_first(sim_see
     simulate(main, seed=sim_seed)
 
 
-@Promise("Work that fits into a shutdown's time is not lost")
+@Promise("shutdown-loses-no-work")
 @pytest.mark.parametrize("is_client", [False, True])
 @pytest.mark.parametrize(("seconds", "handled"), [(0.1, 5), (1000, 0)])
 def test_a_shutdown_handles_the_queue_or_logs_it(caplog, is_client, seconds, handled):

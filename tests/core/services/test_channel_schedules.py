@@ -14,8 +14,8 @@ CHANNELS = ("k.a", "k.b")
 PATTERNS = (*CHANNELS, "k.*", "*")
 STEPS = 50
 
-ONCE_IN_ORDER = Promise("Channels deliver at most once, in each sender's order")
-KEPT = Promise("A member that returns gets each sender's last message with keep=True")
+ONCE_IN_ORDER = Promise("channel-at-most-once")
+KEPT = Promise("channel-kept-message")
 
 
 class World:

@@ -30,7 +30,7 @@ async def joined(nodes, channel, at):
     await until(lambda: all(n.channels.members(channel) == tuple(at) for n in nodes), 1)
 
 
-@Promise("Channels deliver at most once, in each sender's order")
+@Promise("channel-at-most-once")
 def test_members_that_have_joined_get_messages_in_order(sim_seed):
     async def main(sim):
         nodes = a, b, c, d = await form(sim, "abcd")
@@ -50,7 +50,7 @@ def test_members_that_have_joined_get_messages_in_order(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("Channels deliver at most once, in each sender's order")
+@Promise("channel-at-most-once")
 def test_a_sender_gets_its_own_messages_unless_to_self_is_false(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab")
@@ -163,7 +163,7 @@ def test_a_handler_that_raises_gets_the_next_message(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("Channels deliver at most once, in each sender's order")
+@Promise("channel-at-most-once")
 def test_a_slow_handler_loses_the_newest_messages_and_delays_no_other(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab")
@@ -197,8 +197,8 @@ def test_a_slow_handler_loses_the_newest_messages_and_delays_no_other(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("A member that returns gets each sender's last message with keep=True")
-@Promise("Channels deliver at most once, in each sender's order")
+@Promise("channel-kept-message")
+@Promise("channel-at-most-once")
 def test_kept_messages_are_delivered_to_handlers_that_join_later(sim_seed):
     async def main(sim):
         nodes = a, b, c = await form(sim, "abc")
@@ -368,7 +368,7 @@ def test_a_message_is_not_sent_if_the_outbox_is_full(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("Channels deliver at most once, in each sender's order")
+@Promise("channel-at-most-once")
 def test_broken_links_cause_no_duplicates_and_keep_the_order(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab")
@@ -458,8 +458,8 @@ def test_each_handler_gets_its_own_copy_of_a_kept_message(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("A member that returns gets each sender's last message with keep=True")
-@Promise("Channels deliver at most once, in each sender's order")
+@Promise("channel-kept-message")
+@Promise("channel-at-most-once")
 def test_a_partition_does_not_repeat_kept_messages(sim_seed):
     async def main(sim):
         nodes = a, b, _ = await form(sim, "abc")
@@ -482,7 +482,7 @@ def test_a_partition_does_not_repeat_kept_messages(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("A member that returns gets each sender's last message with keep=True")
+@Promise("channel-kept-message")
 @pytest.mark.parametrize("outage", ["partition", "half healed", "crash"])
 def test_a_member_that_returns_gets_the_last_kept_message_of_each(sim_seed, outage):
     async def main(sim):
@@ -512,7 +512,7 @@ def test_a_member_that_returns_gets_the_last_kept_message_of_each(sim_seed, outa
     simulate(main, seed=sim_seed)
 
 
-@Promise("Channels deliver at most once, in each sender's order")
+@Promise("channel-at-most-once")
 def test_a_message_that_is_no_longer_kept_is_not_repeated():
     async def main(sim):
         nodes = a, b, _ = await form(sim, "abc")

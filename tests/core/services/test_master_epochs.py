@@ -79,7 +79,7 @@ def test_a_node_rejects_epochs_in_its_own_name(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("epochs grow if clocks are right")
+@Promise("master-epochs")
 def test_announcements_of_a_dead_node_promote_no_master(sim_seed):
     async def main(sim):
         (a, b, c), epoch = await with_master(sim, "abc")

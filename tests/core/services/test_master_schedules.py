@@ -13,13 +13,9 @@ from tests.sim.rings import agree, form, until
 
 NAMES = "abcde"
 
-UNIQUE = Promise(
-    "Each master's term has its own epoch, and epochs grow if clocks are right"
-)
-AGREED = Promise(
-    "Nodes that reach each other come to agree on the ring, who is alive, published keys, services and masters"
-)
-TOLD = Promise("Each master's term has its own epoch")
+UNIQUE = Promise("master-epochs")
+AGREED = Promise("nodes-agree")
+TOLD = Promise("master-epochs")
 
 
 async def disturb(sim, terms):

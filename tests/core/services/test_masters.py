@@ -36,7 +36,7 @@ async def form_candidates(sim, letters, weights=(), **options):
     return nodes
 
 
-@Promise("published keys, services and masters")
+@Promise("nodes-agree")
 @pytest.mark.parametrize("required", [1, 2, 3])
 def test_the_candidates_with_the_greatest_weights_are_chosen(sim_seed, required):
     async def main(sim):
@@ -52,8 +52,8 @@ def test_the_candidates_with_the_greatest_weights_are_chosen(sim_seed, required)
     simulate(main, seed=sim_seed)
 
 
-@Promise("epochs grow if clocks are right")
-@Promise("published keys, services and masters")
+@Promise("master-epochs")
+@Promise("nodes-agree")
 def test_another_master_is_chosen_after_a_crash(sim_seed):
     async def main(sim):
         nodes = await form_candidates(sim, "abc", [3, 2, 1])
@@ -124,7 +124,7 @@ def test_with_0_required_only_promote_makes_masters(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("published keys, services and masters")
+@Promise("nodes-agree")
 def test_a_promoted_node_replaces_the_earliest_master(sim_seed):
     async def main(sim):
         nodes = await form_candidates(sim, "abc", [3, 2, 1])
@@ -149,7 +149,7 @@ def test_a_promoted_node_replaces_the_earliest_master(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("published keys, services and masters")
+@Promise("nodes-agree")
 def test_a_demoted_master_is_replaced_and_can_return(sim_seed):
     async def main(sim):
         nodes = await form_candidates(sim, "abc", [3, 2, 1])
@@ -190,7 +190,7 @@ def test_the_only_candidate_is_chosen_again_after_a_demotion(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("published keys, services and masters")
+@Promise("nodes-agree")
 def test_after_a_partition_the_extra_master_is_demoted(sim_seed):
     async def main(sim):
         nodes = await form_candidates(sim, "abcde", [5, 4, 3, 2, 1])
@@ -211,7 +211,7 @@ def test_after_a_partition_the_extra_master_is_demoted(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("published keys, services and masters")
+@Promise("nodes-agree")
 def test_an_epoch_known_from_a_message_only_is_overruled_for_all(sim_seed):
     async def main(sim):
         nodes = a, b, c = await form_candidates(sim, "abc")
@@ -228,7 +228,7 @@ def test_an_epoch_known_from_a_message_only_is_overruled_for_all(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("published keys, services and masters")
+@Promise("nodes-agree")
 def test_a_master_that_crashes_at_once_does_not_block_the_next(sim_seed):
     async def main(sim):
         nodes = a, b, c = await form_candidates(sim, "abc")
@@ -242,7 +242,7 @@ def test_a_master_that_crashes_at_once_does_not_block_the_next(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("epochs grow if clocks are right")
+@Promise("master-epochs")
 def test_epochs_keep_growing_after_all_nodes_restart(sim_seed):
     async def main(sim):
         nodes = await form_candidates(sim, "ab")
@@ -261,7 +261,7 @@ def test_epochs_keep_growing_after_all_nodes_restart(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("Each master's term has its own epoch")
+@Promise("master-epochs")
 def test_terms_that_begin_in_the_same_instant_have_growing_epochs(sim_seed):
     async def main(sim):
         a, b = await form_candidates(sim, "ab", required=0)
@@ -277,7 +277,7 @@ def test_terms_that_begin_in_the_same_instant_have_growing_epochs(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("epochs grow if clocks are right")
+@Promise("master-epochs")
 def test_an_epoch_grows_across_a_restart_within_milliseconds(sim_seed):
     async def main(sim):
         node, epochs = await sim.start("a"), []
@@ -291,7 +291,7 @@ def test_an_epoch_grows_across_a_restart_within_milliseconds(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("epochs grow if clocks are right")
+@Promise("master-epochs")
 def test_an_epoch_exceeds_the_earlier_ones_beyond_a_partition(sim_seed):
     async def main(sim):
         a, b = await form_candidates(sim, "ab", required=0)
@@ -307,7 +307,7 @@ def test_an_epoch_exceeds_the_earlier_ones_beyond_a_partition(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("published keys, services and masters")
+@Promise("nodes-agree")
 def test_a_node_that_is_not_a_candidate_sees_the_masters(sim_seed):
     async def main(sim):
         nodes = await form(sim, "abcd")
@@ -357,7 +357,7 @@ def test_invalid_settings_of_a_candidate_are_rejected(wrong):
     simulate(main)
 
 
-@Promise("published keys, services and masters")
+@Promise("nodes-agree")
 def test_a_node_whose_keys_are_full_can_become_master():
     async def main(sim):
         a = await sim.start("a")

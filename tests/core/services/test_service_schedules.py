@@ -22,10 +22,8 @@ OFFERED = ("cache", "db")
 TURNS = (ServicesReady, ServicesNotReady)
 STEPS = 40
 
-PROVIDED = Promise(
-    "Nodes that reach each other come to agree on the ring, who is alive, published keys, services and masters"
-)
-IN_ORDER = Promise("The events about each provider of a service come in order")
+PROVIDED = Promise("nodes-agree")
+IN_ORDER = Promise("service-events-in-order")
 
 
 class World:

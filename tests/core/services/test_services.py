@@ -64,7 +64,7 @@ def test_a_node_is_ready_when_a_member_offers_the_needed_service(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("published keys, services and masters")
+@Promise("nodes-agree")
 def test_a_need_is_satisfied_by_an_existing_provider(sim_seed):
     async def main(sim):
         a, b, _ = await form(sim, "abc")
@@ -90,8 +90,8 @@ def test_a_node_can_offer_several_services_and_use_its_own(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("The events about each provider of a service come in order")
-@Promise("published keys, services and masters")
+@Promise("service-events-in-order")
+@Promise("nodes-agree")
 @pytest.mark.parametrize("how", ["withdraw", "crash", "stop", "remove"])
 def test_events_report_the_loss_of_a_provider_and_the_next_one(sim_seed, how):
     async def main(sim):
@@ -127,7 +127,7 @@ def test_events_report_the_loss_of_a_provider_and_the_next_one(sim_seed, how):
     simulate(main, seed=sim_seed)
 
 
-@Promise("The events about each provider of a service come in order")
+@Promise("service-events-in-order")
 def test_a_changed_info_is_published(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab")
@@ -145,7 +145,7 @@ def test_a_changed_info_is_published(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("come in order: ServiceUp, any ServiceChanged, then ServiceDown")
+@Promise("service-events-in-order")
 def test_each_life_of_a_provider_has_its_events_in_order(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab", disk=True)
@@ -174,7 +174,7 @@ def test_each_life_of_a_provider_has_its_events_in_order(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("Each provider's services.setup hooks run in order")
+@Promise("service-hooks-in-order")
 def test_hooks_run_in_order_before_a_provider_is_used(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab")
@@ -198,7 +198,7 @@ def test_hooks_run_in_order_before_a_provider_is_used(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("Each provider's services.setup hooks run in order")
+@Promise("service-hooks-in-order")
 def test_hooks_keep_their_order_through_a_failure_and_a_new_info(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab")
@@ -228,7 +228,7 @@ def test_hooks_keep_their_order_through_a_failure_and_a_new_info(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("Each provider's services.setup hooks run in order")
+@Promise("service-hooks-in-order")
 def test_a_new_hook_runs_for_existing_providers(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab")
@@ -251,7 +251,7 @@ def test_a_new_hook_runs_for_existing_providers(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("The events about each provider of a service come in order")
+@Promise("service-events-in-order")
 def test_a_provider_is_not_used_until_its_hook_succeeds(sim_seed):
     async def main(sim):
         a, b, c = await form(sim, "abc")
@@ -287,7 +287,7 @@ def test_a_provider_is_not_used_until_its_hook_succeeds(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("The events about each provider of a service come in order")
+@Promise("service-events-in-order")
 def test_a_provider_withdrawn_during_its_setup_is_never_used(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab")
@@ -311,7 +311,7 @@ def test_a_provider_withdrawn_during_its_setup_is_never_used(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("The events about each provider of a service come in order")
+@Promise("service-events-in-order")
 def test_the_old_info_is_used_until_the_new_one_is_set_up(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab")
@@ -346,7 +346,7 @@ def test_the_old_info_is_used_until_the_new_one_is_set_up(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("Each provider's services.setup hooks run in order")
+@Promise("service-hooks-in-order")
 def test_a_restarted_provider_is_set_up_again(sim_seed):
     async def main(sim):
         a, _ = await form(sim, "ab", disk=True)
@@ -374,7 +374,7 @@ async def raise_incarnation(node, by):
     await by.call(f"{MEMBERS}@{node.name}", "tell", {node.name: claim})
 
 
-@Promise("published keys, services and masters")
+@Promise("nodes-agree")
 def test_a_node_whose_incarnation_rises_stays_provider_and_master(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab")
@@ -393,7 +393,7 @@ def test_a_node_whose_incarnation_rises_stays_provider_and_master(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("published keys, services and masters")
+@Promise("nodes-agree")
 def test_a_live_provider_that_does_not_confirm_its_keys_comes_back(
     sim_seed, monkeypatch
 ):
@@ -411,7 +411,7 @@ def test_a_live_provider_that_does_not_confirm_its_keys_comes_back(
     simulate(main, seed=sim_seed)
 
 
-@Promise("published keys, services and masters")
+@Promise("nodes-agree")
 def test_the_same_announcement_counts_after_a_quick_restart(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab", disk=True)
@@ -572,7 +572,7 @@ def test_ready_returns_only_services_with_a_provider():
     simulate(main)
 
 
-@Promise("Each provider's services.setup hooks run in order")
+@Promise("service-hooks-in-order")
 def test_a_provider_that_restarts_with_the_same_info_is_set_up_again(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab", disk=True)
@@ -624,7 +624,7 @@ def test_invalid_announcements_of_services_are_ignored(key, value):
     simulate(main)
 
 
-@Promise("Each provider's services.setup hooks run in order")
+@Promise("service-hooks-in-order")
 @pytest.mark.parametrize("how", ["update", "withdraw", "restart"])
 def test_a_cancelled_hook_finishes_before_the_next_run(sim_seed, how):
     async def main(sim):

@@ -59,7 +59,7 @@ async def pair(sim, actors, **options):
     return a, b
 
 
-@Promise("Work that fits into a shutdown's time is not lost")
+@Promise("shutdown-loses-no-work")
 @each_exit
 @once
 async def test_a_long_mailbox_reaches_members_without_an_open_link(sim, on_exit):
@@ -90,7 +90,7 @@ async def test_a_long_mailbox_reaches_members_without_an_open_link(sim, on_exit)
     )
 
 
-@Promise("A monitor fires once")
+@Promise("monitor-fires-once")
 @each_exit
 @once
 async def test_terminate_gets_an_answer_by_cast_and_monitors_get_the_reason(
@@ -120,9 +120,7 @@ async def test_terminate_gets_an_answer_by_cast_and_monitors_get_the_reason(
     assert (seen, downs) == (["answer"], ["shutdown"])
 
 
-@Promise(
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
-)
+@Promise("cast-is-handled")
 @pytest.mark.parametrize("sender", ["node", "client"])
 @pytest.mark.parametrize("start", ["option", "supervised", "later"])
 def test_each_cast_is_handled_once_and_in_order(sim_seed, sender, start):
@@ -173,9 +171,7 @@ def test_each_cast_is_handled_once_and_in_order(sim_seed, sender, start):
     simulate(main, seed=sim_seed)
 
 
-@Promise(
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
-)
+@Promise("cast-is-handled")
 @pytest.mark.parametrize("is_child", [False, True])
 @once
 async def test_a_mailbox_that_outlasts_the_shutdown_goes_to_the_next_run(sim, is_child):
@@ -211,7 +207,7 @@ async def with_a_returned_cast(sim, seen, on_exit):
     return a
 
 
-@Promise("runs at most once, in its sender's order")
+@Promise("call-at-most-once")
 @once
 async def test_a_call_does_not_overtake_a_returned_cast(sim):
     a = await with_a_returned_cast(sim, [], "stay")
@@ -220,9 +216,7 @@ async def test_a_call_does_not_overtake_a_returned_cast(sim):
     assert caught.value.outcome == "not sent"
 
 
-@Promise(
-    "its receiver has ended for good, or its sender ends while the receiver is away"
-)
+@Promise("cast-is-handled")
 @once
 async def test_a_sender_that_ends_too_waits_for_the_next_run(sim):
     seen = []
@@ -243,10 +237,8 @@ async def test_a_sender_does_not_wait_for_a_node_that_has_left(sim):
     assert a.statistics().undelivered == {"b": 1}
 
 
-@Promise(
-    "its receiver has ended for good, or its sender ends while the receiver is away"
-)
-@Promise("Only a killed process loses casts without a trace")
+@Promise("cast-is-handled")
+@Promise("lost-cast-leaves-trace")
 @once
 async def test_a_kept_cast_survives_a_second_restart_and_expires(sim):
     a, _ = await pair(sim, {}, on_exit="stay")
@@ -260,9 +252,7 @@ async def test_a_kept_cast_survives_a_second_restart_and_expires(sim):
     assert b.statistics().dropped == {"no_actor": 1}
 
 
-@Promise(
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
-)
+@Promise("cast-is-handled")
 @once
 async def test_returned_casts_keep_their_order_across_a_broken_connection(sim):
     seen = []
@@ -276,9 +266,7 @@ async def test_returned_casts_keep_their_order_across_a_broken_connection(sim):
     assert seen == [1, 2, 3]
 
 
-@Promise(
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
-)
+@Promise("cast-is-handled")
 @once
 async def test_a_returned_cast_keeps_its_values_and_metadata(sim):
     seen, tenants, value = [], [], {"price": Decimal("1.10"), "at": (1, {2})}
@@ -305,7 +293,7 @@ async def test_a_returned_cast_keeps_its_values_and_metadata(sim):
     assert tenants == ["acme"]
 
 
-@Promise("Only a killed process loses casts without a trace")
+@Promise("lost-cast-leaves-trace")
 @each_exit
 def test_two_nodes_that_end_at_once_handle_or_count_each_cast(sim_seed, on_exit):
     async def main(sim):
@@ -364,9 +352,7 @@ async def test_init_reaches_the_members_of_the_state_file(sim):
     assert await eventually(lambda: seen) == ["back"]
 
 
-@Promise(
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
-)
+@Promise("cast-is-handled")
 @pytest.mark.parametrize("disk", [False, True])
 @simulated(seeds=[*range(8), 63])
 async def test_a_connection_that_breaks_during_a_shutdown_costs_no_cast(sim, disk):
@@ -425,9 +411,7 @@ def test_nodes_that_end_at_once_do_not_wait_for_each_other(sim_seed, on_exit):
     simulate(main, seed=sim_seed)
 
 
-@Promise(
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
-)
+@Promise("cast-is-handled")
 @pytest.mark.parametrize("remedy", ["retry", "rollback"])
 @once
 async def test_kept_casts_survive_a_failed_init(sim, remedy):
@@ -452,9 +436,7 @@ async def test_kept_casts_survive_a_failed_init(sim, remedy):
     await eventually(lambda: seen == [1, 2, 3])
 
 
-@Promise(
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
-)
+@Promise("cast-is-handled")
 @pytest.mark.parametrize("starts", [True, False])
 @once
 async def test_a_sender_waits_while_many_of_its_casts_are_kept(sim, starts):
@@ -477,9 +459,7 @@ async def test_a_sender_waits_while_many_of_its_casts_are_kept(sim, starts):
         await eventually(lambda: b.statistics().dropped == {"no_actor": 48})
 
 
-@Promise(
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
-)
+@Promise("cast-is-handled")
 @once
 async def test_a_node_that_left_keeps_held_casts_for_an_actor_that_starts_late(sim):
     seen = []
@@ -495,9 +475,7 @@ async def test_a_node_that_left_keeps_held_casts_for_an_actor_that_starts_late(s
     assert await eventually(lambda: seen) == [1]
 
 
-@Promise(
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
-)
+@Promise("cast-is-handled")
 @pytest.mark.parametrize("pause", [0, 15])
 def test_a_node_that_rejoins_keeps_casts_for_an_actor_that_starts_late(sim_seed, pause):
     async def main(sim):

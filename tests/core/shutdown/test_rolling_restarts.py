@@ -34,7 +34,7 @@ class Durable(DurableEntity[Items]):
         return self.state.items
 
 
-@Promise("Callers of entities notice only a pause in a rolling restart")
+@Promise("restart-is-a-pause")
 @pytest.mark.parametrize(
     ("cls", "handler", "store", "disk"),
     [

@@ -40,8 +40,8 @@ async def stopping(sim, host):
         yield
 
 
-@Promise("Callers of entities notice only a pause in a rolling restart")
-@Promise("A running task gets its grace before a shutdown or move cancels it")
+@Promise("restart-is-a-pause")
+@Promise("task-gets-grace")
 @both
 @once
 async def test_a_shutdown_waits_for_a_task_and_answers_meanwhile(sim, cls, caplog):
@@ -61,7 +61,7 @@ async def test_a_shutdown_waits_for_a_task_and_answers_meanwhile(sim, cls, caplo
     assert "waiting_for_tasks n=1 seconds=6" in caplog.text
 
 
-@Promise("A running task gets its grace")
+@Promise("task-gets-grace")
 @both
 @once
 async def test_a_new_host_waits_for_a_task_that_a_running_handler_starts(sim, cls):
@@ -80,7 +80,7 @@ async def test_a_new_host_waits_for_a_task_that_a_running_handler_starts(sim, cl
     assert (counts(a).moved, counts(b).moved, counts(b).started) == (1, 0, 1)
 
 
-@Promise("A running task gets its grace before a shutdown or move cancels it")
+@Promise("task-gets-grace")
 @once
 async def test_later_tasks_do_not_extend_the_grace(sim):
     story, web, a, _ = await hosts(sim, "ab", Plain)
@@ -97,7 +97,7 @@ async def test_later_tasks_do_not_extend_the_grace(sim):
     assert await writer.call(Plain.get) == ["done"]
 
 
-@Promise("A running task gets its grace before a shutdown or move cancels it")
+@Promise("task-gets-grace")
 @once
 async def test_a_key_that_stays_after_all_has_its_whole_grace_again(sim):
     story, web, a, _ = await hosts(sim, "ab", Plain)
@@ -211,7 +211,7 @@ class Stepping(Durable):
         await self._work(seconds)
 
 
-@Promise("A running task gets its grace before a shutdown or move cancels it")
+@Promise("task-gets-grace")
 @pytest.mark.parametrize("cls", [Named, Plain, Durable, Lasting, Stepping])
 @pytest.mark.parametrize("way", ["alone", "with a successor", "leave"])
 @once
@@ -248,7 +248,7 @@ async def test_a_kill_during_the_grace_uses_up_no_attempt(sim):
     assert sim.store("app.db").execute("select unfinished from ck_task") == [(0,)]
 
 
-@Promise("A running task gets its grace")
+@Promise("task-gets-grace")
 @once
 async def test_leave_waits_for_a_task(sim):
     story, web, a, _ = await hosts(sim, "ab", Plain)
@@ -259,7 +259,7 @@ async def test_leave_waits_for_a_task(sim):
     assert await writer.call(Plain.get) == ["done"]
 
 
-@Promise("A running task gets its grace before a shutdown or move cancels it")
+@Promise("task-gets-grace")
 @once
 async def test_the_only_host_answers_until_another_can_take_its_keys(sim):
     story, web, a = await hosts(sim, "a", Plain)
@@ -279,7 +279,7 @@ async def test_the_only_host_answers_until_another_can_take_its_keys(sim):
     assert await writer.call(Plain.get) == ["kept"]
 
 
-@Promise("A running task gets its grace before a shutdown or move cancels it")
+@Promise("task-gets-grace")
 @pytest.mark.parametrize(
     ("names", "seconds", "end"), [("a", 2, "done"), ("ab", FOR_EVER, "cut")]
 )

@@ -95,7 +95,7 @@ async def test_sigterm_waits_for_a_task_and_a_class_without_tasks_does_not(
             ]
 
 
-@Promise("A running task gets its grace before a shutdown or move cancels it")
+@Promise("task-gets-grace")
 def test_a_thread_waits_for_its_node_as_long_as_tasks_may_take():
     config, actors = Config(drain_timeout=1), {"writer": lambda: Named([])}
     with blocking.create_cluster(

@@ -40,8 +40,8 @@ async def running(self):
 # Start and hook.
 
 
-@Promise("start refuses an already running task")
-@Promise("Once a task has begun, its hook learns how it has ended")
+@Promise("start-refuses-running-task")
+@Promise("hook-gets-outcome")
 @virtual
 async def test_a_task_runs_beside_the_handlers_and_reports_to_its_hook():
     async with worker() as (node, ref, log):
@@ -59,7 +59,7 @@ async def test_a_task_runs_beside_the_handlers_and_reports_to_its_hook():
         assert restarts(node) == 0
 
 
-@Promise("Once a task has begun, its hook learns how it has ended")
+@Promise("hook-gets-outcome")
 @virtual
 async def test_a_task_that_raises_is_logged_and_the_actor_lives_on(caplog):
     async def fails(self, run):
@@ -88,7 +88,7 @@ async def test_keys_run_at_the_same_time():
         assert sorted(log) == ["a done", "b cancelled", "c done"]
 
 
-@Promise("A task changes the state only between handlers")
+@Promise("task-writes-between-handlers")
 @virtual
 async def test_a_task_counts_as_running_until_its_hook_which_may_start_it_again():
     async def outlast(self):
@@ -124,8 +124,8 @@ async def test_an_error_in_the_hook_crashes_the_actor(caplog):
 # Cancel.
 
 
-@Promise("Once a task has begun, its hook learns how it has ended")
-@Promise("If you cancel a task or delete its entity, the task's turns and steps stop")
+@Promise("hook-gets-outcome")
+@Promise("cancel-stops-task")
 @pytest.mark.parametrize("handler", [Worker.do, Worker.beside], ids=repr)
 @virtual
 async def test_cancel_returns_after_the_task_and_its_hook(handler):
@@ -199,7 +199,7 @@ async def test_a_task_that_ignores_cancel_crashes_its_actor(handler, caplog):
 # Turns.
 
 
-@Promise("A task changes the state only between handlers")
+@Promise("task-writes-between-handlers")
 @virtual
 async def test_a_turn_excludes_handlers_and_other_turns():
     async def section(self):
@@ -282,7 +282,7 @@ async def test_cancel_lets_an_open_turn_end():
         assert answer == (["turn ends", "cancelled"], False)
 
 
-@Promise("If you cancel a task or delete its entity, the task's turns and steps stop")
+@Promise("cancel-stops-task")
 @virtual
 async def test_a_cancelled_task_gets_no_turn_while_its_canceller_has_the_actor():
     async def shielded(self, run):
@@ -397,7 +397,7 @@ async def test_the_end_of_the_actor_cuts_its_tasks_before_terminate(how):
         assert not node._runtime.registry.tasks
 
 
-@Promise("Once a task has begun, its hook learns how it has ended")
+@Promise("hook-gets-outcome")
 @virtual
 async def test_a_task_that_ended_before_the_stop_still_has_its_hook():
     async def again(self, run):

@@ -54,7 +54,7 @@ def error_of(result):
 # Callers.
 
 
-@Promise("A durable call takes effect once")
+@Promise("durable-call-once")
 @once
 async def test_a_repeat_gets_the_first_answer_without_a_read(sim, reads):
     shop = await Shop.open(sim)
@@ -66,8 +66,8 @@ async def test_a_repeat_gets_the_first_answer_without_a_read(sim, reads):
     assert (len(shop.runs), len(shop.rows()), reads) == (3, 2, [])
 
 
-@Promise("An answer means the turn is committed")
-@Promise("A durable call takes effect once")
+@Promise("answer-means-committed")
+@Promise("durable-call-once")
 @once
 async def test_a_duplicate_waits_for_the_commit_of_the_first_try(sim):
     shop = await Shop.open(sim)
@@ -81,8 +81,8 @@ async def test_a_duplicate_waits_for_the_commit_of_the_first_try(sim):
     assert len(shop.runs) == 1
 
 
-@Promise("A durable call takes effect once")
-@Promise('After the outcome "unknown" it takes effect once or never, perhaps later')
+@Promise("durable-call-once")
+@Promise("unknown-once-or-never")
 @once
 async def test_a_late_try_below_the_floor_is_refused(sim):
     shop = await Shop.open(sim)
@@ -103,8 +103,8 @@ async def test_a_first_try_that_changes_nothing_writes_nothing(sim):
     assert (shop.rows(), shop.version()) == ([], [])
 
 
-@Promise("A call changes nothing if it raises Rejected")
-@Promise("A durable call takes effect once")
+@Promise("failed-call-changes-nothing")
+@Promise("durable-call-once")
 @pytest.mark.parametrize(
     ("event", "argument", "cls"), [("add", -1, Short), ("share", 1, RemoteFault)]
 )
@@ -123,8 +123,8 @@ async def test_the_error_of_a_repeat_also_answers_the_late_first_try(
     assert activation.server is entity  # a stored crash is no new one
 
 
-@Promise("A durable call takes effect once")
-@Promise('After the outcome "unknown" it takes effect once or never, perhaps later')
+@Promise("durable-call-once")
+@Promise("unknown-once-or-never")
 @once
 async def test_a_call_past_its_end_is_refused_and_its_row_is_pruned(sim):
     shop = await Shop.open(sim)
@@ -144,8 +144,8 @@ async def test_a_call_past_its_end_is_refused_and_its_row_is_pruned(sim):
     assert len(shop.runs) == 1
 
 
-@Promise("A durable call takes effect once")
-@Promise('After the outcome "unknown" it takes effect once or never, perhaps later')
+@Promise("durable-call-once")
+@Promise("unknown-once-or-never")
 @pytest.mark.parametrize("size", [1, 5000], ids=["row", "page"])
 @once
 async def test_an_answer_stays_to_the_last_second_of_the_longest_call(sim, size):
@@ -162,8 +162,8 @@ async def test_an_answer_stays_to_the_last_second_of_the_longest_call(sim, size)
     assert len(shop.runs) == 2
 
 
-@Promise("A durable call takes effect once")
-@Promise('After the outcome "unknown" it takes effect once or never, perhaps later')
+@Promise("durable-call-once")
+@Promise("unknown-once-or-never")
 @once
 async def test_a_pruned_call_stays_refused_when_the_clock_goes_back(sim):
     shop = await Shop.open(sim)
@@ -178,7 +178,7 @@ async def test_a_pruned_call_stays_refused_when_the_clock_goes_back(sim):
     assert await shop.ref.call(shop.Till.add) == 2
 
 
-@Promise("A durable call takes effect once")
+@Promise("durable-call-once")
 @pytest.mark.parametrize("reloads", [False, True])
 @once
 async def test_a_clock_that_is_briefly_ahead_loses_no_awaited_answer(sim, reloads):
@@ -205,8 +205,8 @@ async def test_a_caller_whose_clock_is_a_day_off_keeps_no_row_for_long(sim, ahea
     assert 600 < (expires - shop.now()) / 1e6 < 700
 
 
-@Promise("A durable call takes effect once")
-@Promise("An idempotency key takes effect once")
+@Promise("durable-call-once")
+@Promise("idempotency-key-once")
 @once
 async def test_answers_outlast_delete(sim):
     shop = await Shop.open(sim)
@@ -222,7 +222,7 @@ async def test_answers_outlast_delete(sim):
 # Size.
 
 
-@Promise("A durable call takes effect once")
+@Promise("durable-call-once")
 @once
 async def test_a_slow_call_that_holds_the_floor_makes_no_row_grow(sim, reads):
     shop = await Shop.open(sim)
@@ -242,7 +242,7 @@ async def test_a_slow_call_that_holds_the_floor_makes_no_row_grow(sim, reads):
     assert (len(shop.rows()), len(shop.runs)) == (1, 602)
 
 
-@Promise("A durable call takes effect once")
+@Promise("durable-call-once")
 @once
 async def test_a_large_answer_is_written_once_and_read_only_for_a_repeat(sim, reads):
     shop = await Shop.open(sim)
@@ -258,7 +258,7 @@ async def test_a_large_answer_is_written_once_and_read_only_for_a_repeat(sim, re
     assert shop.rows("p") == []
 
 
-@Promise("A durable call takes effect once")
+@Promise("durable-call-once")
 @once
 async def test_a_repeat_finds_a_page_whose_commit_is_under_way(sim):
     shop = await Shop.open(sim)
@@ -272,7 +272,7 @@ async def test_a_repeat_finds_a_page_whose_commit_is_under_way(sim):
     assert len(shop.runs) == 1
 
 
-@Promise("A durable call takes effect once")
+@Promise("durable-call-once")
 @once
 async def test_a_try_whose_page_was_pruned_does_not_run(sim):
     shop = await Shop.open(sim)
@@ -297,8 +297,8 @@ async def test_a_commit_writes_only_the_callers_that_have_new_answers(sim):
 # Idempotency keys.
 
 
-@Promise("An idempotency key takes effect once, for one entity")
-@Promise("Repeats get the first answer")
+@Promise("idempotency-key-once")
+@Promise("repeat-gets-first-answer")
 @once
 async def test_a_key_answers_each_way_to_write_its_call(sim):
     shop = await Shop.open(sim)
@@ -317,7 +317,7 @@ async def test_a_key_answers_each_way_to_write_its_call(sim):
     assert len(shop.runs) == 2
 
 
-@Promise("Repeats get the first answer")
+@Promise("repeat-gets-first-answer")
 @once
 async def test_a_key_keeps_a_rejection_with_its_class_but_no_failure(sim):
     shop = await Shop.open(sim, config=Config(check_arguments=True))
@@ -336,7 +336,7 @@ async def test_a_key_keeps_a_rejection_with_its_class_but_no_failure(sim):
     assert await ref.idempotent("crashed").call(till.share, 20) == 2
 
 
-@Promise("Repeats get the first answer")
+@Promise("repeat-gets-first-answer")
 @once
 async def test_a_repeat_is_never_taken_for_another_call_with_its_key(sim):
     shop = await Shop.open(sim)
@@ -345,7 +345,7 @@ async def test_a_repeat_is_never_taken_for_another_call_with_its_key(sim):
     assert type(error_of(await shop.send(2, "add", 1, "other", key="k"))) is KeyReused
 
 
-@Promise("for one entity and at least 24 hours")
+@Promise("idempotency-key-once")
 @once
 async def test_a_key_counts_for_a_day_and_then_is_pruned(sim):
     shop = await Shop.open(sim)
@@ -359,7 +359,7 @@ async def test_a_key_counts_for_a_day_and_then_is_pruned(sim):
         assert await keyed.call(shop.Till.add) == expected
 
 
-@Promise("for one entity and at least 24 hours. Repeats get the first answer")
+@Promise("idempotency-key-once", "repeat-gets-first-answer")
 @once
 async def test_a_host_keeps_a_key_to_the_last_second_of_24_hours(sim):
     """The host prunes by itself here, about every five minutes."""
@@ -375,9 +375,7 @@ async def test_a_host_keeps_a_key_to_the_last_second_of_24_hours(sim):
     assert shop.rows("k") == []
 
 
-@Promise(
-    "An idempotency key takes effect once, for one entity and at least 24 hours. Repeats get the first answer"
-)
+@Promise("idempotency-key-once", "repeat-gets-first-answer")
 async def test_a_store_keeps_a_key_for_24_hours_and_for_one_entity(store_url):
     async def repeat_after(seconds, amounts):
         async with node_with(store_url, entities=[till]) as node:
@@ -396,8 +394,8 @@ async def test_a_store_keeps_a_key_for_24_hours_and_for_one_entity(store_url):
     assert await repeat_after(HOUR, [1, 5, 7]) == [2, 10, 7]
 
 
-@Promise("An idempotency key takes effect once")
-@Promise("Repeats get the first answer")
+@Promise("idempotency-key-once")
+@Promise("repeat-gets-first-answer")
 @once
 async def test_few_keys_need_no_read_and_many_share_one(sim, reads, monkeypatch):
     monkeypatch.setattr(idempotency_keys, "MAX_KNOWN", KNOWN_KEYS + 1)
@@ -419,8 +417,8 @@ async def test_few_keys_need_no_read_and_many_share_one(sim, reads, monkeypatch)
     assert len(shop.runs) == KNOWN_KEYS + 101
 
 
-@Promise("An idempotency key takes effect once")
-@Promise("Repeats get the first answer")
+@Promise("idempotency-key-once")
+@Promise("repeat-gets-first-answer")
 @once
 async def test_a_key_counts_although_the_load_has_no_room_for_it(sim):
     shop = await Shop.open(sim)
@@ -439,7 +437,7 @@ async def test_random_keys_need_no_read(sim, reads):
     assert (len(shop.runs), reads) == (500, [])
 
 
-@Promise("An idempotency key takes effect once")
+@Promise("idempotency-key-once")
 @once
 async def test_a_key_whose_commit_is_under_way_is_not_looked_up(sim, monkeypatch):
     monkeypatch.setattr(idempotency_keys, "MAX_KNOWN", 1)
@@ -472,8 +470,8 @@ async def test_a_key_whose_commit_is_under_way_is_not_looked_up(sim, monkeypatch
     assert await shop.ref.call(shop.Till.read) == 3
 
 
-@Promise("An idempotency key takes effect once")
-@Promise("through deploys, outages and up to three crashes")
+@Promise("idempotency-key-once")
+@Promise("durable-call-retried")
 @once
 async def test_an_outage_during_the_look_up_of_a_key_is_a_pause(sim):
     shop = await Shop.open(sim)
@@ -489,7 +487,7 @@ async def test_an_outage_during_the_look_up_of_a_key_is_a_pause(sim):
     assert len(shop.runs) == 1
 
 
-@Promise("An idempotency key takes effect once")
+@Promise("idempotency-key-once")
 @once
 async def test_a_post_from_outside_is_stored_once(sim):
     shop = await Shop.open(sim)
@@ -499,9 +497,7 @@ async def test_a_post_from_outside_is_stored_once(sim):
     assert await shop.ref.call(shop.Till.read) == 2
 
 
-@Promise(
-    "message_id is the same in each run of one message, step, update or hook, and no other message, step, update or hook has that id"
-)
+@Promise("message-id-is-stable")
 @once
 async def test_each_run_of_a_message_has_the_same_id(sim):
     shop = await Shop.open(sim)
@@ -600,9 +596,9 @@ async def test_a_malformed_head_is_refused_and_crashes_nothing(sim):
     assert shop.activation.server is entity
 
 
-@Promise("A durable call takes effect once")
-@Promise("An idempotency key takes effect once")
-@Promise("Repeats get the first answer")
+@Promise("durable-call-once")
+@Promise("idempotency-key-once")
+@Promise("repeat-gets-first-answer")
 @pytest.mark.parametrize("engine", ["sqlite", "postgres", "pgbouncer"])
 async def test_answers_pages_and_keys_outlast_their_node(engine, request):
     url, runs = request.getfixturevalue(f"{engine}_url"), []

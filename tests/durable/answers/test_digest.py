@@ -58,14 +58,14 @@ values = st.recursive(
 )
 
 
-@Promise("An idempotency key takes effect once")
+@Promise("idempotency-key-once")
 @given(values, values, st.integers())
 def test_digests_are_equal_as_their_arguments_are(one, other, seed):
     assert digest(one) == digest(shuffled(one, Random(seed)))
     assert (digest(one) == digest(other)) == (one == other)
 
 
-@Promise("Repeats get the first answer")
+@Promise("repeat-gets-first-answer")
 def test_the_ways_to_write_one_call_have_one_digest():
     noon = datetime(2030, 1, 1, 12, tzinfo=UTC)
     line, same = DigestLine("x", {"a": 1, "b": 2}), DigestLine("x", {"b": 2, "a": 1})
@@ -106,7 +106,7 @@ def test_the_ways_to_write_one_call_have_one_digest():
     assert len({group[0] for group in groups}) == len(groups)
 
 
-@Promise("Repeats get the first answer")
+@Promise("repeat-gets-first-answer")
 @pytest.mark.usefixtures("own_names")
 def test_a_digest_outlasts_a_new_parameter_or_field_with_a_default():
     old = register(make_dataclass("DigestItem", ["name"]))
@@ -118,8 +118,8 @@ def test_a_digest_outlasts_a_new_parameter_or_field_with_a_default():
     assert digest(new("x", 2), handler=handler) != before
 
 
-@Promise("Stored data of every release opens")
-@Promise("Neighbouring releases work together")
+@Promise("old-data-opens")
+@Promise("neighbouring-releases-cooperate")
 def test_the_stored_form_of_a_digest_stays():
     arguments = {"b": [1.5, None], "a": {b"x"}}, DigestLine("x"), Decimal("1.50")
     assert (

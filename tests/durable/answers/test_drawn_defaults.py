@@ -99,7 +99,7 @@ async def refs(sim):
     return [node.entity(DrawnAccount, "ann") for node in (host, web)]
 
 
-@Promise("Repeats get the first answer")
+@Promise("repeat-gets-first-answer")
 @simulated(seeds=[0])
 async def test_local_and_remote_repeats_get_the_first_answer(sim):
     local, remote = await refs(sim)
@@ -120,7 +120,7 @@ async def test_local_and_remote_repeats_get_the_first_answer(sim):
             await ref.idempotent(1).post(DrawnAccount.pay, request())
 
 
-@Promise("message_id is the same in each run of one message")
+@Promise("message-id-is-stable")
 @simulated(seeds=[0])
 async def test_a_repeat_after_a_crash_has_the_same_message_id(sim):
     ids = set()
@@ -131,7 +131,7 @@ async def test_a_repeat_after_a_crash_has_the_same_message_id(sim):
     assert len(ids) == 1
 
 
-@Promise("Neighbouring releases work together")
+@Promise("neighbouring-releases-cooperate")
 @simulated(seeds=[0])
 async def test_the_row_keeps_the_digest_of_all_values_for_older_releases(sim):
     local, _ = await refs(sim)

@@ -18,7 +18,7 @@ def store(request, tmp_path):
     return request.getfixturevalue("postgres_url")
 
 
-@Promise("A durable call takes effect once")
+@Promise("durable-call-once")
 async def test_no_open_call_runs_again_after_an_erasure(store):
     cls = till_with(runs := [])
     options = {"port": 0, "cookie": "x", "entities": [cls], "store": store}

@@ -41,8 +41,8 @@ def advice(caplog):
     return re.search("`(.*)`", text)[1]
 
 
-@Promise("A durable call takes effect once")
-@Promise("for one entity and at least 24 hours")
+@Promise("durable-call-once")
+@Promise("idempotency-key-once")
 @pytest.mark.parametrize("is_indexed", [True, False])
 async def test_only_expired_answers_go(store_url, monkeypatch, is_indexed):
     monkeypatch.setattr(sweep, "STEP", 2)
@@ -56,7 +56,7 @@ async def test_only_expired_answers_go(store_url, monkeypatch, is_indexed):
         assert left == [(key, f"k{n}") for key in ("", "a") for n in (0, 2, 4)]
 
 
-@Promise("Stored data of every release opens")
+@Promise("old-data-opens")
 async def test_a_host_adds_the_index_to_an_older_store(store_url, monkeypatch):
     async with opened(store_url) as (_, database):
         await drop_index(database)
@@ -98,7 +98,7 @@ async def test_a_user_without_the_right_prunes_and_names_the_sql(postgres, caplo
         assert await prune(database, 2)
 
 
-@Promise("A durable call takes effect once")
+@Promise("durable-call-once")
 def test_the_indexed_column_of_a_caller_seldom_changes():
     row, stored = CallerRow(), []
     for row.expires in 1, EXPIRY_GRAIN, EXPIRY_GRAIN + 1:
@@ -120,8 +120,8 @@ def test_sqlite_reads_no_live_answer_to_find_the_expired():
     assert len(steps) < 50
 
 
-@Promise("A durable call takes effect once")
-@Promise("for one entity and at least 24 hours")
+@Promise("durable-call-once")
+@Promise("idempotency-key-once")
 @pytest.mark.parametrize(
     "ahead", [["store"], ["host"], ["store", "host"]], ids="+".join
 )
@@ -148,7 +148,7 @@ async def test_a_clock_that_is_ahead_lets_no_call_run_twice(sim, ahead, key):
     assert await shop.send(1, "add", end=end, key=key, repeat=True) == 1
 
 
-@Promise("A durable call takes effect once")
+@Promise("durable-call-once")
 @pytest.mark.parametrize("key", [None, "k"])
 @simulated(seeds=[0])
 async def test_an_erasure_at_a_wrong_time_lets_no_call_run_twice(sim, key):
@@ -164,7 +164,7 @@ async def test_an_erasure_at_a_wrong_time_lets_no_call_run_twice(sim, key):
     assert len(shop.runs) == 1
 
 
-@Promise("An idempotency key takes effect once")
+@Promise("idempotency-key-once")
 @simulated(seeds=[0])
 async def test_a_clock_that_keeps_its_new_time_counts_after_a_day(sim):
     def lag():

@@ -59,8 +59,8 @@ def client_of(sim, node, **options):
     )
 
 
-@Promise("A durable call takes effect once")
-@Promise("through deploys, outages and up to three crashes")
+@Promise("durable-call-once")
+@Promise("durable-call-retried")
 @pytest.mark.parametrize(
     ("names", "silent", "most"), [("ab", False, 2.3), ("ab", True, 5.0)]
 )
@@ -79,7 +79,7 @@ async def test_the_crash_of_a_host_is_a_pause(sim, names, silent, most):
     assert await web.entity(Till, key).call(Till.add, 0) == 3
 
 
-@Promise("through deploys, outages and up to three crashes")
+@Promise("durable-call-retried")
 @once
 async def test_a_client_waits_for_the_restart_of_its_only_node(sim):
     a = await sim.start("a", entities=[Till], store=STORE)
@@ -94,7 +94,7 @@ async def test_a_client_waits_for_the_restart_of_its_only_node(sim):
     assert await a.call("till/k", "add", 0) == 3
 
 
-@Promise("through deploys, outages and up to three crashes")
+@Promise("durable-call-retried")
 @once
 async def test_a_kind_stays_durable_while_it_has_no_host(sim):
     web, _ = await cluster(sim, "a")
@@ -106,7 +106,7 @@ async def test_a_kind_stays_durable_while_it_has_no_host(sim):
     assert await web.call("till/k", "add", 0) == 1
 
 
-@Promise("A durable call takes effect once. clusterkit repeats it until its deadline")
+@Promise("durable-call-once", "durable-call-retried")
 @once
 async def test_every_way_to_an_entity_is_a_durable_call(sim):
     web, a = await cluster(sim, "a")
@@ -124,7 +124,7 @@ async def test_every_way_to_an_entity_is_a_durable_call(sim):
     assert len({(head.caller, head.number) for head in heads}) == 5
 
 
-@Promise("A durable call takes effect once")
+@Promise("durable-call-once")
 @once
 async def test_the_floor_is_the_lowest_number_awaited_from_that_entity(sim):
     web, a = await cluster(sim, "a")
@@ -146,7 +146,7 @@ async def test_the_floor_is_the_lowest_number_awaited_from_that_entity(sim):
     assert web._runtime.durable._awaited == {}
 
 
-@Promise("clusterkit repeats it until its deadline")
+@Promise("durable-call-retried")
 @pytest.mark.parametrize(("within", "seconds"), [(None, 12), (2, 2)])
 @once
 async def test_the_deadline_is_that_of_within_or_a_setting(sim, within, seconds):
@@ -160,7 +160,7 @@ async def test_the_deadline_is_that_of_within_or_a_setting(sim, within, seconds)
     assert sim.now - began == pytest.approx(seconds)
 
 
-@Promise("clusterkit repeats it until its deadline")
+@Promise("durable-call-retried")
 @once
 async def test_no_call_is_repeated_for_more_than_an_hour(sim):
     web, a = await cluster(sim, "a")
@@ -170,7 +170,7 @@ async def test_no_call_is_repeated_for_more_than_an_hour(sim):
     assert heads[0].end / 1000 == pytest.approx(end, abs=1)
 
 
-@Promise("A durable call takes effect once")
+@Promise("durable-call-once")
 @once
 async def test_calls_that_outlast_a_try_succeed_once(sim):
     web, _ = await cluster(sim, "a")
@@ -191,8 +191,8 @@ async def test_calls_that_outlast_a_try_succeed_once(sim):
         nursery.cancel_scope.cancel()
 
 
-@Promise("clusterkit repeats it until its deadline")
-@Promise('After the outcome "unknown" it takes effect once or never, perhaps later')
+@Promise("durable-call-retried")
+@Promise("unknown-once-or-never")
 @pytest.mark.parametrize(
     "error",
     [
@@ -217,7 +217,7 @@ async def test_only_a_turn_settles_a_call_in_doubt(sim, error):
         await till.within(3).call(Till.add, 1)
 
 
-@Promise("A durable call takes effect once")
+@Promise("durable-call-once")
 @once
 async def test_the_errors_of_a_turn_settle_a_call_in_doubt(sim):
     web, a = await cluster(sim, "a")
@@ -234,7 +234,7 @@ async def test_the_errors_of_a_turn_settle_a_call_in_doubt(sim):
         assert "_turn" not in str(raised.value)
 
 
-@Promise("clusterkit repeats it until its deadline")
+@Promise("durable-call-retried")
 @pytest.mark.parametrize(
     "error",
     [NewerState("2"), RemoteFault("DecodeError"), RemoteFault("StoreDown")],
@@ -261,7 +261,7 @@ async def test_an_answer_that_cannot_be_decoded_is_no_crash(sim):
         await web.call("till/k", "add", 1)
 
 
-@Promise("through deploys, outages and up to three crashes")
+@Promise("durable-call-retried")
 @once
 async def test_a_handler_that_ends_its_process_kills_four_hosts(sim):
     struck, strikes = trio.open_memory_channel(10)
@@ -286,8 +286,8 @@ async def test_a_handler_that_ends_its_process_kills_four_hosts(sim):
     assert len(sim.nodes) == 2
 
 
-@Promise("A durable call takes effect once")
-@Promise("through deploys, outages and up to three crashes")
+@Promise("durable-call-once")
+@Promise("durable-call-retried")
 @pytest.mark.parametrize(("end", "times"), [("crash", 3), ("stop", 2)])
 @once
 async def test_a_call_outlasts_three_crashes_or_deploys(sim, end, times):
@@ -313,8 +313,8 @@ async def test_a_call_outlasts_three_crashes_or_deploys(sim, end, times):
     assert runs == runs[:1] * (times + 1)
 
 
-@Promise("clusterkit repeats it until its deadline, through deploys, outages")
-@Promise('After the outcome "unknown" it takes effect once or never, perhaps later')
+@Promise("durable-call-retried")
+@Promise("unknown-once-or-never")
 @pytest.mark.parametrize("seconds", [28, 31])
 @once
 async def test_a_call_outlasts_an_outage_that_ends_within_30_seconds(sim, seconds):
@@ -333,7 +333,7 @@ async def test_a_call_outlasts_an_outage_that_ends_within_30_seconds(sim, second
         assert await till.call(Till.add, 0) in {1, 2}
 
 
-@Promise("clusterkit repeats it until its deadline")
+@Promise("durable-call-retried")
 @once
 async def test_a_host_that_restarts_counts_each_time(sim):
     async def restart():
@@ -349,7 +349,7 @@ async def test_a_host_that_restarts_counts_each_time(sim):
             await client.entity(Till, "k").within(100).call(Till.add_slowly, 20)
 
 
-@Promise("through deploys, outages and up to three crashes")
+@Promise("durable-call-retried")
 @once
 async def test_a_link_that_breaks_again_and_again_is_no_host_that_dies(sim):
     async def break_link():
@@ -364,7 +364,7 @@ async def test_a_link_that_breaks_again_and_again_is_no_host_that_dies(sim):
         assert await till.call(Till.add_slowly, 20) == 1
 
 
-@Promise("A durable call takes effect once")
+@Promise("durable-call-once")
 @pytest.mark.parametrize("ahead", [DAY, -DAY, -1e10, 1e10])
 @once
 async def test_a_caller_corrects_its_clock_by_that_of_the_store(sim, ahead):
@@ -378,8 +378,8 @@ async def test_a_caller_corrects_its_clock_by_that_of_the_store(sim, ahead):
     assert heads[-1].end / 1000 == pytest.approx(end, abs=5)
 
 
-@Promise("A durable call takes effect once")
-@Promise('After the outcome "unknown" it takes effect once or never, perhaps later')
+@Promise("durable-call-once")
+@Promise("unknown-once-or-never")
 @once
 async def test_a_call_in_doubt_gets_no_new_end_after_its_own(sim):
     web, a = await cluster(sim, "a")
@@ -390,8 +390,8 @@ async def test_a_call_in_doubt_gets_no_new_end_after_its_own(sim):
     assert (raised.value.outcome, len(heads)) == ("unknown", 2)
 
 
-@Promise('has the outcome "not sent"')
-@Promise('After the outcome "unknown" it takes effect once or never, perhaps later')
+@Promise("failed-call-changes-nothing")
+@Promise("unknown-once-or-never")
 @once
 async def test_the_end_of_the_caller_leaves_a_call_in_doubt(sim):
     web, _ = await cluster(sim, "a")
@@ -408,7 +408,7 @@ async def test_the_end_of_the_caller_leaves_a_call_in_doubt(sim):
     assert sim.now < 25
 
 
-@Promise("A durable call takes effect once")
+@Promise("durable-call-once")
 @once
 async def test_a_repeat_on_the_same_node_has_the_first_arguments(sim):
     a = await sim.start("a", entities=[Till], store=STORE)
@@ -455,7 +455,7 @@ async def test_middleware_and_diagrams_show_the_handler(sim):
 # Hosts of the release before
 
 
-@Promise("Neighbouring releases work together")
+@Promise("neighbouring-releases-cooperate")
 @once
 async def test_a_plain_host_gets_one_plain_call(sim):
     web, a = await cluster(sim, "a", PlainTill)
@@ -482,8 +482,8 @@ async def test_a_client_with_outdated_announcements_falls_back_after_a_refusal(s
     assert await a.call("till/k", "add", 0) == 2
 
 
-@Promise('has the outcome "not sent"')
-@Promise("Neighbouring releases work together")
+@Promise("failed-call-changes-nothing")
+@Promise("neighbouring-releases-cooperate")
 @once
 async def test_keys_posts_and_repeats_wait_for_a_durable_host(sim):
     web, a = await cluster(sim, "a")
@@ -508,7 +508,7 @@ async def test_keys_posts_and_repeats_wait_for_a_durable_host(sim):
     assert await till.call(Till.add, 0) == 111
 
 
-@Promise('has the outcome "not sent"')
+@Promise("failed-call-changes-nothing")
 @pytest.mark.parametrize("seconds", [1, 7])
 @pytest.mark.parametrize("till", [Till, PlainTill])
 @once
@@ -525,8 +525,8 @@ async def test_a_call_that_never_left_the_client_has_had_no_effect(sim, till, se
         assert await client.call("till/k", "add", 0) <= 1
 
 
-@Promise('has the outcome "not sent"')
-@Promise('After the outcome "unknown" it takes effect once or never, perhaps later')
+@Promise("failed-call-changes-nothing")
+@Promise("unknown-once-or-never")
 @pytest.mark.parametrize("till", [Till, PlainTill])
 @once
 async def test_a_call_that_was_sent_into_silence_stays_in_doubt(sim, till):

@@ -13,7 +13,7 @@ from tests.promises import Promise
 from tests.waiting import until
 
 
-@Promise("An orderly restart that interrupts the handler counts like a crash")
+@Promise("restart-counts-as-crash")
 @pytest.mark.parametrize("restarts", [3, 4])
 @simulated(seeds=[0])
 async def test_a_call_ends_at_the_fourth_restart_of_its_host(sim, restarts):

@@ -75,9 +75,7 @@ class Mailer:
                 await trio.sleep(0.005)
 
 
-@Promise(
-    "Once the pause of a limit or key commits, its steps get no slot until the resume, and keep their order"
-)
+@Promise("pause-stops-slots")
 @pytest.mark.parametrize("target", [MAIL, MAIL["a"]], ids=["limit", "key"])
 async def test_a_pause_holds_steps_that_wait_and_later_ones(store_url, target):
     async with Mailer().running(store_url) as mailer:
@@ -93,7 +91,7 @@ async def test_a_pause_holds_steps_that_wait_and_later_ones(store_url, target):
         assert await mailer.drain() == "holder a3 a1 a2 a0"
 
 
-@Promise("In a durable turn, a pause or resume commits with the state")
+@Promise("pause-commits-with-state")
 async def test_only_a_turn_that_returns_pauses_or_resumes(store_url):
     async def state_and_pause():
         usage = await mailer.node.limit_usage(MAIL["a"])
@@ -109,9 +107,9 @@ async def test_only_a_turn_that_returns_pauses_or_resumes(store_url):
             assert await state_and_pause() == (pauses, pauses)
 
 
-@Promise("A key has one turn for all its priorities")
-@Promise("A free slot goes to the highest priority that may run")
-@Promise("are served first in, first out, within each priority")
+@Promise("priorities-share-key-turn")
+@Promise("highest-priority-first")
+@Promise("limit-is-fair")
 async def test_urgent_steps_pass_long_lines_unless_they_are_paused(store_url):
     async with Mailer().running(store_url) as mailer:
         await mailer.node.pause_limit(MAIL["p"])

@@ -54,8 +54,8 @@ async def deploy(sim, release):
     return node
 
 
-@Promise("Stored arguments keep their parameters")
-@Promise("A new name in place of a removed one counts as a rename")
+@Promise("arguments-keep-parameters")
+@Promise("new-parameter-name-is-rename")
 @pytest.mark.parametrize(
     ("parameters", "loop"),
     [
@@ -77,8 +77,8 @@ async def test_each_kind_of_work_gets_its_arguments(sim, parameters, loop):
     )
 
 
-@Promise("Stored arguments keep their parameters")
-@Promise("that no longer fits waits or fails, and the host logs that")
+@Promise("arguments-keep-parameters")
+@Promise("unfit-work-waits-or-fails")
 @on_both_loops
 @once
 async def test_work_waits_for_a_removed_parameter_but_an_undo_drops_it(

@@ -80,7 +80,7 @@ async def finish(url, release, group=""):
     return sorted(release.booked)
 
 
-@Promise("Stored arguments keep their parameters")
+@Promise("arguments-keep-parameters")
 async def test_each_kind_of_work_gets_its_arguments_after_a_swap(store_url):
     await write(store_url)
     assert await finish(store_url, Release(SWAPPED)) == bookings()
@@ -89,13 +89,13 @@ async def test_each_kind_of_work_gets_its_arguments_after_a_swap(store_url):
 LATER = "customer: int, amount: int, fee: int = 0, *, note: str = ''"
 
 
-@Promise("Stored data of every release opens")
+@Promise("old-data-opens")
 async def test_a_kept_file_works(sqlite_url):
     shutil.copy(KEPT / "store.db", sqlite_url)
     assert await finish(sqlite_url, Release(LATER)) == bookings()
 
 
-@Promise("Stored data of every release opens")
+@Promise("old-data-opens")
 async def test_a_kept_dump_works(postgres):
     postgres.execute(f"drop schema if exists {SCHEMA} cascade")
     postgres.execute((KEPT / "postgres.sql").read_text(encoding="utf-8"))
@@ -103,7 +103,7 @@ async def test_a_kept_dump_works(postgres):
     assert await finish(url, Release(LATER)) == bookings()
 
 
-@Promise("Neighbouring releases work together")
+@Promise("neighbouring-releases-cooperate")
 async def test_the_release_without_names_runs_our_rows_and_keeps_the_names(
     tmp_path, postgres_url, release_without_names
 ):

@@ -107,7 +107,7 @@ async def send_back_after_deploy(sim, new, keys):
     await sim.skip(5)
 
 
-@Promise("An undo gets its step's arguments")
+@Promise("undo-arguments-and-retries")
 @pytest.mark.parametrize("new", [Renamed, Reordered])
 @once
 async def test_a_renamed_undo_refunds_the_price_that_was_charged(sim, new, caplog):
@@ -116,7 +116,7 @@ async def test_a_renamed_undo_refunds_the_price_that_was_charged(sim, new, caplo
     assert not events(caplog, "argument_renamed")
 
 
-@Promise("that function gets the values of the replay")
+@Promise("replaced-undo-values")
 @pytest.mark.parametrize("new", [Retyped, InEuros, OtherProvider])
 @once
 async def test_an_undo_that_takes_other_values_gets_those_of_the_replay(sim, new):
@@ -124,7 +124,7 @@ async def test_an_undo_that_takes_other_values_gets_those_of_the_replay(sim, new
     assert got == [(500, "fr")]
 
 
-@Promise("A new name in place of a removed one counts as a rename")
+@Promise("new-parameter-name-is-rename")
 @once
 async def test_a_renamed_parameter_gets_its_value_and_is_logged_once(sim, caplog):
     await send_back_after_deploy(sim, WithLocale, [1, 2])

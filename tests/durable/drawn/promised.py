@@ -22,24 +22,14 @@ from tests.promises import STRICTER, Promise
 
 from .comparison import MARGINS
 
-UNDONE = Promise(
-    "If a saga with undo=True fails or is cancelled, exactly the steps with undo= that may have acted are undone, newest first, before the hook"
-)
-DROPPED = Promise(
-    "If the saga returns, a step is undone only if the saga never got its result"
-)
-RETRIED = Promise(
-    "An undo gets its step's arguments and any result, and is retried until it returns or an operator skips it"
-)
-FINAL = Promise(
-    "A cancel or deadline waits for a final=True step. Once the final step may have acted, the same saga's earlier steps are not undone"
-)
-FINAL_CHILD = Promise(
-    "A child with final=True is one such step: no cancel or deadline of its parent reaches it"
-)
-NAMED = Promise("The log names each step left to an operator")
-CYCLE = Promise("one of those children begins beside its line")
-AWAITED = Promise("New steps wait until a cancelled try has ended")
+UNDONE = Promise("failed-saga-is-undone")
+DROPPED = Promise("abandoned-step-is-undone")
+RETRIED = Promise("undo-arguments-and-retries")
+FINAL = Promise("cancel-waits-for-final-step", "final-step-keeps-earlier-steps")
+FINAL_CHILD = Promise("final-child")
+NAMED = Promise("leftover-steps-logged")
+CYCLE = Promise("child-skips-queue-in-cycle")
+AWAITED = Promise("steps-wait-for-cancelled-try")
 
 PROMISES = dict.fromkeys(MARGINS, STRICTER) | {
     "error": [STEP],
@@ -56,53 +46,39 @@ PROMISES = dict.fromkeys(MARGINS, STRICTER) | {
     "compensations": [KEEPS_WORKING],
     "limits": [LIMIT],
     "lines": [
-        Promise(
-            "With queue=True, a further run waits for the earlier ones, and they start in order"
-        ),
+        Promise("queued-runs-in-order"),
         CYCLE,
     ],
-    "facts": [
-        Promise(
-            "If the condition of a run.until changes the state, as by popping a message, that change also takes effect once"
-        )
-    ],
-    "deadlines": [
-        Promise(
-            "After run.timeout expires, no try or child begins in its block, unless you shield it from cancellation"
-        )
-    ],
+    "facts": [Promise("until-change-once")],
+    "deadlines": [Promise("timeout-stops-new-work")],
     "all_undone": [UNDONE, DROPPED, RETRIED],
     "nothing_else_undone": [DROPPED, FINAL],
     "spared": [UNDONE],
     "undo_order": [UNDONE],
     "undos_come_last": [
         AWAITED,
-        Promise("The undos wait until the saga's children have ended"),
+        Promise("undos-wait-for-children"),
     ],
-    "undo_arguments": [Promise("An undo gets its step's arguments and any result")],
+    "undo_arguments": [Promise("undo-arguments-and-retries")],
     "tries_finish": [
         FINAL,
-        Promise("A running try whose step has an undo gets time to finish"),
+        Promise("running-try-may-finish"),
     ],
-    "cancel_stops": [
-        Promise("Once the cancel of a saga with undo=True takes effect, no step begins")
-    ],
+    "cancel_stops": [Promise("cancel-stops-new-steps")],
     "finals_end": [FINAL, FINAL_CHILD],
     "finals_return": [FINAL, FINAL_CHILD],
     "done_steps": STRICTER,
     "orders_end_whole": [UNDONE, DROPPED, FINAL, FINAL_CHILD, NAMED],
     "doubts_are_logged": [NAMED],
     "waiting_orders_are_listed": [STUCK],
-    "arguments_stay": [Promise("Stored arguments keep their parameters")],
+    "arguments_stay": [Promise("arguments-keep-parameters")],
     "traps_are_logged": STRICTER,
     "stored_steps": [STEP, STOPS],
     "stale_hosts": STRICTER,
     "stored_results": [STEP],
     "books": [HOOK, POST, LOG, KEY],
     "listed": [STUCK],
-    "not_early": [
-        Promise("Deadlines are stored, and never pass early by the store's clock")
-    ],
+    "not_early": [Promise("deadline-never-early")],
     "steady_time": STRICTER,
     "facts_win": [FACT],
     "prompt": STRICTER,

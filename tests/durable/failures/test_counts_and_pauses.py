@@ -50,7 +50,7 @@ def of_stuck_saga(rng):
         yield pause
 
 
-@Promise("Work that keeps failing pauses between its tries")
+@Promise("failing-work-backs-off")
 @pytest.mark.parametrize(
     ("pauses", "most"),
     [
@@ -70,14 +70,14 @@ def test_pauses_grow_up_to_their_bound(pauses, most):
         assert (found[0], found[-1]) == (share, share * most)
 
 
-@Promise("Work that keeps failing pauses between its tries")
+@Promise("failing-work-backs-off")
 @pytest.mark.parametrize(("deaths", "most"), [(0, 300), (4, 600)])
 def test_the_attempts_of_a_task_pause_from_the_second_failure_on(deaths, most):
     assert failures.attempt_pause(2, deaths, SHORTEST) >= 0.5
     assert failures.attempt_pause(30, deaths, LONGEST) == most
 
 
-@Promise("Work that kills hosts is held, and goes on after a timely rollback")
+@Promise("host-killing-work-held")
 def test_the_first_try_of_held_work_comes_within_40_minutes():
     for rng, pause in (SHORTEST, 1200), (LONGEST, 2400):
         assert failures.hold_post(12, rng)[1] == pause
@@ -88,7 +88,7 @@ def test_the_first_try_of_held_work_comes_within_40_minutes():
     assert failures.before_init(11, 0, LONGEST) == 300
 
 
-@Promise("goes on after a timely rollback")
+@Promise("host-killing-work-held")
 @pytest.mark.parametrize(("held", "ends"), [(7 * DAY - 60, False), (7 * DAY, True)])
 def test_only_a_death_after_a_week_ends_the_tries(held, ends):
     tries, _ = failures.before_post(failures.HELD + 2 * held // 60, LONGEST)
@@ -100,7 +100,7 @@ def test_only_a_death_after_a_week_ends_the_tries(held, ends):
     assert [pause == inf for pause in pauses] == [ends] * 3
 
 
-@Promise("goes on after a timely rollback")
+@Promise("host-killing-work-held")
 @pytest.mark.parametrize("rng", [SHORTEST, LONGEST], ids=["shortest", "longest"])
 def test_a_held_post_counts_the_time_of_its_pauses(rng):
     tries, pause = failures.hold_post(12, rng)

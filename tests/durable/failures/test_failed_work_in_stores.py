@@ -52,9 +52,7 @@ async def store_posts(url, **counts):
         await database.transact(fill)
 
 
-@Promise(
-    "A sure bug or a dead host does not give up, reorder or compensate stored work"
-)
+@Promise("stored-work-survives")
 async def test_a_bug_does_not_use_the_last_try_of_a_post(store_url):
     await store_posts(store_url, k={"errors": 11})
     seen = []
@@ -71,9 +69,7 @@ async def test_a_bug_does_not_use_the_last_try_of_a_post(store_url):
     assert seen == ["bug"] * (len(seen) - 2) + ["k bad", "k behind"]
 
 
-@Promise(
-    "A sure bug or a dead host does not give up, reorder or compensate stored work"
-)
+@Promise("stored-work-survives")
 async def test_neither_a_bug_nor_a_death_undoes_a_saga(store_url):
     seen = []
     async with killed_after(store_url, cls := log_of(seen, has_bug=True)) as node:
@@ -84,8 +80,8 @@ async def test_neither_a_bug_nor_a_death_undoes_a_saga(store_url):
     assert [line for line in seen if line != "bug"] == ["k first", "k bad"]
 
 
-@Promise("a dead host does not give up, reorder")
-@Promise("Work that kills hosts is held, and goes on after a timely rollback")
+@Promise("stored-work-survives")
+@Promise("host-killing-work-held")
 async def test_the_last_death_holds_a_post_in_its_place(store_url):
     await store_posts(store_url, before={"deaths": 11}, at={"deaths": 12})
     seen = []
@@ -100,7 +96,7 @@ async def test_the_last_death_holds_a_post_in_its_place(store_url):
     assert seen[2:] == ["at bad", "at behind"]
 
 
-@Promise("Work that kills hosts is held, and goes on after a timely rollback")
+@Promise("host-killing-work-held")
 async def test_the_last_death_holds_a_reminder(store_url):
     rows = "('log', 'before', 'r', 1, 0, 12, 1), ('log', 'at', 'r', 1, 0, 13, 1)"
     async with node_with(store_url) as node:
@@ -116,7 +112,7 @@ async def test_the_last_death_holds_a_reminder(store_url):
     assert seen == ["before r", "at r"]
 
 
-@Promise("Work that kills hosts is held")
+@Promise("host-killing-work-held")
 @pytest.mark.parametrize("deaths", [0, 1])
 async def test_a_death_in_init_is_counted_until_init_returns(store_url, deaths):
     seen = []

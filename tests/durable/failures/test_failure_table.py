@@ -203,7 +203,7 @@ def _job(cell):
     return Job
 
 
-@Promise("Work that keeps failing pauses between its tries")
+@Promise("failing-work-backs-off")
 @pytest.mark.parametrize("cause", ["error", "bug", "death"])
 @pytest.mark.parametrize("work", ["post", "reminder", "step", "saga", "hook"])
 @once
@@ -216,11 +216,8 @@ async def test_the_pauses_between_tries_grow(sim, work, cause):
     assert max(pauses) >= 30
 
 
-@Promise(
-    "A sure bug or a dead host does not give up, reorder or compensate stored work"
-)
-@Promise("except in tasks without @saga, and in sagas that set attempts")
-@Promise("Work that kills hosts is held, and goes on after a timely rollback")
+@Promise("stored-work-survives")
+@Promise("host-killing-work-held")
 @pytest.mark.parametrize(("work", "cause", "expected"), CELLS, ids=str)
 @once
 async def test_the_table(sim, work, cause, expected):
@@ -253,7 +250,7 @@ async def test_the_table(sim, work, cause, expected):
         assert (notes, len(cell.tries)) == (["second"], expected)
 
 
-@Promise("A failing step is retried")
+@Promise("step-is-retried")
 @pytest.mark.parametrize(
     ("error", "fails_on", "ends"),
     [
@@ -280,9 +277,7 @@ async def test_fails_on_names_the_errors_that_use_up_tries(sim, error, fails_on,
     assert bool(failed) == ends
 
 
-@Promise(
-    "A sure bug or a dead host does not give up, reorder or compensate stored work"
-)
+@Promise("stored-work-survives")
 @pytest.mark.parametrize("hops", [0, 2])
 @pytest.mark.parametrize("event", ["typo", "attribute", "formula", "data", "parser"])
 @once
@@ -328,7 +323,7 @@ async def test_fails_on_must_name_errors(sim, wrong):
     assert refused
 
 
-@Promise("A failing step is retried")
+@Promise("step-is-retried")
 @pytest.mark.parametrize("seed", range(20))
 def test_only_errors_end_a_step_and_no_pause_exceeds_an_hour(seed):
     rng, tally, counted = Random(seed), Tally(), 0
@@ -359,9 +354,7 @@ def _query():
     raise UndefinedVariableError
 
 
-@Promise(
-    "A sure bug or a dead host does not give up, reorder or compensate stored work"
-)
+@Promise("stored-work-survives")
 @pytest.mark.parametrize(
     ("function", "is_sure"),
     [

@@ -102,10 +102,8 @@ class Shop(Release):
         return post
 
 
-@Promise(
-    "A sure bug or a dead host does not give up, reorder or compensate stored work"
-)
-@Promise("A post takes effect once, or is set aside for an operator")
+@Promise("stored-work-survives")
+@Promise("post-once")
 @pytest.mark.parametrize(
     ("fate", "keywords", "state", "items"),
     [
@@ -126,9 +124,7 @@ async def test_what_keeps_the_line(sim, fate, keywords, state, items):
     assert await shop.items() == items
 
 
-@Promise(
-    "A sure bug or a dead host does not give up, reorder or compensate stored work"
-)
+@Promise("stored-work-survives")
 @once
 async def test_a_bug_in_middleware_keeps_the_line(sim):
     class Broken(Middleware):
@@ -147,7 +143,7 @@ def test_set_aside_takes_a_bool_and_adds_no_name():
         Shop(None, set_aside="no")
 
 
-@Promise("Work that kills hosts is held")
+@Promise("host-killing-work-held")
 @once
 async def test_a_post_that_kills_is_held_loudly_until_a_command(sim, caplog):
     shop = await Shop(sim, "dies").open()
@@ -170,7 +166,7 @@ async def test_a_post_that_kills_is_held_loudly_until_a_command(sim, caplog):
     assert total(shop.metrics, "posts_held") == 0
 
 
-@Promise("Work that kills hosts is held")
+@Promise("host-killing-work-held")
 @once
 async def test_single_tries_grow_rare_and_end_with_an_operator(sim):
     shop = await Shop(sim, "dies").open()
@@ -187,7 +183,7 @@ async def test_single_tries_grow_rare_and_end_with_an_operator(sim):
     assert (await shop.items(), shop.count()) == (["first", "last"], 0)
 
 
-@Promise("Work that kills hosts is held, and goes on after a timely rollback")
+@Promise("host-killing-work-held")
 @once
 async def test_a_held_post_waits_for_a_suspect_and_then_outlasts_a_rollback(
     sim, monkeypatch, caplog
@@ -217,7 +213,7 @@ async def test_a_failing_post_is_dropped_by_its_id_after_15_minutes(sim):
     assert (await shop.items(), shop.count()) == (["first", "last"], 0)
 
 
-@Promise("each waiting caller gets its result")
+@Promise("child-starts-once")
 @once
 async def test_who_waits_for_the_task_of_a_dropped_post_gets_an_error(sim):
     class Broken(Middleware):
@@ -235,9 +231,7 @@ async def test_who_waits_for_the_task_of_a_dropped_post_gets_an_error(sim):
         await shop.box().result(shop.cls.work)
 
 
-@Promise(
-    "A sure bug or a dead host does not give up, reorder or compensate stored work"
-)
+@Promise("stored-work-survives")
 @pytest.mark.parametrize("seed", range(20))
 def test_only_errors_and_refusals_end_a_post(seed):
     rng, tries = Random(seed), 0
@@ -259,9 +253,7 @@ def test_only_errors_and_refusals_end_a_post(seed):
         assert tries != failures.DROPPED
 
 
-@Promise(
-    "A sure bug or a dead host does not give up, reorder or compensate stored work"
-)
+@Promise("stored-work-survives")
 @once
 async def test_deaths_use_up_none_of_the_errors_of_a_post(sim):
     shop, errors = Shop(sim, "dies"), []

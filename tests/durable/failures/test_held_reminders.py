@@ -79,7 +79,7 @@ class Clocks(Release):
         return total(self.metrics[name], "reminders_held", kind="clock")
 
 
-@Promise("Work that kills hosts is held")
+@Promise("host-killing-work-held")
 @pytest.mark.parametrize(
     ("base", "timing"), [(DurableEntity[int], {}), (Entity, {"every": "@yearly"})]
 )
@@ -105,7 +105,7 @@ async def test_it_is_held_loudly_until_a_command(sim, caplog, base, timing):
     assert (clocks.rung, clocks.gauge()) == (1, 0)
 
 
-@Promise("Work that kills hosts is held")
+@Promise("host-killing-work-held")
 @once
 async def test_single_tries_grow_rare_and_end_with_an_operator(sim):
     clocks = Clocks(sim)
@@ -118,7 +118,7 @@ async def test_single_tries_grow_rare_and_end_with_an_operator(sim):
     ]
 
 
-@Promise("Work that kills hosts is held")
+@Promise("host-killing-work-held")
 @once
 async def test_a_host_that_only_calls_the_owner_counts_its_death(sim, monkeypatch):
     def may_claim(scheduler):

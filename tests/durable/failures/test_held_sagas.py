@@ -64,7 +64,7 @@ class Jobs(Release):
         return self.node._optional.entities.durables.room
 
 
-@Promise("Work that kills hosts is held")
+@Promise("host-killing-work-held")
 @once
 async def test_it_shows_its_cause_and_at_last_waits_for_a_retry(sim, caplog):
     jobs = await Jobs(sim, lambda _, run: run.step("s", jobs.kill)).start()
@@ -101,7 +101,7 @@ async def test_the_logged_command_ends_the_pause_of_a_suspect(sim, caplog):
     assert jobs.ends == {"o'neil 1": "done"}
 
 
-@Promise("Work that kills hosts is held")
+@Promise("host-killing-work-held")
 @once
 async def test_no_restart_tries_it_and_a_cancel_ends_it(sim):
     jobs = await Jobs(sim, lambda _, run: run.step("s", jobs.kill)).start()
@@ -115,7 +115,7 @@ async def test_no_restart_tries_it_and_a_cancel_ends_it(sim):
     assert (jobs.kills, jobs.ends) == (5, {"k": "cancelled"})
 
 
-@Promise("Work that kills hosts is held, and goes on after a timely rollback")
+@Promise("host-killing-work-held")
 @once
 async def test_the_hook_of_a_cancelled_saga_is_held(sim):
     jobs = await Jobs(sim, lambda _, run: run.sleep("s", DAY)).start()
@@ -200,7 +200,7 @@ async def test_suspects_are_queued_and_other_tasks_pass_them(sim, caplog):
     assert len(jobs.running - {"new"}) == 5
 
 
-@Promise("Only crashes and lost hosts use up attempts")
+@Promise("only-crashes-use-attempts")
 @once
 async def test_suspects_move_with_their_keys_and_lose_no_attempt(sim):
     jobs = await suspects(sim, "abcdef", "plain")
@@ -235,7 +235,7 @@ async def beside_a_suspect(sim):
     return jobs
 
 
-@Promise("does not give up, reorder or compensate stored work")
+@Promise("stored-work-survives")
 @pytest.mark.parametrize("end", ["trial", "progress", "retry"])
 @once
 async def test_it_waits_for_the_trial_of_a_task_that_could_give_up(

@@ -86,7 +86,7 @@ async def report(job, run, percent):
         job.state = percent
 
 
-@Promise("Work that kills hosts is held")
+@Promise("host-killing-work-held")
 @once
 async def test_a_step_that_reports_its_progress_is_held(sim):
     async def render(job, run) -> None:
@@ -100,7 +100,7 @@ async def test_a_step_that_reports_its_progress_is_held(sim):
     assert (mill.kills, await mill.state()) == (5, "stuck")
 
 
-@Promise("Only crashes and lost hosts use up attempts")
+@Promise("only-crashes-use-attempts")
 @once
 async def test_a_plain_task_that_stores_its_position_outlasts_its_attempts(sim):
     async def copy(job, run):
@@ -115,10 +115,8 @@ async def test_a_plain_task_that_stores_its_position_outlasts_its_attempts(sim):
     assert (mill.kills, mill.seen) == (7, ["done"])
 
 
-@Promise(
-    "A sure bug or a dead host does not give up, reorder or compensate stored work"
-)
-@Promise("Work that kills hosts is held")
+@Promise("stored-work-survives")
+@Promise("host-killing-work-held")
 @once
 async def test_an_undo_that_kills_is_held_and_never_given_up(sim):
     mill = await Mill(sim).start("undone")
@@ -153,7 +151,7 @@ async def poisoned_init(sim, cause):
     return mill
 
 
-@Promise("Work that kills hosts is held, and goes on after a timely rollback")
+@Promise("host-killing-work-held")
 @pytest.mark.parametrize("cause", ["post", "task", "alarm", "reminder"])
 @once
 async def test_an_init_that_kills_is_held_until_a_rollback(sim, cause):
@@ -170,7 +168,7 @@ async def test_an_init_that_kills_is_held_until_a_rollback(sim, cause):
     assert not sim.store("db").execute("select 1 from ck_answer where id like 's%'")
 
 
-@Promise("Work that keeps failing pauses between its tries")
+@Promise("failing-work-backs-off")
 @once
 async def test_a_held_init_is_logged_and_a_call_ends_its_pause(sim, caplog):
     mill = await poisoned_init(sim, "post")

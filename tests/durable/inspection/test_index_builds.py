@@ -262,7 +262,7 @@ async def use_kept(url):
         assert len(await node.store.database().read("select * from ck_entity")) == 4
 
 
-@Promise("Stored data of every release opens")
+@Promise("old-data-opens")
 async def test_a_kept_file_works(sqlite_url, caplog):
     caplog.set_level(logging.INFO, "clusterkit.store")
     await use_kept(shutil.copy(KEPT / "store.db", sqlite_url))
@@ -271,7 +271,7 @@ async def test_a_kept_file_works(sqlite_url, caplog):
         assert connection.execute("pragma integrity_check").fetchall() == [("ok",)]
 
 
-@Promise("Stored data of every release opens")
+@Promise("old-data-opens")
 async def test_a_kept_dump_works(postgres, caplog):
     caplog.set_level(logging.INFO, "clusterkit.store")
     postgres.execute("drop schema if exists kept_index cascade")

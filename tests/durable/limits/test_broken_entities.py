@@ -95,8 +95,8 @@ async def test_entities_that_cannot_start_pass_their_slots_on(sim, error):
     assert sorted(mails.sent) == [*"ab"]
 
 
-@Promise("A step loses its place if its entity cannot start for 30 s")
-@Promise("are served first in, first out, within each priority")
+@Promise("unstartable-step-loses-place")
+@Promise("limit-is-fair")
 @pytest.mark.parametrize(
     ("is_store_down", "seconds", "order"),
     [(True, 10, "cadb"), (False, 3, "cadb"), (False, 26, "cadb"), (False, 31, "adbc")],
@@ -117,7 +117,7 @@ async def test_only_a_long_outage_reorders_a_queue(sim, is_store_down, seconds, 
     assert mails.sent == [*order]
 
 
-@Promise("its steps get no slot until the resume, and keep their order")
+@Promise("pause-stops-slots")
 @pytest.mark.parametrize("limit", [ONE, ONE["acme"]], ids=["limit", "key"])
 @once
 async def test_paused_steps_keep_their_places_through_a_bad_deploy(sim, limit):

@@ -18,8 +18,7 @@ from tests.promises import Promise
 from tests.store.nodes import node_with, together
 
 
-@Promise("A Limit caps tries and undos across all hosts of a store")
-@Promise("unless a process freezes or a try outlasts its lease")
+@Promise("limit-caps-all-hosts")
 @once
 async def test_a_slot_is_renewed_and_is_lost_before_another_host_gets_it(sim):
     a, b = await two_hosts(sim)
@@ -33,7 +32,7 @@ async def test_a_slot_is_renewed_and_is_lost_before_another_host_gets_it(sim):
     await until(lambda: second.is_valid, 20)
 
 
-@Promise("A Limit caps tries and undos across all hosts of a store")
+@Promise("limit-caps-all-hosts")
 @once
 async def test_a_slot_whose_row_is_gone_is_lost(sim):
     a, _ = await two_hosts(sim)
@@ -55,7 +54,7 @@ async def test_only_another_host_grants_a_slot(sim):
         assert slot.state == state
 
 
-@Promise("A Limit caps tries and undos across all hosts of a store")
+@Promise("limit-caps-all-hosts")
 @once
 async def test_a_grant_that_comes_after_its_lease_starts_nothing(sim):
     a, b = await two_hosts(sim)
@@ -80,7 +79,7 @@ async def test_lost_answers_leave_no_slot_idle(sim):
     assert len(set(times)) == 40
 
 
-@Promise("A Limit caps tries and undos across all hosts of a store")
+@Promise("limit-caps-all-hosts")
 @pytest.mark.parametrize("jump", [0, 3600, -3600])
 @once
 async def test_a_rate_is_used_and_kept_while_the_clock_jumps(sim, jump):
@@ -98,7 +97,7 @@ async def test_a_rate_is_used_and_kept_while_the_clock_jumps(sim, jump):
     assert times[-1] - times[0] < (10 if jump else 5.2)
 
 
-@Promise("A Limit caps tries and undos across all hosts of a store")
+@Promise("limit-caps-all-hosts")
 @once
 async def test_a_rate_follows_a_skip(sim):
     a, _ = await two_hosts(sim)
@@ -262,7 +261,7 @@ async def test_an_offer_is_repeated_until_its_entity_starts(sim, caplog):
     assert events(caplog, "limits_wait")[0].fields["entity"] == "order/k"
 
 
-@Promise("A Limit caps tries and undos across all hosts of a store")
+@Promise("limit-caps-all-hosts")
 @once
 async def test_a_renewal_that_is_answered_too_late_revives_no_slot(sim):
     a, store = await sim.start("a", entities=ENTITIES, store=STORE), sim.store(STORE)
@@ -313,7 +312,7 @@ async def test_a_slot_that_loses_its_lease_and_its_row_is_lost_once(sim):
     assert (slot.state, store.execute("select 1 from ck_wait")) == ("lost", [])
 
 
-@Promise("A Limit caps tries and undos across all hosts of a store")
+@Promise("limit-caps-all-hosts")
 @pytest.mark.parametrize(
     ("jump", "ahead"), [(0, 0), (60, 0), (-60, pytest.approx(60, abs=0.1))]
 )
@@ -345,7 +344,7 @@ async def test_a_host_shows_no_old_figures_in_an_outage_and_polls_on(sim):
     await until(lambda: broker_of(a).busiest, 8)
 
 
-@Promise("A Limit caps tries and undos across all hosts of a store")
+@Promise("limit-caps-all-hosts")
 @pytest.mark.parametrize(
     ("options", "state"), [({}, "waiting"), ({"is_used": False}, "held")]
 )

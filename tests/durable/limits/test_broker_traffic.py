@@ -63,8 +63,7 @@ async def test_a_slot_is_renewed_at_the_first_tick_after_four_seconds(sim, monke
     assert repr(broker_of(a)) == "<Broker slots=0 held=0>"
 
 
-@Promise("A Limit caps tries and undos across all hosts of a store")
-@Promise("unless a process freezes or a try outlasts its lease")
+@Promise("limit-caps-all-hosts")
 @once
 async def test_a_slot_is_lost_one_and_a_half_seconds_before_its_lease_ends(
     sim, monkeypatch
@@ -80,7 +79,7 @@ async def test_a_slot_is_lost_one_and_a_half_seconds_before_its_lease_ends(
     assert repr(slot) == "<Slot of 'api' lost>"
 
 
-@Promise("A Limit caps tries and undos across all hosts of a store")
+@Promise("limit-caps-all-hosts")
 @pytest.mark.parametrize(("left", "state"), [(6.2, "waiting"), (6.3, "held")])
 @once
 async def test_a_grant_counts_only_with_time_to_renew_it(sim, left, state):
@@ -312,7 +311,7 @@ async def test_an_open_offer_is_repeated_each_second_of_its_lease(sim, monkeypat
     assert pauses(times) == [1, 1]  # only those of the next offer
 
 
-@Promise("A Limit caps tries and undos across all hosts of a store")
+@Promise("limit-caps-all-hosts")
 @once
 async def test_a_grant_whose_transaction_has_failed_starts_nothing(sim, monkeypatch):
     async def fail_once(work):

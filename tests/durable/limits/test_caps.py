@@ -16,7 +16,7 @@ from tests.waiting import eventually
 KEYS = "stuvwxyz"
 
 
-@Promise("A Limit caps tries and undos across all hosts of a store")
+@Promise("limit-caps-all-hosts")
 @pytest.mark.parametrize(
     "cap",
     [{"concurrency": 2}, {"rate": (2, 1)}, {"per_key": 1}, {"per_host": 1}],
@@ -53,9 +53,7 @@ async def test_two_hosts_share_each_cap_for_tries_and_stored_undos(sim, cap):
     assert [(len(each), max(each)) for each in counts] == [(len(KEYS), 2)] * 2
 
 
-@Promise(
-    "The keys of a limit take turns, and the steps of one key are served first in, first out"
-)
+@Promise("limit-is-fair")
 @pytest.mark.parametrize("parked", [False, True])
 @once
 async def test_the_steps_of_two_tenants_alternate(sim, parked):

@@ -13,7 +13,7 @@ from tests.durable.tasks.sagas import once
 from tests.promises import Promise
 
 
-@Promise("Work that keeps failing pauses between its tries")
+@Promise("failing-work-backs-off")
 @pytest.mark.parametrize(("is_saga", "span"), [(True, 3), (True, 40), (False, 40)])
 @once
 async def test_a_wait_for_a_slot_forgives_only_those_who_have_not_run(
@@ -39,7 +39,7 @@ async def test_a_wait_for_a_slot_forgives_only_those_who_have_not_run(
     assert [run.outcome for run in jobs.ends].count("done") == 2 * ATTEMPTS
 
 
-@Promise("Work that keeps failing pauses between its tries")
+@Promise("failing-work-backs-off")
 @once
 async def test_a_lost_slot_uses_no_try_and_its_pauses_grow(sim):
     async def script(entity, run):

@@ -118,7 +118,7 @@ class Tenant(Jobs):
         return self.store.execute("select rate from ck_limit")[0][0]
 
 
-@Promise("A Limit caps tries and undos across all hosts of a store")
+@Promise("limit-caps-all-hosts")
 @pytest.mark.parametrize("seed", range(4))
 @once
 async def test_no_older_step_brings_its_numbers_back(sim, seed):
@@ -140,7 +140,7 @@ async def test_no_older_step_brings_its_numbers_back(sim, seed):
     )
 
 
-@Promise("A Limit caps tries and undos across all hosts of a store")
+@Promise("limit-caps-all-hosts")
 @pytest.mark.parametrize("restarts", [False, True])
 @once
 async def test_a_change_and_its_rollback_take_effect_without_a_new_step(sim, restarts):
@@ -155,7 +155,7 @@ async def test_a_change_and_its_rollback_take_effect_without_a_new_step(sim, res
         await trio.sleep(4)
 
 
-@Promise("A Limit caps tries and undos across all hosts of a store")
+@Promise("limit-caps-all-hosts")
 @once
 async def test_the_last_step_of_a_former_release_does_not_keep_its_numbers(sim):
     jobs = Tenant()
@@ -169,7 +169,7 @@ async def test_the_last_step_of_a_former_release_does_not_keep_its_numbers(sim):
     await until(lambda: jobs.stored_rate() == 1, 2 * poller.POLL + 2)
 
 
-@Promise("Stored data of every release opens")
+@Promise("old-data-opens")
 @once
 async def test_any_step_replaces_the_numbers_that_release_0_4_0_has_stored(sim):
     jobs = Tenant()

@@ -32,7 +32,7 @@ async def until(condition):
         await asyncio.sleep(0.01)
 
 
-@Promise("A Limit caps tries and undos across all hosts of a store")
+@Promise("limit-caps-all-hosts")
 @pytest.mark.parametrize(
     ("run_loop", "pool"),
     [
@@ -105,7 +105,7 @@ async def beside_a_failure(job, flag):
     await asyncio.gather(job, fail())
 
 
-@Promise("A Limit caps tries and undos across all hosts of a store")
+@Promise("limit-caps-all-hosts")
 @pytest.mark.parametrize("leave", [shielded, beside_a_failure])
 def test_a_job_that_nothing_has_cancelled_keeps_the_slot(leave, tmp_path):
     async def act() -> None:
@@ -144,7 +144,7 @@ THREADS = {
 }
 
 
-@Promise("A Limit caps tries and undos across all hosts of a store")
+@Promise("limit-caps-all-hosts")
 @pytest.mark.parametrize(("library", "in_thread"), THREADS.values(), ids=THREADS)
 def test_the_thread_of_any_library_keeps_the_slot(library, in_thread, tmp_path):
     async def act(key: str) -> bool:
@@ -218,7 +218,7 @@ def test_the_exit_of_a_worker_is_a_failed_try(run_loop, job, limit, tmp_path):
     assert [(run.outcome, run.result) for run in saga.ends] == [("done", 0)]
 
 
-@Promise("New steps wait until a cancelled try has ended")
+@Promise("steps-wait-for-cancelled-try")
 @pytest.mark.parametrize(
     ("library", "in_thread"), [("asyncio", asyncio.to_thread), THREADS["trio"]]
 )

@@ -39,7 +39,7 @@ def deliver_page(transaction, ahead):
     return ids, page.is_full
 
 
-@Promise("Posts from one sender to one receiver keep their order")
+@Promise("posts-in-order")
 @pytest.mark.parametrize("seed", range(4))
 def test_the_posts_of_a_late_commit_keep_their_order(store, seed):
     rng, host, late = Random(seed), store.session(), store.begin()
@@ -69,7 +69,7 @@ def test_a_backlog_is_passed_a_few_times_beside_an_open_transaction(store):
     assert 6000 < counts[0] < 6 * 6000
 
 
-@Promise("Posts from one sender to one receiver keep their order")
+@Promise("posts-in-order")
 @once
 async def test_a_post_that_fails_deep_in_a_backlog_holds_back_its_sender(sim):
     [a] = await start(sim)
@@ -94,7 +94,7 @@ def read_new(transaction, cursor):
     return names, cursor
 
 
-@Promise("A post takes effect once")
+@Promise("post-once")
 def test_the_cursor_returns_for_a_late_post_among_blocked_ones(store):
     host, late = store.session(), store.begin()
     post = partial(insert, host.execute, "'k' || n", 2100, sender="sql")
@@ -114,7 +114,7 @@ def test_the_cursor_returns_for_a_late_post_among_blocked_ones(store):
     assert read_new(host, cursor)[0] == ["log/late"]
 
 
-@Promise("A post takes effect once")
+@Promise("post-once")
 def test_the_cursor_returns_for_a_transaction_that_no_snapshot_lists(store):
     host, older, newer = store.session(), store.begin(), store.begin()
     insert(newer.execute, "'late'", sender="sql")

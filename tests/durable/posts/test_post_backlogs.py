@@ -41,7 +41,7 @@ async def test_late_posts_share_their_commits(sim, monkeypatch):
     assert await items(a) == [0] * 200
 
 
-@Promise("Work that kills hosts is held")
+@Promise("host-killing-work-held")
 @once
 async def test_a_killer_among_late_posts_is_counted_by_the_next_host(sim):
     await start(sim)
@@ -80,7 +80,7 @@ async def test_more_receivers_than_a_look_finds_do_not_wait_for_the_next(sim):
     await soon(lambda: len(World.runs) == receivers, 1.5)
 
 
-@Promise("A post takes effect once")
+@Promise("post-once")
 @once
 async def test_a_read_that_has_failed_comes_again_smaller(sim, monkeypatch):
     pages = reads.pages

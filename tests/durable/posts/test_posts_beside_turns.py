@@ -32,7 +32,7 @@ async def test_the_look_ups_of_keyed_posts_do_not_starve_a_call(sim, monkeypatch
     assert await desk.call(cls.notes) == ["first", *map(str, range(200))]
 
 
-@Promise("Posts from one sender to one receiver keep their order")
+@Promise("posts-in-order")
 @once
 async def test_posts_keep_their_order_behind_the_look_up_of_a_call(sim, monkeypatch):
     monkeypatch.setattr(idempotency_keys, "MAX_KNOWN", 1)

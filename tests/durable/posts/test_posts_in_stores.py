@@ -22,10 +22,8 @@ RUNNABLE = f"""{WAITING} and not exists (
   and due < {SET_ASIDE} and error like 'KeyError%')"""
 
 
-@Promise("A post takes effect once, or is set aside for an operator")
-@Promise(
-    "Posts from one sender to one receiver keep their order, except those set aside"
-)
+@Promise("post-once")
+@Promise("posts-in-order")
 async def test_posts_wait_only_behind_a_failing_one_of_their_sender(store_url):
     async def send(sender, *posts, to="to"):
         await node.entity(Log, sender).call(Log.send, to, [*posts])
@@ -47,8 +45,8 @@ async def test_posts_wait_only_behind_a_failing_one_of_their_sender(store_url):
         assert left == [(SET_ASIDE, 1)]
 
 
-@Promise("A post takes effect once, or is set aside for an operator")
-@Promise("except those set aside")
+@Promise("post-once")
+@Promise("posts-in-order")
 async def test_the_twelfth_error_sets_a_post_aside(store_url):
     def fill(transaction):
         for key, errors in ("'before'", 10), ("'at'", 11):
@@ -68,8 +66,8 @@ async def test_the_twelfth_error_sets_a_post_aside(store_url):
         )
 
 
-@Promise("Posts from one sender to one receiver keep their order")
-@Promise("Work that keeps failing pauses between its tries")
+@Promise("posts-in-order")
+@Promise("failing-work-backs-off")
 async def test_a_read_has_the_oldest_posts_that_may_run(store_url):
     """Neither the times of posts nor the places of their rows are in order."""
 

@@ -60,7 +60,7 @@ async def paid(node, deed, receiver=None):
     return cents
 
 
-@Promise("An answer means the turn is committed")
+@Promise("answer-means-committed")
 @pytest.mark.parametrize("maker", ["client", "member", "host", "travelled"])
 @once
 async def test_a_post_joins_the_turn_whoever_has_made_the_reference(sim, maker):
@@ -76,7 +76,7 @@ async def test_a_post_joins_the_turn_whoever_has_made_the_reference(sim, maker):
         assert await paid(a, lambda: bob.post(Till.add, 5)) == [0, 5]
 
 
-@Promise("An answer means the turn is committed")
+@Promise("answer-means-committed")
 @once
 async def test_a_client_without_a_view_finds_its_cluster_first(sim):
     a = await host(sim)
@@ -111,7 +111,7 @@ async def test_a_post_to_a_kind_with_another_store_is_a_call(sim):
         assert await paid(a, lambda: bob.post(Till.add, 5)) == [5, 10]
 
 
-@Promise("A post takes effect once")
+@Promise("post-once")
 @once
 async def test_a_post_with_a_key_takes_effect_once_and_warns(sim, caplog):
     a = await host(sim)
@@ -161,7 +161,7 @@ async def test_a_post_has_the_metadata_and_the_references_of_its_client(sim):
     assert seen == [("north", "a")]
 
 
-@Promise("An answer means the turn is committed")
+@Promise("answer-means-committed")
 @once
 async def test_a_post_joins_the_turn_while_the_client_sees_only_other_hosts(sim):
     a = await host(sim, entities=[Payer])

@@ -21,7 +21,7 @@ async def roll_back(scene):
     await scene.live(2 * HOUR, awake=10, skip=HOUR / 2)
 
 
-@Promise("does not give up, reorder or compensate stored work")
+@Promise("stored-work-survives")
 @pytest.mark.parametrize(
     ("fault", "options"),
     [("typo", {}), ("poison", {}), ("garbled", {"fails_on": OSError})],
@@ -69,7 +69,7 @@ async def test_a_step_that_succeeds_drops_the_note_of_its_bug(sim):
     assert "no_try" not in notes()
 
 
-@Promise("does not give up, reorder or compensate stored work")
+@Promise("stored-work-survives")
 @once
 async def test_a_death_after_an_error_is_not_taken_for_that_error(sim):
     async def fault():
@@ -204,7 +204,7 @@ async def test_a_cancel_waits_behind_a_post_and_so_does_the_parent(sim, fault):
     assert scene.ends == {"c": "cancelled", "p": "done"}
 
 
-@Promise("a post that was sent before the deadline wins")
+@Promise("post-beats-deadline")
 @pytest.mark.parametrize("fact", ["post", "outcome"])
 @once
 async def test_a_time_limit_waits_for_an_earlier_post(sim, fact):

@@ -10,7 +10,7 @@ from tests.durable.tasks.sagas import DAY, Saga, on_both_loops, once
 from tests.promises import Promise
 
 
-@Promise("keep their meaning, even deprecated ones")
+@Promise("api-keeps-meaning")
 @on_both_loops
 @pytest.mark.parametrize("cause", ["expired until", "own rejection"])
 @pytest.mark.parametrize("is_killed", [False, True])
@@ -42,7 +42,7 @@ async def test_a_cancel_stops_no_refund_that_the_saga_has_decided(
     assert saga.calls == ["debit", "refund"]
 
 
-@Promise("keep their meaning, even deprecated ones")
+@Promise("api-keeps-meaning")
 @on_both_loops
 @pytest.mark.parametrize("when", ["deploy", "crash", "crash in the try"])
 @once
@@ -78,7 +78,7 @@ async def test_a_cancel_after_a_restart_stops_only_a_step_that_has_not_begun(
     assert saga.calls == ["reserve", *(["pay", "pay"] if has_begun else ["release"])]
 
 
-@Promise("keep their meaning, even deprecated ones")
+@Promise("api-keeps-meaning")
 @on_both_loops
 @pytest.mark.parametrize("zero", [0, 0.0])
 @once

@@ -9,7 +9,7 @@ from tests.durable.tasks.sagas import events
 from tests.promises import Promise
 
 
-@Promise("keep their meaning, even deprecated ones")
+@Promise("api-keeps-meaning")
 @once
 async def test_each_saga_with_the_old_option_is_logged_once(sim, caplog):
     class Job(DurableEntity[None], kind="job"):

@@ -70,7 +70,7 @@ async def results(till, keys):
     return [await till.within(120).result(Till.pay, key=key) for key in keys]
 
 
-@Promise("A child or posted task starts once")
+@Promise("child-starts-once")
 @once
 async def test_a_client_gets_the_same_key_for_a_repeated_post(sim):
     async with await client_of(sim, Till) as client:

@@ -25,8 +25,8 @@ from tests.store.nodes import together
 both = pytest.mark.parametrize("loop", ["trio", "asyncio"])
 
 
-@Promise("a further run waits for the earlier ones, and they start in order")
-@Promise("each waiting caller gets its result")
+@Promise("queued-runs-in-order")
+@Promise("child-starts-once")
 @both
 @once
 async def test_starts_and_posts_wait_in_one_line(sim, loop):
@@ -90,7 +90,7 @@ async def test_random_turns_leave_the_line_of_a_plain_list(sim):
     assert not tills.count()
 
 
-@Promise("a further run waits for the earlier ones, and they start in order")
+@Promise("queued-runs-in-order")
 @once
 async def test_each_key_has_its_own_line_also_if_they_share_their_ids(sim):
     names = (f"k{n}" for n in count())
@@ -104,7 +104,7 @@ async def test_each_key_has_its_own_line_also_if_they_share_their_ids(sim):
     assert sorted(await tills.do()) == [0, 0, 2, 3, 5, 6]
 
 
-@Promise("a further run waits for the earlier ones, and they start in order")
+@Promise("queued-runs-in-order")
 @both
 @pytest.mark.parametrize(
     ("words", "booked"),
@@ -165,7 +165,7 @@ async def test_a_full_line_refuses_only_those_who_can_try_again(sim, monkeypatch
     assert not tills.count("post")
 
 
-@Promise("a further run waits for the earlier ones, and they start in order")
+@Promise("queued-runs-in-order")
 @once
 async def test_a_line_keeps_its_order_when_the_clock_is_set_back(sim):
     tills = await Tills(sim, first_waits).deploy()
@@ -179,7 +179,7 @@ async def test_a_line_keeps_its_order_when_the_clock_is_set_back(sim):
     assert await tills.do() == [-1, 0, 1, 2]
 
 
-@Promise("a further run waits for the earlier ones, and they start in order")
+@Promise("queued-runs-in-order")
 @once
 async def test_a_deploy_gives_and_takes_the_option_while_runs_wait(sim):
     tills = await Tills(sim, first_waits).deploy(queue=False)
@@ -227,7 +227,7 @@ async def test_a_task_without_the_option_may_have_keys_like_those_of_runs(sim):
     assert await tills.till().call(tills.cls.keys) == []
 
 
-@Promise("Work that keeps failing pauses between its tries")
+@Promise("failing-work-backs-off")
 @once
 async def test_runs_that_fail_and_are_started_again_pause(sim):
     async def refuse(*_):
@@ -269,7 +269,7 @@ def test_an_argument_is_not_taken_for_the_key_of_a_run():
     assert run_key_of(pack([*content._replace(run=key)])) == key
 
 
-@Promise("each waiting caller gets its result")
+@Promise("child-starts-once")
 @once
 async def test_a_store_whose_clock_is_ahead_hides_no_result(sim):
     tills = await Tills(sim, slow).deploy()

@@ -21,7 +21,7 @@ def typo_in(tills):
     return typo
 
 
-@Promise("a further run waits for the earlier ones, and they start in order")
+@Promise("queued-runs-in-order")
 @pytest.mark.parametrize("how", ["cancel", "rollback", "operator"])
 @pytest.mark.parametrize("fault", ["stuck", "held"])
 @once
@@ -47,7 +47,7 @@ async def test_a_line_waits_behind_its_head(sim, fault, how):
     assert await tills.result(keys[2]) == 2
 
 
-@Promise("a further run waits for the earlier ones, and they start in order")
+@Promise("queued-runs-in-order")
 @once
 async def test_a_line_waits_behind_a_failing_hook(sim):
     tills = await Tills(sim, slow).deploy()
@@ -60,7 +60,7 @@ async def test_a_line_waits_behind_a_failing_hook(sim):
     assert tills.hooks == [("done", n) for n in (1, 2, 3)]
 
 
-@Promise("a further run waits for the earlier ones, and they start in order")
+@Promise("queued-runs-in-order")
 @once
 async def test_a_line_goes_on_after_a_run_that_is_dropped_without_its_hook(sim):
     async def hook(_, run):
@@ -74,7 +74,7 @@ async def test_a_line_goes_on_after_a_run_that_is_dropped_without_its_hook(sim):
     assert [await tills.result(key) for key in keys] == ["TaskGaveUp", 2]
 
 
-@Promise("a further run waits for the earlier ones, and they start in order")
+@Promise("queued-runs-in-order")
 @once
 async def test_a_hook_runs_again_if_the_store_fails_to_give_the_next_run(sim):
     async def hook(*_):
@@ -90,7 +90,7 @@ async def test_a_hook_runs_again_if_the_store_fails_to_give_the_next_run(sim):
     assert await tills.do() == [1, 2, 3]
 
 
-@Promise("a further run waits for the earlier ones, and they start in order")
+@Promise("queued-runs-in-order")
 @once
 async def test_a_line_rests_in_the_store_while_its_head_is_parked(sim):
     tills = await Tills(sim, first_waits).deploy()
@@ -151,7 +151,7 @@ async def test_a_host_without_the_task_cancels_runs_and_keeps_the_rest(sim, has_
     assert not tills.count()
 
 
-@Promise("a further run waits for the earlier ones, and they start in order")
+@Promise("queued-runs-in-order")
 @once
 async def test_runs_that_have_lost_their_head_follow_the_next_one(sim):
     tills = await Tills(sim, first_waits).deploy()

@@ -46,7 +46,7 @@ async def check_nothing_is_lost(saga, taken, items, caplog):
     assert not events(caplog, "task_stuck")
 
 
-@Promise("as by popping a message, that change also takes effect once")
+@Promise("until-change-once")
 @on_both_loops
 @pytest.mark.parametrize("latency", [0.001, 1.5])
 @once
@@ -103,7 +103,7 @@ async def sweep(sim, loop, compete, caplog):
     assert {len(starts[0]) for starts in taken.values()} == {0, 1}
 
 
-@Promise("that change also takes effect once")
+@Promise("until-change-once")
 @on_both_loops
 @pytest.mark.parametrize("rival", ["sleep", "timeout", "step", "failure"])
 @once
@@ -132,7 +132,7 @@ async def by_trio_sleep(function, seconds):
     await by_nursery([function, partial(trio.sleep, seconds)])
 
 
-@Promise("as by popping a message, that change also takes effect once")
+@Promise("until-change-once")
 @pytest.mark.parametrize(
     "form", [by_timeout, by_wait_for, by_wait_timeout, by_scope, by_trio_sleep]
 )
@@ -142,7 +142,7 @@ async def test_no_fact_is_lost_to_a_timer_of_the_loop(sim, form, caplog):
     await sweep(sim, loop, lambda saga, run, taking: form(taking, 2), caplog)
 
 
-@Promise("A durable task's hook and each run.update take effect once")
+@Promise("hook-and-update-once")
 @pytest.mark.parametrize("form", [by_timeout, by_scope])
 @once
 async def test_a_timer_of_the_loop_ends_a_loop_of_updates_between_two(sim, form):
@@ -167,7 +167,7 @@ async def test_a_timer_of_the_loop_ends_a_loop_of_updates_between_two(sim, form)
     assert (await saga.call("show"))[2] == counts[-1]
 
 
-@Promise("that change also takes effect once")
+@Promise("until-change-once")
 @on_both_loops
 @pytest.mark.parametrize("latency", [0.001, 1.5])
 @once

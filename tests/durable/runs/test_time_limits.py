@@ -33,9 +33,9 @@ async def finished(sim, script, loop, **options):
     return await saga.end(60)
 
 
-@Promise("races and run.timeout take the same path as before")
-@Promise("Parking, which takes a waiting saga out of memory, changes no outcome")
-@Promise("Deadlines are stored, and never pass early by the store's clock")
+@Promise("replay-takes-same-path")
+@Promise("parking-changes-nothing")
+@Promise("deadline-never-early")
 @both
 @pytest.mark.parametrize("is_saga", [True, False])
 @pytest.mark.parametrize("is_late", [True, False])
@@ -67,7 +67,7 @@ async def test_a_block_parks_and_keeps_its_deadline(
     assert not events(caplog, "timer_not_stored", "task_not_parked", "task_diverged")
 
 
-@Promise("races and run.timeout take the same path as before")
+@Promise("replay-takes-same-path")
 @both
 @simulated(seeds=range(2))
 async def test_each_start_takes_the_same_path_near_the_deadlines(sim, loop, caplog):
@@ -116,7 +116,7 @@ async def test_each_start_takes_the_same_path_near_the_deadlines(sim, loop, capl
     assert not events(caplog, "task_stuck", "timer_not_stored")
 
 
-@Promise("no try or child begins in its block")
+@Promise("timeout-stops-new-work")
 @both
 @pytest.mark.parametrize(("outer", "inner"), [(1, 2), (2, 1), (0, 5), (5, -1)])
 @once
@@ -149,7 +149,7 @@ async def test_an_error_leaves_a_block_as_it_is(sim, loop, error):
     assert (await finished(sim, script, loop)).outcome == "done"
 
 
-@Promise("races and run.timeout take the same path as before")
+@Promise("replay-takes-same-path")
 @both
 @once
 async def test_a_block_that_misses_its_cancellation_is_late(sim, loop):
@@ -170,7 +170,7 @@ async def survive_a_group():
             group.create_task(refuse())
 
 
-@Promise("no try or child begins in its block")
+@Promise("timeout-stops-new-work")
 @pytest.mark.parametrize("way", ["alone", "group", "gather"])
 @once
 async def test_a_block_expires_after_a_task_group_has_failed_in_it(sim, way):
@@ -185,7 +185,7 @@ async def test_a_block_expires_after_a_task_group_has_failed_in_it(sim, way):
     assert (await finished(sim, script, "asyncio")).outcome == "done"
 
 
-@Promise("no try or child begins in its block")
+@Promise("timeout-stops-new-work")
 @once
 async def test_two_blocks_expire_after_a_task_group_has_failed_in_them(sim):
     async def script(saga, order, run):
@@ -234,7 +234,7 @@ async def test_the_timeout_of_a_try_hides_no_cancel(sim, cancel_at):
     assert (await finished(sim, script, "asyncio")).result is True
 
 
-@Promise("the task's turns and steps stop")
+@Promise("cancel-stops-task")
 @both
 @pytest.mark.parametrize("by", ["cancel", "remove", "group"])
 @once
@@ -264,7 +264,7 @@ async def test_a_cancel_from_outside_is_no_timeout(sim, loop, by, caplog):
     assert not [r for r in caplog.records if r.name == "asyncio"]
 
 
-@Promise("keep their meaning, even deprecated ones")
+@Promise("api-keeps-meaning")
 @both
 @pytest.mark.parametrize("is_killed", [False, True])
 @once
@@ -318,7 +318,7 @@ async def test_a_mistake_raises_before_the_block_runs(sim, loop, mistake, text):
     assert (await finished(sim, script, loop)).outcome == "done"
 
 
-@Promise("races and run.timeout take the same path as before")
+@Promise("replay-takes-same-path")
 @both
 @once
 async def test_the_simulator_restarts_a_saga_inside_a_block(sim, loop, caplog):

@@ -23,7 +23,7 @@ STORE = "reports.db"
 ROUNDS, TASKS = 2, 16
 FAULTS = "remove", "remove", "partition", "partition", "crash", "deploy", "pause"
 
-ALIVE = Promise("Nodes that reach each other come to agree on the ring, who is alive")
+ALIVE = Promise("nodes-agree")
 
 
 def report_class(world):

@@ -10,7 +10,7 @@ from tests.durable.tasks.sagas import Saga, on_both_loops, once
 from tests.promises import Promise
 
 
-@Promise("a post that was sent before the deadline wins")
+@Promise("post-beats-deadline")
 @on_both_loops
 @pytest.mark.parametrize("rival", ["deadline", "message"])
 @pytest.mark.parametrize("consumes", [False, True])

@@ -14,7 +14,7 @@ from tests.promises import Promise
 from tests.waiting import eventually
 
 
-@Promise("A parent's end cancels its open children")
+@Promise("parent-cancels-children")
 @on_both_loops
 @pytest.mark.parametrize("how", ["cancel", "remove", "operator"])
 @once
@@ -35,7 +35,7 @@ async def test_the_end_of_a_parked_parent_reaches_its_grandchildren(sim, loop, h
     assert (family.row()[1] is None) == (how == "remove")
 
 
-@Promise("A parent's end cancels its open children")
+@Promise("parent-cancels-children")
 @once
 async def test_a_failed_child_ends_the_siblings_that_gather_leaves(sim):
     async def job(entity, run, number):
@@ -50,7 +50,7 @@ async def test_a_failed_child_ends_the_siblings_that_gather_leaves(sim):
     assert family.job_ends == [("1", "failed"), (str(DAY), "cancelled")]
 
 
-@Promise("A parent's end cancels its open children")
+@Promise("parent-cancels-children")
 @pytest.mark.parametrize("seconds", [0, 1e-6, 0.002, 1])
 @once
 async def test_a_timeout_cancels_the_child_even_during_its_start(sim, seconds):
@@ -68,7 +68,7 @@ async def test_a_timeout_cancels_the_child_even_during_its_start(sim, seconds):
     assert len(family.job_ends) == 1
 
 
-@Promise("races and run.timeout take the same path as before")
+@Promise("replay-takes-same-path")
 @once
 async def test_a_race_with_a_sleep_parks_and_keeps_its_winner(sim):
     async def script(entity, run):
@@ -87,7 +87,7 @@ async def test_a_race_with_a_sleep_parks_and_keeps_its_winner(sim):
     assert (await family.end()).result is True
 
 
-@Promise("each waiting caller gets its result")
+@Promise("child-starts-once")
 @once
 async def test_a_second_run_gets_no_outcome_of_the_first(sim):
     family = Family(lambda *at: family.child(*at, 10), nap)
@@ -102,7 +102,7 @@ async def test_a_second_run_gets_no_outcome_of_the_first(sim):
     assert family.job_ends == [("10", "cancelled"), ("10", "done")]
 
 
-@Promise("each waiting caller gets its result")
+@Promise("child-starts-once")
 @pytest.mark.parametrize("how", ["cancel", "remove"])
 @once
 async def test_a_cancelled_or_deleted_child_fails_its_step(sim, how):
@@ -113,7 +113,7 @@ async def test_a_cancelled_or_deleted_child_fails_its_step(sim, how):
     assert (await family.end()).error.type == "Cancelled"
 
 
-@Promise("each waiting caller gets its result")
+@Promise("child-starts-once")
 @once
 async def test_a_child_that_is_dropped_fails_its_step(sim):
     family = Family(lambda *at: family.child(*at, 1), is_saga=False)
@@ -161,7 +161,7 @@ async def test_a_held_loop_does_not_make_a_cancelled_child_overdue(sim, caplog):
     assert not events(caplog, "actor_crashed")
 
 
-@Promise("A parent's end cancels its open children")
+@Promise("parent-cancels-children")
 @pytest.mark.parametrize("erased", ["order", "job"])
 @pytest.mark.parametrize("when", ["posted", "running", "parked"])
 @once
@@ -223,7 +223,7 @@ async def test_an_erasure_reads_a_longer_post_and_skips_a_damaged_one(sim):
     assert (error.step, error.type) == ("c2", "Cancelled")
 
 
-@Promise("A parent's end cancels its open children")
+@Promise("parent-cancels-children")
 @once
 async def test_an_erasure_cancels_only_open_children_whatever_their_keys(sim):
     async def script(entity, run):

@@ -28,8 +28,7 @@ async def until_paid(payroll):
             await trio.sleep(0.02)
 
 
-@Promise("message_id is the same in each run of one message, step, update or hook")
-@Promise("no other message, step, update or hook has that id")
+@Promise("message-id-is-stable")
 async def test_a_restored_saga_starts_its_children_with_the_same_ids(
     store_url, tmp_path, monkeypatch
 ):

@@ -32,7 +32,7 @@ async def timeout(run, when):
 WAITS = {wait.__name__: wait for wait in (sleep, until, timeout)}
 
 
-@Promise("Deadlines are stored, and never pass early by the store's clock")
+@Promise("deadline-never-early")
 @pytest.mark.parametrize("wait", WAITS.values())
 @pytest.mark.parametrize(
     ("where", "is_dated"),
@@ -71,10 +71,8 @@ async def test_a_deadline_passes_at_its_time(sim, wait, where, is_dated):
         assert starts[1] - starts[0] < seconds
 
 
-@Promise("Deadlines are stored, and never pass early")
-@Promise(
-    "After run.timeout expires, no try or child begins in its block, unless you shield it from cancellation"
-)
+@Promise("deadline-never-early")
+@Promise("timeout-stops-new-work")
 @pytest.mark.parametrize(
     ("verb", "undo"), [("step", False), ("update", False), ("step", True)]
 )
@@ -97,7 +95,7 @@ async def test_a_try_begins_only_until_the_deadline_of_its_block(
     assert ((await saga.end()).result, saga.calls) == expected
 
 
-@Promise("Deadlines are stored, and never pass early by the store's clock")
+@Promise("deadline-never-early")
 async def test_no_deadline_passes_early_on_postgres(postgres_url, monkeypatch):
     """The parked tasks get near deadlines by SQL, and wake before them."""
     monkeypatch.setattr("clusterkit.sagas.waits.waiting_verbs.SETTLED", 0.01)

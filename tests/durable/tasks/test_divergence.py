@@ -190,8 +190,8 @@ async def test_no_restart_loses_work_or_time(sim, loop, case, caplog):
     assert saga.calls == ["slow"]
 
 
-@Promise("and so does a replay that diverges from the stored steps")
-@Promise("A stuck saga keeps its steps, is listed, and goes on after a fix")
+@Promise("bug-makes-saga-stuck")
+@Promise("stuck-saga-resumes")
 @on_both_loops
 @pytest.mark.parametrize("case", ["name", "argument", "return", "reject", "branches"])
 @pytest.mark.parametrize("mend", ["path", "retry"])
@@ -234,7 +234,7 @@ async def test_a_diverged_saga_is_stuck_until_mended(sim, loop, case, mend, capl
     await saga.end()
 
 
-@Promise("goes on after a fix that replays them")
+@Promise("stuck-saga-resumes")
 @once
 async def test_a_deploy_may_change_a_saga_that_is_back_on_its_path(sim, caplog):
     async def script(order, run):
@@ -342,7 +342,7 @@ async def test_a_step_that_a_timer_has_cancelled_is_no_divergence(sim, loop, cap
     assert (saga.attempts, saga.calls) == ([1, 1], ["undo"])
 
 
-@Promise("so does a replay that diverges from the stored steps")
+@Promise("bug-makes-saga-stuck")
 @on_both_loops
 @once
 async def test_a_simulation_finds_a_random_name_in_a_branch(sim, loop, caplog):
@@ -366,7 +366,7 @@ async def test_a_simulation_finds_a_random_field(sim, wrap, caplog):
     await saga.end()
 
 
-@Promise("A bug between steps makes a saga stuck")
+@Promise("bug-makes-saga-stuck")
 @on_both_loops
 @pytest.mark.parametrize("is_branch", [False, True])
 @pytest.mark.parametrize("bug", ["name", "method", "key"])
@@ -572,7 +572,7 @@ async def test_all_skipped_steps_are_marked_and_the_first_is_named(sim, caplog):
     assert marks == [None, True, True]
 
 
-@Promise("A bug between steps makes a saga stuck")
+@Promise("bug-makes-saga-stuck")
 @once
 async def test_a_bug_before_a_stored_step_is_no_divergence(sim, caplog):
     async def script(_, run):

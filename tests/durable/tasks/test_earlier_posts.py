@@ -147,7 +147,7 @@ class Shop:
         return self.ends
 
 
-@Promise("a post that was sent before the deadline wins")
+@Promise("post-beats-deadline")
 @on_both_loops
 @pytest.mark.parametrize("form", FORMS)
 @simulated(seeds=range(2))
@@ -177,7 +177,7 @@ async def test_what_is_posted_in_time_wins_after_any_outage(sim, form, loop):
     assert await shop.ended(6) == expected
 
 
-@Promise("a post that was sent before the deadline wins")
+@Promise("post-beats-deadline")
 @pytest.mark.parametrize("idle", [2, 120])
 @pytest.mark.parametrize("form", ["timeout", "sleep first", "child"])
 @once
@@ -196,7 +196,7 @@ async def test_a_failing_post_holds_it_until_the_rollback(sim, caplog, form, idl
     assert await shop.ended(within=400) == {"k": "confirmed"}
 
 
-@Promise("a post that was sent before the deadline wins")
+@Promise("post-beats-deadline")
 @once
 async def test_a_later_post_that_fails_too_does_not_hide_it(sim):
     shop = Shop("timeout", "trio", deadline=3)
@@ -213,7 +213,7 @@ async def test_a_later_post_that_fails_too_does_not_hide_it(sim):
     assert await shop.ended() == {"k": "confirmed"}
 
 
-@Promise("a post that was sent before the deadline wins")
+@Promise("post-beats-deadline")
 @once
 async def test_a_condition_behind_a_slow_handler_wins_on_a_busy_host(sim, monkeypatch):
     def submit_later(lane, *args, submit=WakeUpLane.submit):
@@ -235,7 +235,7 @@ async def test_a_condition_behind_a_slow_handler_wins_on_a_busy_host(sim, monkey
     assert await shop.ended() == {"k": "confirmed"}
 
 
-@Promise("a post that was sent before the deadline wins")
+@Promise("post-beats-deadline")
 @pytest.mark.parametrize("form", ["timeout", "sleep first", "block"])
 @pytest.mark.parametrize(("sent", "end"), [(-0.1, "confirmed"), (0.1, "late")])
 @once
@@ -256,7 +256,7 @@ async def test_a_post_of_the_last_moment_wins(sim, form, sent, end):
     assert await shop.ended() == {"k": end}
 
 
-@Promise("a post that was sent before the deadline wins")
+@Promise("post-beats-deadline")
 @once
 async def test_a_new_wait_whose_time_is_over_sees_an_earlier_post(sim):
     shop = Shop("absolute")
@@ -290,7 +290,7 @@ async def test_other_posts_and_other_waits_hold_nothing(sim, case):
     assert sim.store(STORE).execute("select count(*) from ck_post") == [(1,)]
 
 
-@Promise("races and run.timeout take the same path as before")
+@Promise("replay-takes-same-path")
 @once
 async def test_postponed_deadlines_keep_their_order(sim):
     shop = Shop("two sleeps")
@@ -304,7 +304,7 @@ async def test_postponed_deadlines_keep_their_order(sim):
     assert await shop.ended(6) == dict.fromkeys(keys, "late")
 
 
-@Promise("a post that was sent before the deadline wins")
+@Promise("post-beats-deadline")
 @once
 async def test_it_is_parked_behind_a_held_post_until_that_is_dropped(sim):
     shop, store = Shop("timeout", idle=2), sim.store(STORE)
@@ -326,7 +326,7 @@ async def test_it_is_parked_behind_a_held_post_until_that_is_dropped(sim):
     assert await shop.ended() == {"k": "late"}
 
 
-@Promise("a post that was sent before the deadline wins")
+@Promise("post-beats-deadline")
 @once
 async def test_a_read_that_fails_is_logged_and_repeated(sim, caplog):
     shop, store = Shop("timeout"), sim.store(STORE)
@@ -340,7 +340,7 @@ async def test_a_read_that_fails_is_logged_and_repeated(sim, caplog):
     assert await shop.ended(within=20) == {"k": "late"}
 
 
-@Promise("a post that was sent before the deadline wins")
+@Promise("post-beats-deadline")
 @once
 async def test_a_post_from_a_transaction_counts(sim):
     shop, store = Shop("timeout"), sim.store(STORE)
@@ -360,7 +360,7 @@ async def test_a_post_from_a_transaction_counts(sim):
     assert await shop.ended(6) == dict.fromkeys(keys, "confirmed")
 
 
-@Promise("a post that was sent before the deadline wins")
+@Promise("post-beats-deadline")
 async def test_a_failing_post_holds_it_in_each_store(store_url):
     shop = Shop("timeout", "trio", deadline=0.5)
     shop.error = NameError()
@@ -376,7 +376,7 @@ async def test_a_failing_post_holds_it_in_each_store(store_url):
         assert await shop.ended() == {"k": "confirmed"}
 
 
-@Promise("a post that was sent before the deadline wins")
+@Promise("post-beats-deadline")
 @once
 async def test_a_stored_condition_that_begins_slowly_looks_first(sim, monkeypatch):
     async def enter_late(order, name, enter=StepOrder.enter, **options):

@@ -111,7 +111,7 @@ async def check_both_edges(node, cls, seconds, skip):
     assert await left_by_sweep(node) == []
 
 
-@Promise("The outcome and result of a task that is done stay for its keep")
+@Promise("result-is-kept")
 @pytest.mark.parametrize(
     ("loop", "keep", "days"),
     [
@@ -127,7 +127,7 @@ async def test_each_form_of_run_stays_for_its_keep(sim, loop, keep, days):
     await check_both_edges(node, cls, days * DAY, lambda seconds: later(sim, seconds))
 
 
-@Promise("The outcome and result of a task that is done stay for its keep")
+@Promise("result-is-kept")
 async def test_each_form_of_run_stays_for_its_keep_in_a_real_store(store_url):
     async def skip(seconds):
         older = f"update ck_task_outcome set expires = expires - {seconds * 10**6}"

@@ -128,12 +128,12 @@ def long_pauses(monkeypatch):
     monkeypatch.setattr(failures, "retry_pause", lambda *_: CENTURY)
 
 
-@Promise("Stored data of every release opens")
+@Promise("old-data-opens")
 async def test_a_kept_file_works(sqlite_url):
     await use_kept(shutil.copy(KEPT / "store.db", sqlite_url))
 
 
-@Promise("Stored data of every release opens")
+@Promise("old-data-opens")
 async def test_a_kept_dump_works(postgres):
     postgres.execute("drop schema if exists kept_sagas cascade")
     postgres.execute((KEPT / "postgres.sql").read_text(encoding="utf-8"))

@@ -11,9 +11,7 @@ from tests.promises import Promise
 ERROR, OTHER, BUG = ConnectionError, KeyError, NameError
 
 
-@Promise(
-    "A failing step is retried until Rejected, or until errors in fails_on (by default, all but sure bugs) use up its tries"
-)
+@Promise("step-is-retried")
 @pytest.mark.parametrize(
     ("options", "errors", "end"),
     [
@@ -44,8 +42,8 @@ async def test_a_step_ends_with_its_last_try(sim, options, errors, end):
     assert (error and type(error), len(saga.calls)) == (end, len(errors) + (not end))
 
 
-@Promise("and again after a crash or a move, with a higher attempt")
-@Promise("Only crashes and lost hosts use up attempts; it gives up after the last")
+@Promise("durable-task-restarts")
+@Promise("only-crashes-use-attempts")
 @pytest.mark.parametrize("deaths", [4, 5])
 @once
 async def test_a_task_has_five_attempts(sim, deaths):

@@ -114,7 +114,7 @@ def status_after(story, attempts=ATTEMPTS):
     return status
 
 
-@Promise("Only crashes and lost hosts use up attempts")
+@Promise("only-crashes-use-attempts")
 @pytest.mark.parametrize(
     ("story", "stored"),
     [

@@ -44,7 +44,7 @@ async def test_other_tasks_run_while_it_skips(sim, monkeypatch, loop, verb):
     assert seen <= {0, 3, 7, 11}
 
 
-@Promise("races and run.timeout take the same path as before")
+@Promise("replay-takes-same-path")
 @once
 async def test_a_loser_does_not_run_while_the_winner_skips(sim, monkeypatch):
     monkeypatch.setattr(step_order, "SLICE", 1)

@@ -100,7 +100,7 @@ async def test_waits_that_end_one_by_one_take_few_turns(sim, condition, monkeypa
     assert len(turns) <= 5 * WAITS
 
 
-@Promise("that change also takes effect once")
+@Promise("until-change-once")
 @pytest.mark.parametrize("writers", [{0}, {3, 4, 17}, set(range(0, WAITS, 2))])
 @pytest.mark.parametrize("change", ["hides", "feigns", "logs"])
 @once

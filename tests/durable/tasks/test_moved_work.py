@@ -71,7 +71,7 @@ class Payroll(Family):
         await trio.sleep(10)
 
 
-@Promise("so does a replay that diverges from the stored steps")
+@Promise("bug-makes-saga-stuck")
 @on_both_loops
 @pytest.mark.parametrize("form", FORMS)
 @simulated(seeds=range(3))
@@ -88,7 +88,7 @@ async def test_no_order_pays_twice_or_ends_with_a_payee_left(sim, form, loop):
     assert bool(payroll.ends) == (first[:limit] == second[:limit])
 
 
-@Promise("so does a replay that diverges from the stored steps")
+@Promise("bug-makes-saga-stuck")
 @pytest.mark.parametrize("form", NUMBERED)
 @simulated(seeds=range(3))
 async def test_an_index_among_the_arguments_hides_no_move(sim, form):
@@ -110,7 +110,7 @@ async def test_a_deploy_may_change_the_items_of_numbered_steps(sim):
     assert (payroll.calls, len(payroll.ends)) == ([101, 102, 203], 1)
 
 
-@Promise("and so does a replay that diverges from the stored steps")
+@Promise("bug-makes-saga-stuck")
 @pytest.mark.parametrize("mend", ["order", "retry"])
 @once
 async def test_it_is_stuck_until_the_order_returns_or_an_operator_accepts(

@@ -13,7 +13,7 @@ from .saga_parts import by_scope, by_shield, by_timeout, by_wait_for, loop_of, t
 from .sagas import Saga, events, once
 
 
-@Promise("races and run.timeout take the same path as before")
+@Promise("replay-takes-same-path")
 @pytest.mark.parametrize("killed_at", [6, 9], ids=["in the refund", "after it"])
 @pytest.mark.parametrize("limit", [by_timeout, by_wait_for, by_scope])
 @once
@@ -58,7 +58,7 @@ async def test_a_deploy_may_add_a_step_after_a_timeout(sim, limit, outer):
     assert saga.calls == ["added"]
 
 
-@Promise("races and run.timeout take the same path as before")
+@Promise("replay-takes-same-path")
 @pytest.mark.parametrize("limit", [by_wait_for, by_timeout, by_scope])
 @once
 async def test_no_fallback_of_nested_timeouts_overtakes_the_outermost(sim, limit):
@@ -84,7 +84,7 @@ async def test_no_fallback_of_nested_timeouts_overtakes_the_outermost(sim, limit
     assert saga.calls == ["pack", "refund"]
 
 
-@Promise("races and run.timeout take the same path as before")
+@Promise("replay-takes-same-path")
 @once
 async def test_a_timer_that_cancels_nothing_wins_against_several_steps(sim):
     async def deliver(run):
@@ -141,7 +141,7 @@ async def test_a_wait_for_a_step_that_a_deploy_has_removed_trips_no_timeout(sim)
     assert (await saga.end()).result == ["a", "b", "c"]
 
 
-@Promise("races and run.timeout take the same path as before")
+@Promise("replay-takes-same-path")
 @pytest.mark.parametrize("limit", [by_timeout, by_scope])
 @once
 async def test_no_branch_begins_a_step_that_a_timeout_has_ruled_out(sim, limit):
@@ -255,7 +255,7 @@ async def test_each_outcome_waits_only_for_the_timers_before_it(sim):
     assert [*ends.values()] == pytest.approx([0, 1, 1, 2, 2], abs=0.1)
 
 
-@Promise("races and run.timeout take the same path as before")
+@Promise("replay-takes-same-path")
 @pytest.mark.parametrize("has_sibling", [False, True])
 @pytest.mark.parametrize("outer", [100, None])
 @once

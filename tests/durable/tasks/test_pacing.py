@@ -104,7 +104,7 @@ async def test_the_starts_after_a_deploy_are_paced(sim, is_stuck, is_one_entity)
     assert_paced(times)
 
 
-@Promise("races and run.timeout take the same path as before")
+@Promise("replay-takes-same-path")
 @on_both_loops
 @pytest.mark.parametrize("rival", ["sleep", "step", "update", "until"])
 @once

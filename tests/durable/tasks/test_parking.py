@@ -30,7 +30,7 @@ def nap(order, run):
     return run.sleep("nap", 3600)
 
 
-@Promise("Parking, which takes a waiting saga out of memory, changes no outcome")
+@Promise("parking-changes-nothing")
 @on_both_loops
 @once
 async def test_a_change_wakes_a_parked_task_and_a_read_does_not(sim, loop, caplog):
@@ -56,7 +56,7 @@ async def test_a_change_wakes_a_parked_task_and_a_read_does_not(sim, loop, caplo
     assert not events(caplog, "task_restarted")
 
 
-@Promise("Parking, which takes a waiting saga out of memory, changes no outcome")
+@Promise("parking-changes-nothing")
 @once
 async def test_the_commit_of_a_change_unparks_the_task(sim):
     async def script(order, run):
@@ -72,7 +72,7 @@ async def test_the_commit_of_a_change_unparks_the_task(sim):
     assert (await saga.end()).result == [1]
 
 
-@Promise("Parking, which takes a waiting saga out of memory, changes no outcome")
+@Promise("parking-changes-nothing")
 @on_both_loops
 @pytest.mark.parametrize("parks", [False, True])
 @once
@@ -88,8 +88,8 @@ async def test_an_append_wakes_a_condition(sim, loop, parks):
     assert (await saga.end(within=1)).result is True
 
 
-@Promise("Parking, which takes a waiting saga out of memory, changes no outcome")
-@Promise("Deadlines are stored, and never pass early by the store's clock")
+@Promise("parking-changes-nothing")
+@Promise("deadline-never-early")
 @on_both_loops
 @once
 async def test_an_alarm_wakes_a_sleeper_on_any_host_and_a_change_does_not(sim, loop):
@@ -122,7 +122,7 @@ async def test_daily_checks_are_spread_and_notice_a_change_in_the_store(sim):
     assert [run.result for run in saga.ends] == [[1]] * 20
 
 
-@Promise("Parking, which takes a waiting saga out of memory, changes no outcome")
+@Promise("parking-changes-nothing")
 @on_both_loops
 @once
 async def test_a_step_in_another_branch_keeps_the_task_in_memory(sim, loop):
@@ -195,7 +195,7 @@ async def test_a_crash_of_a_handler_waits_for_a_step_and_not_for_a_wait(sim):
     assert (saga.calls, saga.attempts) == (["slow"], [1, 2])
 
 
-@Promise("Only crashes and lost hosts use up attempts")
+@Promise("only-crashes-use-attempts")
 @on_both_loops
 @once
 async def test_kills_do_not_use_up_the_attempts_of_a_task_that_waits(sim, loop):
@@ -210,8 +210,8 @@ async def test_kills_do_not_use_up_the_attempts_of_a_task_that_waits(sim, loop):
     assert (await saga.end()).outcome == "done"
 
 
-@Promise("Once a task has begun, its hook learns how it has ended")
-@Promise("If you cancel a task or delete its entity, the task's turns and steps stop")
+@Promise("hook-gets-outcome")
+@Promise("cancel-stops-task")
 @pytest.mark.parametrize("by_operator", [False, True])
 @once
 async def test_cancelling_a_parked_task_runs_only_its_hook(sim, by_operator):
@@ -248,7 +248,7 @@ async def test_an_operator_ends_the_pause_of_a_failing_step(sim, loop, parks):
     assert not await saga.repair("retry")
 
 
-@Promise("If you cancel a task or delete its entity, the task's turns and steps stop")
+@Promise("cancel-stops-task")
 @pytest.mark.parametrize("way", ["turn", "erase", "store", "older release"])
 @once
 async def test_each_deletion_removes_steps_and_alarms(sim, way):
@@ -359,7 +359,7 @@ async def test_the_first_step_of_another_task_wakes_no_condition(sim):
     assert [state for _, state in saga.records()] == ["parked", "running"]
 
 
-@Promise("Parking, which takes a waiting saga out of memory, changes no outcome")
+@Promise("parking-changes-nothing")
 @once
 async def test_the_alarm_is_that_of_the_first_deadline_or_retry(sim):
     def pay() -> None:

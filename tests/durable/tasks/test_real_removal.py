@@ -78,7 +78,7 @@ async def outcome_of(client, key):
     return outcome
 
 
-@Promise("Only crashes and lost hosts use up attempts")
+@Promise("only-crashes-use-attempts")
 async def test_a_removed_host_leaves_the_tasks_alone_and_is_not_ready(
     tmp_path, postgres_url, monkeypatch
 ):

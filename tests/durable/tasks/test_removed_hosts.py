@@ -74,7 +74,7 @@ async def where(node, kind):
     return await node.entity(kind, "key").call(kind.where)
 
 
-@Promise("Only crashes and lost hosts use up attempts")
+@Promise("only-crashes-use-attempts")
 @pytest.mark.parametrize("then", ["stays", "meets", "is met"])
 @pytest.mark.parametrize("force", [False, True])
 def test_a_removed_host_leaves_the_tasks_of_the_others_alone(sim_seed, force, then):
@@ -96,7 +96,7 @@ def test_a_removed_host_leaves_the_tasks_of_the_others_alone(sim_seed, force, th
     simulate(main, seed=sim_seed)
 
 
-@Promise("Only crashes and lost hosts use up attempts")
+@Promise("only-crashes-use-attempts")
 def test_a_host_hands_over_if_it_is_removed_just_after_a_partition(sim_seed):
     async def main(sim):
         a, _, c = await ring(sim, **dict.fromkeys("abc", host_of(Report)))
@@ -115,7 +115,7 @@ def test_a_host_hands_over_if_it_is_removed_just_after_a_partition(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("Only crashes and lost hosts use up attempts")
+@Promise("only-crashes-use-attempts")
 def test_a_host_that_was_removed_as_dead_takes_no_task_while_it_rejoins(sim_seed):
     async def main(sim):
         options = host_of(Report) | {"config": Config(remove_after=5)}

@@ -41,9 +41,9 @@ def waits_in(name):
     return f"ck_answer where id like 's%+{name}'"
 
 
-@Promise("start refuses an already running task")
-@Promise("Once a task has begun, its hook learns how it has ended")
-@Promise("If you cancel a task or delete its entity, the task's turns and steps stop")
+@Promise("start-refuses-running-task")
+@Promise("hook-gets-outcome")
+@Promise("cancel-stops-task")
 async def test_a_cancel_or_a_deletion_ends_only_its_own_task(postgres_url):
     async def script(order, run):
         await run.until("go", lambda: order.state.items)
@@ -69,10 +69,10 @@ async def test_a_cancel_or_a_deletion_ends_only_its_own_task(postgres_url):
     assert ends == [("cancelled", None), ("done", "k kept")]
 
 
-@Promise("A durable task's hook and each run.update take effect once")
-@Promise("as by popping a message, that change also takes effect once")
-@Promise("A stored step never runs again under its name")
-@Promise("it gets the step's stored result or failure, and races and run.timeout take")
+@Promise("hook-and-update-once")
+@Promise("until-change-once")
+@Promise("stored-step-never-reruns")
+@Promise("replay-takes-same-path")
 async def test_each_start_gets_the_stored_steps(postgres_url):
     """Two tasks of one entity end on different hosts."""
     seen = {"x": [], "y": []}
@@ -128,7 +128,7 @@ async def test_each_start_gets_the_stored_steps(postgres_url):
     assert len(saga.calls) == len({*saga.calls}) == 6
 
 
-@Promise("A failing step is retried until Rejected, or until errors in fails_on")
+@Promise("step-is-retried")
 async def test_the_next_host_knows_the_tries_that_a_step_has_used(postgres_url):
     async def fail() -> None:
         saga.calls.append("try")
@@ -151,8 +151,8 @@ async def test_the_next_host_knows_the_tries_that_a_step_has_used(postgres_url):
     assert (len(saga.calls), type(saga.ends[0].error)) == (3, StepFailed)
 
 
-@Promise("A bug between steps makes a saga stuck")
-@Promise("A stuck saga keeps its steps, is listed, and goes on after a fix")
+@Promise("bug-makes-saga-stuck")
+@Promise("stuck-saga-resumes")
 async def test_a_stuck_saga_goes_on_after_a_fix(postgres_url):
     async def script(_, run):
         await run.step("charge", saga.effect, "charge")
@@ -178,8 +178,8 @@ async def test_a_stuck_saga_goes_on_after_a_fix(postgres_url):
     assert (saga.calls, saga.ends[0].outcome) == (["charge", "ship"], "done")
 
 
-@Promise("A child or posted task starts once")
-@Promise("A parent's end cancels its open children")
+@Promise("child-starts-once")
+@Promise("parent-cancels-children")
 async def test_a_child_starts_once_and_ends_with_its_parent(postgres_url):
     async def job(entity, run, number):
         await run.step("begin", family.effect, entity.key)
@@ -205,8 +205,8 @@ async def test_a_child_starts_once_and_ends_with_its_parent(postgres_url):
     assert family.job_ends == [("0", "done"), (str(DAY), "cancelled")]
 
 
-@Promise("posted task starts once, and each waiting caller gets its result")
-@Promise("a further run waits for the earlier ones, and they start in order")
+@Promise("child-starts-once")
+@Promise("queued-runs-in-order")
 async def test_each_line_keeps_its_order_and_its_results(postgres_url):
     world = SimpleNamespace(script=first_waits, hook=nothing, hooks=[], loads=0)
     cls = world.cls = till_class(world)
@@ -247,10 +247,10 @@ class GatedTrip(Trip):
         await self.call("cancel")
 
 
-@Promise("exactly the steps with undo= that may have acted are undone, newest first")
-@Promise("An undo gets its step's arguments and any result, and is retried")
-@Promise("Once the cancel of a saga with undo=True takes effect, no step begins")
-@Promise("A running try whose step has an undo gets time to finish")
+@Promise("failed-saga-is-undone")
+@Promise("undo-arguments-and-retries")
+@Promise("cancel-stops-new-steps")
+@Promise("running-try-may-finish")
 async def test_the_next_host_goes_on_with_the_undos(postgres_url):
     async def script(job, run):
         await job.book(run, "a")
@@ -274,8 +274,8 @@ async def test_the_next_host_goes_on_with_the_undos(postgres_url):
     assert [trip.undone[name].result for name in "abc"] == ["A", "B", "C"]
 
 
-@Promise("A cancel or deadline waits for a final=True step")
-@Promise("Once the final step may have acted, the same saga's earlier steps")
+@Promise("cancel-waits-for-final-step")
+@Promise("final-step-keeps-earlier-steps")
 async def test_a_cancel_waits_for_a_final_step_on_the_next_host(postgres_url):
     async def script(job, run):
         await job.book(run, "charge")

@@ -20,7 +20,7 @@ class Panic(BaseException):
     """What a Rust extension raises."""
 
 
-@Promise("races and run.timeout take the same path as before")
+@Promise("replay-takes-same-path")
 @once
 async def test_a_sleep_that_has_lost_a_race_does_not_win_it_at_a_later_start(sim):
     async def script(order, run):
@@ -45,7 +45,7 @@ async def test_a_sleep_that_has_lost_a_race_does_not_win_it_at_a_later_start(sim
     assert saga.calls == ["approved"] * 3
 
 
-@Promise("races and run.timeout take the same path as before")
+@Promise("replay-takes-same-path")
 @pytest.mark.parametrize("verb", ["step", "update"])
 @once
 async def test_a_new_step_does_not_let_a_cancelled_branch_begin(sim, verb):
@@ -93,7 +93,7 @@ async def test_an_error_in_a_branch_that_parking_ends_is_reported(sim):
     assert [type(context["exception"]) for context in saga.calls] == [ValueError]
 
 
-@Promise("A failing step is retried")
+@Promise("step-is-retried")
 @pytest.mark.parametrize(
     ("loop", "verb", "error"),
     [
@@ -119,7 +119,7 @@ async def test_an_error_that_is_no_exception_is_a_failed_try(
     assert error.__name__ in line.getMessage()
 
 
-@Promise("A failing step is retried")
+@Promise("step-is-retried")
 @once
 async def test_a_timeout_around_a_step_is_no_failed_try(sim):
     async def slow() -> None:

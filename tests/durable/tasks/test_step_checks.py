@@ -16,7 +16,7 @@ OTHER_HOST = (
 )
 
 
-@Promise("A stored step never runs again under its name")
+@Promise("stored-step-never-reruns")
 @pytest.mark.parametrize(("late_answer", "work"), [(1.1, 0), (0, 0.01)])
 @once
 async def test_an_old_commit_stands_for_no_check(sim, monkeypatch, late_answer, work):
@@ -42,7 +42,7 @@ async def test_an_old_commit_stands_for_no_check(sim, monkeypatch, late_answer, 
     assert saga.calls == ["a"]
 
 
-@Promise("the task's turns and steps stop")
+@Promise("cancel-stops-task")
 @once
 async def test_no_step_begins_in_a_cancelled_scope(sim):
     async def script(order, run):
@@ -57,7 +57,7 @@ async def test_no_step_begins_in_a_cancelled_scope(sim):
     assert saga.calls == ["a"]
 
 
-@Promise("If you cancel a task or delete its entity, the task's turns and steps stop")
+@Promise("cancel-stops-task")
 @once
 async def test_no_step_begins_while_a_cancel_awaits_its_commit(sim, monkeypatch):
     request, cancels = Database.request, []

@@ -15,7 +15,7 @@ from tests.durable.tasks.sagas import STORE, Saga, once
 from tests.promises import Promise
 
 
-@Promise("A durable task's hook and each run.update take effect once")
+@Promise("hook-and-update-once")
 @pytest.mark.parametrize(
     "spoil", [lambda items: items[7], lambda items: items.append(object())]
 )
@@ -36,7 +36,7 @@ async def test_a_failed_update_is_undone_and_tried_again(sim, spoil):
     assert saga.row()[1]["items"] == [2]
 
 
-@Promise("A stored step never runs again under its name")
+@Promise("stored-step-never-reruns")
 @once
 async def test_a_finished_step_whose_row_is_damaged_does_not_run_again(sim, caplog):
     async def script(_, run):
@@ -54,7 +54,7 @@ async def test_a_finished_step_whose_row_is_damaged_does_not_run_again(sim, capl
     assert "a step that is damaged" in caplog.text
 
 
-@Promise("A failing step is retried")
+@Promise("step-is-retried")
 @once
 async def test_a_step_that_is_left_in_its_pause_goes_on_after_a_restart(sim):
     async def pay() -> str:
@@ -201,7 +201,7 @@ async def test_a_task_whose_stored_arguments_are_damaged_does_not_run(sim, caplo
     assert "holds no arguments" in caplog.text
 
 
-@Promise("If you cancel a task or delete its entity, the task's turns and steps stop")
+@Promise("cancel-stops-task")
 @once
 async def test_no_update_runs_while_a_cancel_awaits_its_commit(sim):
     async def script(order, run):

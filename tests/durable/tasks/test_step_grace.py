@@ -58,7 +58,7 @@ def key_of(node, host):
     return next(key for key in keys if node.owner(key, kind="order").id == host)
 
 
-@Promise("A stored step never runs again under its name")
+@Promise("stored-step-never-reruns")
 @pytest.mark.parametrize("way", ["shutdown", "move", "leave"])
 @on_both_loops
 @once
@@ -77,7 +77,7 @@ async def test_the_next_host_goes_on_when_the_tries_are_stored(sim, loop, way):
     assert await batch.hosts() == ["abb", "abb"]
 
 
-@Promise("A durable task starts after the commit, and again after a crash or a move")
+@Promise("durable-task-restarts")
 @on_both_loops
 @once
 async def test_a_try_that_outlasts_the_grace_is_repeated(sim, loop):
@@ -87,7 +87,7 @@ async def test_a_try_that_outlasts_the_grace_is_repeated(sim, loop):
     assert await batch.hosts() == ["abb", "abbb"]
 
 
-@Promise("A durable task starts after the commit, and again after a crash or a move")
+@Promise("durable-task-restarts")
 @on_both_loops
 @once
 async def test_a_host_may_die_while_a_try_is_deferred(sim, loop):
@@ -99,7 +99,7 @@ async def test_a_host_may_die_while_a_try_is_deferred(sim, loop):
     assert await batch.hosts() == ["abb", "abbb"]
 
 
-@Promise("A durable task starts after the commit, and again after a crash or a move")
+@Promise("durable-task-restarts")
 @on_both_loops
 @once
 async def test_a_task_goes_on_if_its_move_is_called_off(sim, loop):
@@ -141,7 +141,7 @@ async def test_a_lone_host_stores_a_failed_try_and_begins_no_other(sim, loop):
     assert (saga.steps()["fail"].tries, saga.steps()["slow"].status) == (1, "done")
 
 
-@Promise("races and run.timeout take the same path as before")
+@Promise("replay-takes-same-path")
 @pytest.mark.parametrize("rival", ["timer", "sleep", "until"])
 @pytest.mark.parametrize("has_fallback", [False, True])
 @once
@@ -233,7 +233,7 @@ async def test_a_shutdown_goes_on_if_the_store_refuses_to_release_attempts(sim, 
     assert (await saga.end()).outcome == "done"
 
 
-@Promise("A failing step is retried")
+@Promise("step-is-retried")
 @once
 async def test_a_retry_that_is_due_in_a_shutdown_is_left_to_the_next_host(sim):
     async def script(_, run):
@@ -257,7 +257,7 @@ async def test_a_retry_that_is_due_in_a_shutdown_is_left_to_the_next_host(sim):
     assert saga.calls[2:] == [("", 2)]
 
 
-@Promise("races and run.timeout take the same path as before")
+@Promise("replay-takes-same-path")
 @pytest.mark.parametrize("rival", ["timer", "sleep"])
 @once
 async def test_no_rival_ends_a_task_whose_retry_is_due_in_a_shutdown(sim, rival):

@@ -71,7 +71,7 @@ RACES = [by_wait, by_as_completed, by_nursery]
 TIMEOUTS = [by_wait_for, by_timeout, by_shield, by_cancel, by_scope]
 
 
-@Promise("races and run.timeout take the same path as before")
+@Promise("replay-takes-same-path")
 @pytest.mark.parametrize("seed", range(8))
 @pytest.mark.parametrize("race", RACES)
 @once
@@ -89,7 +89,7 @@ async def test_a_race_keeps_its_winners(sim, race, seed):
     assert len(saga.calls) == len(set(saga.calls))
 
 
-@Promise("races and run.timeout take the same path as before")
+@Promise("replay-takes-same-path")
 @pytest.mark.parametrize(
     "verb",
     ["step", "update", "until", "sleep"],
@@ -112,7 +112,7 @@ async def test_a_timeout_comes_at_each_start(sim, limit, verb):
     assert saga.calls == ["fallback"] or limit is by_shield
 
 
-@Promise("races and run.timeout take the same path as before")
+@Promise("replay-takes-same-path")
 @pytest.mark.parametrize("limit", [by_timeout, by_wait_for])
 @pytest.mark.parametrize("inner", ["sleep", "timeout"])
 @pytest.mark.parametrize("killed_at", [3, 5])
@@ -141,7 +141,7 @@ async def test_a_timeout_around_several_steps_expires_at_the_same_place(
     assert saga.calls == ["pack", "refund"]
 
 
-@Promise("races and run.timeout take the same path as before")
+@Promise("replay-takes-same-path")
 @once
 async def test_a_step_that_is_cancelled_during_its_commit_stays_cancelled(sim):
     async def script(order, run):
@@ -162,7 +162,7 @@ async def test_a_step_that_is_cancelled_during_its_commit_stays_cancelled(sim):
     assert seen == [None, None]
 
 
-@Promise("Parking, which takes a waiting saga out of memory, changes no outcome")
+@Promise("parking-changes-nothing")
 @once
 async def test_a_cancellation_with_no_step_after_it_outlasts_parking(sim):
     async def script(order, run):
@@ -176,7 +176,7 @@ async def test_a_cancellation_with_no_step_after_it_outlasts_parking(sim):
     assert (await saga.end()).result == [None, None]
 
 
-@Promise("does not give up, reorder or compensate stored work")
+@Promise("stored-work-survives")
 @on_both_loops
 @once
 async def test_a_step_that_a_bug_has_cancelled_runs_after_the_rollback(sim, loop):
@@ -193,7 +193,7 @@ async def test_a_step_that_a_bug_has_cancelled_runs_after_the_rollback(sim, loop
     assert saga.calls == ["a"]
 
 
-@Promise("and so does a replay that diverges from the stored steps")
+@Promise("bug-makes-saga-stuck")
 @pytest.mark.parametrize("remedy", [None, "retry", "rollback"])
 @once
 async def test_a_deploy_that_removes_a_timeout_is_a_divergence(sim, caplog, remedy):
@@ -246,7 +246,7 @@ async def test_a_deploy_may_remove_and_reorder_concurrent_steps(sim, limit, late
     assert sorted(saga.calls) == sorted({*"abc", *later})
 
 
-@Promise("New steps wait until a cancelled try has ended")
+@Promise("steps-wait-for-cancelled-try")
 @pytest.mark.parametrize("is_killed", [False, True])
 @pytest.mark.parametrize("verb", ["step", "update"])
 @once
@@ -268,8 +268,7 @@ async def test_a_compensation_waits_for_running_tries(sim, verb, is_killed):
     assert saga.calls == ["hotel", "undo"]
 
 
-@Promise("provided that the saga has awaited the cancelled branch")
-@Promise("New steps wait until a cancelled try has ended")
+@Promise("steps-wait-for-cancelled-try")
 @pytest.mark.parametrize("form", ["awaited", "not awaited", "group"])
 @once
 async def test_on_asyncio_a_step_waits_for_a_cancelled_branch_that_is_awaited(
@@ -315,7 +314,7 @@ async def test_a_compensation_does_not_wait_for_a_step_that_pauses(sim):
     assert (await saga.end()).result == "undo"
 
 
-@Promise("New steps wait until a cancelled try has ended")
+@Promise("steps-wait-for-cancelled-try")
 @pytest.mark.parametrize("outcome", ["done", "failed", "cancelled"])
 @once
 async def test_the_hook_waits_for_running_tries(sim, outcome):
@@ -384,7 +383,7 @@ async def test_a_plain_task_outlasts_a_try_that_never_ends(sim, compensates):
     assert (await saga.end(within=1)).outcome == "done"
 
 
-@Promise("races and run.timeout take the same path as before")
+@Promise("replay-takes-same-path")
 @pytest.mark.parametrize("run_in", ["loop", "thread"])
 @pytest.mark.parametrize("library", ["asyncio", "uvloop"])
 def test_a_real_node_repeats_races_and_timeouts(library, run_in, tmp_path):
@@ -448,7 +447,7 @@ def test_a_real_node_repeats_races_and_timeouts(library, run_in, tmp_path):
     assert len(saga.calls) == len(set(saga.calls))
 
 
-@Promise("If you cancel a task or delete its entity, the task's turns and steps stop")
+@Promise("cancel-stops-task")
 @once
 async def test_a_try_that_gather_has_left_behind_ends_with_a_cut_saga(sim):
     async def refuse() -> None:
@@ -502,7 +501,7 @@ async def test_a_step_that_is_stored_without_its_order_returns(sim, order):
     assert saga.calls == ["pay", "ship"]
 
 
-@Promise("New steps wait until a cancelled try has ended")
+@Promise("steps-wait-for-cancelled-try")
 @once
 async def test_a_saga_outwaits_the_limit_of_a_plain_task(sim, monkeypatch):
     monkeypatch.setattr(running_tries, "WARN_AFTER", 1)

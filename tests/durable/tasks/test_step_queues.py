@@ -17,7 +17,7 @@ from .saga_parts import act, refuse
 from .sagas import Saga, once
 
 
-@Promise("New steps wait until a cancelled try has ended")
+@Promise("steps-wait-for-cancelled-try")
 def test_a_barrier_opens_when_all_tries_before_it_have_ended():
     for ends in permutations("abcde"):
         tries, barriers = RunningTries(None), {}
@@ -36,7 +36,7 @@ def test_a_barrier_opens_when_all_tries_before_it_have_ended():
         assert tries.barrier is None
 
 
-@Promise("races and run.timeout take the same path as before")
+@Promise("replay-takes-same-path")
 @pytest.mark.parametrize("is_cancelled", [False, True])
 async def test_passed_deadlines_go_first_and_in_their_order(is_cancelled):
     async def go_on(name):

@@ -50,7 +50,7 @@ VALUES = [
 ]
 
 
-@Promise("it gets the step's stored result or failure")
+@Promise("replay-takes-same-path")
 @once
 async def test_a_condition_returns_each_type_of_the_state_at_each_start(sim):
     seen = []

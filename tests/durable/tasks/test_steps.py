@@ -52,10 +52,10 @@ def count(order) -> int:
     return order.state.count
 
 
-@Promise("A durable task's hook and each run.update take effect once")
-@Promise("as by popping a message, that change also takes effect once")
-@Promise("A stored step never runs again under its name")
-@Promise("it gets the step's stored result or failure")
+@Promise("hook-and-update-once")
+@Promise("until-change-once")
+@Promise("stored-step-never-reruns")
+@Promise("replay-takes-same-path")
 @on_both_loops
 @once
 async def test_a_task_skips_its_finished_steps_after_a_kill(sim, loop):
@@ -91,9 +91,7 @@ async def test_a_task_skips_its_finished_steps_after_a_kill(sim, loop):
     assert await saga.call("show") == (False, [], 1)
 
 
-@Promise(
-    "message_id is the same in each run of one message, step, update or hook, and no other message, step, update or hook has that id"
-)
+@Promise("message-id-is-stable")
 @on_both_loops
 @once
 async def test_each_step_has_its_own_id_in_all_tries(sim, loop):
@@ -124,7 +122,7 @@ async def test_each_step_has_its_own_id_in_all_tries(sim, loop):
     assert stable == [True, True, True, False, True, True, False]
 
 
-@Promise("A failing step is retried")
+@Promise("step-is-retried")
 @on_both_loops
 @once
 async def test_pauses_double_up_to_an_hour_and_each_retry_is_one_line(
@@ -154,7 +152,7 @@ async def test_pauses_double_up_to_an_hour_and_each_retry_is_one_line(
     assert warnings[0].fields["error"] == "ConnectionError: down"
 
 
-@Promise("it gets the step's stored result or failure")
+@Promise("replay-takes-same-path")
 @on_both_loops
 @once
 async def test_a_final_failure_is_raised_again_at_each_start(sim, loop):
@@ -197,7 +195,7 @@ async def test_a_final_failure_is_raised_again_at_each_start(sim, loop):
     assert await saga.call("show") == (False, [1], 0)
 
 
-@Promise("races and run.timeout take the same path as before")
+@Promise("replay-takes-same-path")
 @on_both_loops
 @once
 async def test_a_sibling_that_a_failure_has_cancelled_does_not_run_again(sim, loop):
@@ -231,7 +229,7 @@ async def test_a_sibling_that_a_failure_has_cancelled_does_not_run_again(sim, lo
     assert await saga.call("show") == (False, [1], 0)
 
 
-@Promise("A stored step never runs again under its name")
+@Promise("stored-step-never-reruns")
 @once
 async def test_a_stale_host_does_not_begin_a_step(sim):
     async def script(order, run):
@@ -274,7 +272,7 @@ async def test_a_step_right_after_another_takes_only_a_commit(sim, monkeypatch):
     assert (modes.count("read"), len(modes)) == (0, 20)
 
 
-@Promise("A durable task's hook and each run.update take effect once")
+@Promise("hook-and-update-once")
 @on_both_loops
 @once
 async def test_an_error_in_an_update_or_condition_is_a_failed_try(sim, loop, caplog):
@@ -304,7 +302,7 @@ async def test_an_error_in_an_update_or_condition_is_a_failed_try(sim, loop, cap
     assert not [r for r in caplog.records if r.levelno >= logging.ERROR]
 
 
-@Promise("as by popping a message, that change also takes effect once")
+@Promise("until-change-once")
 @on_both_loops
 @once
 async def test_a_check_that_finds_nothing_is_undone(sim, loop):
@@ -321,7 +319,7 @@ async def test_a_check_that_finds_nothing_is_undone(sim, loop):
     assert await saga.call("show") == (False, [0], 0)
 
 
-@Promise("A durable task's hook and each run.update take effect once")
+@Promise("hook-and-update-once")
 @on_both_loops
 @once
 async def test_a_cancellation_undoes_an_update_and_is_stored(sim, loop):
@@ -367,7 +365,7 @@ async def test_the_end_of_a_run_ends_the_waits_that_gather_has_left(sim):
     assert [one.done() for one in left] == [True, True]
 
 
-@Promise("the task's turns and steps stop")
+@Promise("cancel-stops-task")
 @on_both_loops
 @once
 async def test_an_update_may_delete_its_entity(sim, loop):
@@ -518,7 +516,7 @@ async def test_a_task_has_a_limit_of_steps_and_of_bytes(sim, monkeypatch, size, 
     assert len(saga.calls) == 1 + n
 
 
-@Promise("A stored step never runs again under its name")
+@Promise("stored-step-never-reruns")
 @on_both_loops
 @once
 async def test_a_result_that_no_longer_decodes_waits_for_a_rollback(sim, loop, caplog):

@@ -57,8 +57,8 @@ async def expect(node, counts):
             await trio.sleep(0.02)
 
 
-@Promise("Parking, which takes a waiting saga out of memory, changes no outcome")
-@Promise("A stored step never runs again under its name")
+@Promise("parking-changes-nothing")
+@Promise("stored-step-never-reruns")
 async def test_parked_tasks_outlast_a_host_and_leave_no_rows(store_url, monkeypatch):
     monkeypatch.setattr("clusterkit.sagas.waits.waiting_verbs.SETTLED", 0.01)
     CALLS.clear()
@@ -127,7 +127,7 @@ class OtherKind(Parcel, kind="letter"):
     pass
 
 
-@Promise("the task's turns and steps stop")
+@Promise("cancel-stops-task")
 @pytest.mark.parametrize(
     "classes", [[Bare], [Volatile], [OtherTask], [Bare, OtherKind]]
 )

@@ -20,8 +20,8 @@ class Purse(DurableEntity[Balance], kind="purse"):
         return self.state
 
 
-@Promise("A durable call takes effect once")
-@Promise("A post takes effect once")
+@Promise("durable-call-once")
+@Promise("post-once")
 @on_both_loops
 @once
 async def test_a_post_and_a_call_take_effect_once_and_keep_their_types(sim, loop):

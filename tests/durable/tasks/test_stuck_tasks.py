@@ -47,7 +47,7 @@ async def fail(error) -> None:
     raise error
 
 
-@Promise("A stuck saga keeps its steps, is listed, and goes on after a fix")
+@Promise("stuck-saga-resumes")
 @on_both_loops
 @pytest.mark.parametrize(("where", "is_saga"), [("task", True), ("hook", False)])
 @once
@@ -66,8 +66,8 @@ async def test_pauses_double_to_ten_minutes_until_a_rollback(sim, loop, where, i
     assert saga.calls == ["charge", "ship"]
 
 
-@Promise("A bug between steps makes a saga stuck")
-@Promise("A stuck saga keeps its steps, is listed, and goes on after a fix")
+@Promise("bug-makes-saga-stuck")
+@Promise("stuck-saga-resumes")
 @pytest.mark.parametrize("where", ["task", "hook"])
 @pytest.mark.parametrize("secret", [False, True])
 @once
@@ -91,7 +91,7 @@ async def test_an_operator_finds_it_and_retries(sim, caplog, where, secret):
     assert total(metrics, "tasks_stuck", kind="order") == 0
 
 
-@Promise("its hook learns how it has ended")
+@Promise("hook-gets-outcome")
 @pytest.mark.parametrize("where", ["task", "hook"])
 @once
 async def test_a_cancelled_task_runs_only_its_hook_until_that_works(sim, where):
@@ -213,7 +213,7 @@ def group(*errors):
     return ExceptionGroup("", errors)
 
 
-@Promise("A bug between steps makes a saga stuck")
+@Promise("bug-makes-saga-stuck")
 @pytest.mark.parametrize(
     ("error", "bug"),
     [
@@ -235,7 +235,7 @@ async def test_only_rejections_and_failed_steps_end_a_saga(sim, error, bug):
         assert not any((saga.records(), saga.steps(), saga.alarms()))
 
 
-@Promise("A failing step is retried")
+@Promise("step-is-retried")
 @once
 async def test_a_config_error_in_a_step_is_a_failed_try(sim):
     saga = Saga(lambda _, run: run.step("a", fail, ConfigError("x")), is_saga=True)
@@ -256,7 +256,7 @@ async def test_after_a_deploy_of_a_plain_task_the_error_reaches_the_hook(sim):
     assert saga.calls == ["charge"]
 
 
-@Promise("does not give up, reorder or compensate stored work")
+@Promise("stored-work-survives")
 @pytest.mark.parametrize("mark", [clusterkit.saga, clusterkit.task(durable=True)])
 @once
 async def test_arguments_that_do_not_fit_wait_for_a_rollback(sim, mark):
@@ -360,7 +360,7 @@ def test_a_real_node_under_uvloop(tmp_path):
     assert [(run.result, run.attempt) for run in saga.ends] == [([2], 3)]
 
 
-@Promise("A stuck saga keeps its steps, is listed, and goes on after a fix")
+@Promise("stuck-saga-resumes")
 @pytest.mark.parametrize("has_index", [False, True])
 async def test_each_engine_counts_the_stuck_and_the_held(
     store_url, monkeypatch, has_index

@@ -25,7 +25,7 @@ def keys_in(sim):
     return days_left(sim.store(STORE).execute(KEYS), sim.wall())
 
 
-@Promise("An idempotency key takes effect once")
+@Promise("idempotency-key-once")
 @on_both_loops
 @pytest.mark.parametrize("verb", ["call", "post"])
 @once
@@ -74,7 +74,7 @@ async def till(sim):
     return Tries(node, lambda: int(sim.wall() * 1e6))
 
 
-@Promise("for one entity and at least 24 hours")
+@Promise("idempotency-key-once")
 @once
 async def test_each_repeat_of_a_task_renews_a_key_and_no_other_shortens_it(sim):
     tries = await till(sim)

@@ -65,7 +65,7 @@ class Webhooks:
         return ref
 
 
-@Promise("Work that keeps failing pauses between its tries")
+@Promise("failing-work-backs-off")
 @once
 async def test_a_task_that_its_hook_starts_again_slows_down(sim):
     world = Webhooks(sim)
@@ -86,7 +86,7 @@ async def test_a_task_that_its_hook_starts_again_slows_down(sim):
     await until(lambda: len(world.requests) == 2, 0.2)
 
 
-@Promise("Work that keeps failing pauses between its tries")
+@Promise("failing-work-backs-off")
 @once
 async def test_a_pause_holds_up_no_shutdown_and_goes_on_at_the_next_host(sim):
     world = Webhooks(sim)
@@ -103,7 +103,7 @@ async def test_a_pause_holds_up_no_shutdown_and_goes_on_at_the_next_host(sim):
     assert await node.entity(world.cls, "k").call(world.cls.show) == (False, "done")
 
 
-@Promise("Work that keeps failing pauses between its tries")
+@Promise("failing-work-backs-off")
 @once
 async def test_pauses_grow_for_a_task_that_writes_before_each_death(sim, caplog):
     world = await World(sim, attempts=2).start()
@@ -145,7 +145,7 @@ async def test_a_long_run_that_commits_ends_the_row_of_failures(sim):
     assert pause < 0.2
 
 
-@Promise("Only crashes and lost hosts use up attempts")
+@Promise("only-crashes-use-attempts")
 @once
 async def test_deaths_during_a_pause_cost_no_attempt(sim):
     world = await World(sim).start()
@@ -185,7 +185,7 @@ async def test_a_task_that_crashes_does_not_wait_for_the_others(sim, culprit):
     assert await world.do() == ["other"]
 
 
-@Promise("Only crashes and lost hosts use up attempts")
+@Promise("only-crashes-use-attempts")
 @pytest.mark.parametrize("has_begun", [False, True])
 @once
 async def test_a_single_attempt_is_used_up_only_if_it_has_begun(sim, has_begun):
@@ -203,7 +203,7 @@ async def test_a_single_attempt_is_used_up_only_if_it_has_begun(sim, has_begun):
     assert isinstance(world.hooks[0].error, TaskGaveUp) == has_begun
 
 
-@Promise("Only crashes and lost hosts use up attempts")
+@Promise("only-crashes-use-attempts")
 @once
 async def test_a_slow_handler_gives_a_single_attempt_no_second(sim):
     world = await World(sim, attempts=1).start()
@@ -220,7 +220,7 @@ async def test_a_slow_handler_gives_a_single_attempt_no_second(sim):
     assert isinstance(world.hooks[0].error, TaskGaveUp)
 
 
-@Promise("A durable task starts after the commit, and again after a crash or a move")
+@Promise("durable-task-restarts")
 @once
 async def test_a_crash_loses_no_task_that_waits_for_its_commit(sim):
     world = await World(sim).start()
@@ -234,7 +234,7 @@ async def test_a_crash_loses_no_task_that_waits_for_its_commit(sim):
     await until(lambda: world.outcomes() == ["done"], 5)
 
 
-@Promise("Only crashes and lost hosts use up attempts")
+@Promise("only-crashes-use-attempts")
 @once
 async def test_a_task_that_waits_for_an_earlier_hook_loses_no_attempt(sim):
     world = await World(sim, hook=[1], attempts=1).start()
@@ -245,9 +245,7 @@ async def test_a_task_that_waits_for_an_earlier_hook_loses_no_attempt(sim):
     assert world.begun == [(1, "new")]
 
 
-@Promise(
-    "message_id is the same in each run of one message, step, update or hook, and no other message, step, update or hook has that id"
-)
+@Promise("message-id-is-stable")
 @once
 async def test_a_hook_has_one_message_id_for_each_start(sim, caplog):
     of_turns, of_hooks = [], []

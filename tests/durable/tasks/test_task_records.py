@@ -21,8 +21,8 @@ from tests.waiting import eventually, until
 once = simulated(seeds=[0])
 
 
-@Promise("A durable task starts after the commit")
-@Promise("A durable task's hook and each run.update take effect once")
+@Promise("durable-task-restarts")
+@Promise("hook-and-update-once")
 @once
 async def test_a_task_begins_after_the_commit_and_its_hook_removes_the_record(sim):
     world = await World(sim).start()
@@ -40,7 +40,7 @@ async def test_a_task_begins_after_the_commit_and_its_hook_removes_the_record(si
     assert world.begun == [(1, "n")]
 
 
-@Promise("A durable task starts after the commit")
+@Promise("durable-task-restarts")
 @pytest.mark.parametrize("end", ["reject", "crash"])
 @once
 async def test_an_undone_turn_starts_nothing(sim, end):
@@ -52,7 +52,7 @@ async def test_an_undone_turn_starts_nothing(sim, end):
     assert (world.begun, world.records(), world.seen) == ([], [], [(True, [])])
 
 
-@Promise("A call changes nothing if it raises Rejected")
+@Promise("failed-call-changes-nothing")
 @once
 async def test_an_undone_turn_cancels_and_deletes_nothing(sim):
     world = await World(sim).start()
@@ -66,7 +66,7 @@ async def test_an_undone_turn_cancels_and_deletes_nothing(sim):
     assert (world.cut, world.lines()) == ([], ["done n"])
 
 
-@Promise("its hook learns how it has ended")
+@Promise("hook-gets-outcome")
 @once
 async def test_a_new_start_follows_the_hook_of_the_cancelled_one(sim):
     world = await World(sim).start()
@@ -89,7 +89,7 @@ async def test_starts_cannot_outrun_the_hooks_without_bound(sim):
     assert world.lines() == ["cancelled None", "cancelled None", "done last"]
 
 
-@Promise("its hook learns how it has ended")
+@Promise("hook-gets-outcome")
 @once
 async def test_a_task_that_its_own_turn_cancels_has_only_its_hook(sim):
     world = await World(sim).start()
@@ -98,7 +98,7 @@ async def test_a_task_that_its_own_turn_cancels_has_only_its_hook(sim):
     assert (world.begun, world.lines()) == ([], ["cancelled None"])
 
 
-@Promise("If you cancel a task or delete its entity, the task's turns and steps stop")
+@Promise("cancel-stops-task")
 @once
 async def test_a_cancelled_task_gets_no_turn_while_the_commit_is_under_way(sim):
     world = await World(sim).start()
@@ -109,8 +109,8 @@ async def test_a_cancelled_task_gets_no_turn_while_the_commit_is_under_way(sim):
     assert world.lines() == ["cancelled None"]
 
 
-@Promise("Once a task has begun, its hook learns how it has ended")
-@Promise("A durable task's hook and each run.update take effect once")
+@Promise("hook-gets-outcome")
+@Promise("hook-and-update-once")
 @once
 async def test_the_hook_of_a_cancelled_task_outlives_its_host(sim):
     world = await World(sim, hook=[1], attempts=1).start()
@@ -121,7 +121,7 @@ async def test_the_hook_of_a_cancelled_task_outlives_its_host(sim):
     assert (world.begun, world.lines()) == ([(1, "n")], ["cancelled None"])
 
 
-@Promise("A task changes the state only between handlers")
+@Promise("task-writes-between-handlers")
 @once
 async def test_only_a_turn_has_the_state_and_its_end_waits_for_the_commit(sim):
     world = await World(sim).start()
@@ -146,7 +146,7 @@ async def test_rejected_undoes_the_turn_of_a_task_and_nothing_else(sim):
     assert (world.begun, world.lines()) == ([(1, "n")], ["z", "done n"])
 
 
-@Promise("Only crashes and lost hosts use up attempts")
+@Promise("only-crashes-use-attempts")
 @once
 async def test_a_task_does_not_go_on_after_a_turn_that_is_not_committed(sim):
     world = await World(sim, attempts=1).start()
@@ -179,7 +179,7 @@ async def test_what_cannot_be_stored_is_refused_at_the_start(sim):
     assert [type(error) for error in world.seen] == [EncodeError, ConfigError]
 
 
-@Promise("An answer means the turn is committed")
+@Promise("answer-means-committed")
 @once
 async def test_turns_that_share_a_commit_leave_the_last_word(sim):
     world = await World(sim).start()
@@ -198,7 +198,7 @@ async def test_turns_that_share_a_commit_leave_the_last_word(sim):
 # Hosts that end.
 
 
-@Promise("and again after a crash or a move, with a higher attempt")
+@Promise("durable-task-restarts")
 @once
 async def test_tasks_go_on_at_another_host_without_a_caller(sim):
     world = await World(sim).start()
@@ -224,8 +224,8 @@ async def test_init_sees_a_task_that_goes_on(sim):
     assert [running for running, _ in world.seen] == [False, True]
 
 
-@Promise("and again after a crash or a move, with a higher attempt")
-@Promise("Only crashes and lost hosts use up attempts")
+@Promise("durable-task-restarts")
+@Promise("only-crashes-use-attempts")
 @once
 async def test_a_move_to_a_new_host_raises_the_attempt_and_uses_up_none(sim):
     world, keys = await World(sim, attempts=1).start(), "uvwxyz"
@@ -240,7 +240,7 @@ async def test_a_move_to_a_new_host_raises_the_attempt_and_uses_up_none(sim):
     assert world.outcomes() == ["done"] * len(keys)
 
 
-@Promise("it gives up after the last")
+@Promise("only-crashes-use-attempts")
 @pytest.mark.parametrize(
     ("steps", "gives_up"),
     [([], True), ([("turn",)], True), ([("turn", ("add", "x"))], False)],
@@ -261,8 +261,8 @@ async def test_deaths_use_up_the_attempts_unless_a_turn_makes_progress(
     assert [attempt for attempt, _ in world.begun] == [1, 2, 3][: 3 - gives_up]
 
 
-@Promise("and again after a crash or a move, with a higher attempt")
-@Promise("Only crashes and lost hosts use up attempts")
+@Promise("durable-task-restarts")
+@Promise("only-crashes-use-attempts")
 @once
 async def test_deploys_and_crashes_of_handlers_use_up_no_attempt(sim):
     world = await World(sim, attempts=1).start()
@@ -279,7 +279,7 @@ async def test_deploys_and_crashes_of_handlers_use_up_no_attempt(sim):
     assert world.hooks[0].attempt == len(world.begun) >= 3
 
 
-@Promise("Only crashes and lost hosts use up attempts")
+@Promise("only-crashes-use-attempts")
 @once
 async def test_two_sides_of_a_partition_do_not_use_up_each_others_attempts(sim):
     world = await World(sim).start()
@@ -294,8 +294,7 @@ async def test_two_sides_of_a_partition_do_not_use_up_each_others_attempts(sim):
     assert world.lines() == ["done n"]
 
 
-@Promise("Only crashes and lost hosts use up attempts")
-@Promise("it gives up after the last")
+@Promise("only-crashes-use-attempts")
 @once
 async def test_a_turn_that_always_crashes_uses_up_the_attempts(sim):
     world = await World(sim).start()
@@ -335,7 +334,7 @@ async def test_a_hook_that_never_outlives_its_host_loses_the_task(sim, caplog):
     assert world.outcomes() == ["done"] + ["failed"] * 5
 
 
-@Promise("A durable task starts after the commit, and again after a crash or a move")
+@Promise("durable-task-restarts")
 @once
 async def test_an_entity_that_cannot_start_keeps_its_task(sim, caplog):
     world = await World(sim, attempts=2).start()
@@ -352,7 +351,7 @@ async def test_an_entity_that_cannot_start_keeps_its_task(sim, caplog):
 # Deletions, and other writers.
 
 
-@Promise("If you cancel a task or delete its entity, the task's turns and steps stop")
+@Promise("cancel-stops-task")
 @pytest.mark.parametrize("by", ["entity", "task", "store"])
 @once
 async def test_a_deletion_ends_tasks_without_their_hooks(sim, by):
@@ -368,7 +367,7 @@ async def test_a_deletion_ends_tasks_without_their_hooks(sim, by):
     assert (world.records(), world.lines(), world.hooks) == ([], None, [])
 
 
-@Promise("A durable task starts after the commit, and again after a crash or a move")
+@Promise("durable-task-restarts")
 @once
 async def test_a_start_after_a_deletion_counts(sim):
     world = await World(sim).start()
@@ -378,7 +377,7 @@ async def test_a_start_after_a_deletion_counts(sim):
     assert (world.cut, world.lines()) == (["old"], ["done new"])
 
 
-@Promise("A durable task starts after the commit, and again after a crash or a move")
+@Promise("durable-task-restarts")
 @once
 async def test_a_running_entity_finds_the_record_of_another_writer(sim):
     world = await World(sim).start()
@@ -393,7 +392,7 @@ async def test_a_running_entity_finds_the_record_of_another_writer(sim):
     assert (run.key, type(run.error)) == ("b", DecodeError)
 
 
-@Promise("A durable task starts after the commit, and again after a crash or a move")
+@Promise("durable-task-restarts")
 @once
 async def test_a_record_waits_for_a_class_that_has_its_task(sim, caplog):
     world = await World(sim).start()
@@ -428,7 +427,7 @@ async def test_records_cost_one_page_at_a_time_until_the_hosts_change(sim, monke
     assert (len(world.begun), world.active()) == (18, 9)
 
 
-@Promise("Only crashes and lost hosts use up attempts")
+@Promise("only-crashes-use-attempts")
 @once
 async def test_a_shutdown_without_time_for_an_entity_uses_up_no_attempt(sim):
     world = await World(sim).start()

@@ -82,7 +82,7 @@ async def finished(url):
         return await node.entity(Oven, KEY).call(Oven.show)
 
 
-@Promise("and again after a crash or a move, with a higher attempt")
+@Promise("durable-task-restarts")
 async def test_tasks_outlast_a_shutdown_but_not_the_deletion_of_their_key(store_url):
     async with node_with(store_url, entities=[SlowOven]) as node:
         for key in KEY, "gone":
@@ -96,7 +96,7 @@ async def test_tasks_outlast_a_shutdown_but_not_the_deletion_of_their_key(store_
     assert await finished(store_url) == [f"{k} 2 done (True, 2)" for k in ("", KEY)]
 
 
-@Promise("Only crashes and lost hosts use up attempts")
+@Promise("only-crashes-use-attempts")
 async def test_a_release_counts_once_and_spares_the_attempts_of_other_hosts(store_url):
     taken = "update ck_task set attempt = 2 where task_key = 'taken'"
     async with node_with(store_url, entities=[SlowOven]) as node:
@@ -109,7 +109,7 @@ async def test_a_release_counts_once_and_spares_the_attempts_of_other_hosts(stor
         assert found == [(KEY, KEY, "running", 0), (KEY, "taken", "running", 1)]
 
 
-@Promise("A durable task's hook and each run.update take effect once")
+@Promise("hook-and-update-once")
 async def test_a_commit_finds_the_records_that_a_release_changes_meanwhile(postgres):
     url = f"{postgres.url()}&schema=released"
     postgres.execute("drop schema if exists released cascade")
@@ -146,7 +146,7 @@ async def test_a_commit_finds_the_records_that_a_release_changes_meanwhile(postg
         hook_may_end.set()
 
 
-@Promise("and again after a crash or a move, with a higher attempt")
+@Promise("durable-task-restarts")
 async def test_a_record_keeps_its_arguments_and_counts_its_deaths(store_url):
     died = "update ck_task set unfinished = unfinished + 1"
     async with node_with(store_url, entities=[SlowOven]) as node:
@@ -162,7 +162,7 @@ async def test_a_record_keeps_its_arguments_and_counts_its_deaths(store_url):
     assert await finished(store_url) == [f"{KEY} 3 done (True, 2)"]
 
 
-@Promise("Only crashes and lost hosts use up attempts; it gives up after the last")
+@Promise("only-crashes-use-attempts")
 async def test_a_task_gives_up_after_its_fifth_death(postgres_url):
     died = "update ck_task set attempt = task_key::int, unfinished = task_key::int"
     async with node_with(postgres_url, entities=[SlowOven]) as node:
@@ -182,7 +182,7 @@ def restored(request, folder, schema):
     return f"{postgres.url()}&schema={schema}"
 
 
-@Promise("Stored data of every release opens")
+@Promise("old-data-opens")
 @pytest.mark.parametrize("engine", ["sqlite", "postgres"])
 async def test_kept_tasks_go_on(request, engine):
     assert await finished(restored(request, KEPT, "kept_tasks")) == [
@@ -192,7 +192,7 @@ async def test_kept_tasks_go_on(request, engine):
     ]
 
 
-@Promise("Stored data of every release opens")
+@Promise("old-data-opens")
 @pytest.mark.parametrize("engine", ["sqlite", "postgres"])
 async def test_a_store_from_before_tasks_gets_their_table(request, engine):
     url = restored(request, without_tasks.KEPT, "kept_durable")

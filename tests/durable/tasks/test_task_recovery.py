@@ -62,7 +62,7 @@ async def test_each_page_begins_after_the_last_record(sim, monkeypatch):
     assert not checks
 
 
-@Promise("A durable task starts after the commit, and again after a crash or a move")
+@Promise("durable-task-restarts")
 @once
 async def test_a_page_that_fails_is_logged_and_read_again_each_second(
     sim, monkeypatch, caplog
@@ -138,7 +138,7 @@ async def test_only_a_restart_after_a_death_is_a_warning(sim, caplog):
     ]
 
 
-@Promise("A durable task starts after the commit, and again after a crash or a move")
+@Promise("durable-task-restarts")
 @once
 async def test_an_unknown_task_holds_up_no_later_one_of_its_entity(sim):
     world = await World(sim).start()
@@ -170,7 +170,7 @@ async def test_a_record_without_arguments_fails_its_task(sim, data):
     assert str(run.error) == "the record of the task work holds no arguments"
 
 
-@Promise("Only crashes and lost hosts use up attempts")
+@Promise("only-crashes-use-attempts")
 @once
 async def test_a_shutdown_releases_attempts_before_it_waits_for_anything(sim):
     async def script(_, run):
@@ -188,7 +188,7 @@ async def test_a_shutdown_releases_attempts_before_it_waits_for_anything(sim):
         assert saga.store.execute("select unfinished from ck_task") == [(0,)]
 
 
-@Promise("Only crashes and lost hosts use up attempts")
+@Promise("only-crashes-use-attempts")
 @once
 async def test_a_death_before_the_method_began_leaves_it_its_only_attempt(sim):
     world = await World(sim, attempts=1).start()
@@ -208,7 +208,7 @@ async def test_a_death_before_the_method_began_leaves_it_its_only_attempt(sim):
     assert world.outcomes() == ["done"]
 
 
-@Promise("Only crashes and lost hosts use up attempts")
+@Promise("only-crashes-use-attempts")
 @simulated(seeds=range(8))
 async def test_no_commit_counts_an_attempt_that_a_shutdown_has_released(sim):
     async def script(_, run):

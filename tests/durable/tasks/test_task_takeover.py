@@ -135,7 +135,7 @@ async def test_the_task_follows_the_side_that_writes(sim):
     assert len(world.done) >= done + 5
 
 
-@Promise("A durable task starts after the commit, and again after a crash or a move")
+@Promise("durable-task-restarts")
 @pytest.mark.parametrize("has_calls", [False, True])
 @once
 async def test_the_loser_takes_over_from_a_winner_that_dies(sim, has_calls):
@@ -148,7 +148,7 @@ async def test_the_loser_takes_over_from_a_winner_that_dies(sim, has_calls):
     await eventually(lambda: world.running == [loser], 23)
 
 
-@Promise("A durable task starts after the commit, and again after a crash or a move")
+@Promise("durable-task-restarts")
 @once
 async def test_the_loser_survives_a_deploy_on_the_other_side(sim, caplog):
     world = await Sides(sim, 3).part()
@@ -167,7 +167,7 @@ async def test_the_loser_survives_a_deploy_on_the_other_side(sim, caplog):
     await eventually(lambda: world.running == ["new"], 60)
 
 
-@Promise("A durable task starts after the commit, and again after a crash or a move")
+@Promise("durable-task-restarts")
 @pytest.mark.parametrize("gap", [2, 0])
 @once
 async def test_a_task_begins_after_a_deletion_on_the_losing_side(sim, gap):
@@ -216,7 +216,7 @@ async def test_writes_on_both_sides_slow_a_task_down_unless_it_progresses(
     await eventually(lambda: len(world.done) > done + 1, 20)
 
 
-@Promise("A durable task's hook and each run.update take effect once")
+@Promise("hook-and-update-once")
 @pytest.mark.parametrize("writer", ["a", "b", None])
 @pytest.mark.parametrize("outcome", ["cancelled", "failed"])
 @once

@@ -92,7 +92,7 @@ async def test_a_retry_ends_a_pause_whose_timer_then_starts_nothing(sim, monkeyp
     assert ((await saga.end()).outcome, saga.attempts) == ("done", [1, 2, 3])
 
 
-@Promise("the task's turns and steps stop")
+@Promise("cancel-stops-task")
 @once
 async def test_a_retry_does_not_revive_a_cancelled_task(sim):
     def fail() -> None:

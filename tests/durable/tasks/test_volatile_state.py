@@ -47,7 +47,7 @@ async def deadline_set_later(order, run):
         group.cancel_scope.deadline = anyio.current_time() + LONG
 
 
-@Promise("Parking, which takes a waiting saga out of memory, changes no outcome")
+@Promise("parking-changes-nothing")
 @pytest.mark.parametrize("script", [timeout, sleeping_branch, deadline_set_later])
 @on_both_loops
 @once
@@ -104,7 +104,7 @@ async def test_a_task_is_parked_after_its_timer(sim, loop):
     await saga.parked()
 
 
-@Promise("Parking, which takes a waiting saga out of memory, changes no outcome")
+@Promise("parking-changes-nothing")
 @pytest.mark.parametrize("kind", ["lock", "semaphore"])
 @on_both_loops
 @once
@@ -128,7 +128,7 @@ async def test_a_lock_is_kept_through_a_skip(sim, loop, kind, caplog):
     assert f"{kind} 'one'" in warning
 
 
-@Promise("Parking, which takes a waiting saga out of memory, changes no outcome")
+@Promise("parking-changes-nothing")
 @on_both_loops
 @once
 async def test_a_branch_keeps_its_place_in_the_queue_of_a_lock(sim, loop):
@@ -147,7 +147,7 @@ async def test_a_branch_keeps_its_place_in_the_queue_of_a_lock(sim, loop):
     assert (await saga.end()).outcome == "done"
 
 
-@Promise("Parking, which takes a waiting saga out of memory, changes no outcome")
+@Promise("parking-changes-nothing")
 @on_both_loops
 @once
 async def test_no_wait_repeats_a_bare_turn(sim, loop, caplog):
@@ -219,7 +219,7 @@ async def test_a_run_warns_once_however_long_it_stays(sim, caplog):
     assert len(warnings(caplog)) == 1
 
 
-@Promise("Parking, which takes a waiting saga out of memory, changes no outcome")
+@Promise("parking-changes-nothing")
 @once
 async def test_the_code_behind_a_timer_gets_a_second_before_parking(sim):
     async def script(order, run):

@@ -28,7 +28,7 @@ async def ends_in_time(saga, began, *, late):
     assert saga.sim.now >= began + WAIT
 
 
-@Promise("Deadlines are stored, and never pass early by the store's clock")
+@Promise("deadline-never-early")
 @pytest.mark.parametrize("wait", [sleep, timeout])
 @pytest.mark.parametrize("ahead", [30 * DAY, -30 * DAY, 55, -55])
 @pytest.mark.parametrize("when", ["during", "before", "restart"])
@@ -49,7 +49,7 @@ async def test_a_wait_keeps_its_length(sim, wait, ahead, when):
     await ends_in_time(saga, began, late=5)
 
 
-@Promise("Deadlines are stored, and never pass early")
+@Promise("deadline-never-early")
 @pytest.mark.parametrize("wait", [sleep, timeout])
 @once
 async def test_a_wait_counts_again_after_a_clock_that_was_ahead_for_long(sim, wait):
@@ -63,7 +63,7 @@ async def test_a_wait_counts_again_after_a_clock_that_was_ahead_for_long(sim, wa
     await ends_in_time(saga, sim.now, late=WAIT + 40)
 
 
-@Promise("Deadlines are stored, and never pass early")
+@Promise("deadline-never-early")
 @pytest.mark.parametrize(("ahead", "seconds"), [(DAY, 10), (120, PROBATION + 5)])
 @once
 async def test_a_clock_that_was_ahead_moves_no_datetime(sim, ahead, seconds):
@@ -77,7 +77,7 @@ async def test_a_clock_that_was_ahead_moves_no_datetime(sim, ahead, seconds):
     await ends_in_time(saga, began, late=5)
 
 
-@Promise("Deadlines are stored, and never pass early by the store's clock")
+@Promise("deadline-never-early")
 @pytest.mark.parametrize("ahead", [DAY, -DAY])
 @once
 async def test_the_clock_of_the_host_decides_nothing(sim, ahead):
@@ -101,7 +101,7 @@ async def test_a_condition_ends_its_wait_while_the_clock_is_wrong(sim):
     assert (await saga.end(within=1)).result == [1]
 
 
-@Promise("A failing step is retried")
+@Promise("step-is-retried")
 @pytest.mark.parametrize("ahead", [30 * DAY, 900, -900])
 @pytest.mark.parametrize("seconds", [10, 60])
 @once
@@ -122,7 +122,7 @@ async def test_a_step_that_failed_at_a_wrong_time_is_tried_again(sim, ahead, sec
     assert len(saga.calls) < 10
 
 
-@Promise("A durable entity's reminder takes effect once when due")
+@Promise("reminder-takes-effect")
 @pytest.mark.parametrize("ahead", [30 * DAY, -30 * DAY])
 @once
 async def test_no_reminder_of_a_durable_entity_comes_early(sim, ahead):
@@ -165,7 +165,7 @@ async def test_a_sleep_of_no_time_and_a_rejection_need_no_right_clock(sim):
     assert type((await saga.end(within=1)).error) is Rejected
 
 
-@Promise("Deadlines are stored, and never pass early")
+@Promise("deadline-never-early")
 @once
 async def test_a_wrong_clock_stores_no_deadline_and_parks_no_task(sim):
     async def script(order, run):
@@ -207,7 +207,7 @@ async def test_a_clock_that_goes_far_back_ends_a_pause_but_no_hold(
     assert len(saga.calls) == tries
 
 
-@Promise("Deadlines are stored, and never pass early")
+@Promise("deadline-never-early")
 @once
 async def test_a_wait_in_memory_follows_a_new_time_within_a_minute(sim):
     saga = Saga(lambda _, run: run.sleep("wait", DAY))
@@ -221,7 +221,7 @@ async def test_a_wait_in_memory_follows_a_new_time_within_a_minute(sim):
     await saga.end(within=began + 60.5 - sim.now)
 
 
-@Promise("Deadlines are stored, and never pass early")
+@Promise("deadline-never-early")
 @once
 async def test_a_wait_that_begins_at_a_wrong_time_is_stored_from_its_beginning(sim):
     saga = Saga(sleep)

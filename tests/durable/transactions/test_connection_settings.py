@@ -35,7 +35,7 @@ async def done(result):
     return await result if isawaitable(result) else result
 
 
-@Promise("Your SQL commits once under ExactlyOnce")
+@Promise("sql-commits-once")
 @with_each(LIBRARIES)
 async def test_a_function_cannot_end_its_transaction_by_text(shop):
     async with shop.open() as once:
@@ -58,7 +58,7 @@ async def test_the_guard_against_commits_lets_other_statements_pass(shop):
     assert shop.stock == 7
 
 
-@Promise("Your SQL commits once under ExactlyOnce")
+@Promise("sql-commits-once")
 @with_each(["engine-psycopg"])
 async def test_a_function_cannot_commit_on_the_raw_connection(shop):
     async with shop.open() as once:
@@ -67,7 +67,7 @@ async def test_a_function_cannot_commit_on_the_raw_connection(shop):
     assert shop.stock == 10
 
 
-@Promise("Your SQL commits once under ExactlyOnce")
+@Promise("sql-commits-once")
 @with_each(POSTGRES)
 async def test_a_setting_holds_until_the_commit_but_not_for_the_id(shop):
     user = shop.user
@@ -90,7 +90,7 @@ async def test_a_setting_holds_until_the_commit_but_not_for_the_id(shop):
     assert {("acme",), (f"{user}_tenant",)} < {*shop.sql("select setting from seen")}
 
 
-@Promise("Your SQL commits once under ExactlyOnce")
+@Promise("sql-commits-once")
 @with_each(["engine-psycopg", "async-maker-asyncpg"])
 async def test_a_setting_that_outlives_its_function_makes_no_second_table(shop):
     shop.sql(f"create schema {shop.user}_acme authorization {shop.user}")
@@ -154,7 +154,7 @@ def test_a_pool_may_make_any_cursors_and_rows(shop, cursor, row, request):
     assert (shop.stock, database.items()) == (9, [1])
 
 
-@Promise("a post with using commits with your transaction")
+@Promise("sql-commits-once")
 @pytest.mark.parametrize("cls", [psycopg.Connection, psycopg.AsyncConnection])
 def test_a_post_in_a_pipeline_needs_a_transaction(cls, request):
     database = Database("postgresql", request)
@@ -183,7 +183,7 @@ def test_a_post_in_a_pipeline_needs_a_transaction(cls, request):
     assert database.items() == [1]
 
 
-@Promise("a post with using commits with your transaction")
+@Promise("sql-commits-once")
 def test_a_post_works_under_each_setting_or_names_the_remedy(request):
     database = Database("postgresql", request)
     with closing(psycopg.connect(database.url)) as db:
@@ -213,7 +213,7 @@ def early_commits(caplog):
     ]
 
 
-@Promise("Your SQL commits once under ExactlyOnce")
+@Promise("sql-commits-once")
 @pytest.mark.parametrize("shop", ["engine-pysqlite"], indirect=True)
 def test_a_commit_on_the_driver_of_sqlite_is_logged_and_not_repeated(shop, caplog):
     ends = {
@@ -237,7 +237,7 @@ def test_a_commit_on_the_driver_of_sqlite_is_logged_and_not_repeated(shop, caplo
     assert early_commits(caplog) == ["commit", "script", "more"]
 
 
-@Promise("Your SQL commits once under ExactlyOnce")
+@Promise("sql-commits-once")
 @with_each(["async-maker-aiosqlite"])
 async def test_a_function_may_leave_a_savepoint_open(shop):
     async with shop.open() as once:

@@ -124,7 +124,7 @@ def execute(sql, alias="default"):
         cursor.execute(sql)
 
 
-@Promise("a post with using commits with your transaction")
+@Promise("sql-commits-once")
 @pytest.mark.parametrize("setup", SETUPS)
 def test_rows_and_posts_commit_together(make_site, request, setup):
     site = make_site(ATOMIC_REQUESTS=True, **SETUPS[setup])
@@ -176,7 +176,7 @@ def test_a_router_may_send_only_reads_to_another_alias(make_site):
     assert site.sold == 1
 
 
-@Promise("Your SQL commits once under ExactlyOnce")
+@Promise("sql-commits-once")
 def test_a_raw_write_to_another_alias_is_refused(make_site):
     site = make_site()
     hidden = (
@@ -190,7 +190,7 @@ def test_a_raw_write_to_another_alias_is_refused(make_site):
     assert site.sold == 0
 
 
-@Promise("Your SQL commits once under ExactlyOnce")
+@Promise("sql-commits-once")
 @pytest.mark.parametrize("setup", ["defaults", "pool", "binding"])
 def test_copies_and_stored_functions_only_read_on_another_alias(make_site, setup):
     site = make_site(**SETUPS[setup])
@@ -238,7 +238,7 @@ ENDS = {
 }
 
 
-@Promise("Your SQL commits once under ExactlyOnce")
+@Promise("sql-commits-once")
 @pytest.mark.parametrize("end", ENDS)
 def test_a_function_cannot_end_its_transaction(make_site, end):
     site = make_site()
@@ -250,7 +250,7 @@ def test_a_function_cannot_end_its_transaction(make_site, end):
     assert site.sold == 0
 
 
-@Promise("Your SQL commits once under ExactlyOnce")
+@Promise("sql-commits-once")
 def test_a_commit_as_text_is_refused_on_sqlite(make_site, sqlite_url):
     site = make_site(ENGINE="django.db.backends.sqlite3", NAME=sqlite_url)
     execute("create table sale (id integer primary key)")
@@ -269,7 +269,7 @@ def test_a_read_only_alias_is_refused(make_site, request):
         post(Database("postgresql", request), 1)
 
 
-@Promise("a post with using commits with your transaction")
+@Promise("sql-commits-once")
 def test_a_post_needs_the_transaction_of_its_own_alias(make_site, request):
     make_site()
     store = Database("postgresql", request)
@@ -350,7 +350,7 @@ def test_the_threads_of_a_loop_reconnect_and_close(make_site):
         site.wait_until_closed()
 
 
-@Promise("Your SQL commits once under ExactlyOnce")
+@Promise("sql-commits-once")
 @pytest.mark.parametrize("setup", ["defaults", "manual"])
 def test_a_transaction_does_not_go_on_in_a_new_connection(make_site, setup):
     site = make_site(**SETUPS[setup])

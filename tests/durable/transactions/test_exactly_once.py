@@ -39,7 +39,7 @@ def fail(_):
     raise Failed
 
 
-@Promise("Your SQL commits once under ExactlyOnce")
+@Promise("sql-commits-once")
 @with_each(LIBRARIES)
 async def test_an_error_rolls_back_and_a_repeat_gets_the_first_result(shop):
     async with shop.open() as once:
@@ -55,7 +55,7 @@ async def test_an_error_rolls_back_and_a_repeat_gets_the_first_result(shop):
         assert shop.stock == 8
 
 
-@Promise("Your SQL commits once under ExactlyOnce")
+@Promise("sql-commits-once")
 @with_each(POSTGRES)
 async def test_five_runs_at_once_wait_and_one_takes_over(shop):
     """They also race to create the table. The first fails when all others wait for it."""
@@ -80,7 +80,7 @@ async def test_five_runs_at_once_wait_and_one_takes_over(shop):
     assert (shop.stock, shop.runs) == (9, 2)
 
 
-@Promise("Your SQL commits once under ExactlyOnce")
+@Promise("sql-commits-once")
 @with_each(["async-maker-asyncpg"])
 async def test_under_repeatable_read_a_second_run_fails_and_changes_nothing(shop):
     from sqlalchemy.exc import DBAPIError
@@ -99,7 +99,7 @@ async def test_under_repeatable_read_a_second_run_fails_and_changes_nothing(shop
     assert (shop.stock, shop.runs) == (9, 1)
 
 
-@Promise("Your SQL commits once under ExactlyOnce")
+@Promise("sql-commits-once")
 @with_each(SQLALCHEMY)
 async def test_autocommit_is_refused_and_leaves_the_id_unused(shop):
     async with shop.open(isolation_level="AUTOCOMMIT") as once:
@@ -111,7 +111,7 @@ async def test_autocommit_is_refused_and_leaves_the_id_unused(shop):
     assert shop.stock == 9
 
 
-@Promise("Your SQL commits once under ExactlyOnce")
+@Promise("sql-commits-once")
 @with_each(SQLALCHEMY)
 async def test_a_function_can_neither_commit_nor_roll_back(shop):
     async with shop.open() as once:
@@ -124,7 +124,7 @@ async def test_a_function_can_neither_commit_nor_roll_back(shop):
     assert shop.stock == 9
 
 
-@Promise("Your SQL commits once under ExactlyOnce")
+@Promise("sql-commits-once")
 @with_each(["pool", "async-pool"])
 async def test_a_rollback_that_psycopg_swallows_is_an_error(shop):
     from psycopg import Rollback
@@ -135,7 +135,7 @@ async def test_a_rollback_that_psycopg_swallows_is_an_error(shop):
     assert shop.stock == 10
 
 
-@Promise("Your SQL commits once under ExactlyOnce")
+@Promise("sql-commits-once")
 @with_each(["django"])
 async def test_it_commits_although_django_has_autocommit_off(shop):
     from django.db import connections
@@ -146,7 +146,7 @@ async def test_it_commits_although_django_has_autocommit_off(shop):
     assert shop.stock == 9
 
 
-@Promise("Your SQL commits once under ExactlyOnce")
+@Promise("sql-commits-once")
 @with_each(["engine-pysqlite", "django"])
 async def test_a_cancelled_function_rolls_back_in_its_thread(shop):
     has_begun, may_end = threading.Event(), threading.Event()
@@ -210,7 +210,7 @@ async def test_a_missing_right_prints_the_sql_that_mends_it(shop):
     assert (shop.stock, shop.runs) == (9, 1)
 
 
-@Promise("Your SQL commits once under ExactlyOnce")
+@Promise("sql-commits-once")
 @with_each(SHORT)
 async def test_connections_that_share_no_table_are_refused(shop):
     from sqlalchemy import NullPool
@@ -225,7 +225,7 @@ async def test_connections_that_share_no_table_are_refused(shop):
     assert shop.runs == 0
 
 
-@Promise("Your SQL commits once under ExactlyOnce")
+@Promise("sql-commits-once")
 @with_each(LIBRARIES)
 async def test_a_repeat_renews_its_row_and_expired_rows_are_deleted(shop):
     async with shop.open() as once:
@@ -294,7 +294,7 @@ def test_importing_clusterkit_imports_no_driver():
     assert subprocess.check_output([sys.executable, "-c", program]).strip() == b""
 
 
-@Promise("Your SQL commits once under ExactlyOnce")
+@Promise("sql-commits-once")
 @with_each(SHORT)
 async def test_a_rollback_in_sql_leaves_the_id_unused(shop):
     async with shop.open() as once:
@@ -325,7 +325,7 @@ async def test_the_database_says_why_it_cannot_create_the_table(shop):
     assert shop.runs == 0
 
 
-@Promise("Your SQL commits once under ExactlyOnce")
+@Promise("sql-commits-once")
 @with_each(SHORT)
 async def test_a_function_that_loses_its_claim_commits_nothing(shop):
     async with shop.open() as once:
@@ -361,7 +361,7 @@ def host_in(year):
     )
 
 
-@Promise("Your SQL commits once under ExactlyOnce")
+@Promise("sql-commits-once")
 @with_each(["engine-pysqlite", "async-asyncpg"])
 async def test_an_id_expires_only_if_the_host_and_the_database_agree(shop):
     async def ids_after_a_sweep(year):

@@ -95,7 +95,7 @@ async def retry_failed(node):
     assert await repairs.request(node._runtime, name, "retry", held["id"], 5)
 
 
-@Promise("Your SQL commits once under ExactlyOnce")
+@Promise("sql-commits-once")
 @pytest.mark.parametrize("way", WAYS)
 @pytest.mark.parametrize(("prefix", "left", "stock"), [("", 5, 9), ("run:", 8, 8)])
 @one_seed
@@ -130,7 +130,7 @@ async def test_only_an_operator_ends_the_hold(sim, caplog, way, prefix, left, st
     )
 
 
-@Promise("Your SQL commits once under ExactlyOnce")
+@Promise("sql-commits-once")
 @pytest.mark.parametrize("way", ["step", "hook", "reminder"])
 @pytest.mark.parametrize("has_run", [False, True])
 @one_seed
@@ -181,7 +181,7 @@ async def subscribe(sim, key):
     await until(lambda: World.seen)
 
 
-@Promise("Your SQL commits once under ExactlyOnce")
+@Promise("sql-commits-once")
 @pytest.mark.parametrize(("key", "left"), [("cancel", 0), ("replace", 1)])
 @one_seed
 async def test_init_changes_a_begun_reminder_only_after_its_repeat(sim, key, left):
@@ -192,7 +192,7 @@ async def test_init_changes_a_begun_reminder_only_after_its_repeat(sim, key, lef
     assert len(sim.store("db").execute("select 1 from ck_reminder")) == left
 
 
-@Promise("Your SQL commits once under ExactlyOnce")
+@Promise("sql-commits-once")
 @one_seed
 async def test_a_deletion_is_refused_until_a_begun_reminder_is_gone(sim):
     await subscribe(sim, "ann")

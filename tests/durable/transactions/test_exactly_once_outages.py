@@ -148,7 +148,7 @@ async def test_a_step_ends_although_its_timeout_cannot_be_stored(shop):
     assert (shop.stock, shop.runs) == (9, 1)
 
 
-@Promise("Your SQL commits once under ExactlyOnce")
+@Promise("sql-commits-once")
 @with_each(["engine-pysqlite"])
 async def test_a_step_whose_timeout_is_stored_has_no_effect(shop):
     from sqlalchemy import event

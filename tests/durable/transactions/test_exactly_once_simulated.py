@@ -60,7 +60,7 @@ def test_plain_sql_applies_twice_after_some_kill():
     assert {stock for stock, *_ in outcomes_of(Order.plain, [0, 1])} == {8, 9}
 
 
-@Promise("Your SQL commits once under ExactlyOnce")
+@Promise("sql-commits-once")
 @pytest.mark.parametrize(
     "handler",
     [Order.by_post, Order.by_reminder, Order.by_step],
@@ -68,7 +68,7 @@ def test_plain_sql_applies_twice_after_some_kill():
 )
 def test_it_applies_once_after_each_kill(handler, sim_seed):
     outcomes = outcomes_of(handler, range(6 * sim_seed, 6 * sim_seed + 6))
-    with Promise("Your SQL commits once under ExactlyOnce"):
+    with Promise("sql-commits-once"):
         assert all(outcome[:2] == (9, [9]) for outcome in outcomes), outcomes
     if sim_seed == 0:  # some kills come before the commit, and some after it
         assert {runs for *_, runs in outcomes} == {1, 2}
@@ -83,7 +83,7 @@ async def test_a_result_travels_without_register(sim):
     assert await order.call(Order.sale) == Sale(8)
 
 
-@Promise("Your SQL commits once under ExactlyOnce")
+@Promise("sql-commits-once")
 @one_seed
 async def test_one_id_twice_in_a_turn_is_refused(sim):
     order = await open_shop(sim)
@@ -93,7 +93,7 @@ async def test_one_id_twice_in_a_turn_is_refused(sim):
     assert "add a suffix" in refusal
 
 
-@Promise("Your SQL commits once under ExactlyOnce")
+@Promise("sql-commits-once")
 @one_seed
 async def test_each_try_of_a_step_is_checked_and_a_random_id_is_refused(sim):
     order = await open_shop(sim)
@@ -106,7 +106,7 @@ async def test_each_try_of_a_step_is_checked_and_a_random_id_is_refused(sim):
     assert all("is random" in refusal for refusal in seen[7:])
 
 
-@Promise("a post with using commits with your transaction")
+@Promise("sql-commits-once")
 @one_seed
 async def test_a_post_inside_commits_or_rolls_back_with_the_sql(sim):
     order = await open_shop(sim)
@@ -117,7 +117,7 @@ async def test_a_post_inside_commits_or_rolls_back_with_the_sql(sim):
     assert (await told.call(Order.notes), await sql("select n from stock")) == ([7], 9)
 
 
-@Promise("a post with using commits with your transaction")
+@Promise("sql-commits-once")
 @one_seed
 async def test_a_hook_of_the_session_may_post_at_the_commit(sim):
     await (await open_shop(sim)).call(Order.tell_at_commit)
@@ -131,7 +131,7 @@ async def test_a_step_is_tried_again_while_the_database_lacks_something(sim):
     assert (World.runs, await sql("select n from stock")) == (3, 9)
 
 
-@Promise("Your SQL commits once under ExactlyOnce")
+@Promise("sql-commits-once")
 @pytest.mark.parametrize("cls", [Order, OnTrio])
 @one_seed
 async def test_it_waits_for_earlier_turns(sim, cls):
@@ -149,7 +149,7 @@ async def test_it_waits_for_earlier_turns(sim, cls):
     assert World.runs == 1
 
 
-@Promise("Your SQL commits once under ExactlyOnce")
+@Promise("sql-commits-once")
 @one_seed
 async def test_a_post_that_is_older_than_keep_is_refused(sim):
     await open_shop(sim, keep=timedelta(days=1))
@@ -168,7 +168,7 @@ async def test_a_post_that_is_older_than_keep_is_refused(sim):
     assert World.seen[1] == Sale(9)
 
 
-@Promise("Your SQL commits once under ExactlyOnce")
+@Promise("sql-commits-once")
 @pytest.mark.parametrize(("minutes", "stock"), [(-1, 9), (1, 10)])
 @one_seed
 async def test_a_post_is_refused_from_the_age_of_30_days(sim, minutes, stock):

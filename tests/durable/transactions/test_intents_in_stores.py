@@ -110,7 +110,7 @@ async def use_kept(url):
         assert await node.store.database().read("select key from ck_intent") == []
 
 
-@Promise("Your SQL commits once under ExactlyOnce")
+@Promise("sql-commits-once")
 async def test_a_call_does_not_run_a_held_reminder(sqlite_url):
     url = shutil.copy(KEPT / "store.db", sqlite_url)
     async with node_with(url) as node:
@@ -122,12 +122,12 @@ async def test_a_call_does_not_run_a_held_reminder(sqlite_url):
         assert ("ann",) in await node.store.database().read("select key from ck_intent")
 
 
-@Promise("Stored data of every release opens")
+@Promise("old-data-opens")
 async def test_a_kept_file_works(sqlite_url):
     await use_kept(shutil.copy(KEPT / "store.db", sqlite_url))
 
 
-@Promise("Stored data of every release opens")
+@Promise("old-data-opens")
 async def test_a_kept_dump_works(postgres):
     postgres.execute(f"drop schema if exists {SCHEMA} cascade")
     postgres.execute((KEPT / "postgres.sql").read_text(encoding="utf-8"))
@@ -168,7 +168,7 @@ async def test_without_the_table_only_a_reminders_sql_waits(
         assert await eventually(node.entity(Refund, "ann").call, Refund.results) == [7]
 
 
-@Promise("Your SQL commits once under ExactlyOnce")
+@Promise("sql-commits-once")
 @pytest.mark.parametrize(("runs", "result"), [(0, None), (1, 7)])
 async def test_the_logged_sql_ends_a_hold(postgres, caplog, runs, result):
     name = postgres.fresh_name()

@@ -37,7 +37,7 @@ class Sale(DurableEntity[list[str]], kind="sale"):
         return self.state
 
 
-@Promise("Your SQL commits once under ExactlyOnce")
+@Promise("sql-commits-once")
 @pytest.mark.parametrize(
     ("meanwhile", "fails", "history"),
     [
@@ -95,7 +95,7 @@ async def host(url, app_url, after_sql=lambda: None):
             yield node, app
 
 
-@Promise("Your SQL commits once under ExactlyOnce")
+@Promise("sql-commits-once")
 async def test_a_post_that_loses_its_commit_comes_first_on_postgres(postgres):
     def lose_commit():
         if not lost:

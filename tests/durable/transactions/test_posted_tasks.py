@@ -8,7 +8,7 @@ from tests.promises import Promise
 from tests.store.nodes import node_with
 
 
-@Promise("each waiting caller gets its result")
+@Promise("child-starts-once")
 async def test_the_result_after_the_commit_is_that_of_its_post(store_url):
     url, _, prefix = store_url.partition("&prefix=")
 

@@ -44,7 +44,7 @@ async def items_of(client, key, count):
     return items
 
 
-@Promise("a post with using commits with your transaction")
+@Promise("sql-commits-once")
 @pytest.mark.parametrize("is_old", [False, True], ids=["ours", "earlier"])
 async def test_a_host_delivers_the_committed_posts_in_order(
     tmp_path, store_url, is_old, request

@@ -161,9 +161,7 @@ def fail(_):
     raise Undone
 
 
-@Promise(
-    "Your SQL commits once under ExactlyOnce, and a post with using commits with your transaction"
-)
+@Promise("sql-commits-once")
 @with_each(DRIVERS)
 def test_the_id_and_the_post_go_where_the_writes_go(app):
     def read_and_bill(db):
@@ -186,7 +184,7 @@ def test_the_id_and_the_post_go_where_the_writes_go(app):
     assert (app.count("bill"), app.count("ck_post")) == ([2, 0], [5, 0])
 
 
-@Promise("Your SQL commits once under ExactlyOnce")
+@Promise("sql-commits-once")
 @with_each(DRIVERS)
 def test_a_write_on_a_second_connection_is_refused(app):
     autocommit = app.other.execution_options(isolation_level="AUTOCOMMIT")
@@ -206,14 +204,14 @@ def test_a_write_on_a_second_connection_is_refused(app):
     assert app.count("bill") == app.count("note") == app.count("ck_post") == [0, 0]
 
 
-@Promise("Your SQL commits once under ExactlyOnce")
+@Promise("sql-commits-once")
 @with_each(POSTGRES)
 def test_a_select_cannot_write_on_a_second_connection(app):
     with pytest.raises(sa.exc.DBAPIError, match="read-only"):
         app.once(app.routing(), sending("select nextval('note_id_seq')"))
 
 
-@Promise("a post with using commits with your transaction")
+@Promise("sql-commits-once")
 @with_each(DRIVERS)
 def test_a_post_refuses_an_earlier_connection_and_guards_one_transaction(app):
     with orm.Session(app.main, binds={Note: app.other}) as db:
@@ -230,7 +228,7 @@ def test_a_post_refuses_an_earlier_connection_and_guards_one_transaction(app):
     assert (app.count("note"), app.count("ck_post")) == ([0, 1], [3, 0])
 
 
-@Promise("Your SQL commits once under ExactlyOnce")
+@Promise("sql-commits-once")
 @with_each(DRIVERS)
 def test_binds_and_shards_work_if_they_lead_to_one_database(app):
     app.once(orm.sessionmaker(binds={Base: app.main}), bill)
@@ -253,7 +251,7 @@ def test_binds_and_shards_work_if_they_lead_to_one_database(app):
     assert app.count("bill") == app.count("ck_post") == [3, 0]
 
 
-@Promise("a post with using commits with your transaction")
+@Promise("sql-commits-once")
 @with_each(DRIVERS)
 def test_a_post_in_a_first_savepoint_ends_with_the_transaction(app):
     for db in (orm.Session(app.main), app.main.connect()):
@@ -268,7 +266,7 @@ def test_a_post_in_a_first_savepoint_ends_with_the_transaction(app):
     assert app.count("ck_post") == [2, 0]
 
 
-@Promise("a post with using commits with your transaction")
+@Promise("sql-commits-once")
 @with_each(DRIVERS)
 def test_autocommit_is_refused_before_the_flush(app):
     engine = app.main.execution_options(isolation_level="AUTOCOMMIT")
@@ -287,7 +285,7 @@ def test_the_guards_work_where_an_old_release_rejects_their_target(app):
     assert app.count("bill") == [1, 0]
 
 
-@Promise("Your SQL commits once under ExactlyOnce")
+@Promise("sql-commits-once")
 @with_each(["psycopg", "psycopg2"])
 def test_two_phases_commit_two_databases_but_not_for_the_function(app):
     sessions = orm.sessionmaker(app.main, binds={Note: app.other}, twophase=True)
@@ -320,7 +318,7 @@ def test_a_bound_connection_serves_one_run_after_the_other(app):
     assert app.count("bill") == [1, 0]
 
 
-@Promise("Your SQL commits once under ExactlyOnce")
+@Promise("sql-commits-once")
 @with_each(DRIVERS)
 def test_a_run_leaves_an_outer_transaction_to_its_owner(app):
     with app.main.connect() as connection:
@@ -336,7 +334,7 @@ def test_a_run_leaves_an_outer_transaction_to_its_owner(app):
     assert app.count("bill") == app.count("ck_post") == [1, 0]
 
 
-@Promise("Your SQL commits once under ExactlyOnce")
+@Promise("sql-commits-once")
 @with_each(DRIVERS)
 def test_a_session_with_full_control_commits_the_outer_transaction(app):
     with app.main.connect() as connection:
@@ -360,7 +358,7 @@ def test_a_savepoint_is_released_wherever_that_commits_nothing(app):
         assert sent[-1].startswith("RELEASE") is (app.main.name != "sqlite")
 
 
-@Promise("a post with using commits with your transaction")
+@Promise("sql-commits-once")
 @with_each(["pysqlite"])
 def test_a_session_in_autocommit_is_flushed_once_it_has_sent_begin(app):
     with orm.Session(app.main.execution_options(isolation_level="AUTOCOMMIT")) as db:

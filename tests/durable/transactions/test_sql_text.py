@@ -23,7 +23,7 @@ def test_a_keyword_in_a_text_a_name_or_a_lock_is_no_write():
     assert tuple(filter(is_write, reads + writes)) == writes
 
 
-@Promise("Your SQL commits once under ExactlyOnce")
+@Promise("sql-commits-once")
 def test_only_the_end_of_the_whole_transaction_is_refused():
     for sql in ("rollback to part", "release part", "select 'commit'", "-- end"):
         refuse_end(sql)

@@ -33,7 +33,7 @@ def standing(trip):
     return sorted(n for n in trip.seen if n[0] != "-" and f"-{n}" not in trip.seen)
 
 
-@Promise("as with the loser of a race")
+@Promise("abandoned-step-is-undone")
 @on_both_loops
 @once
 async def test_each_of_many_races_keeps_one_winner(sim, loop):
@@ -51,7 +51,7 @@ async def test_each_of_many_races_keeps_one_winner(sim, loop):
     assert [name[0] for name in standing(trip)] == [*"01234567"]
 
 
-@Promise("as with the loser of a race")
+@Promise("abandoned-step-is-undone")
 @on_both_loops
 @pytest.mark.parametrize("lag", [0.005, 0, 0.015, 0.5])
 @once
@@ -70,7 +70,7 @@ async def test_a_final_step_keeps_no_loser_of_an_earlier_race(sim, loop, lag):
     assert standing(trip) in (["a", "ship"], ["b", "ship"])
 
 
-@Promise("After run.timeout expires, no try or child begins in its block")
+@Promise("timeout-stops-new-work")
 @on_both_loops
 @pytest.mark.parametrize("depth", [0, 1, 2])
 @pytest.mark.parametrize("refused_after", [25, 35])
@@ -146,7 +146,7 @@ async def test_a_semaphore_of_trio_in_branches_is_logged(sim, is_in_branch, capl
     assert len(events(caplog, "branches_queued")) == is_in_branch
 
 
-@Promise("An undo gets its step's arguments and any result")
+@Promise("undo-arguments-and-retries")
 @pytest.mark.parametrize("form", ["race", "gather"])
 @pytest.mark.parametrize("cancel_at", [10, 1.5])
 @once

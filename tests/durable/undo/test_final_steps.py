@@ -34,8 +34,8 @@ async def ended(trip):
     return run.outcome, run.final_outcome, trip.seen
 
 
-@Promise("A cancel or deadline waits for a final=True step")
-@Promise("the same saga's earlier steps are not undone")
+@Promise("cancel-waits-for-final-step")
+@Promise("final-step-keeps-earlier-steps")
 @on_both_loops
 @on_each_delay
 @once
@@ -50,8 +50,8 @@ async def test_a_cancel_waits_for_the_outcome(sim, loop, troubles, crashes):
     assert await ended(trip) == ("cancelled", "done", ["charge", "ship"])
 
 
-@Promise("A cancel or deadline waits for a final=True step")
-@Promise("the same saga's earlier steps are not undone")
+@Promise("cancel-waits-for-final-step")
+@Promise("final-step-keeps-earlier-steps")
 @on_both_loops
 @on_each_delay
 @pytest.mark.parametrize("goes_on", [False, True])
@@ -78,7 +78,7 @@ async def test_a_time_limit_waits_for_the_outcome(
     assert trip.ends["p"].result == (None if goes_on else "SHIP")
 
 
-@Promise("A cancel or deadline waits for a final=True step")
+@Promise("cancel-waits-for-final-step")
 @on_both_loops
 @once
 async def test_two_timers_of_the_loop_wait_for_the_same_try(sim, loop):
@@ -98,7 +98,7 @@ async def test_two_timers_of_the_loop_wait_for_the_same_try(sim, loop):
     assert (final, seen) == ("done", ["charge", "ship"])
 
 
-@Promise("A cancel or deadline waits for a final=True step")
+@Promise("cancel-waits-for-final-step")
 @on_both_loops
 @pytest.mark.parametrize("kind", ["final", "with undo", "plain"])
 @simulated(seeds=range(4))
@@ -118,7 +118,7 @@ async def test_a_step_in_time_beats_a_time_limit_in_the_same_commit(sim, loop, k
     assert (run.outcome, run.result, trip.seen) == ("done", "SHIP", ["ship"])
 
 
-@Promise("the same saga's earlier steps are not undone")
+@Promise("final-step-keeps-earlier-steps")
 @pytest.mark.parametrize("way", ["trio", "asyncio", "gather"])
 @on_each_delay
 @once
@@ -147,8 +147,8 @@ async def test_a_failure_beside_it_waits_for_the_outcome(sim, way, troubles, cra
     )
 
 
-@Promise("the same saga's earlier steps are not undone")
-@Promise("exactly the steps with undo= that may have acted are undone, newest first")
+@Promise("final-step-keeps-earlier-steps")
+@Promise("failed-saga-is-undone")
 @once
 async def test_later_steps_are_undone(sim):
     await (trip := Trip(sim)).begin(order)
@@ -161,7 +161,7 @@ async def test_later_steps_are_undone(sim):
     )
 
 
-@Promise("the same saga's earlier steps are not undone")
+@Promise("final-step-keeps-earlier-steps")
 @pytest.mark.parametrize(
     ("troubles", "seen"),
     [
@@ -187,7 +187,7 @@ async def test_the_last_one_that_may_have_acted_counts(sim, troubles, seen):
     assert trip.seen == ["charge", "ship", "wrap", *seen]
 
 
-@Promise("Once the cancel of a saga with undo=True takes effect, no step begins")
+@Promise("cancel-stops-new-steps")
 @once
 async def test_a_cancel_before_it_prevents_it(sim):
     trip = Trip(sim)
@@ -198,7 +198,7 @@ async def test_a_cancel_before_it_prevents_it(sim):
     assert await ended(trip) == ("cancelled", None, ["charge", "-charge"])
 
 
-@Promise("the same saga's earlier steps are not undone")
+@Promise("final-step-keeps-earlier-steps")
 @pytest.mark.parametrize(
     ("troubles", "final"),
     [([Rejected("no")], None), ([OSError(), Rejected("no")], "unknown")],
@@ -212,7 +212,7 @@ async def test_only_a_refusal_at_the_first_try_keeps_nothing(sim, troubles, fina
     assert await ended(trip) == ("failed", final, seen)
 
 
-@Promise("A cancel or deadline waits for a final=True step")
+@Promise("cancel-waits-for-final-step")
 @on_both_loops
 @once
 async def test_no_second_one_begins_while_a_cancel_waits(sim, loop):
@@ -231,8 +231,8 @@ async def test_no_second_one_begins_while_a_cancel_waits(sim, loop):
     assert await ended(trip) == ("cancelled", "done", ["ship"])
 
 
-@Promise("exactly the steps with undo= that may have acted are undone, newest first")
-@Promise("the same saga's earlier steps are not undone")
+@Promise("failed-saga-is-undone")
+@Promise("final-step-keeps-earlier-steps")
 @pytest.mark.parametrize(
     ("slow", "seen"),
     [("charge", ["charge", "-charge"]), ("ship", ["charge", "ship", "-child"])],
@@ -247,7 +247,7 @@ async def test_a_parent_undoes_a_child_that_cannot_undo_itself(sim, slow, seen):
     assert await ended(trip) == ("cancelled", None, seen)
 
 
-@Promise("the same saga's earlier steps are not undone")
+@Promise("final-step-keeps-earlier-steps")
 @once
 async def test_an_operator_gives_up_one_that_keeps_failing(sim, caplog):
     trip = Trip(sim)
@@ -262,7 +262,7 @@ async def test_an_operator_gives_up_one_that_keeps_failing(sim, caplog):
     assert "final_step_unknown" in caplog.text
 
 
-@Promise("A cancel or deadline waits for a final=True step")
+@Promise("cancel-waits-for-final-step")
 @on_both_loops
 @once
 async def test_a_host_stops_while_a_group_waits_for_one(sim, loop):
@@ -283,8 +283,8 @@ async def test_a_host_stops_while_a_group_waits_for_one(sim, loop):
     assert await ended(trip) == ("failed", "done", ["ship"])
 
 
-@Promise("so does a replay that diverges from the stored steps")
-@Promise("the same saga's earlier steps are not undone")
+@Promise("bug-makes-saga-stuck")
+@Promise("final-step-keeps-earlier-steps")
 @on_both_loops
 @pytest.mark.parametrize("new_name", [None, "send"])
 @pytest.mark.parametrize("goes_back", [False, True])
@@ -334,7 +334,7 @@ async def test_a_deploy_may_add_a_step_before_a_begun_final_step(sim, loop):
     assert await ended(trip) == ("done", "done", ["check", "ship"])
 
 
-@Promise("the same saga's earlier steps are not undone")
+@Promise("final-step-keeps-earlier-steps")
 @on_both_loops
 @once
 async def test_a_step_stays_although_a_bad_deploy_cancels_it_in_a_replay(sim, loop):

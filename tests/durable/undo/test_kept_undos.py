@@ -128,12 +128,12 @@ async def use_kept(url):
     assert acts == UNDONE
 
 
-@Promise("Stored data of every release opens")
+@Promise("old-data-opens")
 async def test_a_kept_file_works(sqlite_url):
     await use_kept(shutil.copy(KEPT / "store.db", sqlite_url))
 
 
-@Promise("Stored data of every release opens")
+@Promise("old-data-opens")
 async def test_a_kept_dump_works(postgres):
     postgres.execute(f"drop schema if exists {SCHEMA} cascade")
     postgres.execute((KEPT / "postgres.sql").read_text(encoding="utf-8"))
@@ -146,7 +146,7 @@ def rows_of_tasks(path):
         return [sorted(connection.execute(query)) for query in queries]
 
 
-@Promise("Neighbouring releases work together")
+@Promise("neighbouring-releases-cooperate")
 async def test_the_release_without_undos_leaves_them_alone(
     tmp_path, sqlite_url, release_without_undos
 ):
@@ -159,12 +159,12 @@ async def test_the_release_without_undos_leaves_them_alone(
                 await insist(client.entity(Trip, key).call, Trip.cancel)
         await hosts.end("one")
     assert "task_unknown" in (tmp_path / "one.log").read_text()
-    with Promise("Neighbouring releases work together, in one cluster and store"):
+    with Promise("neighbouring-releases-cooperate"):
         assert rows_of_tasks(sqlite_url) == before
         await use_kept(sqlite_url)
 
 
-@Promise("Neighbouring releases work together")
+@Promise("neighbouring-releases-cooperate")
 def test_other_sagas_make_the_same_commits_as_on_that_release(release_without_undos):
     command = [sys.executable, Path(__file__).with_name("plain_writes.py")]
     new, old = (

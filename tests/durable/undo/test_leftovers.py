@@ -116,7 +116,7 @@ async def book_and_wait(order, run):
 BOOKED = {"(undo) flight", "(undo) hotel"}
 
 
-@Promise("The log names each step left to an operator")
+@Promise("leftover-steps-logged")
 @on_both_loops
 @once
 async def test_each_final_step_that_may_have_acted_is_named(sim, loop, caplog):
@@ -125,7 +125,7 @@ async def test_each_final_step_that_may_have_acted_is_named(sim, loop, caplog):
     assert named(caplog, "final_step_unknown") == ({"parcel", "letter"}, shop.acts)
 
 
-@Promise("No rate limit applies")
+@Promise("leftover-log-unthrottled")
 @once
 async def test_a_thousand_orders_at_once_are_named(sim, caplog):
     await (shop := Shop(ship_twice)).place(sim, orders=1000)
@@ -133,7 +133,7 @@ async def test_a_thousand_orders_at_once_are_named(sim, caplog):
     assert named(caplog, "final_step_unknown")[1] == shop.acts
 
 
-@Promise("The log names each step left to an operator")
+@Promise("leftover-steps-logged")
 @once
 async def test_a_bug_of_the_hook_hides_no_final_step(sim, caplog):
     shop = Shop(ship_twice)
@@ -144,7 +144,7 @@ async def test_a_bug_of_the_hook_hides_no_final_step(sim, caplog):
     assert {line["step"] for line in found} == {"parcel", "letter"}
 
 
-@Promise("The log names each step left to an operator")
+@Promise("leftover-steps-logged")
 @on_both_loops
 @once
 async def test_each_skipped_undo_is_named(sim, loop, caplog):
@@ -156,7 +156,7 @@ async def test_each_skipped_undo_is_named(sim, loop, caplog):
     assert named(caplog, "undo_skipped") == (BOOKED, shop.acts)
 
 
-@Promise("The log names each step left to an operator")
+@Promise("leftover-steps-logged")
 @pytest.mark.parametrize("way", ["delete", "erase", "cancel without its saga"])
 @once
 async def test_each_dropped_undo_is_named(sim, way, caplog):
@@ -177,7 +177,7 @@ async def test_each_dropped_undo_is_named(sim, way, caplog):
     assert named(caplog, "undos_dropped") == (BOOKED, shop.acts)
 
 
-@Promise("The log names each step left to an operator")
+@Promise("leftover-steps-logged")
 async def test_an_erasure_names_them_on_each_engine(store_url, caplog):
     shop = Shop(book_and_wait)
     async with node_with(store_url, entities=[shop.cls]) as shop.node:
@@ -187,7 +187,7 @@ async def test_an_erasure_names_them_on_each_engine(store_url, caplog):
     assert named(caplog, "undos_dropped") == (BOOKED, shop.acts)
 
 
-@Promise("The log names each step left to an operator")
+@Promise("leftover-steps-logged")
 @pytest.mark.parametrize("way", ["delete", "erase"])
 @once
 async def test_a_removal_amid_a_final_step_names_it_and_no_undo(sim, way, caplog):
@@ -213,7 +213,7 @@ async def test_a_deletion_that_is_not_committed_drops_nothing(sim, caplog):
     assert not lines(caplog, "undos_dropped")
 
 
-@Promise("The log names each step left to an operator")
+@Promise("leftover-steps-logged")
 @pytest.mark.parametrize("way", ["delete", "erase"])
 @once
 async def test_a_commit_whose_answer_is_lost_names_them_too(

@@ -21,7 +21,7 @@ def release(_: Undo[None], name: str) -> None:
     undone.append(name)
 
 
-@Promise("a step is undone only if the saga never got its result")
+@Promise("abandoned-step-is-undone")
 @pytest.mark.parametrize("name", ["book", ""])
 @simulated(seeds=[0])
 async def test_a_step_that_loses_to_a_deadline_is_undone(sim, name):

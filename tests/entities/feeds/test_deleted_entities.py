@@ -32,7 +32,7 @@ class Memo(Slate, kind="memo", must_exist=True):
     pass
 
 
-@Promise("A watcher gets a snapshot, then each event once and in order")
+@Promise("feed-events-in-order")
 @pytest.mark.parametrize("how", ["erase", "delete"])
 @once
 async def test_a_subscription_ends_after_its_last_event(sim, how):

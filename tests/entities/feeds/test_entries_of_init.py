@@ -66,7 +66,7 @@ async def follow(chat, cls, which, shown):
                 shown.append(update.value)
 
 
-@Promise("snapshots, and the events of its turns, show only what is committed")
+@Promise("feed-shows-only-committed")
 @pytest.mark.parametrize(
     ("cls", "which"),
     [

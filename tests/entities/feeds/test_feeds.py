@@ -31,7 +31,7 @@ async def failing(work):
         await work
 
 
-@Promise("A watcher gets a snapshot, then each event once and in order")
+@Promise("feed-events-in-order")
 @every
 @once
 async def test_events_wait_for_the_end_of_their_turn(sim, cls):
@@ -48,8 +48,8 @@ async def test_events_wait_for_the_end_of_their_turn(sim, cls):
         assert await seen(updates) == ["paid", "behind"]
 
 
-@Promise("snapshots, and the events of its turns, show only what is committed")
-@Promise("After a move, crash or other gap, it gets a new snapshot")
+@Promise("feed-shows-only-committed")
+@Promise("snapshot-after-gap")
 @every
 @once
 async def test_a_crash_drops_its_events_and_brings_a_snapshot(sim, cls):
@@ -60,7 +60,7 @@ async def test_a_crash_drops_its_events_and_brings_a_snapshot(sim, cls):
         assert await seen(updates, 1) == [[], "one", [] if cls is Named else ["one"]]
 
 
-@Promise("snapshots, and the events of its turns, show only what is committed")
+@Promise("feed-shows-only-committed")
 @every
 @once
 async def test_the_turn_of_a_task_holds_its_events(sim, cls):
@@ -83,7 +83,7 @@ async def test_a_concurrent_handler_holds_no_events(sim):
         assert await seen(updates) == [[], "now"]
 
 
-@Promise("A watcher gets a snapshot, then each event once and in order")
+@Promise("feed-events-in-order")
 @once
 async def test_the_last_turn_of_a_sound_run_sends_its_events(sim):
     _, ref = await board(sim, Plain)
@@ -92,7 +92,7 @@ async def test_the_last_turn_of_a_sound_run_sends_its_events(sim):
         assert await seen(updates, 1) == [[], "bye", ["bye"]]
 
 
-@Promise("A watcher gets a snapshot, then each event once and in order")
+@Promise("feed-events-in-order")
 @once
 async def test_a_burst_of_casts_sends_nothing_of_the_one_that_crashes(sim):
     node, _ = await board(sim, Named)
@@ -109,7 +109,7 @@ async def test_a_burst_of_casts_sends_nothing_of_the_one_that_crashes(sim):
         assert found[-1] == []
 
 
-@Promise("snapshots, and the events of its turns, show only what is committed")
+@Promise("feed-shows-only-committed")
 @pytest.mark.parametrize("cls", [Plain, Durable])
 @once
 async def test_a_save_that_fails_drops_the_events(sim, cls):
@@ -123,8 +123,8 @@ async def test_a_save_that_fails_drops_the_events(sim, cls):
         assert found == [[]] * len(found)
 
 
-@Promise("snapshots, and the events of its turns, show only what is committed")
-@Promise("A watcher gets a snapshot, then each event once and in order")
+@Promise("feed-shows-only-committed")
+@Promise("feed-events-in-order")
 @once
 async def test_an_undone_turn_drops_only_its_own_events(sim):
     _, ref = await board(sim, Durable)
@@ -135,7 +135,7 @@ async def test_an_undone_turn_drops_only_its_own_events(sim):
         assert await seen(updates) == [[], "of a task", "kept"]
 
 
-@Promise("snapshots, and the events of its turns, show only what is committed")
+@Promise("feed-shows-only-committed")
 @once
 async def test_events_and_snapshots_wait_for_the_commit(sim):
     node, ref = await board(sim, Durable)
@@ -152,7 +152,7 @@ async def test_events_and_snapshots_wait_for_the_commit(sim):
         assert await seen(updates) == ["one"]
 
 
-@Promise("snapshots, and the events of its turns, show only what is committed")
+@Promise("feed-shows-only-committed")
 @pytest.mark.parametrize("then", [None, "reject"])
 @once
 async def test_the_events_of_a_turn_do_not_leave_with_an_earlier_commit(sim, then):
@@ -172,7 +172,7 @@ async def test_the_events_of_a_turn_do_not_leave_with_an_earlier_commit(sim, the
         assert await seen(updates, 2) == ([] if then else ["two"])
 
 
-@Promise("snapshots, and the events of its turns, show only what is committed")
+@Promise("feed-shows-only-committed")
 async def test_a_turn_that_a_real_store_refuses_is_not_shown(store_url):
     async with (
         node_with(store_url, entities=[Durable]) as node,
@@ -209,7 +209,7 @@ async def test_a_snapshot_cannot_change_a_durable_state(sim):
         assert await ref.call(Greedy.get) == []
 
 
-@Promise("Snapshots are taken between handlers")
+@Promise("snapshot-between-handlers")
 @once
 async def test_a_snapshot_is_taken_between_turns(sim):
     _, ref = await board(sim, Named)
@@ -220,8 +220,8 @@ async def test_a_snapshot_is_taken_between_turns(sim):
             assert await seen(updates) == [[]]
 
 
-@Promise("Snapshots are taken between handlers")
-@Promise("A watcher gets a snapshot, then each event once and in order")
+@Promise("snapshot-between-handlers")
+@Promise("feed-events-in-order")
 @every
 @once
 async def test_a_snapshot_waits_for_the_second_half_of_a_handler(sim, cls):
@@ -294,7 +294,7 @@ async def test_a_missing_actor_or_feed_is_named(sim):
     assert node._runtime.feeds.sources == {}
 
 
-@Promise("After a move, crash or other gap, it gets a new snapshot")
+@Promise("snapshot-after-gap")
 @once
 async def test_watchers_outlast_an_actor_that_stops_and_comes_back(sim):
     node, ref = await board(sim, Named)
@@ -307,7 +307,7 @@ async def test_watchers_outlast_an_actor_that_stops_and_comes_back(sim):
         assert await seen(updates, 10) == [["again"]]
 
 
-@Promise("After a move, crash or other gap, it gets a new snapshot")
+@Promise("snapshot-after-gap")
 @once
 async def test_a_turn_with_more_events_than_a_buffer_holds_gives_a_snapshot(sim):
     class Counting(Named):

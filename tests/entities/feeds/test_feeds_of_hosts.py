@@ -119,7 +119,7 @@ async def test_an_entity_that_has_exited_ends_with_its_watchers(
     assert counts(node).active == is_used_again
 
 
-@Promise("After a move, crash or other gap, it gets a new snapshot")
+@Promise("snapshot-after-gap")
 @once
 async def test_watchers_see_that_idleness_ends_a_state_without_a_store(sim):
     class Brief(Plain, kind="cart"):
@@ -139,7 +139,7 @@ async def test_watchers_see_that_idleness_ends_a_state_without_a_store(sim):
         assert (await seen(updates, 8))[-1] == []
 
 
-@Promise("After a move, crash or other gap, it gets a new snapshot")
+@Promise("snapshot-after-gap")
 @pytest.mark.parametrize(
     ("cls", "is_idle"), [(Plain, True), (Durable, True), (Durable, False)]
 )
@@ -159,7 +159,7 @@ async def test_a_change_by_another_node_reaches_the_watchers(sim, cls, is_idle):
             assert await seen(updates, 30) == [[]]
 
 
-@Promise("After a move, crash or other gap, it gets a new snapshot")
+@Promise("snapshot-after-gap")
 @once
 async def test_watches_of_running_and_idle_keys_are_sent_to_the_next_owner(sim):
     web, a, _ = await hosts(sim, "ab", Plain, store=STORE)
@@ -184,7 +184,7 @@ async def test_watches_of_running_and_idle_keys_are_sent_to_the_next_owner(sim):
         assert counts(a).active == 0
 
 
-@Promise("After a move, crash or other gap, it gets a new snapshot")
+@Promise("snapshot-after-gap")
 @once
 async def test_a_key_that_gets_another_owner_as_it_goes_idle_sends_its_watch_on(sim):
     class Slow(Plain):
@@ -201,7 +201,7 @@ async def test_a_key_that_gets_another_owner_as_it_goes_idle_sends_its_watch_on(
         assert await line.read(1) == [MovedTo(1, "b")]
 
 
-@Promise("After a move, crash or other gap, it gets a new snapshot")
+@Promise("snapshot-after-gap")
 @once
 async def test_a_merge_and_a_lost_value_give_a_snapshot(sim):
     class Merging(Plain, kind="cart"):
@@ -220,7 +220,7 @@ async def test_a_merge_and_a_lost_value_give_a_snapshot(sim):
         assert await seen(updates, 14) == ["unsendable", ["merged"]]
 
 
-@Promise("After a move, crash or other gap, it gets a new snapshot")
+@Promise("snapshot-after-gap")
 @once
 async def test_what_a_new_run_publishes_does_not_continue_the_old_epoch(sim):
     class Early(Plain, kind="cart"):
@@ -268,7 +268,7 @@ async def test_watchers_neither_delay_a_shutdown_nor_start_the_entity_again(sim)
             assert kind.started == 1
 
 
-@Promise("watchers lists current watchers")
+@Promise("watchers-are-listed")
 @both
 @once
 async def test_names_come_and_go_and_wake_the_entity(sim, cls):
@@ -290,7 +290,7 @@ async def test_names_come_and_go_and_wake_the_entity(sim, cls):
         assert await seen(present, 10) == [["ann"], [[], ["bob"]]]
 
 
-@Promise("watchers lists current watchers")
+@Promise("watchers-are-listed")
 @pytest.mark.parametrize("cause", ["store", "room"])
 @once
 async def test_a_name_that_comes_while_the_entity_cannot_start_is_told_later(
@@ -352,7 +352,7 @@ async def test_middleware_sees_each_watch_and_a_refused_one_gets_nothing(sim):
     assert len(guard.messages) == 4
 
 
-@Promise("After a move, crash or other gap, it gets a new snapshot")
+@Promise("snapshot-after-gap")
 @once
 async def test_a_process_that_does_not_read_slows_nobody_and_gets_a_snapshot(sim):
     node, ref = await board(sim, Named, config=Config(feed_events=8))
@@ -371,8 +371,8 @@ async def test_a_process_that_does_not_read_slows_nobody_and_gets_a_snapshot(sim
         assert (snapshot.number, slow.values(snapshot)) == (60, lines)
 
 
-@Promise("After a move, crash or other gap, it gets a new snapshot")
-@Promise("A watcher gets a snapshot, then each event once and in order")
+@Promise("snapshot-after-gap")
+@Promise("feed-events-in-order")
 @once
 async def test_a_position_gives_the_past_while_the_host_has_it(sim):
     node, ref = await board(sim, Named, config=Config(feed_events=3, feed_age=4))
@@ -401,7 +401,7 @@ async def test_a_position_gives_the_past_while_the_host_has_it(sim):
         assert (feeds.sources, feeds.budget.used) == ({}, 0)
 
 
-@Promise("A watcher gets a snapshot, then each event once and in order")
+@Promise("feed-events-in-order")
 @once
 async def test_the_answer_to_a_repeated_watch_leaves_no_gap(sim):
     node, ref = await board(sim, Named, config=Config(feed_events=3))

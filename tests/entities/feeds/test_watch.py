@@ -48,7 +48,7 @@ def board_at(node, host):
     )
 
 
-@Promise("A watcher gets a snapshot, then each event once and in order")
+@Promise("feed-events-in-order")
 @once
 async def test_subscriptions_share_a_stream_a_snapshot_and_each_update(sim):
     a = await sim.start("a", **HOST)
@@ -70,7 +70,7 @@ async def test_subscriptions_share_a_stream_a_snapshot_and_each_update(sim):
         assert await read(first) == []  # it gets no snapshot that another asked for
 
 
-@Promise("A watcher gets a snapshot, then each event once and in order")
+@Promise("feed-events-in-order")
 @once
 async def test_since_goes_on_from_this_process_or_from_the_host(sim):
     a = await sim.start("a", **HOST)
@@ -105,7 +105,7 @@ async def test_since_goes_on_from_this_process_or_from_the_host(sim):
             assert await read(early) == [5, 6]
 
 
-@Promise("After a move, crash or other gap, it gets a new snapshot")
+@Promise("snapshot-after-gap")
 @once
 async def test_a_slow_watcher_gets_a_snapshot_and_slows_nobody(sim):
     a = await sim.start("a", **HOST)
@@ -149,8 +149,8 @@ async def test_buffers_have_a_budget_and_an_age_and_end_with_their_watchers(sim)
         assert a._runtime.feeds.watches("board/c") == {}
 
 
-@Promise("watchers lists current watchers")
-@Promise("A watcher gets a snapshot, then each event once and in order")
+@Promise("watchers-are-listed")
+@Promise("feed-events-in-order")
 @once
 async def test_a_lost_connection_costs_no_event_and_no_name(sim):
     a = await sim.start("a", **HOST)
@@ -170,7 +170,7 @@ async def test_a_lost_connection_costs_no_event_and_no_name(sim):
             assert await here.call(Wall.present) == ["ann"]
 
 
-@Promise("After a move, crash or other gap, it gets a new snapshot")
+@Promise("snapshot-after-gap")
 @pytest.mark.parametrize("end", ["stop", "crash"])
 @once
 async def test_clients_and_members_follow_an_entity_to_its_next_host(sim, end):
@@ -191,7 +191,7 @@ async def test_clients_and_members_follow_an_entity_to_its_next_host(sim, end):
             assert await read(member) == await read(outside) == [kept + 1]
 
 
-@Promise("After a move, crash or other gap, it gets a new snapshot")
+@Promise("snapshot-after-gap")
 @once
 async def test_a_client_leaves_a_host_that_its_cluster_has_lost(sim):
     a, _, _ = await hosts(sim, "abc")
@@ -206,7 +206,7 @@ async def test_a_client_leaves_a_host_that_its_cluster_has_lost(sim):
             assert await read(updates) == [1]
 
 
-@Promise("watchers lists current watchers")
+@Promise("watchers-are-listed")
 @once
 async def test_a_name_stays_until_its_last_subscription_ends(sim):
     a = await sim.start("a", **HOST)
@@ -288,7 +288,7 @@ async def test_an_opening_gives_up_on_an_entity_that_keeps_moving(sim, monkeypat
     assert len(tries) < 50
 
 
-@Promise("After a move, crash or other gap, it gets a new snapshot")
+@Promise("snapshot-after-gap")
 @once
 async def test_a_snapshot_replaces_an_event_that_cannot_be_decoded(sim, caplog):
     a = await sim.start("a", **HOST)

@@ -24,7 +24,7 @@ def goes_on(count, update):
     return update.value
 
 
-@Promise("A watcher gets a snapshot, then each event once and in order")
+@Promise("feed-events-in-order")
 @pytest.mark.parametrize("run_in", ["thread", "loop"])
 @on_asyncio
 async def test_tasks_on_asyncio_follow_a_feed_until_their_client_ends(run_in):
@@ -59,7 +59,7 @@ async def test_tasks_on_asyncio_follow_a_feed_until_their_client_ends(run_in):
             await until(lambda: [*counts.values()] == [40] * 5)
 
 
-@Promise("A watcher gets a snapshot, then each event once and in order")
+@Promise("feed-events-in-order")
 def test_a_thread_waits_with_a_timeout_and_loses_nothing():
     with blocking.create_cluster("a", **HERE, **HOST) as a:
         wall = a.ref(Wall, "wall")

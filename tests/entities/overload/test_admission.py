@@ -15,8 +15,8 @@ once = simulated(seeds=[0])
 on_both_loops = pytest.mark.parametrize("loop", ["trio", "asyncio"])
 
 
-@Promise("An overloaded actor or host keeps answering at its capacity")
-@Promise('A call refused as "not run" is safe to repeat')
+@Promise("answers-at-capacity")
+@Promise("not-run-is-retryable")
 @simulated(seeds=range(4))
 async def test_goodput_holds_under_a_spike_and_returns_after_it(sim):
     rng = random.Random(sim.seed)
@@ -63,14 +63,14 @@ async def test_cheap_calls_leave_no_large_portion_for_costly_ones(sim, loop):
     assert shop.longest_pause < 1
 
 
-@Promise("A host with room begins work at once")
+@Promise("work-starts-at-once")
 @once
 async def test_a_burst_of_handlers_that_only_wait_begins_at_once(sim):
     await (shop := Shop()).start(sim)
     assert await shop.burst(range(300), 0, 4.8) == {"answered": 300}
 
 
-@Promise("An overloaded actor or host keeps answering at its capacity")
+@Promise("answers-at-capacity")
 @once
 async def test_other_code_that_holds_the_loop_starves_no_call(sim):
     async def compute():
@@ -85,7 +85,7 @@ async def test_other_code_that_holds_the_loop_starves_no_call(sim):
         nursery.cancel_scope.cancel()
 
 
-@Promise("An overloaded actor or host keeps answering at its capacity")
+@Promise("answers-at-capacity")
 @pytest.mark.parametrize("wait", [0, 0.3])
 @once
 async def test_a_slow_store_commits_at_its_capacity_and_reads_pass(sim, wait):
@@ -104,7 +104,7 @@ async def test_a_slow_store_commits_at_its_capacity_and_reads_pass(sim, wait):
     shop.check()
 
 
-@Promise("An overloaded actor or host keeps answering at its capacity")
+@Promise("answers-at-capacity")
 @once
 async def test_commits_get_short_enough_for_a_short_timeout(sim):
     await (shop := Shop()).start(sim)
@@ -112,7 +112,7 @@ async def test_commits_get_short_enough_for_a_short_timeout(sim):
     assert answers_a_second(await shop.offer(50, 14, 0, timeout=2), 9) > 15
 
 
-@Promise("An overloaded actor or host keeps answering at its capacity")
+@Promise("answers-at-capacity")
 @once
 async def test_timers_that_fill_each_commit_starve_no_call(sim):
     await (shop := Shop()).start(sim)
@@ -132,7 +132,7 @@ async def test_a_slow_load_does_not_slow_the_keys_in_memory(sim):
     assert sim.nodes["a"]._runtime.entities.durables.offer_places() > 50
 
 
-@Promise("An overloaded actor or host keeps answering at its capacity")
+@Promise("answers-at-capacity")
 @pytest.mark.parametrize("work", ["job", "change", "plan", "posts"])
 @once
 async def test_a_backlog_lets_calls_through_and_runs_once(sim, work):

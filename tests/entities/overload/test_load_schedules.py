@@ -29,8 +29,8 @@ PROGRAMS, CALM_LOADS, SPIKES, MIXES = (3, 2, 2, 2) if FULL else (1, 1, 1, 1)
 """For each seed of the test run."""
 
 
-NO_WAIT = Promise("A host with room begins work at once")
-GOES_ON = Promise("An overloaded actor or host keeps answering at its capacity")
+NO_WAIT = Promise("work-starts-at-once")
+GOES_ON = Promise("answers-at-capacity")
 
 
 PROMISED = (
@@ -87,7 +87,7 @@ def check_uploads(seed):
     return check_mix(seed, draw_uploads, "uploads")
 
 
-@Promise("A host with room begins work at once")
+@Promise("work-starts-at-once")
 def test_one_calm_load_and_one_spike():
     check_calm(92)
     assert shortfalls_of(check_spike(1)) == []

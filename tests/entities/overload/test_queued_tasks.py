@@ -21,7 +21,7 @@ async def full(sim, queued="", seconds=20, loop="trio"):
     return world
 
 
-@Promise("On a full host, durable tasks wait for a place")
+@Promise("tasks-wait-on-full-host")
 @on_both_loops
 @once
 async def test_queued_tasks_leave_memory_and_begin_oldest_first(sim, loop):
@@ -36,8 +36,8 @@ async def test_queued_tasks_leave_memory_and_begin_oldest_first(sim, loop):
     assert set(world.ends.values()) == {("done", 1)}
 
 
-@Promise("A host with room begins work at once")
-@Promise("On a full host, durable tasks wait for a place")
+@Promise("work-starts-at-once")
+@Promise("tasks-wait-on-full-host")
 @once
 async def test_the_last_place_is_taken_at_once_and_so_is_one_that_gets_free(sim):
     world = Mailers(sim, max_tasks=3)
@@ -69,7 +69,7 @@ async def test_a_cancel_and_a_deletion_need_no_place(sim, pause):
     assert world.begun == ["first", "z"]
 
 
-@Promise("On a full host, durable tasks wait for a place")
+@Promise("tasks-wait-on-full-host")
 @once
 async def test_a_start_that_is_undone_returns_its_place(sim):
     world = Mailers(sim, max_tasks=1)
@@ -145,7 +145,7 @@ async def test_a_task_of_init_takes_a_place_only_once_its_key_is_stored(sim):
     assert set(world.ends.values()) == {("done", 1)}
 
 
-@Promise("On a full host, durable tasks wait for a place")
+@Promise("tasks-wait-on-full-host")
 @on_both_loops
 @once
 async def test_a_waiting_parent_takes_no_place(sim, loop):
@@ -179,7 +179,7 @@ async def test_a_busy_entity_holds_an_offer_only_for_a_while(sim):
     assert world.begun == ["first", "y", "x"]
 
 
-@Promise("On a full host, durable tasks wait for a place")
+@Promise("tasks-wait-on-full-host")
 @once
 async def test_a_crash_of_its_entity_keeps_a_task_in_the_queue(sim):
     world = await full(sim, "xy", seconds=5)
@@ -189,7 +189,7 @@ async def test_a_crash_of_its_entity_keeps_a_task_in_the_queue(sim):
     assert world.begun == ["first", "x", "y"]
 
 
-@Promise("On a full host, durable tasks wait for a place")
+@Promise("tasks-wait-on-full-host")
 @pytest.mark.parametrize("end", ["stop", "crash"])
 @once
 async def test_the_end_of_a_host_costs_a_queued_task_nothing(sim, end):
@@ -233,7 +233,7 @@ async def test_a_skip_lets_the_queue_run(sim):
     assert (sim.wall() - began, world.most) == (pytest.approx(86_400, abs=5), 1)
 
 
-@Promise("On a full host, durable tasks wait for a place")
+@Promise("tasks-wait-on-full-host")
 @once
 async def test_max_tasks_never_gives_way(sim, caplog):
     world = await full(sim, "xy", seconds=200)
@@ -248,7 +248,7 @@ async def test_max_tasks_never_gives_way(sim, caplog):
     await world.finish(20)
 
 
-@Promise("On a full host, durable tasks wait for a place")
+@Promise("tasks-wait-on-full-host")
 @once
 async def test_tasks_leave_room_for_calls_until_their_queue_stands_still(sim, caplog):
     world = Mailers(sim, max_entities=20)

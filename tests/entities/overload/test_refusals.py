@@ -56,7 +56,7 @@ async def errors_under_load(scene, ref, make_call, count=12):
     return errors
 
 
-@Promise('A call refused as "not run" is safe to repeat')
+@Promise("not-run-is-retryable")
 @pytest.mark.parametrize("front", ["local", "member"])
 @once
 async def test_a_refusal_is_a_timeout_that_has_not_run(sim, front, caplog):
@@ -75,7 +75,7 @@ async def test_a_refusal_is_a_timeout_that_has_not_run(sim, front, caplog):
     assert "spread the calls" in lines[0].getMessage()
 
 
-@Promise('A call refused as "not run" is safe to repeat')
+@Promise("not-run-is-retryable")
 @once
 async def test_a_handler_does_not_pass_the_refusal_of_its_own_call_on(sim):
     scene = Scene()
@@ -97,7 +97,7 @@ async def test_a_handler_does_not_pass_the_refusal_of_its_own_call_on(sim):
     assert {(type(e), status_of(e)) for _, e in errors} == {(RemoteFault, 500)}
 
 
-@Promise('A call refused as "not run" is safe to repeat')
+@Promise("not-run-is-retryable")
 @once
 async def test_a_refused_idempotency_key_stays_free(sim):
     scene = Scene("durable")
@@ -114,7 +114,7 @@ async def test_a_refused_idempotency_key_stays_free(sim):
             assert scene.ran.count(number) == 1
 
 
-@Promise('A call refused as "not run" is safe to repeat')
+@Promise("not-run-is-retryable")
 @once
 async def test_a_refusal_after_a_try_in_doubt_is_unknown(sim):
     scene = Scene("durable")
@@ -136,8 +136,8 @@ async def test_a_refusal_after_a_try_in_doubt_is_unknown(sim):
     assert outcomes(early) == {"unknown"}
 
 
-@Promise("An overloaded actor or host keeps answering at its capacity")
-@Promise('A call refused as "not run" is safe to repeat')
+@Promise("answers-at-capacity")
+@Promise("not-run-is-retryable")
 @pytest.mark.parametrize("target", ["server", "pool"])
 @pytest.mark.parametrize("front", ["local", "member"])
 @pytest.mark.parametrize("mailbox", [5, 20])
@@ -150,7 +150,7 @@ async def test_a_mailbox_that_fills_keeps_its_goodput(sim, target, front, mailbo
     scene.check()
 
 
-@Promise("An overloaded actor or host keeps answering at its capacity")
+@Promise("answers-at-capacity")
 @once
 async def test_a_cheap_handler_is_not_judged_by_a_costly_one(sim):
     scene = Scene()
@@ -164,7 +164,7 @@ async def test_a_cheap_handler_is_not_judged_by_a_costly_one(sim):
     scene.check()
 
 
-@Promise("An overloaded actor or host keeps answering at its capacity")
+@Promise("answers-at-capacity")
 @pytest.mark.parametrize("target", ["server", "pool", "durable"])
 @once
 async def test_a_long_timeout_is_answered_beside_short_ones(sim, target):
@@ -203,7 +203,7 @@ async def test_streams_and_calls_without_a_timeout_are_never_refused(sim):
 # A caller's own timeout
 
 
-@Promise("An overloaded actor or host keeps answering at its capacity")
+@Promise("answers-at-capacity")
 @pytest.mark.parametrize(
     ("target", "front"),
     [("server", "member"), ("pool", "local"), ("durable", "member")],

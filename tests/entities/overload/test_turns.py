@@ -59,7 +59,7 @@ async def ping_all(web, cls, count):
             nursery.start_soon(web.entity(cls, f"idle {key}").call, cls.ping)
 
 
-@Promise("An overloaded actor or host keeps answering at its capacity")
+@Promise("answers-at-capacity")
 @pytest.mark.parametrize("hosts", ["a", "abc"])
 @once
 async def test_overload_breaks_no_chain_of_plain_calls(sim, hosts):
@@ -83,7 +83,7 @@ async def test_overload_breaks_no_chain_of_plain_calls(sim, hosts):
     assert not any(kind.crashed for kind in kinds)
 
 
-@Promise("A host with room begins work at once")
+@Promise("work-starts-at-once")
 @pytest.mark.parametrize("cls", [Worker, Ticker])
 @once
 async def test_a_cheap_burst_needs_few_turns_beside_hot_keys(sim, cls):
@@ -97,7 +97,7 @@ async def test_a_cheap_burst_needs_few_turns_beside_hot_keys(sim, cls):
     assert sim.now - began < 1
 
 
-@Promise("A host with room begins work at once")
+@Promise("work-starts-at-once")
 @pytest.mark.parametrize(
     ("work", "waits"), [("ask", 2), ("ask", 0), ("tell", 2), ("timer", 2), ("step", 2)]
 )

@@ -51,7 +51,7 @@ async def at_times(function, dues):
     await at_once(one, len(dues))
 
 
-@Promise("A host with room begins work at once")
+@Promise("work-starts-at-once")
 @pytest.mark.parametrize(
     "wasted", [admission.MAX_WASTED, inf], ids=["as it is", "by visits alone"]
 )
@@ -130,7 +130,7 @@ async def test_work_begins_in_order_and_in_time_without_any_visit(sim, monkeypat
     assert not any(outcomes[key] == "not run" for key in rests)
 
 
-@Promise("A flood of calls starves no other work of its host")
+@Promise("flood-starves-nothing")
 @once
 async def test_cheap_calls_pass_a_flood_that_computes_and_then_awaits(sim):
     """This needs the rule that a visit stays with a lane of calls while its batch is open."""
@@ -221,7 +221,7 @@ async def orders_beside_an_import(sim, dues, seconds):
         await trio.sleep(5)
 
 
-@Promise("A flood of calls starves no other work of its host")
+@Promise("flood-starves-nothing")
 def test_sagas_keep_up_beside_an_import():
     """This needs the rule that calls wait for an open batch of background work, `_unended`."""
     begun = in_time = 0

@@ -52,7 +52,7 @@ def sets(**times):
 cancels = sets()
 
 
-@Promise("a plain entity's at least once")
+@Promise("reminder-takes-effect")
 @pytest.mark.parametrize("failure", [raises, rejects, cannot_save, hangs])
 @pytest.mark.parametrize(
     ("first", "steps"),
@@ -96,7 +96,7 @@ async def test_a_hook_lists_what_it_has_set(sim):
     assert seen == [[None], [MONTH], []]
 
 
-@Promise("a plain entity's at least once")
+@Promise("reminder-takes-effect")
 @pytest.mark.parametrize(
     ("failure", "runs"), [(raises, 1), (rejects, 1), (cannot_save, 2)]
 )
@@ -125,7 +125,7 @@ async def test_a_handler_replaces_a_failed_reminder_and_what_follows_it(sim, tim
     assert len(world.store.execute("select 1 from ck_reminder")) == len(times)
 
 
-@Promise("a plain entity's at least once")
+@Promise("reminder-takes-effect")
 @pytest.mark.parametrize("is_offline", [False, True])
 @simulated(seeds=range(8))
 async def test_a_host_that_ends_or_goes_offline_releases_its_claims(
@@ -203,7 +203,7 @@ def shipped(monkeypatch):
     return Order.shipped
 
 
-@Promise("a plain entity's at least once")
+@Promise("reminder-takes-effect")
 @pytest.mark.parametrize(
     "times", [{"after": 1}, {"every": 1}, {"after": 1, "pause": 3}], ids=str
 )
@@ -224,7 +224,7 @@ async def test_the_other_side_of_a_partition_does_not_eat_a_reminder(
     await until(lambda: shipped, 5)
 
 
-@Promise("a plain entity's at least once")
+@Promise("reminder-takes-effect")
 @pytest.mark.trio_only("the hook uses the node of trio")
 @pytest.mark.parametrize("has_work", [False, True])
 async def test_an_entity_that_gets_stale_in_its_hook_has_not_handled_it(
@@ -301,7 +301,7 @@ def test_a_chain_of_hooks_misses_no_link_through_random_faults(sim_seed):
         sim.heal()
         world.store.heal()
         wanted = {first + n * step for n in range(20)}
-        with Promise("a plain entity's at least once"):
+        with Promise("reminder-takes-effect"):
             await until(
                 lambda: all(done[key] >= wanted for key in "uvwxyz"), 90 + OVERTIME
             )

@@ -26,7 +26,7 @@ def set_store_time(world, moment):
     world.store.set_clock(moment.timestamp() - world.sim.wall())
 
 
-@Promise("A periodic reminder arrives once for all its missed periods")
+@Promise("missed-reminders-coalesce")
 @pytest.mark.parametrize(
     ("every", "zone", "cron"),
     [
@@ -59,7 +59,7 @@ async def test_a_cron_reminder_follows_its_zone_and_counts_what_it_missed(
     ]
 
 
-@Promise("a plain entity's at least once")
+@Promise("reminder-takes-effect")
 async def test_cron_reminders_on_a_real_store(store_url):
     async def hook(alarm):
         if len(world.rung) == 1:
@@ -180,7 +180,7 @@ async def test_a_past_moment_in_init_is_warned_of_once(sim, caplog, times, warni
     assert len(logged(caplog, "reminder_fires_at_each_start")) == warnings
 
 
-@Promise("a plain entity's at least once")
+@Promise("reminder-takes-effect")
 @pytest.mark.parametrize("restarts", [False, True])
 @pytest.mark.parametrize(
     ("times", "hook"),
@@ -217,7 +217,7 @@ async def test_reminders_go_on_after_the_clock_was_ahead(
         assert world.rung[0].reminder.due.timestamp() % 10 == 0
 
 
-@Promise("a plain entity's at least once")
+@Promise("reminder-takes-effect")
 @pytest.mark.parametrize("fails", [False, True])
 @once
 async def test_a_hook_that_began_while_the_clock_was_ahead_leaves_no_silence(
@@ -238,7 +238,7 @@ async def test_a_hook_that_began_while_the_clock_was_ahead_leaves_no_silence(
     await until(lambda: len(world.rung) == 2, 25)
 
 
-@Promise("when due; a plain entity's at least once")
+@Promise("reminder-takes-effect")
 @once
 async def test_a_clock_that_is_behind_for_a_while_makes_no_reminder_early(sim):
     world = await World().start(sim)
@@ -254,7 +254,7 @@ async def test_a_clock_that_is_behind_for_a_while_makes_no_reminder_early(sim):
     assert world.rung == []
 
 
-@Promise("a plain entity's at least once")
+@Promise("reminder-takes-effect")
 async def test_reminders_from_a_time_that_has_not_come_on_a_real_store(
     store_url, monkeypatch
 ):

@@ -59,7 +59,7 @@ async def rings(node, name):
     return where
 
 
-@Promise("Neighbouring releases work together")
+@Promise("neighbouring-releases-cooperate")
 async def test_cron_reminders_stay_as_an_old_host_has_left_them(
     store_url, release, monkeypatch
 ):

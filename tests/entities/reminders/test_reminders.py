@@ -27,7 +27,7 @@ def statements(store):
     return seen
 
 
-@Promise("when due; a plain entity's at least once")
+@Promise("reminder-takes-effect")
 @once
 async def test_the_clock_of_the_store_starts_an_idle_entity_and_changes_are_saved(sim):
     sim.set_clock("a", 7200)
@@ -43,7 +43,7 @@ async def test_the_clock_of_the_store_starts_an_idle_entity_and_changes_are_save
     assert (await sim.nodes["a"].store.load("alarm", "k"))[1] == 1
 
 
-@Promise("A periodic reminder arrives once for all its missed periods")
+@Promise("missed-reminders-coalesce")
 @once
 async def test_times_that_pass_while_all_nodes_are_down_are_told(sim):
     world = await World().start(sim)
@@ -57,7 +57,7 @@ async def test_times_that_pass_while_all_nodes_are_down_are_told(sim):
     assert second.due - first.due == 5 * first.every
 
 
-@Promise("when due; a plain entity's at least once")
+@Promise("reminder-takes-effect")
 @once
 async def test_a_delivery_does_nothing_just_before_the_time(sim):
     world = await World().start(sim)
@@ -69,7 +69,7 @@ async def test_a_delivery_does_nothing_just_before_the_time(sim):
         assert len(world.rung) == times
 
 
-@Promise("a plain entity's at least once")
+@Promise("reminder-takes-effect")
 @pytest.mark.parametrize("end", ["crash", "silent", "stop"])
 def test_the_next_owner_repeats_a_hook_that_has_not_returned(sim_seed, end):
     async def main(sim):
@@ -89,7 +89,7 @@ def test_the_next_owner_repeats_a_hook_that_has_not_returned(sim_seed, end):
     simulate(main, seed=sim_seed)
 
 
-@Promise("a plain entity's at least once")
+@Promise("reminder-takes-effect")
 @once
 async def test_a_host_that_never_had_an_entity_gets_the_reminders_of_a_dead_one(sim):
     world = await World().start(sim)
@@ -129,7 +129,7 @@ def test_each_time_is_delivered_or_told_through_faults_of_the_store(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@Promise("a plain entity's at least once")
+@Promise("reminder-takes-effect")
 @once
 async def test_an_outage_after_the_hook_repeats_it(sim):
     async def hook(alarm):
@@ -145,8 +145,8 @@ async def test_an_outage_after_the_hook_repeats_it(sim):
     assert sim.nodes["a"].statistics().entities[0].crashed == 0
 
 
-@Promise("a plain entity's at least once")
-@Promise("Work that keeps failing pauses between its tries")
+@Promise("reminder-takes-effect")
+@Promise("failing-work-backs-off")
 @once
 async def test_a_failing_hook_is_repeated_with_growing_pauses(sim, caplog):
     async def hook(_):
@@ -163,7 +163,7 @@ async def test_a_failing_hook_is_repeated_with_growing_pauses(sim, caplog):
     assert "reminder_failed" in caplog.text
 
 
-@Promise("a plain entity's at least once")
+@Promise("reminder-takes-effect")
 @pytest.mark.trio_only("slow, and about the host")
 @once
 async def test_hooks_that_hang_do_not_hold_up_others(sim):
@@ -183,7 +183,7 @@ async def test_a_hook_that_outlasts_lease_and_call_runs_once(sim):
     assert len(world.rung) == 1
 
 
-@Promise("a plain entity's at least once")
+@Promise("reminder-takes-effect")
 @once
 async def test_a_hook_sets_its_reminder_anew_and_cancels_it(sim):
     async def hook(alarm):
@@ -208,7 +208,7 @@ async def test_a_reminder_in_the_mailbox_can_be_cancelled_or_moved(sim, times):
     assert len(world.rung) == len(times)
 
 
-@Promise("when due; a plain entity's at least once")
+@Promise("reminder-takes-effect")
 @pytest.mark.parametrize(
     "times",
     [
@@ -320,8 +320,8 @@ def test_pauses_and_the_count_of_failures_are_bounded():
     assert 150 <= pause <= 300
 
 
-@Promise("a plain entity's at least once")
-@Promise("A periodic reminder arrives once for all its missed periods")
+@Promise("reminder-takes-effect")
+@Promise("missed-reminders-coalesce")
 @also_pooled
 async def test_reminders_outlive_their_node_on_a_real_store(store_url):
     world, keys = World(), ["007", "NULL", '日本 "a"@b/{c},\'\\😀']

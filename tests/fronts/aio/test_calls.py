@@ -114,7 +114,7 @@ async def test_a_cancelled_call_raises_at_once_and_is_withdrawn():
             assert await node.call("store", "read") == {}
 
 
-@Promise("Within its timeout it returns the handler's value")
+@Promise("call-ends-in-time")
 @in_thread
 @on_asyncio
 async def test_a_call_times_out_while_a_handler_holds_the_nodes_thread(monkeypatch):
@@ -302,7 +302,7 @@ async def test_a_property_returns_a_copy_of_what_the_node_changes():
         assert "mine" not in node.gossip.ignored
 
 
-@Promise("Within its timeout it returns the handler's value")
+@Promise("call-ends-in-time")
 @in_thread
 @on_asyncio
 async def test_each_call_keeps_its_timeout_while_the_nodes_thread_is_held(monkeypatch):

@@ -139,7 +139,7 @@ async def test_a_restart_that_hangs_is_killed_and_the_next_has_longer(attended, 
     assert events(caplog) == ["worker_not_ready", "killing_workers"] * 2
 
 
-@Promise("A running task gets its grace before a shutdown or move cancels it")
+@Promise("task-gets-grace")
 @pytest.mark.parametrize("cls", [WorkerSupervisor, Reloader])
 @pytest.mark.parametrize("grace", [None, 0, 120])
 @virtual_with_io

@@ -18,7 +18,7 @@ def park(queue, asks):
     return queue.send(*(ask._replace(action="park") for ask in asks))
 
 
-@Promise("the steps of one key are served first in, first out")
+@Promise("limit-is-fair")
 @pytest.mark.parametrize("seed", range(12))
 def test_only_hosted_kinds_get_slots_in_their_order_and_none_idles(seed, monkeypatch):
     rng = Random(seed)

@@ -34,7 +34,7 @@ def work(queue, held):
     queue.send(queue.new("new"), node="b")
 
 
-@Promise("The keys of a limit take turns")
+@Promise("limit-is-fair")
 def test_a_new_key_waits_for_two_slots_at_most():
     with closing(in_memory()) as connection:
         queue = Queue(transaction_of(connection), Numbers(2))

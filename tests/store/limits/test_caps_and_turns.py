@@ -17,7 +17,7 @@ async def play(url, numbers, story):
         await node.store.database().transact(lambda t: story(Queue(t, numbers)))
 
 
-@Promise("A Limit caps tries and undos across all hosts of a store")
+@Promise("limit-caps-all-hosts")
 @pytest.mark.parametrize(
     ("cap", "other"),
     [("concurrency", []), ("per_key", [6]), ("per_host", [6])],
@@ -37,7 +37,7 @@ async def test_a_cap_lets_in_its_number_and_one_more_for_each_end(
     await play(store_url, Numbers(**{cap: 3}), story)
 
 
-@Promise("A Limit caps tries and undos across all hosts of a store")
+@Promise("limit-caps-all-hosts")
 async def test_a_rate_lets_in_its_number_in_each_span(store_url):
     def story(queue):
         served = [queue.send(queue.new(node), node=node) for node in "abcabca"]
@@ -49,7 +49,7 @@ async def test_a_rate_lets_in_its_number_in_each_span(store_url):
     await play(store_url, Numbers(rate=3, span=60 * SECOND), story)
 
 
-@Promise("unless a process freezes or a try outlasts its lease")
+@Promise("limit-caps-all-hosts")
 async def test_a_slot_is_taken_for_15_seconds_from_its_last_renewal(store_url):
     def story(queue):
         [held] = queue.send(queue.new())
@@ -62,9 +62,7 @@ async def test_a_slot_is_taken_for_15_seconds_from_its_last_renewal(store_url):
     await play(store_url, Numbers(1), story)
 
 
-@Promise(
-    "The keys of a limit take turns, and the steps of one key are served first in, first out"
-)
+@Promise("limit-is-fair")
 @pytest.mark.parametrize("per_key", [0, 1])
 async def test_keys_take_turns_and_each_keeps_its_order(store_url, per_key):
     """The order of arrival is neither that of the names nor that of the rows."""
@@ -83,7 +81,7 @@ async def test_keys_take_turns_and_each_keeps_its_order(store_url, per_key):
     await play(store_url, Numbers(1, per_key=per_key), story)
 
 
-@Promise("A Limit caps tries and undos across all hosts of a store")
+@Promise("limit-caps-all-hosts")
 @pytest.mark.parametrize("slots", [1, 2], ids=["new", "in use"])
 async def test_two_open_transactions_do_not_share_the_last_slot(postgres, store, slots):  # noqa: F811
     def ask_beside():

@@ -23,8 +23,7 @@ def use(queue, after=0):
     queue.send(done(held))
 
 
-@Promise("A Limit caps tries and undos across all hosts of a store")
-@Promise("unless a process freezes or a try outlasts its lease")
+@Promise("limit-caps-all-hosts")
 @pytest.mark.parametrize("action", ["ask", "renew"])
 def test_a_lease_lasts_15_seconds_from_its_renewal(action):
     with queue_of(Numbers(1)) as queue:
@@ -59,7 +58,7 @@ def test_a_lease_is_void_if_the_clock_has_gone_back_by_more_than_its_length():
         assert steps(queue.send(after=-INSTANT)) == [1]
 
 
-@Promise("A Limit caps tries and undos across all hosts of a store")
+@Promise("limit-caps-all-hosts")
 def test_a_renewal_beats_the_end_of_its_lease_in_one_transaction():
     with queue_of(Numbers(2)) as queue:
         first, _ = queue.send(queue.new(), queue.new())
@@ -67,7 +66,7 @@ def test_a_renewal_beats_the_end_of_its_lease_in_one_transaction():
         assert [wait.state for wait in queue.rows()] == ["held", "offered"]
 
 
-@Promise("A Limit caps tries and undos across all hosts of a store")
+@Promise("limit-caps-all-hosts")
 def test_a_rate_is_due_for_the_next_waiting_step_and_then_to_drop_its_row():
     with queue_of(Numbers(rate=3, span=10 * SECOND)) as queue:
         for _ in range(3):
@@ -96,7 +95,7 @@ def test_a_step_that_waits_for_another_cap_does_not_make_the_rate_due():
         assert due(queue) == {"api": 10.000001}
 
 
-@Promise("A Limit caps tries and undos across all hosts of a store")
+@Promise("limit-caps-all-hosts")
 def test_starts_within_a_hundredth_of_the_span_count_from_the_last():
     with queue_of(Numbers(rate=5, span=100 * SECOND - 1)) as queue:
         for pause in (0, 1 - INSTANT, INSTANT, 0.25, 0.25):
@@ -108,7 +107,7 @@ def test_starts_within_a_hundredth_of_the_span_count_from_the_last():
         assert steps(queue.send(after=INSTANT)) == [8, 9, 10]
 
 
-@Promise("A Limit caps tries and undos across all hosts of a store")
+@Promise("limit-caps-all-hosts")
 def test_a_start_on_a_clock_that_went_back_makes_no_other_start_older():
     with queue_of(Numbers(rate=3, span=10 * SECOND)) as queue:
         queue.steady_for = 0
@@ -120,7 +119,7 @@ def test_a_start_on_a_clock_that_went_back_makes_no_other_start_older():
         assert steps(queue.send(after=INSTANT)) == [5, 6]
 
 
-@Promise("A Limit caps tries and undos across all hosts of a store")
+@Promise("limit-caps-all-hosts")
 @pytest.mark.parametrize(
     ("span", "probation", "pause"), [(0.25, 0.25, 0.25), (5, 5, 0.5), (60, 20, 0.5)]
 )
@@ -136,7 +135,7 @@ def test_a_clock_that_has_jumped_forgets_starts_only_after_a_probation(
         assert steps(queue.send()) == [2]
 
 
-@Promise("A Limit caps tries and undos across all hosts of a store")
+@Promise("limit-caps-all-hosts")
 def test_a_try_counts_once_against_the_rate_and_only_if_it_has_started():
     with queue_of(Numbers(rate=2, span=10 * SECOND)) as queue:
         used, unused = queue.send(*(queue.new() for _ in range(4)))
@@ -145,7 +144,7 @@ def test_a_try_counts_once_against_the_rate_and_only_if_it_has_started():
         assert steps(queue.send(request("leave", unused))) == [3]
 
 
-@Promise("A Limit caps tries and undos across all hosts of a store")
+@Promise("limit-caps-all-hosts")
 def test_the_slot_of_an_erased_entity_counts_against_the_rate():
     with queue_of(Numbers(rate=1, span=10 * SECOND)) as queue:
         queue.send(queue.new(), queue.new())

@@ -32,7 +32,7 @@ def shown(schedule, start, count):
     return ", ".join(texts)
 
 
-@Promise("One node runs a due job")
+@Promise("job-runs-on-one-node")
 @pytest.mark.parametrize(
     ("line", "start", "expected"),
     [
@@ -100,7 +100,7 @@ def test_a_refusal_names_the_cause(text, cause):
         parse_schedule(text, None)
 
 
-@Promise("missed counts the skipped due times")
+@Promise("job-counts-missed")
 @pytest.mark.parametrize(
     ("zone", "jump"),
     [

@@ -22,8 +22,8 @@ from tests.store.nodes import ROUNDS, node_with, together
 from tests.waiting import until
 
 
-@Promise("A writer's lease overlaps no other")
-@Promise("Nodes that wait for a lock or semaphore are served in order")
+@Promise("lock-is-exclusive")
+@Promise("lock-waiters-in-order")
 @also_pooled
 async def test_readers_share_and_do_not_pass_a_waiting_writer(store_url):
     async with node_with(store_url) as a, node_with(store_url, "b") as b:
@@ -48,7 +48,7 @@ async def test_readers_share_and_do_not_pass_a_waiting_writer(store_url):
         assert readers[1].grant.token < writer.grant.token < late.grant.token
 
 
-@Promise("a semaphore keeps its size")
+@Promise("lock-is-exclusive")
 async def test_a_semaphore_has_one_size_while_it_is_in_use(store_url):
     async with node_with(store_url) as node:
         gpu = node.semaphore("x", size=2, timeout=0)
@@ -67,8 +67,8 @@ async def test_a_semaphore_has_one_size_while_it_is_in_use(store_url):
         await take(node.semaphore("x", size=3, timeout=0))
 
 
-@Promise("A writer's lease overlaps no other")
-@Promise("Each writer's token exceeds all earlier ones")
+@Promise("lock-is-exclusive")
+@Promise("fencing-token-grows")
 @also_pooled
 async def test_contending_writers_never_overlap(store_url):
     tokens = []
@@ -89,7 +89,7 @@ async def sql(node, statement):
     return await node.store.database().transact(lambda t: t.execute(statement))
 
 
-@Promise("A writer's lease overlaps no other")
+@Promise("lock-is-exclusive")
 @pytest.mark.parametrize("left", [900_000, 20_000, 0])
 async def test_a_claim_counts_until_its_last_moment(store_url, left):
     def take_over(transaction):
@@ -106,7 +106,7 @@ async def test_a_claim_counts_until_its_last_moment(store_url, left):
     assert is_over if is_granted else left
 
 
-@Promise("A writer's lease overlaps no other, and a semaphore keeps its size")
+@Promise("lock-is-exclusive")
 @pytest.mark.parametrize("size", [None, 2], ids=["lock", "semaphore"])
 async def test_a_place_is_taken_until_its_lease_ends_by_the_store(store_url, size):
     async with node_with(store_url) as node:
@@ -130,7 +130,7 @@ async def test_a_place_is_taken_until_its_lease_ends_by_the_store(store_url, siz
         assert (await waiting(node, lock)).grant is None
 
 
-@Promise("Nodes that wait for a lock or semaphore are served in order")
+@Promise("lock-waiters-in-order")
 async def test_nodes_enter_in_their_order(store_url):
     async with (
         node_with(store_url) as a,
@@ -145,7 +145,7 @@ async def test_nodes_enter_in_their_order(store_url):
             await line.pop(0).leave()
 
 
-@Promise("Each writer's token exceeds all earlier ones")
+@Promise("fencing-token-grows")
 async def test_tokens_grow_without_the_row_and_after_a_clock_that_was_ahead(store_url):
     async with node_with(store_url) as node:
         tokens = [await take(node.lock("x")) for _ in range(2)]
@@ -208,7 +208,7 @@ def test_the_fence_is_that_of_the_docs():
     assert FENCED.replace("ck_", "") in page
 
 
-@Promise("A writer's lease overlaps no other")
+@Promise("lock-is-exclusive")
 async def test_a_frozen_server_cancels_the_block(postgres, postgres_url):
     async with node_with(postgres_url) as node:
         holder = await holding(node, node.lock("x", ttl=1))
@@ -218,7 +218,7 @@ async def test_a_frozen_server_cancels_the_block(postgres, postgres_url):
         assert await take(node.lock("x")) > holder.grant.token
 
 
-@Promise("A writer's lease overlaps no other")
+@Promise("lock-is-exclusive")
 async def test_a_lock_outlives_a_crash_of_the_server(postgres, postgres_url):
     async with node_with(postgres_url) as node:
         holder = await holding(node, node.lock("x"))

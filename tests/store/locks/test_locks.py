@@ -50,7 +50,7 @@ async def test_bad_input_is_refused_at_once(sim):
                     node.lock(**{"name": "x", option: value})
 
 
-@Promise("A writer's lease overlaps no other")
+@Promise("lock-is-exclusive")
 @scenario
 async def test_a_wait_ends_while_the_holder_renews(sim):
     a, b = await start(sim)
@@ -70,7 +70,7 @@ async def test_a_wait_ends_while_the_holder_renews(sim):
     assert not locks_of(b)._claims
 
 
-@Promise("A writer's lease overlaps no other")
+@Promise("lock-is-exclusive")
 @scenario
 async def test_a_second_entry_leaves_the_first_alone(sim):
     a, b = await start(sim)
@@ -102,7 +102,7 @@ async def test_an_error_of_the_block_comes_out_as_it_is(sim):
     assert await is_free(b)
 
 
-@Promise("A writer's lease overlaps no other")
+@Promise("lock-is-exclusive")
 @pytest.mark.parametrize("silent", [False, True])
 @scenario
 async def test_the_block_is_cancelled_before_the_next_holder_enters(sim, silent):
@@ -124,7 +124,7 @@ async def test_the_block_is_cancelled_before_the_next_holder_enters(sim, silent)
         await take(a.lock("y", timeout=inf))
 
 
-@Promise("A writer's lease overlaps no other")
+@Promise("lock-is-exclusive")
 @scenario
 async def test_a_block_that_cannot_be_cancelled_is_told_at_its_end(sim):
     a, b = await start(sim)
@@ -142,7 +142,7 @@ async def test_a_block_that_cannot_be_cancelled_is_told_at_its_end(sim):
         await work()
 
 
-@Promise("Each writer's token exceeds all earlier ones")
+@Promise("fencing-token-grows")
 @scenario
 async def test_a_holder_whose_rows_are_gone_is_told(sim):
     [a] = await start(sim, "a")
@@ -154,7 +154,7 @@ async def test_a_holder_whose_rows_are_gone_is_told(sim):
     assert await take(a.semaphore("x", size=3)) > holder.grant.token
 
 
-@Promise("A writer's lease overlaps no other")
+@Promise("lock-is-exclusive")
 @scenario
 async def test_a_slow_or_full_store_grants_nothing(sim):
     [a] = await start(sim, "a")
@@ -183,9 +183,8 @@ KINDS = {
 }
 
 
-@Promise("A writer's lease overlaps no other")
-@Promise("a semaphore keeps its size")
-@Promise("Each writer's token exceeds all earlier ones")
+@Promise("lock-is-exclusive")
+@Promise("fencing-token-grows")
 @pytest.mark.parametrize("kind", KINDS)
 @scenario
 async def test_a_claim_outlives_all_nodes_until_its_ttl(sim, kind):
@@ -200,8 +199,7 @@ async def test_a_claim_outlives_all_nodes_until_its_ttl(sim, kind):
     assert 5 < sim.now - began < 5.05
 
 
-@Promise("A writer's lease overlaps no other")
-@Promise("a semaphore keeps its size")
+@Promise("lock-is-exclusive")
 @pytest.mark.parametrize("kind", ["writer", "slot"])
 @scenario
 async def test_the_ring_and_other_nodes_do_not_matter(sim, kind):
@@ -219,7 +217,7 @@ async def test_the_ring_and_other_nodes_do_not_matter(sim, kind):
     await waiter.leave()
 
 
-@Promise("Nodes that wait for a lock or semaphore are served in order")
+@Promise("lock-waiters-in-order")
 @pytest.mark.parametrize("kind", ["writer", "slot"])
 @scenario
 async def test_a_busy_node_does_not_starve_another(sim, kind):
@@ -236,7 +234,7 @@ async def test_a_busy_node_does_not_starve_another(sim, kind):
             await holder.leave()
 
 
-@Promise("A writer's lease overlaps no other")
+@Promise("lock-is-exclusive")
 @pytest.mark.parametrize("cleanup", [1, 8])
 @scenario
 async def test_a_node_that_ends_releases_only_after_the_block(sim, cleanup):
@@ -280,7 +278,7 @@ async def test_locks_work_during_a_shutdown(sim):
     assert tokens
 
 
-@Promise("A writer's lease overlaps no other")
+@Promise("lock-is-exclusive")
 @scenario
 async def test_a_lease_ends_before_its_row_even_if_answers_are_slow(sim):
     [a] = await start(sim, "a")
@@ -294,7 +292,7 @@ async def test_a_lease_ends_before_its_row_even_if_answers_are_slow(sim):
             await trio.sleep(0.1)
 
 
-@Promise("A writer's lease overlaps no other, and a semaphore keeps its size")
+@Promise("lock-is-exclusive")
 @pytest.mark.parametrize("size", [None, 2], ids=["lock", "semaphore"])
 @scenario
 async def test_a_dead_holder_keeps_its_place_for_30_seconds(sim, size):
@@ -314,7 +312,7 @@ async def test_a_dead_holder_keeps_its_place_for_30_seconds(sim, size):
     assert (bool(first.grant), second.grant) == (True, None)
 
 
-@Promise("Nodes that wait for a lock or semaphore are served in order")
+@Promise("lock-waiters-in-order")
 @scenario
 async def test_nodes_enter_in_the_order_in_which_they_have_asked(sim):
     first, *others = await start(sim, "agcfbed")

@@ -13,13 +13,13 @@ from tests.promises import STRICT, Promise, overtime
 
 HOSTS = "abc"
 
-ALONE = Promise("A writer's lease overlaps no other")
-SIZE = Promise("a semaphore keeps its size")
-SERVED = Promise("Nodes that wait for a lock or semaphore are served in order")
-TOKEN = Promise("Each writer's token exceeds all earlier ones")
-ONE_NODE = Promise("One node runs a due job")
-ATTEMPTS = Promise("up to attempts times")
-MISSED = Promise("missed counts the skipped due times")
+ALONE = Promise("lock-is-exclusive")
+SIZE = Promise("lock-is-exclusive")
+SERVED = Promise("lock-waiters-in-order")
+TOKEN = Promise("fencing-token-grows")
+ONE_NODE = Promise("job-runs-on-one-node")
+ATTEMPTS = Promise("job-runs-on-one-node")
+MISSED = Promise("job-counts-missed")
 
 
 async def with_faults(sim, seed, begin):

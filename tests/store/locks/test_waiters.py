@@ -40,8 +40,8 @@ async def test_a_dead_waiter_costs_seconds_and_is_never_the_holder(sim, kind, fa
         sim.resume("b")
 
 
-@Promise("Nodes that wait for a lock or semaphore are served in order")
-@Promise("A writer's lease overlaps no other")
+@Promise("lock-waiters-in-order")
+@Promise("lock-is-exclusive")
 @scenario
 async def test_a_waiter_keeps_its_place_and_then_gets_its_whole_ttl(sim):
     a, b = await start(sim)
@@ -56,7 +56,7 @@ async def test_a_waiter_keeps_its_place_and_then_gets_its_whole_ttl(sim):
     assert held.remaining > 599 > waiter.grant.remaining > 539
 
 
-@Promise("a semaphore keeps its size")
+@Promise("lock-is-exclusive")
 @pytest.mark.parametrize(("before", "after"), [(2, 3), (3, 2)])
 async def test_a_semaphore_in_use_changes_its_size(store_url, before, after):
     async with node_with(store_url) as node:

@@ -64,7 +64,7 @@ async def time_of(work):
     return pytest.approx(trio.current_time() - began, abs=0.3)
 
 
-@Promise("ends them before itself")
+@Promise("supervisor-order")
 @pytest.mark.parametrize(
     ("cls", "seconds", "ended"),
     [
@@ -94,7 +94,7 @@ async def test_a_handler_that_hangs_leaves_time_for_terminate(stopped):
     assert log == ["+c0", "-c0"]
 
 
-@Promise("A supervisor starts its children in order")
+@Promise("supervisor-order")
 @pytest.mark.parametrize(
     ("cls", "seconds"), [(Pool, 20), (Limited, 10), (Together, 10), (Both, 5)]
 )
@@ -110,7 +110,7 @@ async def test_a_restart_ends_them_likewise_and_begins_them_in_order(cls, second
         assert log[3:] == ["-c1", "+c0", "+c1", "+c2"]
 
 
-@Promise("Work that fits into a shutdown's time is not lost")
+@Promise("shutdown-loses-no-work")
 @virtual
 async def test_children_that_stop_together_all_finish_at_a_shutdown():
     log = []

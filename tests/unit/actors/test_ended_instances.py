@@ -70,7 +70,7 @@ async def test_callbacks_run_once_before_the_successor_is_created():
     assert lives == [old, "ended", lives[2], "late"]
 
 
-@Promise("A monitor fires once")
+@Promise("monitor-fires-once")
 @virtual
 async def test_a_monitor_from_the_pause_before_a_restart_fires_at_a_stop():
     async with alone() as node:

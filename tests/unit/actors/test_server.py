@@ -33,7 +33,7 @@ async def test_one_handler_runs_at_a_time_in_order_of_arrival():
     assert log == [f"{n} {what}" for n in "abc" for what in ("begins", "ends")]
 
 
-@Promise("runs at most once, in its sender's order")
+@Promise("call-at-most-once")
 @virtual
 async def test_a_hundred_calls_of_one_sender_are_handled_in_order():
     async with pair(actors={"slow": Slow}) as (a, _):
@@ -46,7 +46,7 @@ async def test_a_hundred_calls_of_one_sender_are_handled_in_order():
     assert log == [f"{n} {what}" for n in range(100) for what in ("begins", "ends")]
 
 
-@Promise("runs at most once, in its sender's order")
+@Promise("call-at-most-once")
 @virtual
 async def test_casts_and_calls_of_one_sender_are_handled_in_order():
     async with pair(actors={"slow": Slow}) as (a, _):

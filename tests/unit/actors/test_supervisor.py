@@ -66,7 +66,7 @@ class RestForOne(Family):
     strategy = "rest_for_one"
 
 
-@Promise("A supervisor starts its children in order, and ends them before itself")
+@Promise("supervisor-order")
 @virtual
 async def test_children_end_before_their_supervisor_the_latest_first():
     log = []
@@ -80,7 +80,7 @@ async def test_children_end_before_their_supervisor_the_latest_first():
             await node.call("a", "ping")
 
 
-@Promise("ends them before itself")
+@Promise("supervisor-order")
 @virtual
 async def test_a_node_ends_its_roots_with_their_children():
     log = []
@@ -92,7 +92,7 @@ async def test_a_node_ends_its_roots_with_their_children():
     assert log == ["-y", "-b", "-a", "-top shutdown", "-x"]
 
 
-@Promise("A supervisor starts its children in order")
+@Promise("supervisor-order")
 @virtual
 @pytest.mark.parametrize(
     ("family", "expected"),
@@ -116,7 +116,7 @@ async def test_the_strategy_says_which_children_begin_again(family, expected):
             assert await node.call(name, "ping") == "pong"
 
 
-@Promise("A supervisor starts its children in order, and ends them before itself")
+@Promise("supervisor-order")
 @virtual
 async def test_a_child_that_is_given_up_makes_its_supervisor_begin_anew():
     log = []
@@ -131,7 +131,7 @@ async def test_a_child_that_is_given_up_makes_its_supervisor_begin_anew():
     assert heard == []  # since it was started again
 
 
-@Promise("If its intensity has pauses between restarts, it is never given up")
+@Promise("supervisor-keeps-restarting")
 @virtual
 async def test_a_supervisor_with_pauses_outlasts_a_child_that_fails_for_minutes():
     log, back = [], 0
@@ -156,7 +156,7 @@ async def test_a_supervisor_with_pauses_outlasts_a_child_that_fails_for_minutes(
     assert heard == []
 
 
-@Promise("A supervisor starts its children in order, and ends them before itself")
+@Promise("supervisor-order")
 @virtual
 async def test_a_crash_of_the_supervisor_ends_its_children_and_begins_them_anew():
     log = []
@@ -168,7 +168,7 @@ async def test_a_crash_of_the_supervisor_ends_its_children_and_begins_them_anew(
         assert log == ["-b", "-a", "-top KeyError", "+a", "+b", "+top"]
 
 
-@Promise("ends them before itself")
+@Promise("supervisor-order")
 @virtual
 async def test_a_failing_init_ends_the_children_that_it_has_started():
     log = []
@@ -225,7 +225,7 @@ async def test_a_child_that_hangs_is_cut_when_others_restart():
         assert 7.9 < trio.current_time() - began < 10.1
 
 
-@Promise("A supervisor starts its children in order")
+@Promise("supervisor-order")
 @virtual
 async def test_children_started_by_a_handler_are_the_youngest():
     log = []

@@ -75,7 +75,7 @@ def test_raising_the_floor_drops_tombstones_up_to_it():
 # Parts for a reader.
 
 
-@Promise("They see each node's changes in order")
+@Promise("node-changes-in-order")
 def test_reader_gets_the_changes_after_its_version():
     replica = owner("x=1", "y=2", "z=3")
     assert part(replica, Summary(1, 1, 0)) == Part(
@@ -99,7 +99,7 @@ def test_reader_with_an_earlier_incarnation_gets_everything():
     assert (sent.since, len(sent.changes)) == (0, 2)
 
 
-@Promise("who is alive, published keys")
+@Promise("nodes-agree")
 def test_reader_below_the_floor_gets_everything():
     replica = owner("x=1", "y=2", "-x", "z=3")
     replica.raise_floor(3)
@@ -114,7 +114,7 @@ def test_reader_at_the_floor_gets_only_the_floor():
     assert part(replica, Summary(1, 2, 0)) == Part("a", 1, 2, 2, 2, [])
 
 
-@Promise("They see each node's changes in order")
+@Promise("node-changes-in-order")
 def test_changes_that_do_not_fit_are_sent_next_time():
     replica = owner("x=1", "y=2", "z=3")
     first = part(replica, room=2)
@@ -130,7 +130,7 @@ def test_one_change_is_sent_however_large():
 # Applying parts.
 
 
-@Promise("who is alive, published keys")
+@Promise("nodes-agree")
 def test_copy_equals_its_owner():
     replica = owner("x=1", "y=2", "-x")
     copy = copy_of(replica)
@@ -138,7 +138,7 @@ def test_copy_equals_its_owner():
     assert list(copy) == list(replica)
 
 
-@Promise("They see each node's changes in order")
+@Promise("node-changes-in-order")
 def test_repeated_part_changes_nothing():
     replica = owner("x=1", "y=2")
     copy = copy_of(replica)
@@ -147,7 +147,7 @@ def test_repeated_part_changes_nothing():
     assert keys(copy) == {"x": b"1", "y": b"2"}
 
 
-@Promise("They see each node's changes in order")
+@Promise("node-changes-in-order")
 def test_part_after_a_gap_is_ignored():
     replica = owner("x=1", "y=2", "z=3")
     copy = KeyReplica(1)
@@ -157,7 +157,7 @@ def test_part_after_a_gap_is_ignored():
     assert copy.version == 1
 
 
-@Promise("who is alive, published keys")
+@Promise("nodes-agree")
 def test_new_incarnation_replaces_the_old_one():
     copy = copy_of(owner("x=1", "y=2", "z=3"))
     changes = copy.take(part(owner("x=1", "w=4", "u=5", incarnation=2)))
@@ -170,7 +170,7 @@ def test_new_incarnation_replaces_the_old_one():
     }
 
 
-@Promise("They see each node's changes in order")
+@Promise("node-changes-in-order")
 def test_part_of_an_old_incarnation_is_ignored():
     copy = copy_of(owner("x=2", incarnation=2))
     assert copy.take(part(owner("x=1", "y=1", "z=1"))) == []
@@ -184,7 +184,7 @@ def test_new_incarnation_must_start_with_its_first_part():
     assert copy.summary.extent == (1, 1, 0)
 
 
-@Promise("who is alive, published keys")
+@Promise("nodes-agree")
 def test_copy_below_the_floor_drops_keys_deleted_meanwhile():
     replica = owner("x=1", "y=2")
     copy = copy_of(replica)
@@ -195,7 +195,7 @@ def test_copy_below_the_floor_drops_keys_deleted_meanwhile():
     assert keys(copy) == {"y": b"2"}
 
 
-@Promise("who is alive, published keys")
+@Promise("nodes-agree")
 def test_copy_that_receives_everything_again_ignores_senders_below_the_floor():
     replica = owner("x=1", "y=2", "z=3")
     stale = copy_of(replica)

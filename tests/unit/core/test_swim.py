@@ -49,7 +49,7 @@ def test_new_view_has_this_node_alive_and_members_unheard():
     assert list(known.names()) == [ME, OTHER]
 
 
-@Promise("agree on the ring, who is alive")
+@Promise("nodes-agree")
 @pytest.mark.parametrize(
     ("weak", "strong"),
     [
@@ -96,7 +96,7 @@ def test_removed_member_is_reported_as_left_and_forgotten():
     assert known.hashes.hash != before
 
 
-@Promise("agree on the ring, who is alive")
+@Promise("nodes-agree")
 @pytest.mark.parametrize("state", [SUSPECT, DEAD, LEFT])
 def test_node_refutes_claims_about_itself(state):
     known = liveness(OTHER)
@@ -157,7 +157,7 @@ def test_time_to_refute_grows_with_the_logarithm_of_the_cluster():
     assert large.time_of(claim) == pytest.approx(3 * LONGEST)
 
 
-@Promise("agree on the ring, who is alive")
+@Promise("nodes-agree")
 def test_refutation_makes_a_suspect_alive():
     known = alive(liveness(OTHER))
     known.accuse(OTHER, 10.0)

@@ -53,7 +53,7 @@ async def test_a_link_is_down_when_it_had_no_session_for_two_seconds():
         a.network.heal()
 
 
-@Promise("an error that says whether it may have run")
+@Promise("call-ends-in-time")
 @virtual
 async def test_a_pending_call_fails_when_its_node_is_down():
     async with pair(actors={"sink": Sink}) as (a, _):
@@ -73,7 +73,7 @@ async def test_a_pending_call_fails_when_its_node_is_down():
         a.network.heal()
 
 
-@Promise("an error that says whether it may have run")
+@Promise("call-ends-in-time")
 @virtual
 async def test_an_unsent_call_fails_as_not_sent():
     async with pair(actors={"sink": Sink}) as (a, _):
@@ -88,7 +88,7 @@ async def test_an_unsent_call_fails_as_not_sent():
         assert await a.call("sink@b", "read") == []
 
 
-@Promise("A call to a plain actor or entity runs at most once")
+@Promise("call-at-most-once")
 @virtual
 async def test_a_call_survives_short_outages():
     async with pair(actors={"sink": Sink}) as (a, _):
@@ -241,9 +241,7 @@ async def test_a_kept_link_reconnects_after_a_failed_connect():
         await until(lambda: a.kernel.is_connected("b"))
 
 
-@Promise(
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
-)
+@Promise("cast-is-handled")
 @virtual
 async def test_casts_sent_during_outages_arrive_once_and_in_order():
     async with pair(actors={"sink": Sink}) as (a, _):

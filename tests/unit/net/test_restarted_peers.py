@@ -22,8 +22,8 @@ from tests.unit.servers import Sink
 from tests.waiting import until
 
 
-@Promise("A call to a plain actor or entity runs at most once")
-@Promise("an error that says whether it may have run")
+@Promise("call-at-most-once")
+@Promise("call-ends-in-time")
 @virtual
 async def test_after_a_restart_sent_calls_fail_and_unsent_ones_are_sent():
     network = MemoryNetwork(Random(0))
@@ -51,11 +51,9 @@ async def test_after_a_restart_sent_calls_fail_and_unsent_ones_are_sent():
     assert sorted(outcomes) == [("sent", "unknown"), ("unsent", 0)]
 
 
-@Promise(
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
-)
-@Promise("Only a killed process loses casts without a trace")
-@Promise("Senders get Undelivered for the casts that a dead peer never acknowledged")
+@Promise("cast-is-handled")
+@Promise("lost-cast-leaves-trace")
+@Promise("undelivered-event")
 @virtual
 async def test_after_a_restart_sent_casts_are_reported_and_unsent_ones_are_sent():
     network = MemoryNetwork(Random(0))
@@ -80,7 +78,7 @@ async def test_after_a_restart_sent_casts_are_reported_and_unsent_ones_are_sent(
         assert a.statistics().undelivered == {"b": 7}
 
 
-@Promise("Within its timeout it returns the handler's value, or an error")
+@Promise("call-ends-in-time")
 @virtual
 async def test_answers_for_a_crashed_node_do_not_reach_its_successor():
     network = MemoryNetwork(Random(0))

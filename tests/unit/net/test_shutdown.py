@@ -20,7 +20,7 @@ from tests.unit.servers import Sink
 from tests.waiting import until
 
 
-@Promise("Work that fits into a shutdown's time is not lost")
+@Promise("shutdown-loses-no-work")
 @virtual
 async def test_a_node_sends_its_casts_and_says_bye_before_it_ends():
     network = MemoryNetwork(Random(0))
@@ -35,7 +35,7 @@ async def test_a_node_sends_its_casts_and_says_bye_before_it_ends():
         assert await b.call("sink", "read") == list(range(500))
 
 
-@Promise("Work that fits into a shutdown's time is not lost")
+@Promise("shutdown-loses-no-work")
 @virtual
 async def test_a_shutdown_finishes_accepted_calls():
     network = MemoryNetwork(Random(0))

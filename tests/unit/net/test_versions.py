@@ -68,7 +68,7 @@ BOTH_WAYS = pytest.mark.parametrize(
 )
 
 
-@Promise("Neighbouring releases work together")
+@Promise("neighbouring-releases-cooperate")
 @BOTH_WAYS
 @virtual
 async def test_calls_and_casts_go_both_ways(first, second):
@@ -174,7 +174,7 @@ async def test_every_kind_of_record_may_have_additional_fields(
     assert set(m.FIELDS) <= LaterSession.sent
 
 
-@Promise("Neighbouring releases work together")
+@Promise("neighbouring-releases-cooperate")
 @BOTH_WAYS
 @virtual
 async def test_different_releases_form_one_ring(first, second):

@@ -87,7 +87,7 @@ async def outcome(ref, handler, *args, into):
         into.append(type(error))
 
 
-@Promise("Work that fits into a shutdown's time is not lost")
+@Promise("shutdown-loses-no-work")
 @virtual
 async def test_a_stop_waits_for_concurrent_handlers_before_terminate():
     async with alone() as node, trio.open_nursery() as nursery:
@@ -102,7 +102,7 @@ async def test_a_stop_waits_for_concurrent_handlers_before_terminate():
         assert log == ["worked", "worked", "terminate shutdown"]
 
 
-@Promise("Work that fits into a shutdown's time is not lost")
+@Promise("shutdown-loses-no-work")
 @virtual
 async def test_a_stop_waits_for_promised_answers():
     async with pair(actors={"x": Busy}) as (a, b), trio.open_nursery() as nursery:
@@ -119,7 +119,7 @@ async def test_a_stop_waits_for_promised_answers():
         assert statistics_of(b, "x") is None
 
 
-@Promise("Work that fits into a shutdown's time is not lost")
+@Promise("shutdown-loses-no-work")
 @pytest.mark.parametrize("how", ["cast", "timer"])
 @virtual
 async def test_casts_and_timers_are_handled_while_the_actor_stops(how):
@@ -279,7 +279,7 @@ async def test_a_waiting_tool_does_not_delay_a_stop():
         assert trio.current_time() < 1.1
 
 
-@Promise("Work that fits into a shutdown's time is not lost")
+@Promise("shutdown-loses-no-work")
 @virtual
 async def test_leaving_the_block_lets_concurrent_handlers_finish():
     network, log, answers = MemoryNetwork(Random(0)), [], []
@@ -294,7 +294,7 @@ async def test_leaving_the_block_lets_concurrent_handlers_finish():
         assert answers == ["done"]
 
 
-@Promise("A handler or init that was already hanging")
+@Promise("terminate-despite-hang")
 @virtual
 async def test_an_actor_that_hangs_does_not_prevent_others_from_stopping():
     logs = {name: [] for name in ("one", "stuck", "two", "hung", "three")}
@@ -316,7 +316,7 @@ async def test_an_actor_that_hangs_does_not_prevent_others_from_stopping():
     }
 
 
-@Promise("Work that fits into a shutdown's time is not lost")
+@Promise("shutdown-loses-no-work")
 @virtual
 async def test_an_actor_can_call_those_started_before_it_until_it_stops():
     class Front(Busy):

@@ -30,7 +30,7 @@ def lines(caplog):
     return [r.getMessage() for r in caplog.records if r.name == "clusterkit.actors"]
 
 
-@Promise("Only a killed process loses casts without a trace")
+@Promise("lost-cast-leaves-trace")
 @virtual
 async def test_many_messages_of_a_kind_make_one_event_with_their_number():
     async with trio.open_nursery() as nursery:
@@ -50,7 +50,7 @@ async def test_many_messages_of_a_kind_make_one_event_with_their_number():
     assert bench.started == 1
 
 
-@Promise("Only a killed process loses casts without a trace")
+@Promise("lost-cast-leaves-trace")
 @virtual
 async def test_each_message_is_published_once():
     async with trio.open_nursery() as nursery:

@@ -57,7 +57,7 @@ async def test_a_local_cast_to_an_unknown_actor_raises_and_is_logged(caplog):
         ]
 
 
-@Promise("Only a killed process loses casts without a trace")
+@Promise("lost-cast-leaves-trace")
 @virtual
 async def test_a_remote_cast_to_an_unknown_actor_is_logged_at_the_receiver(caplog):
     async with pair() as (a, b):

@@ -86,7 +86,7 @@ async def test_others_cannot_start_actors_while_the_node_ends():
         assert raised.value.outcome == "not sent"
 
 
-@Promise("Work that fits into a shutdown's time is not lost")
+@Promise("shutdown-loses-no-work")
 @virtual
 async def test_a_handler_can_finish_with_a_new_actor_while_the_node_ends():
     class Works(Child):

@@ -279,7 +279,7 @@ async def settled(a, b):
     await trio.sleep(3)  # the last counts are published within a second
 
 
-@Promise("Only a killed process loses casts without a trace")
+@Promise("lost-cast-leaves-trace")
 @pytest.mark.parametrize("row", FLOODS)
 @virtual
 async def test_every_message_is_handled_or_counted_and_published_once(row):
@@ -363,7 +363,7 @@ async def test_refused_calls_of_a_peer_that_reads_slowly_are_counted():
         assert Minting.handled + sum(seen.values()) == 300
 
 
-@Promise("Only a killed process loses casts without a trace")
+@Promise("lost-cast-leaves-trace")
 @virtual
 async def test_the_last_counts_are_published_before_the_node_ends():
     async with alone(actors={"x": fresh(Drain)}) as node:

@@ -67,7 +67,7 @@ async def downs(watcher):
     return await watcher.call(Watcher.read)
 
 
-@Promise("A monitor fires once")
+@Promise("monitor-fires-once")
 @pytest.mark.parametrize("remote", [False, True], ids=["local", "remote"])
 @pytest.mark.parametrize(
     ("end", "reason"),
@@ -87,7 +87,7 @@ async def test_a_down_has_the_reason_why_the_actor_stopped(remote, end, reason):
         assert await downs(watcher) == [("x@b", reason)]
 
 
-@Promise("A monitor fires once")
+@Promise("monitor-fires-once")
 @virtual
 async def test_a_down_has_the_number_that_monitor_returned():
     async with alone() as node:
@@ -100,7 +100,7 @@ async def test_a_down_has_the_number_that_monitor_returned():
         assert sorted(await watcher.call(Watcher.numbers)) == sorted(numbers)
 
 
-@Promise("A monitor fires once")
+@Promise("monitor-fires-once")
 @virtual
 async def test_a_reference_can_be_monitored():
     async with alone() as node:
@@ -111,7 +111,7 @@ async def test_a_reference_can_be_monitored():
         assert await downs(watcher) == [("x@a", "shutdown")]
 
 
-@Promise("A monitor fires once")
+@Promise("monitor-fires-once")
 @virtual
 async def test_a_monitor_fires_once_for_an_actor_that_restarts():
     async with pair(actors={"x": Lasting}) as (a, b):
@@ -123,7 +123,7 @@ async def test_a_monitor_fires_once_for_an_actor_that_restarts():
         assert await downs(watcher) == [("x@b", "KeyError")]
 
 
-@Promise("A monitor fires once")
+@Promise("monitor-fires-once")
 @pytest.mark.parametrize("target", ["x@a", "x@b"])
 @virtual
 async def test_a_monitor_that_has_fired_ignores_a_stop_and_the_loss_of_its_node(target):
@@ -141,7 +141,7 @@ async def test_a_monitor_that_has_fired_ignores_a_stop_and_the_loss_of_its_node(
         assert await downs(watcher) == [(target, "normal")]
 
 
-@Promise("A monitor fires once")
+@Promise("monitor-fires-once")
 @pytest.mark.parametrize("target", ["nobody", "nobody@a", "nobody@b"])
 @virtual
 async def test_a_monitor_of_an_unknown_actor_fires_at_once(target):
@@ -151,7 +151,7 @@ async def test_a_monitor_of_an_unknown_actor_fires_at_once(target):
         assert await downs(watcher) == [(target, "noproc")]
 
 
-@Promise("A monitor fires once")
+@Promise("monitor-fires-once")
 @virtual
 async def test_a_monitor_of_an_actor_on_an_unknown_node_fires_at_once():
     async with alone() as node:
@@ -187,7 +187,7 @@ async def test_a_monitor_that_was_removed_does_not_fire():
         assert not b._runtime.monitors._theirs
 
 
-@Promise("A monitor fires once")
+@Promise("monitor-fires-once")
 @virtual
 async def test_a_monitor_fires_when_the_node_of_the_actor_does_not_answer():
     async with pair(actors={"x": Target}) as (a, _b):
@@ -215,7 +215,7 @@ async def test_a_down_from_another_node_is_ignored():
         assert await downs(watcher) == [("x@b", "shutdown")]
 
 
-@Promise("A monitor fires once")
+@Promise("monitor-fires-once")
 @virtual
 async def test_a_short_loss_of_connection_fires_no_monitor():
     async with pair(actors={"x": Target}) as (a, b):
@@ -252,7 +252,7 @@ async def test_a_down_comes_after_everything_the_actor_sent_before():
         assert heard[100].reason == "normal"
 
 
-@Promise("A monitor fires once")
+@Promise("monitor-fires-once")
 @virtual
 async def test_a_monitor_of_a_node_that_is_down_fires_at_once():
     async with pair(actors={"x": Target}) as (a, _):
@@ -267,7 +267,7 @@ async def test_a_monitor_of_a_node_that_is_down_fires_at_once():
         a.network.heal()
 
 
-@Promise("A monitor fires once")
+@Promise("monitor-fires-once")
 @virtual
 async def test_a_monitor_of_a_node_that_was_given_up_fires_at_once():
     async with pair(actors={"x": Target}) as (a, _):
@@ -277,7 +277,7 @@ async def test_a_monitor_of_a_node_that_was_given_up_fires_at_once():
         assert await downs(watcher) == [("x@b", "noconnection")]
 
 
-@Promise("A monitor fires once")
+@Promise("monitor-fires-once")
 @virtual
 async def test_a_monitor_dials_a_node_that_was_down_when_last_tried():
     async with pair(actors={"x": Target}, connected=False) as (a, b):
@@ -293,7 +293,7 @@ async def test_a_monitor_dials_a_node_that_was_down_when_last_tried():
         assert await downs(watcher) == [("x@b", "shutdown")]
 
 
-@Promise("A monitor fires once")
+@Promise("monitor-fires-once")
 @virtual
 async def test_the_monitors_of_a_dropped_peer_are_removed():
     async with pair(actors={"x": Target}) as (a, b):
@@ -365,7 +365,7 @@ async def test_monitors_are_removed_when_their_actor_stops():
         ]
 
 
-@Promise("A monitor fires once")
+@Promise("monitor-fires-once")
 @virtual
 async def test_a_restarted_actor_only_gets_downs_of_its_new_monitors():
     async with pair(actors={"x": Target}) as (a, b):
@@ -381,7 +381,7 @@ async def test_a_restarted_actor_only_gets_downs_of_its_new_monitors():
         assert [known for _, known in downs] == [True]
 
 
-@Promise("A monitor fires once")
+@Promise("monitor-fires-once")
 @virtual
 async def test_an_actor_cannot_remove_the_monitor_of_another():
     async with alone() as node:
@@ -394,7 +394,7 @@ async def test_an_actor_cannot_remove_the_monitor_of_another():
         assert await downs(one) == [("x", "shutdown")]
 
 
-@Promise("A monitor fires once")
+@Promise("monitor-fires-once")
 @virtual
 async def test_a_target_may_have_an_address():
     async with pair(actors={"x": Target}, connected=False) as (a, b):
@@ -426,7 +426,7 @@ async def watching_node(node, name):
     return heard, number
 
 
-@Promise("A monitor fires once")
+@Promise("monitor-fires-once")
 @virtual
 async def test_a_monitor_of_a_node_fires_when_it_does_not_answer():
     async with pair() as (a, _b):
@@ -453,7 +453,7 @@ async def test_a_short_loss_of_connection_fires_no_monitor_of_a_node():
         assert heard == []
 
 
-@Promise("A monitor fires once")
+@Promise("monitor-fires-once")
 @pytest.mark.parametrize("is_connected", [True, False])
 @virtual
 async def test_a_node_that_returns_as_a_new_process_was_restarted(is_connected):
@@ -474,7 +474,7 @@ async def test_a_node_that_returns_as_a_new_process_was_restarted(is_connected):
             assert heard[0][0] == Down(number, "@b", "restarted")
 
 
-@Promise("A monitor fires once")
+@Promise("monitor-fires-once")
 @virtual
 async def test_a_monitor_connects_to_its_node():
     async with pair(connected=False) as (a, _b):
@@ -487,7 +487,7 @@ async def test_a_monitor_connects_to_its_node():
         a.network.heal()
 
 
-@Promise("A monitor fires once")
+@Promise("monitor-fires-once")
 @pytest.mark.parametrize("name", ["nowhere", "b"])
 @virtual
 async def test_a_monitor_of_an_unreachable_node_fires_at_once(name):
@@ -538,7 +538,7 @@ async def test_a_monitor_of_a_node_can_be_removed():
         assert await downs(watcher) == []
 
 
-@Promise("A monitor fires once")
+@Promise("monitor-fires-once")
 @virtual
 async def test_the_down_of_a_restarted_node_comes_between_old_and_new_messages():
     class Hearing(Shared):

@@ -66,7 +66,7 @@ def test_acks_are_cumulative():
     assert (outgoing.acked, remembered(outgoing)) == (5, [])
 
 
-@Promise("Senders get Undelivered for the casts that a dead peer never acknowledged")
+@Promise("undelivered-event")
 def test_a_partly_acknowledged_frame_counts_its_remaining_bytes():
     outgoing = sent([entry(1, size=5), entry(2, size=70), entry(3, size=900)])
     outgoing.ack(1)
@@ -321,7 +321,7 @@ def let_happen(pair, event):
         pair.restart(name) if what == "restarted" else pair.lose(name)
 
 
-@Promise("Senders get Undelivered for the casts that a dead peer never acknowledged")
+@Promise("undelivered-event")
 @EITHER
 @pytest.mark.parametrize(("event", "progress", "got", "told"), CELLS)
 def test_a_cast_arrives_or_its_loss_is_reported(event, progress, got, told, dialer):
@@ -513,7 +513,7 @@ def test_a_new_incarnation_of_the_listener_cannot_resume(field):
     assert everything(pair["a"]) == before
 
 
-@Promise("Senders get Undelivered for the casts that a dead peer never acknowledged")
+@Promise("undelivered-event")
 def test_giving_up_returns_all_records_and_forgets_both_conversations():
     pair = in_the_middle()
     failed = pair["a"].lose()

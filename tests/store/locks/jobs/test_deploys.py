@@ -32,7 +32,7 @@ async def ran_once(sim, every="22:14"):
     return work
 
 
-@Promise("missed counts the skipped due times")
+@Promise("job-counts-missed")
 @pytest.mark.parametrize(
     ("options", "first"),
     [
@@ -69,7 +69,7 @@ async def test_a_rollback_is_a_change_too(sim):
     assert work.runs == [("14 23:15", 1, 0)]
 
 
-@Promise("One node runs a due job")
+@Promise("job-runs-on-one-node")
 @scenario
 async def test_two_schedules_side_by_side_are_both_kept(sim):
     work = Work()
@@ -87,7 +87,7 @@ async def test_two_schedules_side_by_side_are_both_kept(sim):
     assert work.runs == [("15 02:00", 1, 0), ("15 03:00", 1, 0), ("16 03:00", 1, 0)]
 
 
-@Promise("Stored data of every release opens")
+@Promise("old-data-opens")
 @pytest.mark.parametrize(("every", "runs"), [("22:14", 1), ("23:00", 0)])
 @scenario
 async def test_progress_without_a_schedule_is_judged_by_its_due_time(sim, every, runs):
@@ -99,7 +99,7 @@ async def test_progress_without_a_schedule_is_judged_by_its_due_time(sim, every,
     assert len(work.runs) == runs
 
 
-@Promise("One node runs a due job")
+@Promise("job-runs-on-one-node")
 @scenario
 async def test_an_interrupted_run_of_the_old_schedule_is_finished(sim):
     work = Work(seconds=20)
@@ -121,8 +121,8 @@ def test_a_zone_without_a_name_is_described_by_its_offsets():
     assert describe(parse_schedule("02:00", Zone())) == "+0100/+0200 02:00:00"
 
 
-@Promise("up to attempts times")
-@Promise("A run that a shutdown cuts uses up no attempt")
+@Promise("job-runs-on-one-node")
+@Promise("shutdown-spares-job-attempt")
 @pytest.mark.parametrize("end", ["stop", "cancel", "raise", "ignore"])
 @scenario
 async def test_only_failures_use_up_attempts(sim, end):
@@ -153,7 +153,7 @@ async def test_only_failures_use_up_attempts(sim, end):
     assert sim.now - began < 15  # the pauses, too, count only failures
 
 
-@Promise("up to attempts times. A run that a shutdown cuts uses up no attempt")
+@Promise("job-runs-on-one-node", "shutdown-spares-job-attempt")
 @scenario
 async def test_a_shutdown_adds_no_attempt_to_the_next_due_time(sim):
     await (cut := Work(seconds=20)).on(sim, "a", every=HOUR, attempts=2)
@@ -166,7 +166,7 @@ async def test_a_shutdown_adds_no_attempt_to_the_next_due_time(sim):
     assert work.runs == [("15 00:00", 1, 1), ("15 00:00", 2, 1)]
 
 
-@Promise("missed counts the skipped due times")
+@Promise("job-counts-missed")
 @scenario
 async def test_an_interrupted_run_is_missed_if_the_next_is_due(sim):
     work = Work(seconds=20)
@@ -192,7 +192,7 @@ async def test_an_offline_node_begins_runs_only_when_it_is_online(sim, every, ca
         await job.wait()
 
 
-@Promise("One node runs a due job")
+@Promise("job-runs-on-one-node")
 @scenario
 async def test_a_node_that_goes_offline_in_the_queue_leaves_the_run(sim):
     first, second, third = Work(seconds=20), Work(), Work()
@@ -207,7 +207,7 @@ async def test_a_node_that_goes_offline_in_the_queue_leaves_the_run(sim):
     assert (second.done, third.done) == (0, 1)
 
 
-@Promise("One node runs a due job")
+@Promise("job-runs-on-one-node")
 @pytest.mark.parametrize("every", [60, "* * * * *"])
 @pytest.mark.parametrize("story", ["ran", "failed", "created", "rescheduled"])
 @scenario
@@ -239,7 +239,7 @@ async def test_a_retry_from_a_clock_that_was_ahead_is_not_awaited(sim):
         await node.once("job", print).wait()
 
 
-@Promise("One node runs a due job")
+@Promise("job-runs-on-one-node")
 @pytest.mark.parametrize("back", [3 * HOUR, 400 * DAY])
 @scenario
 async def test_a_clock_that_is_behind_for_a_while_repeats_no_run(sim, back):

@@ -20,7 +20,7 @@ from tests.waiting import until
 scenario = simulated(seeds=[0])
 
 
-@Promise("One node runs a due job")
+@Promise("job-runs-on-one-node")
 @scenario
 async def test_one_node_runs_it_by_the_clock_of_the_store(sim):
     work = Work()
@@ -37,7 +37,7 @@ async def test_one_node_runs_it_by_the_clock_of_the_store(sim):
     assert work.runs[1:] == [("15 23:14", 1, 0)]
 
 
-@Promise("missed counts the skipped due times")
+@Promise("job-counts-missed")
 @pytest.mark.parametrize("every", ["00:00", time(0), 86_400, timedelta(days=1)])
 @scenario
 async def test_missed_runs_are_told_but_none_before_the_first_start(sim, every):
@@ -51,7 +51,7 @@ async def test_missed_runs_are_told_but_none_before_the_first_start(sim, every):
     assert work.runs == [("17 00:00", 1, 2)]
 
 
-@Promise("One node runs a due job")
+@Promise("job-runs-on-one-node")
 @scenario
 async def test_a_run_that_others_did_before_the_first_answer_counts(sim):
     work = Work()
@@ -63,7 +63,7 @@ async def test_a_run_that_others_did_before_the_first_answer_counts(sim):
         await jobs[1].wait()
 
 
-@Promise("One node runs a due job")
+@Promise("job-runs-on-one-node")
 @scenario
 async def test_a_migration_runs_one_time_ever(sim):
     work = Work(seconds=5)
@@ -78,10 +78,8 @@ async def test_a_migration_runs_one_time_ever(sim):
     assert " ".join(stored) == "due is_open attempt token retry missed ended error"
 
 
-@Promise("up to attempts times")
-@Promise(
-    "A run that a shutdown cuts uses up no attempt, unless attempts=1: then it is not repeated"
-)
+@Promise("job-runs-on-one-node")
+@Promise("shutdown-spares-job-attempt")
 @pytest.mark.parametrize("attempts", [1, 2])
 @pytest.mark.parametrize("end", ["crash", "stop", "cancel"])
 @scenario
@@ -101,8 +99,8 @@ async def test_an_interrupted_run_begins_again_if_it_may(sim, end, attempts):
     assert outcome is None if attempts == 2 else "interrupted" in str(outcome)
 
 
-@Promise("up to attempts times")
-@Promise("missed counts the skipped due times")
+@Promise("job-runs-on-one-node")
+@Promise("job-counts-missed")
 @scenario
 async def test_a_task_that_raises_is_retried_and_given_up(sim, caplog):
     work = Work(failures=3)
@@ -115,7 +113,7 @@ async def test_a_task_that_raises_is_retried_and_given_up(sim, caplog):
     assert sum(bool(record.exc_info) for record in caplog.records) == 3
 
 
-@Promise("One node runs a due job, up to attempts times")
+@Promise("job-runs-on-one-node")
 @scenario
 async def test_three_crashes_use_up_the_attempts(sim):
     work = Work(seconds=100)
@@ -128,13 +126,13 @@ async def test_three_crashes_use_up_the_attempts(sim):
     assert work.runs == [("14 22:14", n, 0) for n in (1, 2, 3)]
 
 
-@Promise("up to attempts times")
+@Promise("job-runs-on-one-node")
 @pytest.mark.parametrize("node", [aio.AioNode, blocking.BlockingNode])
 def test_each_front_has_three_attempts(node):
     assert signature(node.once).parameters["attempts"].default == 3
 
 
-@Promise("missed counts the skipped due times")
+@Promise("job-counts-missed")
 @pytest.mark.parametrize("every", [86_400, "00:00", "0 0 * * *"])
 def test_a_due_time_is_missed_from_the_moment_of_the_next(every):
     day, schedule = 86_400 * 10**6, parse_schedule(every, None)
@@ -160,7 +158,7 @@ async def test_a_migration_that_was_given_up_starts_anew(sim):
     assert work.done == 1
 
 
-@Promise("One node runs a due job")
+@Promise("job-runs-on-one-node")
 @scenario
 async def test_work_that_ends_in_an_outage_is_not_repeated(sim):
     work = Work(seconds=1)
@@ -243,7 +241,7 @@ async def test_bad_input_is_refused_at_once(sim):
             node.once(**{"name": "x", "task": print, "every": "02:00", **case})
 
 
-@Promise("missed counts the skipped due times")
+@Promise("job-counts-missed")
 @pytest.mark.parametrize(
     ("zone", "start", "expected"),
     [

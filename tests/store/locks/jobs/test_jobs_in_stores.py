@@ -22,8 +22,8 @@ async def leave(node, kind, progress):
     await node.store.save_encoded(kind, "job", 0, data)
 
 
-@Promise("One node runs a due job")
-@Promise("missed counts the skipped due times")
+@Promise("job-runs-on-one-node")
+@Promise("job-counts-missed")
 async def test_one_node_makes_up_for_all_missed_times(store_url):
     async def task(run):
         runs.append((run.due, run.attempt, run.missed))
@@ -39,7 +39,7 @@ async def test_one_node_makes_up_for_all_missed_times(store_url):
     assert runs == [(FIRST + periods * PERIOD, 1, periods - 1)]
 
 
-@Promise("up to attempts times")
+@Promise("job-runs-on-one-node")
 @pytest.mark.parametrize(("crashes", "expected"), [(2, [3]), (3, [])])
 async def test_the_third_attempt_is_the_last(store_url, crashes, expected):
     async def task(run):
@@ -55,7 +55,7 @@ async def test_the_third_attempt_is_the_last(store_url, crashes, expected):
     assert attempts == expected
 
 
-@Promise("A run that a shutdown cuts uses up no attempt")
+@Promise("shutdown-spares-job-attempt")
 async def test_two_shutdowns_use_up_neither_of_two_attempts(store_url):
     async def cut(run):
         attempts.append(run.attempt)

@@ -28,7 +28,7 @@ async def is_free(node):
     return False
 
 
-@Promise("One node runs a due job")
+@Promise("job-runs-on-one-node")
 @pytest.mark.parametrize("end", ["stop", "cancel", "time_limit"])
 @simulated(seeds=[0])
 async def test_the_lock_is_renewed_while_a_cancelled_run_goes_on(sim, end):
@@ -70,7 +70,7 @@ async def in_branch(work):
     await asyncio.gather(asyncio.to_thread(work))
 
 
-@Promise("One node runs a due job")
+@Promise("job-runs-on-one-node")
 @pytest.mark.parametrize("way", [to_thread, in_executor, in_branch])
 @pytest.mark.parametrize("end", ["cancel", "time_limit", "own timeout", "shutdown"])
 @pytest.mark.parametrize("run_in", ["loop", "thread"])

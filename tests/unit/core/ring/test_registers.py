@@ -29,7 +29,7 @@ def entry(member=None, record=None, weight=3, removed_at=0.0):
     )
 
 
-@Promise("come to agree on the ring")
+@Promise("nodes-agree")
 def test_later_lamport_time_wins_over_presence():
     assert stamp(2, present=False) > stamp(1, present=True)
 
@@ -38,13 +38,13 @@ def test_presence_wins_at_equal_lamport_times():
     assert stamp(1, present=True, name="a") > stamp(1, present=False, name="z")
 
 
-@Promise("come to agree on the ring")
+@Promise("nodes-agree")
 def test_writer_and_incarnation_decide_otherwise():
     assert stamp(name="b") > stamp(name="a", incarnation=9)
     assert stamp(incarnation=2) > stamp(incarnation=1)
 
 
-@Promise("come to agree on the ring")
+@Promise("nodes-agree")
 def test_registers_of_an_entry_are_merged_separately():
     removed = entry(member=stamp(5, present=False), record=stamp(1), weight=3)
     heavier = entry(member=stamp(1), record=stamp(6), weight=9)
@@ -67,7 +67,7 @@ def test_merged_removal_has_the_earlier_time():
     assert early.merge(late).removed_at == late.merge(early).removed_at == 10.0
 
 
-@Promise("old data brings nobody back within tombstone_ttl of the removal")
+@Promise("membership-is-stable")
 def test_later_removal_has_its_own_time():
     first = entry(stamp(5, present=False), removed_at=10.0)
     second = entry(stamp(6, present=False), removed_at=30.0)
@@ -118,7 +118,7 @@ def test_map_with_too_many_names_is_refused():
         Registers({**entries, "one-more": entry()})
 
 
-@Promise("old data brings nobody back within tombstone_ttl of the removal")
+@Promise("membership-is-stable")
 def test_plain_form_has_the_age_of_a_removal():
     registers = Registers({"a": entry(stamp(5, present=False), removed_at=100.0)})
     plain = registers.to_plain(now=130.9)

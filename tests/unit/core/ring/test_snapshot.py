@@ -36,7 +36,7 @@ def test_restored_node_has_its_state():
     assert play.b.state == before
 
 
-@Promise("old data brings nobody back within tombstone_ttl of the removal")
+@Promise("membership-is-stable")
 def test_restored_node_remembers_the_rings_it_left():
     play = Playbook("abc").ring("a", "b", "c")
     stale = RingMessage(Kind.STATE, play.b.state).to_plain()
@@ -117,7 +117,7 @@ def test_after_declining_the_node_can_meet_another_member():
     assert set(play.views().values()) == {"abc"}
 
 
-@Promise("old data brings nobody back within tombstone_ttl of the removal")
+@Promise("membership-is-stable")
 def test_state_older_than_the_memory_of_removals_keeps_only_the_own_weight():
     before = Membership(address("a"), incarnation=1, rng=Random(7))
     before.insert(address("c"))
@@ -192,7 +192,7 @@ def test_old_removal_is_forgotten_also_in_the_clock():
     assert not play.a.clock.has("b")
 
 
-@Promise("old data brings nobody back within tombstone_ttl of the removal")
+@Promise("membership-is-stable")
 @pytest.mark.parametrize("command", [("a", "remove", "c"), ("c", "leave")], ids=str)
 def test_old_state_brings_nobody_back_until_the_last_second(command):
     play = Playbook("abcd").ring("a", "b", "c")
@@ -228,7 +228,7 @@ def test_old_departures_and_handovers_are_forgotten():
     assert (saved["left"], saved["owed"]) == ([], [])
 
 
-@Promise("old data brings nobody back within tombstone_ttl of the removal")
+@Promise("membership-is-stable")
 def test_age_of_a_removal_survives_the_file():
     play = Playbook("ab").ring("a", "b")
     play.call("a", "remove", "b")
@@ -268,7 +268,7 @@ def test_forgotten_removal_does_not_come_back_from_a_peer():
     assert play.run() == ["digest"]
 
 
-@Promise("old data brings nobody back within tombstone_ttl of the removal")
+@Promise("membership-is-stable")
 def test_removal_about_to_be_forgotten_still_takes_effect():
     play = Playbook("abc").ring("a", "b", "c")
     play.lost = {"b"}

@@ -59,7 +59,7 @@ async def bursting(*, is_cut=False, **config):
         yield a, ref
 
 
-@Promise("runs at most once, in its sender's order")
+@Promise("call-at-most-once")
 @pytest.mark.parametrize(
     ("send", "added"),
     [
@@ -92,9 +92,7 @@ async def test_a_reply_stays_behind_the_burst():
         assert [entry.kind for entry in link.outbox][len(FIRST) :] == [m.REPLY, m.CAST]
 
 
-@Promise(
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
-)
+@Promise("cast-is-handled")
 @virtual
 async def test_a_value_is_sent_as_it_was_at_the_cast():
     async with bursting() as (_, ref):
@@ -177,7 +175,7 @@ async def test_the_limits_of_the_outbox_hold(limit, most):
         assert (link_of(a).outbox, link_of(a).outbox_bytes) == (most, 11 * most)
 
 
-@Promise("Senders get Undelivered for the casts that a dead peer never acknowledged")
+@Promise("undelivered-event")
 @virtual
 async def test_a_link_that_is_given_up_counts_each_cast_and_takes_no_more():
     async with bursting(is_cut=True) as (a, ref):
@@ -195,9 +193,7 @@ async def test_a_node_that_has_ended_takes_no_more():
         await ref.cast(Log.put, 0)
 
 
-@Promise(
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
-)
+@Promise("cast-is-handled")
 @virtual
 async def test_casts_arrive_once_and_in_order_across_cuts():
     async with bursting(window_records=700) as (a, ref):

@@ -104,7 +104,7 @@ async def test_calls_to_several_actors_are_answered_at_once_and_counted():
         assert (handled["x"], handled["y"]) == (names.count("x"), 2)
 
 
-@Promise("runs at most once, in its sender's order")
+@Promise("call-at-most-once")
 @pytest.mark.parametrize(
     ("middle", "ends"),
     [

@@ -115,17 +115,13 @@ def compared(monkeypatch):
     return compare
 
 
-@Promise(
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
-)
+@Promise("cast-is-handled")
 def test_all_casts_of_several_frames_are_handled_at_once(compared):
     binary = [[m.CAST, "x", "do", [n, -n], None] for n in range(10)]
     assert compared([casts(*range(100)), binary]).direct == 110
 
 
-@Promise(
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
-)
+@Promise("cast-is-handled")
 @pytest.mark.parametrize("deed", DEEDS)
 @pytest.mark.parametrize("before", [0, 4, 20])
 def test_a_cast_meets_the_actor_as_the_one_before_has_left_it(compared, deed, before):
@@ -138,9 +134,7 @@ def test_a_read_of_casts_that_all_crash_takes_one_restart(compared):
     assert (statistics.restarts, statistics.dropped) == (1, 49)
 
 
-@Promise(
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
-)
+@Promise("cast-is-handled")
 def test_a_burst_stays_behind_what_is_queued(compared):
     assert compared([casts("first"), casts(*range(10))]).direct == 0
 
@@ -150,9 +144,7 @@ def test_a_draining_actor_uses_its_mailbox(compared):
     assert compared([[beside, *casts("exit")]], [casts(*range(10))]).direct == 0
 
 
-@Promise(
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
-)
+@Promise("cast-is-handled")
 @pytest.mark.parametrize("deed", ["crash", "exit"])
 @virtual
 async def test_what_is_sent_after_the_read_is_for_the_next_run(deed):
@@ -166,9 +158,7 @@ async def test_what_is_sent_after_the_read_is_for_the_next_run(deed):
         assert [line[0] for line in outcome.log[::2]] == [deed, "next"]
 
 
-@Promise(
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
-)
+@Promise("cast-is-handled")
 @virtual
 async def test_what_is_sent_after_a_concurrent_crash_is_for_the_next_run():
     outcome = SimpleNamespace(log=[], direct=0)
@@ -214,7 +204,7 @@ def test_a_frame_with_one_other_record_takes_the_mailbox(compared, odd):
     assert compared([[*casts(*range(10)), odd]]).direct == 0
 
 
-@Promise("Entities and actors with keep_casts=True keep waiting casts through a crash")
+@Promise("casts-survive-crash")
 @pytest.mark.parametrize("deed", ["crash", "exit"])
 @virtual
 async def test_an_entity_keeps_the_rest_for_its_next_run(deed):

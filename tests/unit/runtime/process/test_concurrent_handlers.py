@@ -53,7 +53,7 @@ def server(node):
     return node._runtime.local("x").server
 
 
-@Promise("By default, a slow actor slows its senders")
+@Promise("backpressure")
 @virtual
 async def test_running_handlers_choke_remote_senders():
     async with pair(actors={"x": Slow}) as (a, b):
@@ -77,7 +77,7 @@ async def test_running_handlers_choke_remote_senders():
         assert "x" not in a.kernel.peers["b"].choked
 
 
-@Promise("refuses no cast while it makes progress")
+@Promise("backpressure")
 @virtual
 async def test_casts_beyond_twice_the_mark_wait_for_running_handlers():
     async with pair(actors={"x": Slow}) as (a, b):
@@ -89,7 +89,7 @@ async def test_casts_beyond_twice_the_mark_wait_for_running_handlers():
         await until(lambda: server(b).done == 40)
 
 
-@Promise("Only a killed process loses casts without a trace")
+@Promise("lost-cast-leaves-trace")
 @pytest.mark.parametrize("end", ["stop", "shutdown"])
 @virtual
 async def test_casts_that_wait_for_running_handlers_are_counted_at_the_end(end):
@@ -106,7 +106,7 @@ async def test_casts_that_wait_for_running_handlers_are_counted_at_the_end(end):
             assert sum(a.statistics().undelivered.values()) == 24
 
 
-@Promise("By default, a slow actor slows its senders")
+@Promise("backpressure")
 @virtual
 async def test_a_local_sender_waits_until_half_of_the_handlers_have_ended():
     async with alone() as node:

@@ -53,7 +53,7 @@ async def test_an_unknown_call_is_refused_without_a_restart():
         assert statistics_of(b, "slow").restarts == 0
 
 
-@Promise("Only a killed process loses casts without a trace")
+@Promise("lost-cast-leaves-trace")
 @virtual
 async def test_an_unknown_cast_is_counted_without_a_restart():
     async with pair(actors={"slow": Slow}) as (a, b):
@@ -167,7 +167,7 @@ async def test_positional_and_keyword_arguments_arrive(event, args, kwargs, answ
         assert await b.call("x", event, *args, **kwargs) == answer
 
 
-@Promise("Only a killed process loses casts without a trace")
+@Promise("lost-cast-leaves-trace")
 @virtual
 async def test_a_cast_with_wrong_arguments_is_dropped_and_counted():
     async with pair(actors={"x": Picky}) as (a, b):

@@ -114,7 +114,7 @@ async def test_a_child_that_hangs_from_its_first_message_is_cut():
             assert await until(lambda: log == ["-top", "+top"])
 
 
-@Promise("ends them before itself")
+@Promise("supervisor-order")
 @virtual
 async def test_a_handler_that_crashes_when_it_is_cut_leaves_no_children_behind():
     class Mid(Nested):
@@ -141,7 +141,7 @@ async def test_a_handler_that_crashes_when_it_is_cut_leaves_no_children_behind()
         assert log == ["-a", "-leaf", "-mid", "+a", "+leaf", "+mid"]
 
 
-@Promise("ends them before itself")
+@Promise("supervisor-order")
 @virtual
 async def test_a_child_that_hangs_leaves_time_for_the_end_of_its_supervisor():
     class Slow(Child):

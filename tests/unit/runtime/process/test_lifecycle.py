@@ -108,9 +108,7 @@ async def test_an_actor_whose_start_was_cancelled_is_not_restarted():
     assert log == ["__init__", "terminate shutdown"]
 
 
-@Promise(
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
-)
+@Promise("cast-is-handled")
 @virtual
 async def test_messages_that_arrive_during_init_are_handled_after_it():
     class Slow(GenServer):
@@ -197,7 +195,7 @@ async def test_stop_frees_the_name_and_start_takes_it_again():
                 await ref.call(Fragile.add)
 
 
-@Promise("the actor's instance ends before it has handled the cast")
+@Promise("cast-is-handled")
 @virtual
 async def test_stop_lets_the_actor_handle_queued_messages():
     async with alone() as node:
@@ -295,9 +293,7 @@ async def test_a_paused_actor_handles_its_messages_after_resume():
         assert sorted(answers) == [1, 2, 3]
 
 
-@Promise(
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
-)
+@Promise("cast-is-handled")
 @virtual
 async def test_resume_twice_handles_each_message_once():
     async with alone() as node:

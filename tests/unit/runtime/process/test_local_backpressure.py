@@ -19,7 +19,7 @@ from tests.unit.nodes import (
 from tests.unit.servers import Sink, SmallSink
 
 
-@Promise("By default, a slow actor slows its senders")
+@Promise("backpressure")
 @virtual
 async def test_a_cast_to_a_full_mailbox_waits_until_half_of_it_is_handled():
     async with alone() as node:
@@ -49,7 +49,7 @@ async def test_a_waiting_sender_continues_before_the_mailbox_is_empty():
             await ref.cast(Slower.put, i)
 
 
-@Promise("refuses no cast while it makes progress")
+@Promise("backpressure")
 @virtual
 async def test_a_cast_that_waits_too_long_raises_mailbox_full():
     async with alone() as node:
@@ -105,9 +105,7 @@ async def test_queued_calls_whose_callers_gave_up_make_room():
         assert await ref.call(SmallSink.read) == []
 
 
-@Promise(
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
-)
+@Promise("cast-is-handled")
 @pytest.mark.parametrize("policy", ["wait", "raise"])
 @pytest.mark.parametrize("event", ["serial", "plain", "beside"])
 @virtual
@@ -141,7 +139,7 @@ async def test_casts_to_oneself_pass_a_full_mailbox_in_order(event, policy):
     assert taken == [*range(9)]
 
 
-@Promise("it arrives far beyond the mailbox's limit and is refused")
+@Promise("cast-is-handled")
 @virtual
 async def test_casts_to_oneself_are_bounded():
     class Talking(GenServer):

@@ -110,7 +110,7 @@ async def test_wait_loses_only_casts_sent_before_the_choke_arrived(where, seed):
         assert where is there or not reported
 
 
-@Promise("you chose drop_oldest")
+@Promise("cast-is-handled")
 @WHERE
 @SEEDS
 @virtual
@@ -164,7 +164,7 @@ async def test_drop_oldest_makes_no_cast_wait_or_raise_and_keeps_the_newest(
         assert sender.statistics().refused == sender.statistics().busy == {}
 
 
-@Promise("you chose drop_oldest")
+@Promise("cast-is-handled")
 @WHERE
 @virtual
 async def test_drop_oldest_keeps_the_last_casts_to_a_paused_actor(where):

@@ -50,7 +50,7 @@ class Store(GenServer):
         return self.values
 
 
-@Promise("If its intensity has pauses between restarts, it is never given up")
+@Promise("supervisor-keeps-restarting")
 @virtual
 @pytest.mark.parametrize("seconds", [2, 10, 60, 300])
 async def test_an_actor_comes_back_soon_after_what_it_needs(seconds):
@@ -72,7 +72,7 @@ async def test_an_actor_comes_back_soon_after_what_it_needs(seconds):
     assert all(0.25 <= pause <= 10.0 for pause in pauses)
 
 
-@Promise("the actor's instance ends before it has handled the cast")
+@Promise("cast-is-handled")
 @virtual
 async def test_in_a_pause_calls_fail_at_once_and_casts_wait():
     outage = Outage()
@@ -92,7 +92,7 @@ async def test_in_a_pause_calls_fail_at_once_and_casts_wait():
         assert await ref.call(Store.read) == [1]
 
 
-@Promise("Only a killed process loses casts without a trace")
+@Promise("lost-cast-leaves-trace")
 @virtual
 async def test_an_actor_can_be_stopped_in_a_pause():
     outage = Outage()
@@ -110,7 +110,7 @@ async def test_an_actor_can_be_stopped_in_a_pause():
         assert node.statistics().dropped["actor_ended"] == 1
 
 
-@Promise("If its intensity has pauses between restarts, it is never given up")
+@Promise("supervisor-keeps-restarting")
 @virtual
 async def test_a_run_longer_than_the_last_pause_ends_the_pauses():
     async with alone() as node, hearing(node, ActorWaits) as heard:

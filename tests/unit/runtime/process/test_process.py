@@ -49,7 +49,7 @@ async def test_a_restart_passes_the_same_arguments_again():
         assert await ref.call(Fragile.add) == 42
 
 
-@Promise("an error that says whether it may have run")
+@Promise("call-ends-in-time")
 @virtual
 async def test_calls_queued_behind_a_crash_get_actor_down():
     async with pair(actors={"x": Fragile}) as (a, _):
@@ -254,7 +254,7 @@ async def test_terminate_gets_the_reason():
             assert log[2] == f"terminate {reason}"
 
 
-@Promise("a terminate that needs little time runs within drain_timeout")
+@Promise("terminate-in-time")
 @virtual
 async def test_leaving_the_block_terminates_every_actor():
     log = []
@@ -387,7 +387,7 @@ class Archive(GenServer):
         return self.notes
 
 
-@Promise("the actor's instance ends before it has handled the cast")
+@Promise("cast-is-handled")
 @pytest.mark.parametrize("event", ["crash", "crash_beside", "leave"])
 @virtual
 async def test_what_is_sent_after_the_end_of_a_run_is_for_the_next(event):
@@ -403,9 +403,7 @@ async def test_what_is_sent_after_the_end_of_a_run_is_for_the_next(event):
         assert statistics_of(b, "x").dropped == 0
 
 
-@Promise(
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
-)
+@Promise("cast-is-handled")
 @virtual
 async def test_what_is_sent_after_a_crash_survives_a_failed_init():
     class Stumbling(Archive):

@@ -19,7 +19,7 @@ from tests.unit.servers import Sink, SmallSink
 from tests.waiting import until
 
 
-@Promise("By default, a slow actor slows its senders")
+@Promise("backpressure")
 @virtual
 async def test_a_paused_actor_chokes_its_senders_and_loses_no_cast():
     async with pair(actors={"sink": Sink}) as (a, b):
@@ -42,7 +42,7 @@ async def test_a_paused_actor_chokes_its_senders_and_loses_no_cast():
         assert statistics_of(b, "sink").dropped == 0
 
 
-@Promise("By default, a slow actor slows its senders")
+@Promise("backpressure")
 @virtual
 async def test_senders_of_the_smallest_casts_are_choked_in_time():
     class S(GenServer):
@@ -124,8 +124,8 @@ async def test_a_call_at_twice_the_mark_gets_mailbox_full():
         assert statistics_of(b, "sink").mailbox == 16
 
 
-@Promise("refuses no cast while it makes progress")
-@Promise("it arrives far beyond the mailbox's limit and is refused")
+@Promise("backpressure")
+@Promise("cast-is-handled")
 @virtual
 async def test_casts_that_were_on_their_way_are_accepted_beyond_twice_the_mark():
     async with pair(actors={"sink": SmallSink}) as (a, b):
@@ -140,7 +140,7 @@ async def test_casts_that_were_on_their_way_are_accepted_beyond_twice_the_mark()
         assert await a.call("sink@b", "read") == list(range(20))
 
 
-@Promise("By default, a slow actor slows its senders")
+@Promise("backpressure")
 @virtual
 async def test_a_mailbox_counts_bytes_too():
     config = {"mailbox_bytes": 10_000}
@@ -155,7 +155,7 @@ async def test_a_mailbox_counts_bytes_too():
         assert not a.kernel.peers["b"].choked
 
 
-@Promise("By default, a slow actor slows its senders")
+@Promise("backpressure")
 @virtual
 async def test_a_choke_ends_with_its_conversation():
     async with pair(actors={"sink": SmallSink}) as (a, b):

@@ -71,7 +71,7 @@ NESTED = {"old": writers(70, "a"), "mid": {"low": writers(70, "b"), **writers(60
 SMALL = {"db": 0.1, "mid": {"writer": 0.1, "web": 0.1, "api": 0.1}, "last": 0.1}
 
 
-@Promise("Work that fits into a shutdown's time is not lost")
+@Promise("shutdown-loses-no-work")
 @pytest.mark.parametrize("layout", [FLAT, NESTED], ids=["flat", "nested"])
 @virtual
 async def test_all_of_many_children_finish_at_a_shutdown(layout):
@@ -82,7 +82,7 @@ async def test_all_of_many_children_finish_at_a_shutdown(layout):
     assert ended[-1] == "top"
 
 
-@Promise("ends them before itself")
+@Promise("supervisor-order")
 @virtual
 async def test_children_that_have_the_time_end_one_after_the_other():
     ended, layout = [], {"db": 0.01, "mid": writers(10, seconds=0.5)}
@@ -91,7 +91,7 @@ async def test_children_that_have_the_time_end_one_after_the_other():
     assert ended == in_order({"top": layout})
 
 
-@Promise("Work that fits into a shutdown's time is not lost")
+@Promise("shutdown-loses-no-work")
 @pytest.mark.parametrize("busy", [["web"], ["web", "api", "last"], ["mid"], ["top"]])
 @pytest.mark.parametrize("is_stopping", [False, True])
 @virtual
@@ -108,7 +108,7 @@ async def test_a_busy_actor_leaves_time_for_the_others(busy, is_stopping):
     assert ended.index("writer") < ended.index("db")
 
 
-@Promise("Work that fits into a shutdown's time is not lost")
+@Promise("shutdown-loses-no-work")
 @virtual
 async def test_a_child_is_not_cancelled_early_if_no_terminate_waits_for_it():
     class Plain(Supervisor):
@@ -144,7 +144,7 @@ async def test_an_actor_that_ends_before_its_turn_holds_up_no_shutdown():
     assert trio.current_time() - began < 2
 
 
-@Promise("ends them before itself")
+@Promise("supervisor-order")
 @pytest.mark.parametrize("crashes", ["top", "first"])
 @pytest.mark.parametrize("busy", [None, "w100", "mid"])
 @virtual
@@ -160,7 +160,7 @@ async def test_all_children_finish_before_a_restart(crashes, busy):
         assert sorted({*ended} - {"top"}) == sorted(in_order(layout))
 
 
-@Promise("ends them before itself")
+@Promise("supervisor-order")
 @virtual
 async def test_a_stop_waits_for_all_children():
     ended = []

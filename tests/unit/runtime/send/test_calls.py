@@ -46,7 +46,7 @@ class Slow(GenServer):
         await trio.sleep(seconds)
 
 
-@Promise("Within its timeout it returns the handler's value, or an error")
+@Promise("call-ends-in-time")
 @pytest.mark.parametrize("target", ["slow", "slow@b"])
 @virtual
 async def test_a_call_times_out_after_five_seconds(target):
@@ -62,7 +62,7 @@ async def test_a_call_times_out_after_five_seconds(target):
         assert caught.value.call_id > 0
 
 
-@Promise("Within its timeout it returns the handler's value")
+@Promise("call-ends-in-time")
 @virtual
 async def test_the_default_timeout_is_configured():
     async with alone(config={"call_timeout": 0.5}) as node:
@@ -73,7 +73,7 @@ async def test_the_default_timeout_is_configured():
         assert trio.current_time() - began == pytest.approx(0.5)
 
 
-@Promise("Within its timeout it returns the handler's value, or an error")
+@Promise("call-ends-in-time")
 @virtual
 async def test_within_sets_the_timeout_of_one_reference():
     async with pair(actors={"slow": Slow}) as (a, _):
@@ -85,7 +85,7 @@ async def test_within_sets_the_timeout_of_one_reference():
         assert slow.within(0.25) == slow
 
 
-@Promise("Within its timeout it returns the handler's value, or an error")
+@Promise("call-ends-in-time")
 @virtual
 async def test_within_can_lengthen_the_timeout():
     async with pair(actors={"slow": Slow}) as (a, _):
@@ -108,7 +108,7 @@ async def test_a_timeout_too_large_for_the_wire_can_be_used():
         assert await slow.call(Slow.sleep, 1, "done") == "done"
 
 
-@Promise("Within its timeout it returns the handler's value")
+@Promise("call-ends-in-time")
 @virtual
 async def test_a_timeout_of_zero_ends_the_call_at_once_and_leaves_nothing():
     async with pair(actors={"slow": Slow}) as (a, b):
@@ -142,7 +142,7 @@ async def test_a_surrounding_scope_that_is_shorter_raises_its_own_cancellation()
         assert node.statistics().pending_calls == 0
 
 
-@Promise("Within its timeout it returns the handler's value")
+@Promise("call-ends-in-time")
 @virtual
 async def test_a_longer_scope_does_not_swallow_the_call_timeout():
     async with alone() as node:
@@ -151,7 +151,7 @@ async def test_a_longer_scope_does_not_swallow_the_call_timeout():
             await node.call("slow", "sleep", 100)
 
 
-@Promise("Within its timeout it returns the handler's value, or an error")
+@Promise("call-ends-in-time")
 @virtual
 async def test_calls_time_out_in_the_order_of_their_deadlines():
     async with pair(actors={"slow": Slow}) as (a, _):
@@ -216,7 +216,7 @@ async def test_a_reply_that_crosses_its_cancellation_is_counted_at_the_caller():
         assert b.statistics().late_replies == 0
 
 
-@Promise("Within its timeout it returns the handler's value, or an error")
+@Promise("call-ends-in-time")
 @virtual
 async def test_a_late_reply_never_answers_another_call():
     async with pair(actors={"slow": Slow}) as (a, _):
@@ -244,7 +244,7 @@ async def test_a_queued_call_whose_caller_gave_up_does_not_run(target, how):
         assert await node.call(target, "read") == ["first"]
 
 
-@Promise("an error that says whether it may have run")
+@Promise("call-ends-in-time")
 @virtual
 async def test_a_cancelled_call_that_was_not_sent_is_withdrawn():
     async with pair(actors={"slow": Slow}) as (a, b):

@@ -50,7 +50,7 @@ async def small_peer(**config):
         yield a, b
 
 
-@Promise("Only a killed process loses casts without a trace")
+@Promise("lost-cast-leaves-trace")
 @virtual
 async def test_a_cast_queued_for_a_peer_with_a_lower_limit_is_undelivered():
     async with small_peer() as (a, _), hearing(a, Undelivered) as heard:

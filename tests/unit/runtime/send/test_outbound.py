@@ -245,7 +245,7 @@ async def test_an_address_in_a_target_is_learned():
             await a.call("sink@b@b:7023", "read")
 
 
-@Promise("Senders get Undelivered for the casts that a dead peer never acknowledged")
+@Promise("undelivered-event")
 @virtual
 async def test_undelivered_casts_are_counted_per_actor():
     async with pair(actors={"sink": Sink}) as (a, _b):

@@ -18,9 +18,7 @@ from tests.unit.servers import Sink, SmallSink
 from tests.waiting import until
 
 
-@Promise(
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
-)
+@Promise("cast-is-handled")
 @virtual
 async def test_casts_to_an_unreachable_node_are_queued():
     async with pair(actors={"sink": Sink}) as (a, b):
@@ -66,9 +64,7 @@ async def test_a_cast_to_a_full_outbox_waits_and_then_raises():
         a.network.heal()
 
 
-@Promise(
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
-)
+@Promise("cast-is-handled")
 @virtual
 async def test_a_waiting_cast_continues_when_the_outbox_has_room():
     async with pair(actors={"sink": Sink}, config=FEW) as (a, b):
@@ -114,7 +110,7 @@ async def test_with_the_policy_raise_senders_never_wait():
         a.network.heal()
 
 
-@Promise("Only a killed process loses casts without a trace")
+@Promise("lost-cast-leaves-trace")
 @virtual
 async def test_the_policy_drop_oldest_counts_what_it_drops():
     config = {"outbox_messages": 1024, "outbox_policy": "drop_oldest"}
@@ -162,7 +158,7 @@ async def test_the_policy_drop_oldest_never_drops_a_call():
         assert await a.call("sink@b", "read") == [9]
 
 
-@Promise("Within its timeout it returns the handler's value, or an error")
+@Promise("call-ends-in-time")
 @virtual
 async def test_a_call_waits_for_a_full_outbox_until_its_timeout():
     config = {"outbox_messages": 2, "down_after": 100.0}
@@ -177,7 +173,7 @@ async def test_a_call_waits_for_a_full_outbox_until_its_timeout():
         a.network.heal()
 
 
-@Promise("Within its timeout it returns the handler's value, or an error")
+@Promise("call-ends-in-time")
 @virtual
 async def test_the_wait_for_room_counts_towards_the_timeout_of_a_call():
     class Sleepy(Sink):
@@ -239,9 +235,7 @@ async def test_a_sender_that_waits_for_a_busy_link_continues_when_it_breaks():
         await until(lambda: statistics_of(b, "sink").handled == 300)
 
 
-@Promise(
-    "An accepted cast is begun at most once, in its sender's order, and handled to its end"
-)
+@Promise("cast-is-handled")
 @virtual
 async def test_a_waiting_cast_uses_the_next_link_when_its_own_is_dropped():
     async with pair(actors={"sink": Sink}, config=FEW) as (a, b):
