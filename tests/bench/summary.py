@@ -93,9 +93,10 @@ ROUTE_TABLES = (
 )
 ROUTE_PACKAGES = "fastapi uvicorn uvloop httptools psycopg asyncpg sqlalchemy dbos"
 ROUTE_HEADLINE = """\
-A FastAPI route adds an item to a cart in PostgreSQL, once for each idempotency key. With 64 connections, a durable entity takes {keys[asyncpg]} times
-the CPU time of one hand-written asyncpg statement, and {keys[sqlalchemy]} times that of SQLAlchemy's ORM.
-A lone request takes {one[asyncpg]} times that of the statement. Each figure is the median and range of {runs} runs, and counts the web server and the database"""
+In a web benchmark, a FastAPI route adds an item to a cart in PostgreSQL, and uses an idempotency key to ignore repeated requests.
+With 64 connections, a durable entity takes {keys[asyncpg]} times the CPU time of one hand-written asyncpg statement, and {keys[sqlalchemy]} times that of SQLAlchemy's ORM.
+With one request at a time, the entity takes {one[asyncpg]} times the CPU time of the asyncpg statement.
+Each figure is the median of {runs} runs, and counts both the web server and the database"""
 
 PAGE, README = ROOT / "docs/explanation/performance.md", ROOT / "README.md"
 
@@ -259,9 +260,9 @@ class Summary:
     def write(self):
         """Put the tables into their page, and the headlines into the README."""
         if self.route_tables:
-            for file in (PAGE, README):
-                headline = ROUTE_HEADLINE.format(**self.route_ratios, runs=self.runs)
-                rewrite(file, r"A FastAPI route adds .*? and the database", headline)
+            headline = ROUTE_HEADLINE.format(**self.route_ratios, runs=self.runs)
+            for file, text in ((PAGE, headline), (README, without_ranges(headline))):
+                rewrite(file, r"In a web benchmark, .*? and the database", text)
             pattern = rf"\| {ROUTE_TABLES[0]}.*?\nVersions: [^\n]*"
             rewrite(PAGE, pattern, self.route_tables)
         if not self.message_tables:
@@ -269,7 +270,7 @@ class Summary:
         local = [r for key, r in self.ratios.items() if key.startswith("savina_")]
         headline = HEADLINE.format(**self.figures, least=min(local), most=max(local))
         rewrite(PAGE, r"An asyncio client sends .*? Erlang's CPU time", headline)
-        headline = CALL_HEADLINE.format(**self.figures)
+        headline = without_ranges(CALL_HEADLINE.format(**self.figures))
         rewrite(README, r"A call between two nodes .*? calls a second", headline)
         rewrite(PAGE, r"\| Service, .*?\nVersions: [^\n]*", self.message_tables)
 
@@ -302,6 +303,11 @@ def footer(runs, versions, packages):
             versions[package] = version(package)
     listed = ", ".join(f"{name} {text}" for name, text in versions.items())
     return f"Runs: {runs}. Machine: {machine()}.\nVersions: {listed}."
+
+
+def without_ranges(text):
+    """Return a headline with only its medians, for the README."""
+    return re.sub(r" \([\d.,]+\N{EN DASH}[\d.,]+\)", "", text)
 
 
 def rewrite(file, pattern, text):
