@@ -5,7 +5,7 @@ from functools import cache
 from pathlib import Path
 from typing import NamedTuple
 
-PAGE = Path(__file__).parents[1] / "docs/promises.md"
+PAGE = Path(__file__).resolve().parents[1] / "docs/promises.md"
 
 ITEM = re.compile(r"(?m)^( *)[-*+] (.*(?:\n(?! *[-*+] ) .*)*)")
 ANCHORED = re.compile(r'(?s)<a id="([a-z]+(?:-[a-z]+)*)"></a>(.+)')

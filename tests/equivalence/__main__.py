@@ -34,7 +34,8 @@ def unpacked(commit):
     folder = main / ".pytest_cache" / "trees" / name
     if not folder.exists():
         folder.parent.mkdir(parents=True, exist_ok=True)
-        archive = git("archive", "--prefix=tree/", name, "clusterkit", "tests")
+        # A judge reads the words of a broken promise from the docs.
+        archive = git("archive", "--prefix=tree/", name, "clusterkit", "docs", "tests")
         with TemporaryDirectory(dir=folder.parent) as draft:
             subprocess.run(["tar", "-x", "-C", draft], input=archive, check=True)
             Path(draft, "tree").rename(folder)
