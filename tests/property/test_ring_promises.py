@@ -89,6 +89,8 @@ def test_the_judge_names_the_broken_promise(promise, commands, lists):
         overlap=len(commands) > 1,
     )
     assert fault.startswith(str(promise))
+    # `NOBODY_LOST` and `OLD_DATA` are the two halves of one promise.
+    assert ("no longer lists" in fault) == (promise is NOBODY_LOST)
 
 
 @pytest.mark.parametrize("departure", ["a.leave() a>b", "b.remove(a)"])
