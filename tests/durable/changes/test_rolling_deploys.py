@@ -22,16 +22,19 @@ ROWS = {
     "add a field with a default": "field",
     "rename or move an entity's class": "class",
     "add a handler": "added",
-    "remove any of these": "removed",
+    "remove a handler": "removed",
     "rename or retype a field of any other state": "version",
-    "change the entries of a log": "log",
+    "change the entries of a `Log`": "log",
     "rename or retype anything else": "twice",
     "add, rename or retype a step": "saga",
-    "make an `Entity` durable": "durable",
+    "turn an `Entity` into": "durable",
 }
 """The drawn pairs and the drawn sagas deploy the other rows."""
 
-SIDES = {"its senders": "web processes", "its receivers": "web processes"}
+SIDES = {
+    "those that call or send it": "web processes",
+    "those that receive the state": "web processes",
+}
 """The bank removes a handler, and returns its state."""
 
 KEYS = range(3)
@@ -39,12 +42,13 @@ KEYS = range(3)
 
 def orders():
     """Return for the second and third release which processes get it first, by kind."""
-    top = text_of("deploy-a-change.md").partition("\n## ")[0]
-    table = re.findall(r"^\| (.*) \| .* \| (.*) \|$", top, re.MULTILINE)
+    section = text_of("deploy-a-change.md").partition("## With separate web")[2]
+    table = re.findall(r"^\| (.*) \| (.*) \|$", section, re.MULTILINE)
     found = {2: {}, 3: {}}
     for words, kind in ROWS.items():
         (order,) = (order for change, order in table if change.startswith(words))
-        for release, first in enumerate(order.split("; the second time, "), 2):
+        firsts = order.split("; in the deploy that removes the old form, ")
+        for release, first in enumerate(firsts, 2):
             found[release][kind] = SIDES.get(first, first)
     return found
 
