@@ -1,5 +1,6 @@
 """The service of "Deliver webhooks from a queue" does what its page says."""
 
+import asyncio  # noqa: TID251
 import os
 import shlex
 import sys
@@ -31,7 +32,8 @@ class Service:
 
     def __init__(self, page):
         self.page = page
-        self.answers = {}  # by server; any other answers with 200
+        self.answers = {}  # by event or server; any other gets a 200
+        self.delay = 0
         self.requests = []
 
     async def start(self, sim, *keys):
@@ -41,9 +43,13 @@ class Service:
         for key in keys:
             await self.call(key, "enable", f"http://{key}")
 
-    def answer(self, request):
+    async def answer(self, request):
         self.requests.append((now().timestamp(), request))
-        return self.answers.get(request.url.host, httpx.Response(200))
+        if self.delay:  # MockTransport itself ignores the client's timeout
+            async with asyncio.timeout(request.extensions["timeout"]["read"]):
+                await asyncio.sleep(self.delay)
+        usual = self.answers.get(request.url.host, httpx.Response(200))
+        return self.answers.get(request.content.decode(), usual)
 
     async def call(self, key, handler, *args, **kwargs):
         cls = self.page.Endpoint
@@ -54,9 +60,12 @@ class Service:
         for event in events:
             await self.call(key, "send", event, urgent=urgent)
 
-    async def expired(self, key):
+    async def undelivered(self, key):
         cls = self.page.Endpoint
-        return [e.value for e in await self.node.entity(cls, key).read(cls.expired)]
+        return [e.value for e in await self.node.entity(cls, key).read(cls.undelivered)]
+
+    def warnings(self, caplog):
+        return [r.getMessage() for r in caplog.records if r.name == self.page.__name__]
 
     def events(self, server=None):
         return [
@@ -82,7 +91,8 @@ def test_the_page_shows_the_whole_service_in_under_100_lines():
 def test_the_page_states_the_bounds_of_a_line():
     text = PAGE.read_text("utf-8")
     assert f"When {lines.MAX_WAITING:,} runs wait, `start`" in text
-    assert f"When {MAX_BACKLOG:,} wait" in text
+    reference = (ROOT / "docs/reference/queues.md").read_text("utf-8")
+    assert f"are {MAX_BACKLOG:,} together" in reference
 
 
 @once
@@ -114,7 +124,7 @@ async def test_an_urgent_event_passes_those_of_all_endpoints(sim, service, monke
 
 
 @once
-async def test_an_event_is_tried_for_three_days(sim, service):
+async def test_an_event_is_tried_for_three_days(sim, service, caplog):
     await service.start(sim, "acme", "zeta")
     service.answers["acme"] = httpx.Response(500)
     await service.send("acme", "old")
@@ -125,11 +135,45 @@ async def test_an_event_is_tried_for_three_days(sim, service):
     assert set(service.events()) == {"old", "other"}
     assert len({r.headers["Idempotency-Key"] for _, r in service.requests}) == 2
     assert sum(service.gaps("acme")) > 70 * 3600
-    assert await service.expired("acme") == []
+    assert await service.undelivered("acme") == []
 
     await sim.skip(timedelta(minutes=6))
-    assert await service.expired("acme") == ["old"]
+    assert await service.undelivered("acme") == ["old"]
     assert service.events()[-1] == "new"
+    assert service.warnings(caplog) == ["an event for acme was not delivered: expired"]
+
+
+@once
+async def test_a_refused_event_does_not_delay_the_next_ones(sim, service, caplog):
+    await service.start(sim, "acme")
+    service.answers["huge"] = httpx.Response(413)
+    await service.send("acme", "huge", *"ab")
+    await trio.sleep(5)
+    assert service.events() == ["huge", *"ab"]
+    assert await service.undelivered("acme") == ["huge"]
+    assert service.warnings(caplog) == [
+        "an event for acme was not delivered: status 413"
+    ]
+
+
+@pytest.mark.parametrize(("seconds", "requests"), [(9, 1), (11, 2)])
+@once
+async def test_an_endpoint_has_ten_seconds_to_answer(sim, service, seconds, requests):
+    await service.start(sim, "acme")
+    service.delay = seconds
+    await service.send("acme", "a")
+    await trio.sleep(15)
+    assert service.events() == ["a"] * requests
+    assert await service.undelivered("acme") == []
+
+
+@once
+async def test_retry_after_zero_causes_no_flood(sim, service):
+    await service.start(sim, "acme")
+    service.answers["acme"] = httpx.Response(429, headers={"Retry-After": "0"})
+    await service.send("acme", "a")
+    await trio.sleep(30)
+    assert service.events() == [*"aaa"]
 
 
 @once
@@ -177,7 +221,7 @@ async def test_a_disabled_line_fills_up_and_expires(sim, service, monkeypatch):
     with pytest.raises(TaskRunning):
         await service.send("acme", "d")
     await sim.skip(timedelta(days=3, minutes=1))
-    assert await service.expired("acme") == [*"abc"]
+    assert await service.undelivered("acme") == [*"abc"]
     assert service.events() == []
 
 
