@@ -13,7 +13,7 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from clusterkit import Rejected
+from clusterkit import Rejected, TaskRun, saga
 from clusterkit.testing import simulated
 
 from .checkouts import ROOT, run_python
@@ -175,6 +175,58 @@ async def test_a_cancelled_parcel_is_paid_or_never_shipped(sim, load, seconds, c
         else ("paid", ["hold", "ship", "capture"])
     )
     assert not warnings_in(caplog)
+
+
+@pytest.mark.parametrize(("remedy", "shipments"), [("new saga", 1), ("in place", 2)])
+@one_seed
+async def test_only_a_new_saga_safely_gets_a_final_child(sim, load, remedy, shipments):
+    shipped, captured = [], []
+    is_bank_down = True
+
+    class Shop:
+        async def hold(self, order, cents, *, key):
+            pass
+
+        async def ship(self, order, *, key):
+            shipped.append(order)
+
+        async def capture(self, order, *, key):
+            if is_bank_down:
+                raise OSError("the bank is down")
+            captured.append(order)
+
+    in_place = load("parcel").Parcel
+
+    class Old(in_place):
+        @saga(public=True, undo=True)
+        async def order(self, run: TaskRun, cents: int) -> None:
+            await run.step("hold", self.hold, cents, undo=self.void)
+            await run.step("ship", self.ship, final=True)
+            await run.step("capture", self.capture)
+
+    class WithNewSaga(Old):
+        @saga(public=True, undo=True)
+        async def order_v2(self, run: TaskRun, cents: int) -> None:
+            await run.step("hold", self.hold, cents, undo=self.void)
+            me = self.node.entity(WithNewSaga, self.key)
+            await run.child("fulfil", me, WithNewSaga.fulfil, final=True)
+
+    node = await sim.start("old", entities=[partial(Old, Shop())], store="db")
+    await node.entity(Old, "open").post(Old.order, 500)
+    await trio.sleep(2)
+    await sim.stop("old")
+    assert (shipped, captured) == (["open"], [])
+
+    is_bank_down = False
+    cls, order = {
+        "new saga": (WithNewSaga, WithNewSaga.order_v2),
+        "in place": (in_place, in_place.order),
+    }[remedy]
+    node = await sim.start("new", entities=[partial(cls, Shop())], store="db")
+    await node.entity(cls, "new").post(order, 500)
+    await trio.sleep(30)
+    assert sorted(shipped) == ["new"] + ["open"] * shipments
+    assert sorted(captured) == ["new", "open"]
 
 
 def test_adapter_has_under_a_hundred_lines() -> None:
