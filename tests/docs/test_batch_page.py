@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import importlib
 import os
+import re
 import shutil
 import signal
 import socket
@@ -21,7 +22,7 @@ from clusterkit import now
 from clusterkit.testing import simulated
 from tests.fronts.web.dashboard.chromium import PROGRAM, chromium
 from tests.integration.nodes import COOKIE
-from tests.waiting import eventually
+from tests.waiting import TIMEOUT, eventually
 
 from .checkouts import ROOT
 from .pages import LINK, blocks
@@ -53,6 +54,8 @@ def folder(tmp_path, monkeypatch):
 def example(folder, monkeypatch, own_names):
     """The page's test module, for the names that it imports."""
     monkeypatch.syspath_prepend(folder)
+    # A real pool would leave its resource tracker as a child of pytest.
+    monkeypatch.setattr("pool.pool", Executor)
     yield importlib.import_module("test_batches")
     for file in folder.glob("*.py"):
         sys.modules.pop(file.stem, None)
@@ -73,7 +76,41 @@ def test_the_page_shows_the_whole_file(block):
 
 @pytest.mark.usefixtures("folder")
 def test_the_public_task_prints_its_result():
-    assert output_of("mail.py") == "sent to ann@example.com\n"
+    assert re.fullmatch(r"request \S+\nsent to ann@example.com\n", output_of("mail.py"))
+
+
+CRASH_IN_THE_POOL = """
+import asyncio, os, sys
+from pool import in_process
+
+async def main():
+    for call in [(os._exit, 1), (abs, -42)]:
+        (result,) = await asyncio.gather(in_process(*call), return_exceptions=True)
+        print(repr(result), flush=True)
+    sys.stdin.read()
+
+asyncio.run(main())
+"""
+
+
+@pytest.mark.usefixtures("folder")
+def test_the_pool_survives_a_crash_and_dies_with_its_host():
+    with subprocess.Popen(
+        [sys.executable, "-c", CRASH_IN_THE_POOL],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        text=True,
+        start_new_session=True,
+    ) as host:
+        try:
+            assert host.stdout.readline().startswith("BrokenProcessPool")
+            assert host.stdout.readline() == "42\n"
+            host.kill()
+            # The pool's processes share this pipe, so it closes when all have exited.
+            assert host.communicate(timeout=TIMEOUT) == ("", None)
+        finally:
+            with suppress(ProcessLookupError):
+                os.killpg(host.pid, signal.SIGKILL)
 
 
 @pytest.mark.timeout(300)
@@ -95,7 +132,7 @@ async def test_the_model_sees_the_rate_the_pause_and_the_cancel(sim, example):
 
     model, cls = example.model_client(), example.Batch
     model.event_hooks = {"request": [note_request], "response": [note_response]}
-    entities = [cls, partial(example.Document, Executor(), model)]
+    entities = [cls, partial(example.Document, model)]
     node = await sim.start("host", entities=entities, store="db")
     batch = node.entity(cls, "first")
     files = {str(n): str(n) for n in range(11)}

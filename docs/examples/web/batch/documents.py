@@ -1,8 +1,7 @@
-import asyncio
 import re
-from concurrent.futures import Executor
 
 import httpx
+from pool import in_process
 
 from clusterkit import Limit, Rejected, RetryAfter, TaskRun, aio, saga
 
@@ -15,8 +14,8 @@ def extract_text(source: str) -> str:  # your slow parser
 
 
 class Document(aio.DurableEntity[None], kind="document"):
-    def __init__(self, pool: Executor, model: httpx.AsyncClient) -> None:
-        self.pool, self.model = pool, model
+    def __init__(self, model: httpx.AsyncClient) -> None:
+        self.model = model
 
     @saga(public=True, grace=30)
     async def summarize(self, run: TaskRun, tenant: str, source: str) -> str:
@@ -24,8 +23,7 @@ class Document(aio.DurableEntity[None], kind="document"):
         return await run.step("ask", self.ask, text, limit=MODEL[tenant], timeout=60)
 
     async def parse(self, source: str) -> str:
-        loop = asyncio.get_running_loop()
-        return await loop.run_in_executor(self.pool, extract_text, source)
+        return await in_process(extract_text, source)
 
     async def ask(self, text: str) -> str:
         response = await self.model.post("/summaries", content=text)

@@ -7,10 +7,14 @@ from clusterkit import TaskRun, aio, saga
 class Mail(aio.DurableEntity[None], kind="mail"):
     @saga(public=True)
     async def send(self, run: TaskRun, to: str) -> str:
-        return await run.step("deliver", deliver, to)
+        return await run.step("deliver", self.deliver, to)
+
+    async def deliver(self, to: str) -> str:
+        return await mail_service(to, idempotency_key=self.message_id)
 
 
-async def deliver(to: str) -> str:  # your slow service
+async def mail_service(to: str, idempotency_key: str) -> str:  # your slow service
+    print("request", idempotency_key)
     return f"sent to {to}"
 
 

@@ -1,9 +1,6 @@
 from collections.abc import AsyncIterator
-from concurrent.futures import ProcessPoolExecutor
 from contextlib import asynccontextmanager
 from functools import partial
-from multiprocessing import get_context
-from signal import SIG_IGN, SIGINT, signal
 from typing import Annotated, Any
 
 from batches import Batch, Summary
@@ -11,6 +8,7 @@ from documents import Document
 from fake_model import model_client
 from fastapi import Body, Depends, FastAPI, Query
 from fastapi.responses import FileResponse
+from pool import pool
 
 from clusterkit import ActorRef
 from clusterkit.aio import web
@@ -18,14 +16,13 @@ from clusterkit.aio import web
 
 @asynccontextmanager
 async def lifespan(app: FastAPI) -> AsyncIterator[dict[str, Any]]:
-    ignore_ctrl_c = partial(signal, SIGINT, SIG_IGN)  # so running steps can finish
-    with ProcessPoolExecutor(2, get_context("spawn"), ignore_ctrl_c) as pool:
-        async with model_client() as model:
-            documents = partial(Document, pool, model)
-            async with web.lifespan(
-                "batches", port=0, entities=[Batch, documents], store="batches.db"
-            )(app) as state:
-                yield state
+    async with model_client() as model:
+        documents = partial(Document, model)
+        async with web.lifespan(
+            "batches", port=0, entities=[Batch, documents], store="batches.db"
+        )(app) as state:
+            yield state
+    pool().shutdown()
 
 
 app = FastAPI(lifespan=lifespan, exception_handlers=web.ERRORS)

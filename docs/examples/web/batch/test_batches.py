@@ -1,4 +1,3 @@
-from concurrent.futures import Executor
 from functools import partial
 
 import trio
@@ -17,7 +16,7 @@ async def summaries(batch: ActorRef[Batch]) -> list[tuple[str, str | None]]:
 
 @simulated(seeds=[0])
 async def test_batches_take_turns_and_survive_a_kill(sim: ClusterSimulation) -> None:
-    documents = partial(Document, Executor(), model_client())
+    documents = partial(Document, model_client())
     node = await sim.start("host", entities=[Batch, documents], store="db")
     large, small = node.entity(Batch, "large"), node.entity(Batch, "small")
     files = {f"{n}.txt": f"text {n}" for n in range(200)}
