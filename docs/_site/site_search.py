@@ -22,6 +22,7 @@ SECTIONS: Final = {
     "a-saga#when-a-step-fails": ["retry", "retries", "backoff"],
     "deploy-a-change#raise-the-version": ["migrations"],
     "find-entities#a-page-of-open-orders": ["pagination", "paginate"],
+    "from-celery#from-celery-in-django": ["task queues", "Django", "Celery"],
     "only-one-at-a-time#write-a-schedule": ["cron"],
     "reminders#set-cancel-and-list": ["cron"],
     "repair-an-entity#erase-the-customer": ["GDPR", "erasure"],

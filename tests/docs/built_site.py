@@ -218,6 +218,9 @@ def test_search_knows_the_words_of_newcomers(tab, query, page):
     ("query", "sections"),
     [
         ("alembic", "store#migrations"),
+        ("task queue", "from-celery#from-celery-in-django"),
+        ("Django", "from-celery#from-celery-in-django"),
+        ("Celery", "from-celery#from-celery-in-django"),
         ("saga", "a-saga#a-saga"),
         ("webhook", "a-saga#wait webhooks#deliver-webhooks-from-a-queue"),
         ("webhooks", "a-saga#wait webhooks#deliver-webhooks-from-a-queue"),

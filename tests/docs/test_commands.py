@@ -97,7 +97,7 @@ def test_command_lines_are_understood(block: Block) -> None:
     for command in commands(text):
         words = shlex.split(re.sub(r"^(\$ |ExecStart=)", "", command), comments=True)
         if words[:1] and words[0].endswith("cluster-cli") and "[options]" not in words:
-            parse(words[1:])
+            parse(words[1 : words.index(">") if ">" in words else None])
 
 
 @pytest.mark.parametrize("command", sorted(IN_SENTENCES))

@@ -30,6 +30,14 @@ class Member(models.Model):
     points = models.IntegerField(default=0)
 """
 
+HOST = """
+import django
+
+django.setup()
+
+from club.welcome import Welcome
+"""
+
 SIGN_UP = """
 import time
 from club.welcome import sign_up
@@ -81,7 +89,7 @@ def project(tmp_path, postgres, database):
     files["settings.py"] = (
         f"INSTALLED_APPS = ['club']\nDATABASES = { ({'default': default}) }"
     )
-    files |= {"club/__init__.py": "", "club/models.py": MODELS}
+    files |= {"club/__init__.py": "", "club/models.py": MODELS, "host.py": HOST}
     (tmp_path / "club").mkdir()
     for name, text in files.items():
         (tmp_path / name).write_text(text)
