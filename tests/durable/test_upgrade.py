@@ -1,4 +1,4 @@
-"""A team follows the page "Upgrade" up, back and up again, with real processes under load.
+"""A team follows the page "Upgrade" up and back, with real processes under load.
 
 With `-n 0 -s` the test prints the longest request of each phase.
 """
@@ -12,6 +12,7 @@ import sys
 from collections import Counter
 from contextlib import ExitStack
 from functools import partial
+from itertools import count
 from pathlib import Path
 
 import pytest
@@ -22,7 +23,7 @@ from clusterkit import Limit, __version__
 from clusterkit.errors import ClusterError
 from tests.docs.pages import blocks
 from tests.promises import Promise
-from tests.waiting import until
+from tests.waiting import eventually
 
 from .hosts import ROOT, Hosts, environment, until_hosted_by
 
@@ -31,7 +32,8 @@ ANSWERS = int(os.environ.get("CLUSTERKIT_TEST_UPGRADE") or 1000)
 
 pytestmark = pytest.mark.timeout(900)
 
-RELEASES = OLD, NEW = "0.6.0", __version__
+NEW = __version__
+FIXTURES = {"0.7.0": "previous_release", "0.6.0": "release_without_names"}
 FORMAT = "reference/store-format.md"
 UPGRADE = "how-to/upgrade.md"
 
@@ -47,6 +49,9 @@ insert into ck_answer select 'account', 'idle' || n, 'k' || n,
   (extract(epoch from now()) + 86400) * 1e6, ''::bytea
 from generate_series(1, {ANSWERS}) as n"""
 IN_FLIGHT = "select 1 from ck_task where name = 'checkout/steps'"
+KEPT = """
+select key, expires from ck_task_outcome
+where round((expires - at) / 86400e6) = 7 order by key"""
 SCHEMA = """
 select indexdef from pg_indexes where schemaname = 'public'
 union all select definition from pg_views where schemaname = 'public'
@@ -87,6 +92,9 @@ class Store:
         rights = "select, insert, update, delete"
         self.query(f"grant {rights} on all tables in schema public to app")
 
+    def add_table_of_exactly_once(self):
+        self.query(block_with(FORMAT, "exists ck_once").replace("USER", "app"))
+
     def run_as_owner(self, script, package):
         cli = f'cluster-cli() {{ {sys.executable} -m clusterkit "$@"; }}'
         subprocess.run(
@@ -99,13 +107,14 @@ class Store:
 
 
 class Deployment:
-    """Two hosts, two clients and a web process that is a node."""
+    """Two hosts and their callers, which are clients or a web process that is a node."""
 
-    def __init__(self, folder, hosts, client, query, stack):
+    def __init__(self, folder, hosts, client, store, stack, old_version):
         self.folder, self.hosts, self.client = folder, hosts, client
-        self.query, self._stack = query, stack
-        self.cli_package = None
-        self._callers, self._reported = {}, 0
+        self.store, self.query, self._stack = store, store.query, stack
+        self.old_version = old_version
+        self.cli_package = ROOT
+        self._callers, self._reported, self._failing = {}, 0, {}
 
     def lines(self, file):
         return (self.folder / file).read_text().split("\n")[:-1]
@@ -131,8 +140,14 @@ class Deployment:
         )
         return json.loads(run.stdout)["data"]
 
-    def start_caller(self, name, package, code="old"):
-        words = [name, CALLERS[name], code, *self.hosts.addresses.values()]
+    async def begin(self, callers, package, load="all"):
+        for name in callers:
+            self.start_caller(name, package, load)
+        await self.go_on()
+        self.report("the earlier release")
+
+    def start_caller(self, name, package, load):
+        words = [name, CALLERS[name], load, *self.hosts.addresses.values()]
         with (self.folder / f"{name}.log").open("a") as log:
             self._callers[name] = process = subprocess.Popen(
                 [sys.executable, "caller.py", *words],
@@ -154,7 +169,7 @@ class Deployment:
 
         Together those are all that a caller makes.
         """
-        workers = [f"{name}.{n}" for name in self._callers for n in range(4)]
+        workers = [f"{name}.{n}" for name in self._callers for n in range(5)]
         known = len(self.records("ends"))
         with trio.fail_after(120):
             while True:
@@ -166,14 +181,14 @@ class Deployment:
                     assert process.poll() is None, log.read_text()
                 await trio.sleep(0.1)
 
-    async def restart(self, names, package, code="old", entity="accounts:Account"):
+    async def restart(self, names, package, load="all", entity="accounts:Account"):
         for name in names:
             if name in CALLERS:
                 await self.end_caller(name)
-                self.start_caller(name, package, code)
+                self.start_caller(name, package, load)
             else:
                 [other] = set(HOSTS) - {name}
-                await until(partial(self.query, IN_FLIGHT), 120)
+                await eventually(partial(self.query, IN_FLIGHT), 120)
                 await self.hosts.end(name)
                 await until_hosted_by(self.client, "account", PROBES, [other])
                 await self.hosts.start(name, entity, TALLY, package=package)
@@ -188,12 +203,25 @@ class Deployment:
         print(f"{phase}: {len(ends)} requests; {longest}")  # noqa: T201
 
     async def leave_failing_post(self, release):
-        """Let a post fail until a host of that release has tried it, too."""
-        key = f"for {release}"
+        """Let a post fail until a host of that release has tried it, too.
+
+        Its entity lives on the host "one", which is the first to change its release.
+        """
+        keys = (f"for {release} #{number}" for number in count())
+        key = next(k for k in keys if self.client.owner(k, kind="account").id == "one")
+        self._failing[release] = key
         await self.client.call("account/0", "trip", key, release)
         self.expect(lines=[(key, key)])
         failed = f"select 1 from ck_post where key = '{key}' and error like 'OSError%'"
-        await until(partial(self.query, failed), 120)
+        await eventually(partial(self.query, failed), 120)
+
+    async def retry_posts(self):
+        """End the pauses of failing posts, which grow with each try."""
+        await self.cli("posts", "retry", "--of", "account")
+
+    async def until_tried_by(self, release):
+        line = f"{self._failing[release]} {release}"
+        await eventually(lambda: line in self.lines("tries"), 120)
 
     async def until_held(self, limit, steps):
         """Wait until a pause holds so many steps, and none runs."""
@@ -213,7 +241,7 @@ class Deployment:
         await self.until_held(Limit("press"), len(PROBES))
         assert self.lines("printed") == []
         await self.cli("limits", "resume", "press")
-        await until(lambda: len(self.lines("printed")) >= len(PROBES), 120)
+        await eventually(lambda: len(self.lines("printed")) >= len(PROBES), 120)
         assert "".join(self.lines("printed")) == "333222111000"
 
     async def export_forgotten(self, line):
@@ -221,7 +249,7 @@ class Deployment:
         await self.client.call(f"account/{FORGOTTEN.key}", "start_export", line)
         self.expect(sells=line, lines=[(FORGOTTEN.key, line)])
 
-    async def until_new_work_has_ended(self):
+    async def until_only_plain_work_is_left(self):
         with trio.fail_after(120):
             while True:
                 posts = (await self.cli("posts", "--limit", "1000"))["posts"]
@@ -233,10 +261,11 @@ class Deployment:
     async def audit(self):
         """Check that each request, also each cast, has had each of its effects once."""
         async with trio.open_nursery() as nursery:
-            for name in CALLERS:
+            for name in self._callers:
                 nursery.start_soon(self.end_caller, name)
         for key in PROBES[:4]:
             await self.client.call(f"account/{key}", "tick", False)
+        await self.retry_posts()
         with trio.fail_after(120):
             while await run_sync(self.query, UNFINISHED):
                 await trio.sleep(0.2)
@@ -266,7 +295,8 @@ class Deployment:
         handled = Counter(self.lines("casts"))
         lost = [r for r in requests if "casts" in r and not handled[r["casts"]]]
         assert handled == Counter(self.casts()), f"lost: {lost}; logs: {self.folder}"
-        tries = {f"for {a} {b}" for a in RELEASES for b in RELEASES}
+        releases = self.old_version, NEW
+        tries = {f"{self._failing[a]} {b}" for a in releases for b in releases}
         assert tries <= {*self.lines("tries")}
         repeats = sum("repeats" in request for request in requests)
         figures = f"{len(requests)} requests, {repeats} repeats, {len(sales)} sagas"
@@ -279,19 +309,116 @@ class Deployment:
         assert any(line.endswith(" back") for line in sales)
 
 
+async def one_host(team, old, _):
+    """One host and one client go up and back, beside a host that stays as it is."""
+    await team.begin(["first"], old)
+    for release, package in (NEW, ROOT), (team.old_version, old):
+        await team.leave_failing_post(release)
+        await team.restart(["one"], package)
+        await team.retry_posts()
+        await team.restart(["first"], package)
+        await team.until_tried_by(release)
+        team.report(f"the change to {release}")
+    team.cli_package = old
+
+
+async def whole_cluster(team, old, present_schema):
+    """All processes go up, use `keep=`, and go back."""
+    assert team.query(SCHEMA) == present_schema()
+    await team.begin(CALLERS, old)
+
+    await team.restart(["first"], ROOT)
+    await team.leave_failing_post(NEW)
+    await team.restart(["one"], ROOT)
+    await team.cli("tasks", "list", at="two")
+    await team.print_by_priority()
+    await team.restart(["web", "two", "last"], ROOT)
+    team.report("the upgrade")
+
+    assert not team.query(KEPT)
+    await team.restart(HOSTS, ROOT, entity="new_accounts:Account")
+    await eventually(partial(team.query, KEPT), 120)
+    team.report("the new feature")
+
+    await team.restart(HOSTS, ROOT, entity="accounts:RolledBack")
+    kept = team.query(KEPT)
+    assert kept
+    team.report("the old code")
+
+    await team.restart(["first"], old)
+    await team.leave_failing_post(team.old_version)
+    await team.restart(["one", "web", "two", "last"], old, entity="accounts:RolledBack")
+    team.cli_package = old
+    await team.until_tried_by(team.old_version)
+    answers = {r.get("sells"): r.get("answer") for r in team.records("requests")}
+    for key, _ in kept:
+        assert await team.client.call(f"tally/{key}", "exported") == answers[key]
+    assert team.query(KEPT) == kept
+    team.report("the rollback")
+
+
+async def migration(team, old, present_schema):
+    """The owner migrates a store of 0.6.0, and the team forgets a pause when it goes back."""
+    client, present = team.client, present_schema()
+    await team.begin(["web"], old, "plain")
+
+    await team.leave_failing_post(NEW)
+    await team.restart(["one"], ROOT)
+    await team.cli("tasks", "list", at="two")
+    # Both releases have used the limit without the migration, and go on with it.
+    assert team.query(SCHEMA) != present
+    await run_sync(team.store.run_as_owner, block_with(UPGRADE, "store sql"), ROOT)
+    assert team.query(SCHEMA) == present
+    with pytest.raises(ClusterError, match="upgrade two"):
+        await client.pause_limit(TILL)
+    assert not (await client.limit_usage(TILL)).paused
+    await team.go_on()
+    await team.restart(["two", "one", "web"], ROOT)
+    await team.print_by_priority()
+    await client.pause_limit(FORGOTTEN)
+    team.report("the upgrade")
+
+    await team.restart(["web"], old, "plain")
+    await team.until_only_plain_work_is_left()
+    await team.leave_failing_post(team.old_version)
+    await team.restart(HOSTS, old)
+    await team.until_tried_by(team.old_version)
+    team.cli_package = old
+    await team.retry_posts()
+    await team.export_forgotten("despite the pause")
+    exporting = f"select 1 from ck_task where key = '{FORGOTTEN.key}'"
+    await eventually(lambda: not team.query(exporting), 120)
+    team.report("the rollback")
+
+    team.cli_package = ROOT
+    await team.restart(HOSTS, ROOT)
+    await team.export_forgotten("after the resume")
+    await team.until_held(FORGOTTEN, 1)
+    await team.cli("limits", "resume", TILL.name, FORGOTTEN.key)
+    team.report("the second upgrade")
+
+
 @Promise("neighbouring-releases-cooperate")
+@pytest.mark.parametrize(
+    ("steps", "version"),
+    [(one_host, "0.7.0"), (whole_cluster, "0.7.0"), (migration, "0.6.0")],
+    ids=["one_host", "whole_cluster", "migration"],
+)
 async def test_no_call_fails_and_each_takes_effect_once(
-    tmp_path, postgres, previous_release, monkeypatch
+    tmp_path, postgres, monkeypatch, request, steps, version
 ):
-    old = previous_release
+    def present_schema():
+        present = Store(postgres, tmp_path, ROOT)
+        present.add_table_of_exactly_once()
+        return present.query(SCHEMA)
+
+    old = request.getfixturevalue(FIXTURES[version])
     shutil.copytree(Path(__file__).with_name("upgrade"), tmp_path, dirs_exist_ok=True)
     for name in ("requests.jsonl", "ends.jsonl", "tries", "printed"):
         (tmp_path / name).touch()
     store = Store(postgres, tmp_path, old)
-    present = Store(postgres, tmp_path, ROOT)
     store.query(FILL)
-    for one in store, present:
-        one.query(block_with(FORMAT, "exists ck_once").replace("USER", "app"))
+    store.add_table_of_exactly_once()
     monkeypatch.setenv("DATABASE", store.url)
 
     with Hosts(tmp_path, store.url) as hosts, ExitStack() as stack:
@@ -301,56 +428,8 @@ async def test_no_call_fails_and_each_takes_effect_once(
             await until_hosted_by(client, "account", PROBES, HOSTS)
             for key in PROBES[:4]:
                 await client.call(f"account/{key}", "tick", True)
-            team = Deployment(tmp_path, hosts, client, store.query, stack)
-            for name in CALLERS:
-                team.start_caller(name, old)
-            await team.go_on()
-            team.report("the earlier release")
-
-            team.cli_package = ROOT
-            await team.restart(["first"], ROOT)
-            await team.leave_failing_post(NEW)
-            await team.restart(["one"], ROOT)
-            await team.cli("tasks", "list", at="two")
-            # Both releases have used the limit without the migration, and go on with it.
-            assert store.query(SCHEMA) != present.query(SCHEMA)
-            await run_sync(store.run_as_owner, block_with(UPGRADE, "store sql"), ROOT)
-            assert store.query(SCHEMA) == present.query(SCHEMA)
-            with pytest.raises(ClusterError, match="upgrade two"):
-                await client.pause_limit(TILL)
-            assert not (await client.limit_usage(TILL)).paused
-            await team.restart(["web", "two", "last"], ROOT)
-            team.report("the upgrade")
-
-            await team.restart(HOSTS, ROOT, entity="new_accounts:Account")
-            await team.restart(["web"], ROOT, "new")
-            await team.print_by_priority()
-            await client.pause_limit(FORGOTTEN)
-            team.report("the new features")
-
-            await team.restart(["web"], ROOT)
-            await team.until_new_work_has_ended()
-            await team.restart(HOSTS, ROOT, entity="accounts:RolledBack")
-            team.report("the old code")
-
-            await team.restart(["first"], old)
-            await team.leave_failing_post(OLD)
-            rest = ["one", "web", "two", "last"]
-            await team.restart(rest, old, entity="accounts:RolledBack")
-            team.cli_package = old
-            await until(lambda: f"for {OLD} {OLD}" in team.lines("tries"), 120)
-            await team.cli("posts", "retry", "--of", "account")  # ends their pauses
-            await team.export_forgotten("despite the pause")
-            exporting = f"select 1 from ck_task where key = '{FORGOTTEN.key}'"
-            await until(lambda: not store.query(exporting), 120)
-            team.report("the rollback")
-
-            team.cli_package = ROOT
-            await team.restart(HOSTS, ROOT, entity="accounts:RolledBack")
-            await team.export_forgotten("after the resume")
-            await team.until_held(FORGOTTEN, 1)
-            await team.cli("limits", "resume", TILL.name, FORGOTTEN.key)
-            team.report("the second upgrade")
+            team = Deployment(tmp_path, hosts, client, store, stack, version)
+            await steps(team, old, present_schema)
             with Promise("neighbouring-releases-cooperate"):
                 await team.audit()
 

@@ -1,4 +1,7 @@
-"""An application of the earlier release. Each effect adds a line to an account's journal."""
+"""An application of the earlier release. Each effect adds a line to an account's journal.
+
+0.6.0 runs this file too, as long as no request uses a pause or a priority.
+"""
 
 import asyncio  # noqa: TID251 - the application runs on it
 import os
@@ -27,6 +30,7 @@ from clusterkit import (
 
 KEYS = [*map(str, range(12)), *(str(UUID(int=number)) for number in range(12))]
 TILL = Limit("till", concurrency=2)
+PRESS = Limit("press", concurrency=1)
 
 engine = create_engine(os.environ["DATABASE"].replace(":", "+psycopg:", 1))
 exactly_once = aio.ExactlyOnce(engine)
@@ -42,6 +46,10 @@ def sell(db, line: str) -> str:
     return line
 
 
+def mailbox(key: str) -> Limit:
+    return Limit("mail")[key]  # 0.6.0 would refuse this at import, as it has no number
+
+
 def append(file: str, line: str) -> None:
     with Path(file).open("a") as out:
         out.write(f"{line}\n")
@@ -51,6 +59,11 @@ class Tally(aio.Entity, kind="tally"):
     @cast
     def add(self, text: str) -> None:
         append("casts", text)
+
+    @call
+    async def exported(self) -> int:
+        """Read a saga's result for the test, which does not import these classes."""
+        return await self.node.entity(Account, self.key).result(Account.export)
 
 
 @register
@@ -193,6 +206,32 @@ class Account(aio.DurableEntity[Books], kind="account"):
     @book.ended
     def booked(self, run: TaskRun) -> None:
         self.write(f"{self.key} {run.outcome}")
+
+    @call
+    async def enable(self, is_on: bool) -> None:
+        change = self.node.resume_limit if is_on else self.node.pause_limit
+        await change(mailbox(self.key))
+
+    @saga(public=True)
+    async def mail(self, run: TaskRun, line: str) -> int:
+        await run.step("sell", self.sell, line, limit=mailbox(self.key))
+        return await run.update("mailed", self.write, line)
+
+    @saga(public=True)
+    async def rush(self, run: TaskRun, line: str, priority: int) -> int:
+        await run.step("sell", self.sell, line, limit=TILL, priority=priority)
+        return await run.update("rushed", self.write, line)
+
+    @call
+    async def submit(self, priority: int) -> None:
+        await self.publish.start(priority)
+
+    @saga
+    async def publish(self, run: TaskRun, priority: int) -> None:
+        await run.step("print", self.print, priority, limit=PRESS, priority=priority)
+
+    async def print(self, priority: int) -> None:
+        append("printed", str(priority))
 
     async def sell(self, line: str) -> str:
         return await exactly_once(self.message_id, sell, line)

@@ -1,9 +1,10 @@
 """Keeps the accounts busy until SIGTERM, on either release of clusterkit.
 
-    python caller.py NAME client|node old|new ADDRESS…
+    python caller.py NAME client|node all|plain ADDRESS…
 
 It appends each request to `requests.jsonl`, with the lines that it must cause, and repeats
-the requests of other callers. Any error ends it.
+the requests of other callers. Any error ends it. `plain` leaves out pauses and priorities,
+which 0.6.0 lacks.
 """
 
 import asyncio  # noqa: TID251 - the application runs on it
@@ -17,14 +18,14 @@ from itertools import count
 from pathlib import Path, PurePosixPath
 from uuid import UUID, uuid4
 
-from accounts import KEYS, Account, Note, Order, Tally, engine
+from accounts import KEYS, Account, Note, Order, Tally, engine, mailbox
 
 from clusterkit import aio, blocking
 
-NAME, ROLE, CODE, *NODES = sys.argv[1:]
+NAME, ROLE, LOAD, *NODES = sys.argv[1:]
 RUN = f"{NAME}-{uuid4().hex[:6]}"
 REQUESTS = Path("requests.jsonl")
-WORKERS = 4
+WORKERS = 5
 
 
 def record(file, **fields):
@@ -124,24 +125,20 @@ async def undo(node, _key, text):
 
 
 async def rush(node, _key, text):
-    import new_accounts as new
-
-    account = node.entity(new.Account, text)
-    await account.post(new.Account.rush, text, random.randrange(4))
-    answer = await account.within(100).result(new.Account.rush)
+    account = node.entity(Account, text)
+    await account.post(Account.rush, text, random.randrange(4))
+    answer = await account.within(100).result(Account.rush)
     record(REQUESTS, sells=text, answer=answer, lines=[(text, text)])
 
 
 async def pause(node, _key, text):
-    import new_accounts as new
-
-    account = node.entity(new.Account, text)
-    await account.call(new.Account.enable, False)
-    await account.post(new.Account.mail, text)
-    while not (await node.limit_usage(new.MAIL[text])).waiting:
+    account = node.entity(Account, text)
+    await account.call(Account.enable, False)
+    await account.post(Account.mail, text)
+    while not (await node.limit_usage(mailbox(text))).waiting:
         await asyncio.sleep(0.05)
-    await account.call(new.Account.enable, True)
-    answer = await account.within(100).result(new.Account.mail)
+    await account.call(Account.enable, True)
+    answer = await account.within(100).result(Account.mail)
     record(REQUESTS, sells=text, answer=answer, lines=[(text, text)])
 
 
@@ -149,8 +146,8 @@ async def work(node, number, stop):
     """Take the actions in turn, so that a round of the workers has each of them."""
     actions = [use_old_feature, order, cast, use_old_feature, export, repeat]
     actions += [use_old_feature, stumble, call_without_key, queue, undo, cast]
-    if CODE == "new":
-        actions = [rush, pause, order]
+    if LOAD == "all":
+        actions += [rush, pause, order]
     loop = asyncio.get_running_loop()
     for serial in count():
         action, began = actions[(3 * number + serial) % len(actions)], loop.time()
@@ -203,5 +200,5 @@ async def main():
 
 
 logging.basicConfig(level=logging.INFO, format="%(asctime)s %(message)s")
-random.seed(f"{NAME} {CODE}")
+random.seed(f"{NAME} {LOAD}")
 asyncio.run(main())
