@@ -12,12 +12,15 @@ from contextlib import closing
 from datetime import datetime, timedelta
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import AsyncMock
 from urllib.parse import parse_qs, urlsplit
 from zoneinfo import ZoneInfo
 
 import pytest
 import trio
 
+from clusterkit import RetryAfter
 from tests.waiting import eventually
 
 from . import django_shop
@@ -25,7 +28,8 @@ from .checkouts import ROOT
 from .pages import blocks
 from .terminal import Terminal
 
-BLOCKS = blocks(ROOT / "docs" / "how-to" / "from-celery.md")
+PAGE = ROOT / "docs" / "how-to" / "from-celery.md"
+BLOCKS = blocks(PAGE)
 COMMANDS = [c for b in BLOCKS if b.language == "sh" for c in b.text.splitlines()]
 
 CUSTOMER = """
@@ -35,6 +39,11 @@ from django.test import Client
 django.setup()
 Client().post("/checkout", {"email": "bob@example.com", "item": "milk"})
 Client().post("/upload", {"file": io.BytesIO(b"a photo")})
+"""
+
+DISCONNECT_DJANGO = """
+select pg_terminate_backend(pid) from pg_stat_activity
+where datname = current_database() and application_name = 'django'
 """
 
 
@@ -103,6 +112,7 @@ def reader(tmp_path, postgres, database, supplier):
         "USER": "postgres",
         "HOST": address["host"][0],
         "PORT": address["port"][0],
+        "OPTIONS": {"application_name": "django"},
     }
     settings = (
         f"{django_shop.SETTINGS}DATABASES = dict(default={default})\n"
@@ -142,6 +152,8 @@ def test_a_reader_can_follow_the_page(reader, postgres, database, supplier):
         wait_for((reader.folder / "file.small").exists)
         wait_for(lambda: len(supplier.orders) == 2)
         check_the_outage(reader)
+        # The report needs a query, so the host must replace these connections.
+        assert postgres.execute(DISCONNECT_DJANGO, database)
         check_the_report(reader)
 
         host.press_ctrl_c()
@@ -177,3 +189,32 @@ def check_the_report(reader):
     day = datetime.fromisoformat(job["due"]).astimezone(berlin).date() - timedelta(1)
     assert f"Report for {day}: Orders: " in mails.read_text()
     assert job["every"] == "Europe/Berlin 06:00:00"
+
+
+def test_the_rate_leaves_a_margin_for_requests_that_arrive_late():
+    text = PAGE.read_text("utf-8")
+    allowed = re.search(r"supplier allows (\d+) requests a minute", text)[1]
+    starts, seconds = re.search(r"SUPPLIER = .*rate=\((\d+), (\d+)\)", text).groups()
+    assert int(starts) <= int(allowed)
+    assert int(seconds) > 60
+
+
+@pytest.mark.parametrize(("try_number", "raised"), [(9, OSError), (10, RetryAfter)])
+def test_a_costly_mail_slows_down_but_can_still_succeed(try_number, raised):
+    send = AsyncMock(side_effect=[OSError("no mail server"), None])
+    names = {
+        "saga": lambda **_: lambda method: method,
+        "work": SimpleNamespace(send_receipt=send),
+        "SMTP": None,
+        "RetryAfter": RetryAfter,
+        "timedelta": timedelta,
+    }
+    (code,) = (block.text for block in BLOCKS if "try_number" in block.text)
+    exec(code, names)
+    run = SimpleNamespace(try_number=try_number, step=lambda _, f, arg, **__: f(arg))
+
+    with pytest.raises(raised):
+        trio.run(names["receipt"], None, run, 4711)
+    run.try_number += 1
+    trio.run(names["receipt"], None, run, 4711)
+    assert [call.args for call in send.await_args_list] == [(4711,)] * 2
