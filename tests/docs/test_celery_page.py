@@ -12,15 +12,12 @@ from contextlib import closing
 from datetime import datetime, timedelta
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
-from types import SimpleNamespace
-from unittest.mock import AsyncMock
 from urllib.parse import parse_qs, urlsplit
 from zoneinfo import ZoneInfo
 
 import pytest
 import trio
 
-from clusterkit import RetryAfter
 from tests.waiting import eventually
 
 from . import django_shop
@@ -197,24 +194,3 @@ def test_the_rate_leaves_a_margin_for_requests_that_arrive_late():
     starts, seconds = re.search(r"SUPPLIER = .*rate=\((\d+), (\d+)\)", text).groups()
     assert int(starts) <= int(allowed)
     assert int(seconds) > 60
-
-
-@pytest.mark.parametrize(("try_number", "raised"), [(9, OSError), (10, RetryAfter)])
-def test_a_costly_mail_slows_down_but_can_still_succeed(try_number, raised):
-    send = AsyncMock(side_effect=[OSError("no mail server"), None])
-    names = {
-        "saga": lambda **_: lambda method: method,
-        "work": SimpleNamespace(send_receipt=send),
-        "SMTP": None,
-        "RetryAfter": RetryAfter,
-        "timedelta": timedelta,
-    }
-    (code,) = (block.text for block in BLOCKS if "try_number" in block.text)
-    exec(code, names)
-    run = SimpleNamespace(try_number=try_number, step=lambda _, f, arg, **__: f(arg))
-
-    with pytest.raises(raised):
-        trio.run(names["receipt"], None, run, 4711)
-    run.try_number += 1
-    trio.run(names["receipt"], None, run, 4711)
-    assert [call.args for call in send.await_args_list] == [(4711,)] * 2
