@@ -559,7 +559,7 @@ class Babbler(GenServer):
         await trio.sleep_forever()
 
     @stream
-    async def join(self, out: Stream, pattern, kept):
+    async def join(self, out: Stream, pattern, kept, number):
         for message in (None, [], ["news", "a", None, "text", False]):
             await out.send(message)
         await out.send(["news", "a", "stamp", b"\x05", False])
