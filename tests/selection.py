@@ -24,6 +24,9 @@ from tests.promises import Promise, judge
 LONG_MS = 100
 """A slower case is `long`, unless it is the quickest of its file."""
 
+LONG_FILE_MS = 500
+"""A slower case is `long` even then."""
+
 FULL_MS = 2000
 """A slower case is `full`."""
 
@@ -79,7 +82,9 @@ def _add_marks(times):
         of_postgres = "postgres" in case and is_quickest(item, file, test, "postgres")
         if time > FULL_MS:
             item.add_marker("full")
-        if time > (FULL_MS if of_file else LONG_MS) or item.get_closest_marker("full"):
+        if time > (LONG_FILE_MS if of_file else LONG_MS) or item.get_closest_marker(
+            "full"
+        ):
             item.add_marker("long")
         is_slow = time > (RELEASE_TEST_MS if of_test else RELEASE_CASE_MS)
         if is_slow and not ((of_test or of_postgres) and _is_essential(item)):

@@ -38,29 +38,34 @@ LANGUAGES = {"sh", "console", "ini"}
 LINES = [b for page in PAGES for b in blocks(page) if b.language in LANGUAGES]
 
 
+@pytest.mark.full  # the recorded time leaves out the installation in `first_run`
 def test_without_a_network_the_remedy_is_named(first_run: FirstRun) -> None:
     assert first_run.offline.returncode == 2
     assert "PIP_INDEX_URL" in first_run.offline.stderr
     assert first_run.offline.stdout == ""
 
 
+@pytest.mark.full  # the recorded time leaves out the installation in `first_run`
 def test_two_first_runs_at_once_both_succeed(first_run: FirstRun) -> None:
     printed = [(run.returncode, run.stdout) for run in first_run.together]
     assert printed == [(0, f"{VERSION}\n")] * 2
 
 
+@pytest.mark.full  # the recorded time leaves out the installation in `first_run`
 def test_the_package_has_the_version_of_the_code(first_run: FirstRun) -> None:
     show = "from importlib.metadata import version; print(version('clusterkit'))"
     run = first_run.checkout.run(".venv/bin/python", "-c", show)
     assert run.stdout == f"{clusterkit.__version__}\n"
 
 
+@pytest.mark.full  # the recorded time leaves out the installation in `first_run`
 def test_set_up_runs_the_checkout_itself(first_run: FirstRun) -> None:
     where = "import clusterkit; print(clusterkit.__file__)"
     run = first_run.checkout.run(".venv/bin/python", "-c", where)
     assert run.stdout.startswith(str(first_run.checkout.path))
 
 
+@pytest.mark.full  # the recorded time leaves out the installation in `first_run`
 def test_the_page_of_the_package_has_no_relative_links(first_run: FirstRun) -> None:
     text = "metadata('clusterkit')['Description']"
     show = f"from importlib.metadata import metadata; print({text})"
@@ -72,6 +77,7 @@ def test_the_page_of_the_package_has_no_relative_links(first_run: FirstRun) -> N
     assert [t for t in targets if not t.startswith("https://")] == []
 
 
+@pytest.mark.full  # the recorded time leaves out the installation in `first_run`
 def test_the_first_screen_of_the_readme_works(
     first_run: FirstRun, tmp_path: Path
 ) -> None:
@@ -81,6 +87,7 @@ def test_the_first_screen_of_the_readme_works(
 
 
 @pytest.mark.parametrize("page", FOLLOWED)
+@pytest.mark.full  # the recorded time leaves out the installation in `first_run`
 def test_newcomer_can_follow(page: str, first_run: FirstRun, tmp_path: Path) -> None:
     newcomer = Follower(first_run.checkout, tmp_path)
     try:
