@@ -24,7 +24,7 @@ from clusterkit.names import (
     check_url,
     is_place,
 )
-from clusterkit.node.commands.specs.command import Word
+from clusterkit.node.commands.specs.command import WordKind
 from clusterkit.node.options import checked_factors
 from clusterkit.settings.value_type import (
     LOCATION,
@@ -81,14 +81,14 @@ class Row:
     help: str = ""
     default: Any = None
     flags: tuple[str, ...] = ("--{}",)
-    word: Word | None = None
+    word: WordKind | None = None
     check: Callable[[Any], Any] = _unchanged
 
     def __post_init__(self) -> None:
         flags = tuple(flag.format(self.name.replace("_", "-")) for flag in self.flags)
         object.__setattr__(self, "flags", flags)
         if self.kind is PATH:
-            object.__setattr__(self, "word", Word.PATH)
+            object.__setattr__(self, "word", WordKind.PATH)
 
     @property
     def table(self) -> str:
@@ -151,9 +151,9 @@ def _middleware(places: tuple[str, ...]) -> tuple[str, ...]:
     return places
 
 
-def _classes(word: Word, what: str, places: dict[str, str]) -> dict[str, str]:
+def _classes(word: WordKind, what: str, places: dict[str, str]) -> dict[str, str]:
     for name, place in places.items():
-        needs_name = name == place and word is Word.CLASS
+        needs_name = name == place and word is WordKind.CLASS
         if needs_name or not is_place(place):
             typed = name if place in ("", name) else f"{name}={place}"
             raise ConfigError(f"{typed!r} is not {word}")
@@ -201,7 +201,7 @@ _OWN: Final = (
         "all addresses if the node discovers others (`discover`, `dns`, `srv`, "
         "`seed_file`, `master_list`).",
         flags=("-H", "--host", "--hostname"),
-        word=Word.HOST,
+        word=WordKind.HOST,
         check=check_host,
     ),
     Row(
@@ -210,7 +210,7 @@ _OWN: Final = (
         help="The TCP port to listen on; 0 for any free one.",
         default=7022,
         flags=("-p", "--port"),
-        word=Word.ANY_PORT,
+        word=WordKind.ANY_PORT,
         check=partial(check_port, lowest=0),
     ),
     Row(
@@ -218,7 +218,7 @@ _OWN: Final = (
         kind=TEXT,
         help="The address that other nodes dial, as `host` or `host:port`. Required if "
         "`host` is a wildcard address such as 0.0.0.0.",
-        word=Word.ADVERTISED,
+        word=WordKind.ADVERTISED,
         check=_advertised,
     ),
     Row(
@@ -226,7 +226,7 @@ _OWN: Final = (
         kind=TEXT,
         help="The ring's name. Nodes of different rings never mix.",
         default="ring",
-        word=Word.RING,
+        word=WordKind.RING,
         check=partial(check_name, what="ring name"),
     ),
     Row(
@@ -235,7 +235,7 @@ _OWN: Final = (
         help="Nodes to meet, each as `id@host:port` or `id host port`; the node tries "
         "until it reaches them. `create_cluster` calls them `seeds`.",
         default=(),
-        word=Word.ADDRESS,
+        word=WordKind.ADDRESS,
         check=_addresses,
     ),
     Row(
@@ -258,7 +258,7 @@ _OWN: Final = (
         help="The database for state that outlives the nodes: the path of a SQLite file, "
         "or a `postgresql://` URL. Its password is never shown, but other users can read "
         "an option in the list of processes.",
-        word=Word.STORE,
+        word=WordKind.STORE,
     ),
     Row(
         name="on_exit",
@@ -266,7 +266,7 @@ _OWN: Final = (
         help="`stay` or `leave`: whether the node remains a member of the ring after "
         "it shuts down. By default it stays if it has a state file, and leaves without "
         "one.",
-        word=Word.WORD,
+        word=WordKind.WORD,
         check=partial(_one_of, _ON_EXIT),
     ),
     Row(
@@ -274,7 +274,7 @@ _OWN: Final = (
         kind=WHOLE,
         help="Ring positions of a node without a weight of its own.",
         default=DEFAULT_WEIGHT,
-        word=Word.COUNT,
+        word=WordKind.COUNT,
         check=_rfactor,
     ),
     Row(
@@ -282,7 +282,7 @@ _OWN: Final = (
         kind=WHOLE,
         help="Nodes that hold a copy of a key, besides its owner.",
         default=DEFAULT_PFACTOR,
-        word=Word.WHOLE,
+        word=WordKind.WHOLE,
         check=_pfactor,
     ),
     Row(
@@ -320,7 +320,7 @@ _OWN: Final = (
         help="Host names, each as `host` or `host:port`. A node is looked for at every "
         "address of each; without a port, at the port of this node.",
         default=(),
-        word=Word.ADVERTISED,
+        word=WordKind.ADVERTISED,
         check=_hosts,
     ),
     Row(
@@ -328,7 +328,7 @@ _OWN: Final = (
         kind=TEXTS,
         help="DNS names whose SRV records point at nodes.",
         default=(),
-        word=Word.HOST,
+        word=WordKind.HOST,
         check=_records,
     ),
     Row(
@@ -342,7 +342,7 @@ _OWN: Final = (
         help="The URL of a JSON list of nodes. The variable "
         "`CLUSTERKIT_MASTER_LIST_AUTH` is sent as the header `Authorization`; it is "
         "never shown.",
-        word=Word.URL,
+        word=WordKind.URL,
         check=check_url,
     ),
     Row(
@@ -350,7 +350,7 @@ _OWN: Final = (
         kind=TEXT,
         help="Where `cluster-cli run` serves health checks and metrics over HTTP, as "
         "`host:port`; the port may be 0. A program passes it to `web.serve`.",
-        word=Word.BIND,
+        word=WordKind.BIND,
         check=_bound,
     ),
     Row(
@@ -378,8 +378,8 @@ _OWN: Final = (
         "for `entities`; it may also give an instance.",
         default={},
         flags=("--actor",),
-        word=Word.CLASS,
-        check=partial(_classes, Word.CLASS, "actor name"),
+        word=WordKind.CLASS,
+        check=partial(_classes, WordKind.CLASS, "actor name"),
     ),
     Row(
         name="entities",
@@ -395,8 +395,8 @@ _OWN: Final = (
         "to 5 s.",
         default={},
         flags=("--entity",),
-        word=Word.ENTITY_CLASS,
-        check=partial(_classes, Word.ENTITY_CLASS, "kind"),
+        word=WordKind.ENTITY_CLASS,
+        check=partial(_classes, WordKind.ENTITY_CLASS, "kind"),
     ),
     Row(
         name="middleware",
@@ -404,7 +404,7 @@ _OWN: Final = (
         help="Middleware, the outermost first, each as `module:Class`. A function that "
         "returns one, or an instance, may be named too. Modules are found as for actors.",
         default=(),
-        word=Word.PLACE,
+        word=WordKind.PLACE,
         check=_middleware,
     ),
     Row(
@@ -414,7 +414,7 @@ _OWN: Final = (
         "process, which is restarted if it ends. The first is the node as it is set; the "
         "others are called `<name>.2`, `<name>.3` and so on, and have the next ports and "
         "their own state files. By default the node runs in the process itself.",
-        word=Word.COUNT,
+        word=WordKind.COUNT,
         check=_workers,
     ),
     Row(
@@ -423,7 +423,7 @@ _OWN: Final = (
         help="`text` or `json`: how `cluster-cli run` writes its log. A program uses "
         "`clusterkit.json_logs.JsonFormatter`.",
         default="text",
-        word=Word.LOG_FORMAT,
+        word=WordKind.LOG_FORMAT,
         check=partial(_one_of, ("text", "json")),
     ),
 )

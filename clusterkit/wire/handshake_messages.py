@@ -8,6 +8,7 @@
 
 Each is one frame with a msgpack map, followed by a 32-byte MAC where listed. Unknown
 fields are ignored, so that a later version may add some. The MACs cover them too.
+The class of a refusal is `HandshakeRefusal`.
 """
 
 from __future__ import annotations

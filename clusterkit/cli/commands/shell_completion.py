@@ -17,13 +17,18 @@ from clusterkit.cli.parsing.command_table import (
     CONNECTION_OPTIONS,
     OUTPUT_OPTIONS,
 )
-from clusterkit.node.commands.specs.command import Option, Where, Word
+from clusterkit.node.commands.specs.command import Option, Where, WordKind
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-_FILES: Final = (Word.PATH, Word.STORE)
-_NAMES: Final = (Word.ENTITY_KIND, Word.RECEIVER, Word.TARGET, Word.LIMIT)
+_FILES: Final = (WordKind.PATH, WordKind.STORE)
+_NAMES: Final = (
+    WordKind.ENTITY_KIND,
+    WordKind.RECEIVER,
+    WordKind.TARGET,
+    WordKind.LIMIT,
+)
 _HELP: Final = Option(flags=("-h", "--help"), name="help", help="Show the help.")
 _VERSION: Final = Option(flags=("--version",), name="version", help="Show the version.")
 
@@ -184,22 +189,26 @@ def script(shell: str) -> str:
     )
 
 
-def _slots() -> Iterator[tuple[str, Word | None, dict[str, str]]]:
+def _slots() -> Iterator[tuple[str, WordKind | None, dict[str, str]]]:
     """Yield each `command,slot`, its kind, and its words with their meanings."""
     commands = {name: command.help for name, command in COMMANDS.items()}
-    yield ",0", Word.COMMAND, commands
+    yield ",0", WordKind.COMMAND, commands
     yield from _option_slots("", (*CONNECTION_OPTIONS, _VERSION))
     for name, command in COMMANDS.items():
         common = () if command.where is Where.SHELL else CONNECTION_OPTIONS
         yield from _option_slots(name, (*command.options, *common))
         for place, argument in enumerate(command.arguments):
             kind, words = argument.kind, dict.fromkeys(argument.words, "")
-            yield f"{name},{place}", kind, commands if kind is Word.COMMAND else words
+            yield (
+                f"{name},{place}",
+                kind,
+                commands if kind is WordKind.COMMAND else words,
+            )
 
 
 def _option_slots(
     command: str, own: tuple[Option, ...]
-) -> Iterator[tuple[str, Word | None, dict[str, str]]]:
+) -> Iterator[tuple[str, WordKind | None, dict[str, str]]]:
     options = (*own, *OUTPUT_OPTIONS, _HELP)
     yield f"{command},-", None, {flag: o.help for o in options for flag in o.flags}
     for flag, option in {flag: o for o in options for flag in o.flags}.items():

@@ -20,7 +20,7 @@ from clusterkit.node.commands.specs.command import (
     Option,
     View,
     Where,
-    Word,
+    WordKind,
 )
 
 if TYPE_CHECKING:
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
     from clusterkit.settings.table import Row
 
-_ACTION: Final = Argument(name="action", kind=Word.WORD, help="What to do.")
+_ACTION: Final = Argument(name="action", kind=WordKind.WORD, help="What to do.")
 
 DEFAULT_HOST: Final = "127.0.0.1"
 DEFAULT_PORT: Final = 7022
@@ -38,7 +38,7 @@ _KEY: Final = Option(
     flags=("-a", "--key"),
     help="The cookie itself. Other users can read it in the list of processes: prefer "
     "--cookie-file.",
-    kind=Word.COOKIE,
+    kind=WordKind.COOKIE,
 )
 
 OUTPUT_OPTIONS: Final = (
@@ -51,7 +51,7 @@ TIME_OPTIONS: Final = (
     Option(
         flags=("--timeout",),
         help="How long connecting may take, and how long the answer.",
-        kind=Word.SECONDS,
+        kind=WordKind.SECONDS,
         default=DEFAULT_TIMEOUT,
     ),
 )
@@ -59,19 +59,19 @@ CONNECTION_OPTIONS: Final = (
     Option(
         flags=("-I", "--instance"),
         help="The name that the node must have; by default any.",
-        kind=Word.NODE,
+        kind=WordKind.NODE,
     ),
     Option(
         flags=("-H", "--hostname"),
         help="The host of the node.",
-        kind=Word.HOST,
+        kind=WordKind.HOST,
         default=DEFAULT_HOST,
     ),
     Option(
         flags=("-p", "--port"),
         name="node_port",
         help="The port of the node.",
-        kind=Word.PORT,
+        kind=WordKind.PORT,
         default=DEFAULT_PORT,
     ),
     _KEY,
@@ -80,25 +80,25 @@ CONNECTION_OPTIONS: Final = (
         help="The file that holds the cookie. By default the cookie is read from the "
         "variable CLUSTERKIT_COOKIE, then from the file that CLUSTERKIT_COOKIE_FILE "
         "names, then from `~/.clusterkit.cookie`.",
-        kind=Word.PATH,
+        kind=WordKind.PATH,
     ),
     Option(
         flags=("--tls-cert",),
         help="The file with the certificate that encrypts the connection; by default "
         "CLUSTERKIT_TLS_CERT. TLS needs all three files.",
-        kind=Word.PATH,
+        kind=WordKind.PATH,
     ),
     Option(
         flags=("--tls-key",),
         help="The file with the certificate's private key; by default "
         "CLUSTERKIT_TLS_KEY.",
-        kind=Word.PATH,
+        kind=WordKind.PATH,
     ),
     Option(
         flags=("--tls-ca",),
         help="The file with the CA that signed the certificates of all nodes; by "
         "default CLUSTERKIT_TLS_CA.",
-        kind=Word.PATH,
+        kind=WordKind.PATH,
     ),
     Option(
         flags=("--tls-hostnames",),
@@ -113,7 +113,7 @@ _RUN_OPTIONS: Final = {
         flags=("--config",),
         help="The file of settings to read; by default the one that CLUSTERKIT_CONFIG "
         "names, and no file without it.",
-        kind=Word.PATH,
+        kind=WordKind.PATH,
     ),
     "key": _KEY,
 }
@@ -164,13 +164,13 @@ LOCAL: Final = (
         arguments=(
             Argument(
                 name="command",
-                kind=Word.COMMAND,
+                kind=WordKind.COMMAND,
                 help="The command to describe.",
                 times="perhaps",
             ),
             Argument(
                 name="action",
-                kind=Word.WORD,
+                kind=WordKind.WORD,
                 help="One of its actions.",
                 times="perhaps",
             ),
@@ -194,7 +194,7 @@ LOCAL: Final = (
         arguments=(
             Argument(
                 name="name",
-                kind=Word.NODE,
+                kind=WordKind.NODE,
                 help="The node's name; by default that of the file of settings or of "
                 "CLUSTERKIT_NAME.",
                 times="perhaps",
@@ -251,7 +251,7 @@ LOCAL: Final = (
             replace(_ACTION, words=("show", "check")),
             Argument(
                 name="what",
-                kind=Word.PATH,
+                kind=WordKind.PATH,
                 help="check: the file. show: the node's name.",
                 times="perhaps",
             ),
@@ -293,7 +293,7 @@ LOCAL: Final = (
             replace(_ACTION, words=("sql", "check")),
             Argument(
                 name="store",
-                kind=Word.STORE,
+                kind=WordKind.STORE,
                 help="The store; by default that of CLUSTERKIT_STORE or of the file of "
                 "settings. Without any, `sql` prints the tables for PostgreSQL.",
                 times="perhaps",
@@ -304,14 +304,14 @@ LOCAL: Final = (
             Option(
                 flags=("--store",),
                 help="The store, as for `run`.",
-                kind=Word.STORE,
+                kind=WordKind.STORE,
             ),
             Option(
                 flags=("--entity",),
                 name="entities",
                 help="A class of entities, as for `run`. `sql` then adds the view "
                 "ck_entity and the indexes that the class declares.",
-                kind=Word.ENTITY_CLASS,
+                kind=WordKind.ENTITY_CLASS,
                 repeats=True,
             ),
         ),
@@ -345,7 +345,7 @@ LOCAL: Final = (
             replace(_ACTION, words=("new", "rotate")),
             Argument(
                 name="path",
-                kind=Word.PATH,
+                kind=WordKind.PATH,
                 help="The cookie file; by default that of `--cookie-file`, then that "
                 "of CLUSTERKIT_COOKIE_FILE, then `~/.clusterkit.cookie`.",
                 times="perhaps",
@@ -389,7 +389,7 @@ LOCAL: Final = (
         arguments=(
             Argument(
                 name="shell",
-                kind=Word.WORD,
+                kind=WordKind.WORD,
                 help="The shell.",
                 words=("bash", "zsh", "fish"),
             ),

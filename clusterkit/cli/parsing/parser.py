@@ -31,7 +31,7 @@ from clusterkit.node.commands.specs.command import (
     Option,
     View,
     Where,
-    Word,
+    WordKind,
 )
 from clusterkit.node.commands.specs.entity import ACTIONS, ENTITY
 from clusterkit.text.passwords import without_passwords
@@ -49,7 +49,7 @@ _PROMPT_OPTIONS = (
 )
 _ARITIES = {"once": None, "perhaps": "?", "any": "*", "some": "+"}
 _HELP = frozenset({"-h", "--help"})
-_NUMBERS = frozenset({Word.COUNT, Word.WHOLE, Word.WEIGHT})
+_NUMBERS = frozenset({WordKind.COUNT, WordKind.WHOLE, WordKind.WEIGHT})
 """Kinds whose error messages do not name the argument."""
 _SEE = f"see {PROGRAM} --help"
 _SEE_HELP = f"usage: {PROGRAM} [options] [command …]\n{_SEE}"
@@ -285,7 +285,7 @@ def _parse(
             words=tuple(
                 word
                 for a in arguments
-                if a.kind is Word.JSON
+                if a.kind is WordKind.JSON
                 for word in found[f"argument {a.name}"]
             ),
         )
@@ -312,18 +312,20 @@ def _spell_nodes(
         UsageError: An argument looks like the address of a node, but is none.
     """
     kinds = {flag: option.kind for option in options for flag in option.flags}
-    apart = any(argument.kind in (Word.HOST, Word.TRIPLE) for argument in arguments)
+    apart = any(
+        argument.kind in (WordKind.HOST, WordKind.TRIPLE) for argument in arguments
+    )
     spelled, rest = [""], list(words)
     while rest:
         kind, (node, size) = kinds.get(spelled[-1]), _first_node(rest)
-        if node and kind is Word.ADDRESS:
+        if node and kind is WordKind.ADDRESS:
             spelled.append(str(node))
         elif node and kind is None and apart:
             spelled += map(str, astuple(node))
         else:
             is_address = "@" in rest[0] or (len(rest) == 1 and rest[0].count(":") == 1)
             if apart and is_address and "-" not in (rest[0][0], spelled[-1][:1]):
-                read(Word.ADDRESS, rest[0])
+                read(WordKind.ADDRESS, rest[0])
             spelled.append(rest[0])
             size = 1
         del rest[:size]
@@ -369,7 +371,7 @@ def _check_whole_address(arguments: Iterable[Argument], found: dict[str, Any]) -
     Raises:
         UsageError: Only the host is given.
     """
-    parts = [a for a in arguments if a.looked_up and a.kind is not Word.TRIPLE]
+    parts = [a for a in arguments if a.looked_up and a.kind is not WordKind.TRIPLE]
     missing = [a.shown for a in parts if found[f"argument {a.name}"] is None]
     if 0 < len(missing) < len(parts):
         raise UsageError(f"missing {', '.join(missing)}")
@@ -397,7 +399,7 @@ def _option_value(option: Option, found: dict[str, Any], default: Any) -> Any:
 
 
 def _argument_value(argument: Argument, value: Any) -> Any:
-    if argument.kind is Word.TRIPLE:
+    if argument.kind is WordKind.TRIPLE:
         return _triples(value, bare=argument.looked_up)
     if isinstance(value, list):
         return [read(argument.kind, word) for word in value]
@@ -430,7 +432,7 @@ def _triples(words: list[str], *, bare: bool) -> list[list[Any]]:
     Raises:
         UsageError: A node is not complete.
     """
-    kinds = (Word.NODE, Word.HOST, Word.PORT)
+    kinds = (WordKind.NODE, WordKind.HOST, WordKind.PORT)
     found = []
     rest = list(words)
     while rest:

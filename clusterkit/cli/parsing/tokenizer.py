@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 from clusterkit.cli.errors import UsageError
 from clusterkit.cli.parsing.command_table import COMMANDS
 from clusterkit.cli.parsing.values import not_json
-from clusterkit.node.commands.specs.command import Word
+from clusterkit.node.commands.specs.command import WordKind
 from clusterkit.text.syntax_hints import STRAIGHT, TYPOGRAPHIC
 
 if TYPE_CHECKING:
@@ -96,7 +96,7 @@ def _takes_json(words: list[str]) -> bool:
     if command is None or not command.arguments:
         return False
     before = len(command.arguments) - 1
-    return command.arguments[-1].kind is Word.JSON and len(words) > before
+    return command.arguments[-1].kind is WordKind.JSON and len(words) > before
 
 
 def _word(line: str, at: int, *, as_json: bool) -> tuple[str, int]:

@@ -1,4 +1,4 @@
-"""Parse the words of a command line into values, by their `Word`."""
+"""Parse the words of a command line into values, by their `WordKind`."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from clusterkit.names import (
     check_port,
     split_target,
 )
-from clusterkit.node.commands.specs.command import Word
+from clusterkit.node.commands.specs.command import WordKind
 from clusterkit.text.quotes import trimmed
 from clusterkit.text.syntax_hints import json_mistake
 
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 _BEGINS_JSON: Final = '{["'
 
 
-def read(kind: Word, word: str) -> Any:
+def read(kind: WordKind, word: str) -> Any:
     """Return the value of a word.
 
     Raises:
@@ -142,18 +142,18 @@ def _is_whole(word: str) -> bool:
     return word.isascii() and word.isdigit()
 
 
-_READERS: Final[dict[Word, Callable[[str], Any]]] = {
-    Word.NODE: _node,
-    Word.RING: _ring,
-    Word.ENTITY_KIND: _kind,
-    Word.HOST: _host,
-    Word.PORT: _port,
-    Word.ANY_PORT: _any_port,
-    Word.WEIGHT: _count,
-    Word.COUNT: _count,
-    Word.WHOLE: _whole,
-    Word.SECONDS: _seconds,
-    Word.TARGET: _target,
-    Word.ADDRESS: _address,
-    Word.JSON: _json,
+_READERS: Final[dict[WordKind, Callable[[str], Any]]] = {
+    WordKind.NODE: _node,
+    WordKind.RING: _ring,
+    WordKind.ENTITY_KIND: _kind,
+    WordKind.HOST: _host,
+    WordKind.PORT: _port,
+    WordKind.ANY_PORT: _any_port,
+    WordKind.WEIGHT: _count,
+    WordKind.COUNT: _count,
+    WordKind.WHOLE: _whole,
+    WordKind.SECONDS: _seconds,
+    WordKind.TARGET: _target,
+    WordKind.ADDRESS: _address,
+    WordKind.JSON: _json,
 }

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 from clusterkit.cli.parsing.command_table import COMMANDS, OUTPUT_OPTIONS, TIME_OPTIONS
 from clusterkit.cluster.reserved_names import COMMAND
 from clusterkit.frozen import frozen
-from clusterkit.node.commands.specs.command import Argument, Command, View, Word
+from clusterkit.node.commands.specs.command import Argument, Command, View, WordKind
 from clusterkit.node.commands.specs.entity import ACTIONS
 
 if TYPE_CHECKING:
@@ -164,26 +164,28 @@ def _argument_words(
     argument = _argument_at(command, len(places))
     if argument is None:
         return
-    if argument.kind is Word.EVENT:
+    if argument.kind is WordKind.EVENT:
         yield from _handlers(command.name, places[0], known)
     elif command.view is View.HELP and len(places) == 1:
         actions = COMMANDS.get(places[0], command).actions
         yield from ((word, action.help) for word, action in actions.items())
     elif command.view is View.ENTITY and len(places) == 1:
         of_key = places[0] in ACTIONS and ACTIONS[places[0]].of_key
-        kind = Word.RECEIVER if of_key else Word.ENTITY_KIND
+        kind = WordKind.RECEIVER if of_key else WordKind.ENTITY_KIND
         for name, _ in _entities(kind, typed, known):
             yield f"{name}/" if of_key and "/" not in name else name, ""
     else:
         yield from _values(argument, places, typed, known)
 
 
-def _entities(kind: Word, typed: str, known: NameSnapshot) -> Iterator[tuple[str, str]]:
+def _entities(
+    kind: WordKind, typed: str, known: NameSnapshot
+) -> Iterator[tuple[str, str]]:
     """Offer kinds of entities, and after a slash their keys, where a word may be one."""
     if "/" in typed:
-        if kind in (Word.RECEIVER, Word.TARGET):
+        if kind in (WordKind.RECEIVER, WordKind.TARGET):
             yield from ((name, "") for name in known.stored(typed))
-    elif kind in (Word.RECEIVER, Word.ENTITY_KIND):
+    elif kind in (WordKind.RECEIVER, WordKind.ENTITY_KIND):
         yield from ((name, "") for name in sorted({*known.kinds, *known.stored(typed)}))
 
 
@@ -223,15 +225,15 @@ def _values(
     yield from ((word, "") for word in argument.words)
     yield from _entities(argument.kind, typed, known)
     match argument.kind:
-        case Word.COMMAND:
+        case WordKind.COMMAND:
             yield from _commands()
-        case Word.TARGET:
+        case WordKind.TARGET:
             yield from _targets(typed, known)
-        case Word.LIMIT:
+        case WordKind.LIMIT:
             yield from ((name, "") for name in known.stored(typed, of_limits=True))
-        case Word.TRIPLE:
+        case WordKind.TRIPLE:
             yield from _node_part(before[len(before) // 3 * 3 :], known)
-        case Word.NODE | Word.HOST | Word.PORT:
+        case WordKind.NODE | WordKind.HOST | WordKind.PORT:
             yield from _node_part(before, known)
 
 

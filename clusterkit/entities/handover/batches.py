@@ -46,7 +46,7 @@ TIMEOUT: Final = 5.0
 _TEMPORARY: Final = (LinkError, CallTimeout, MailboxFull, OutboxFull)
 
 
-class NoReply(Enum):
+class Unanswered(Enum):
     """Why an item has no answer from the host."""
 
     PENDING = auto()  # it is queued, or its batch is under way
@@ -70,7 +70,7 @@ class BatchItem:
         self.item = item
         self.wake = wake
         self.size = size + OVERHEAD
-        self.answer: Any = NoReply.PENDING
+        self.answer: Any = Unanswered.PENDING
 
 
 class BatchSender:
@@ -115,7 +115,9 @@ class BatchSender:
                 batch.append(queue.popleft())
             answers = await self._deliver(node, event, [r.item for r in batch])
             if type(answers) is not list or len(answers) != len(batch):
-                failure = answers if isinstance(answers, NoReply) else NoReply.UNKNOWN
+                failure = (
+                    answers if isinstance(answers, Unanswered) else Unanswered.UNKNOWN
+                )
                 answers = [failure] * len(batch)
             for request, answer in zip(batch, answers, strict=True):
                 request.answer = answer
@@ -131,11 +133,13 @@ class BatchSender:
             return await self._call(node, event, items, number)
         except MessageTooLarge:  # the node's limit is known only once it is connected
             is_final = len(items) == 1 and self.room(node) == room
-            return NoReply.TOO_LARGE if is_final else NoReply.NOT_SENT
+            return Unanswered.TOO_LARGE if is_final else Unanswered.NOT_SENT
         except ClusterError as error:
             if has_not_run(error) or isinstance(error, (MailboxFull, OutboxFull)):
-                return NoReply.NOT_SENT
-        return await self._receipt(node, number) if event == "give" else NoReply.UNKNOWN
+                return Unanswered.NOT_SENT
+        return (
+            await self._receipt(node, number) if event == "give" else Unanswered.UNKNOWN
+        )
 
     async def _receipt(self, node: str, number: int) -> Any:
         """Ask a node again for the answers to a `give`, since they were lost.
@@ -153,7 +157,7 @@ class BatchSender:
                 ):
                     break
             await trio.sleep(RETRY)
-        return NoReply.UNKNOWN
+        return Unanswered.UNKNOWN
 
     async def _call(self, node: str, event: str, *args: Any) -> Any:
         return await self._runtime.call(node, ENTITIES, event, args, {}, TIMEOUT)

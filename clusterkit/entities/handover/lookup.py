@@ -12,7 +12,7 @@ from __future__ import annotations
 from itertools import count
 from typing import TYPE_CHECKING, Final
 
-from clusterkit.entities.handover.batches import RETRY, BatchItem, NoReply
+from clusterkit.entities.handover.batches import RETRY, BatchItem, Unanswered
 from clusterkit.entities.handover.protocol import HELD, WAIT, read_addresses
 
 if TYPE_CHECKING:
@@ -92,7 +92,7 @@ class Lookup:
     def _read_answers(self, now: float) -> None:
         found = {}
         for node, request in list(self._asked.items()):
-            if request.answer is NoReply.PENDING:
+            if request.answer is Unanswered.PENDING:
                 continue
             del self._asked[node]
             if request.answer == HELD:

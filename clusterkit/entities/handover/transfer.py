@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any
 import trio
 
 from clusterkit.actors.metadata import metadata_of
-from clusterkit.entities.handover.batches import RETRY, TIMEOUT, BatchItem, NoReply
+from clusterkit.entities.handover.batches import RETRY, TIMEOUT, BatchItem, Unanswered
 from clusterkit.entities.handover.protocol import MAX_KEYS, OK, Transfer
 from clusterkit.errors import ClusterError, EncodeError, MessageTooLarge, Moved
 from clusterkit.runtime.send.entity_router import LOCATE, has_not_run
@@ -55,7 +55,7 @@ async def hand_over(activation: Activation, node: str) -> bool:
     request = BatchItem([*transfer], activation.mailbox.wake, size)
     activation.host.batches.send(node, "give", request)
     try:
-        while request.answer is NoReply.PENDING:
+        while request.answer is Unanswered.PENDING:
             await activation.wait(inf)
     except trio.Cancelled:  # the node ends
         _report_undelivered(activation, node, items)
@@ -145,14 +145,14 @@ def _take_casts(activation: Activation, room: int) -> tuple[list[Item], list[byt
 def _recover(activation: Activation, node: str, answer: Any, casts: list[Item]) -> None:
     """Keep what can be tried again after a `give` has failed; report what is lost."""
     activation.next_owner = None
-    if isinstance(answer, NoReply):
+    if isinstance(answer, Unanswered):
         activation.refuse_calls(Moved())
-    if answer is NoReply.TOO_LARGE and activation.last_save is not None:
+    if answer is Unanswered.TOO_LARGE and activation.last_save is not None:
         activation.last_save.fits = False  # into a message, so it stays here
-    elif answer is NoReply.TOO_LARGE and activation.values:
+    elif answer is Unanswered.TOO_LARGE and activation.values:
         activation.values = activation.values[:-1]
         activation.report_lost(f"its value exceeds the max_message of {node}")
-    if answer in (NoReply.UNKNOWN, NoReply.TOO_LARGE):
+    if answer in (Unanswered.UNKNOWN, Unanswered.TOO_LARGE):
         # They may have run, and must not run twice.
         _report_undelivered(activation, node, casts)
     else:

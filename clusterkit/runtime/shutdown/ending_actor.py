@@ -127,7 +127,10 @@ class EndingActor:
         return chain(self.process.mailbox.queue, handlers.waiting() if handlers else ())
 
     def defer(self) -> list[Item]:
-        """Remove and return the peers' casts at the end of its mailbox; none if it defers already."""
+        """Remove and return the peers' casts at the end of its mailbox.
+
+        If the actor is already deferring casts, the list is empty.
+        """
         process, is_named = self.process, is_named_actor(self.process.name)
         if self.deferred is not None or process.stop_request or not is_named:
             return []

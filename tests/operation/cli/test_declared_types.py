@@ -22,7 +22,7 @@ from clusterkit.cli.errors import UsageError
 from clusterkit.cli.parsing.values import read
 from clusterkit.errors import BadArguments, NodeDown
 from clusterkit.node.commands.arguments import typed_arguments
-from clusterkit.node.commands.specs.command import Word
+from clusterkit.node.commands.specs.command import WordKind
 
 T = TypeVar("T")
 
@@ -61,7 +61,7 @@ def built(annotation, word, *, is_spelt=True):
     handler = type("Desk", (GenServer,), {"take": call(take)})._clusterkit_handlers[
         "take"
     ]
-    return built_arguments(handler, [read(Word.JSON, word)], is_spelt and [word])[0]
+    return built_arguments(handler, [read(WordKind.JSON, word)], is_spelt and [word])[0]
 
 
 @pytest.mark.parametrize(
@@ -158,7 +158,7 @@ def test_a_long_number_is_refused_with_its_spelling_as_text():
 @pytest.mark.parametrize("word", ['{"a": 1, "a": 2}', ' {"a": ', "\ufeff[1,]"])
 def test_faulty_json_is_not_taken_for_text(word):
     with pytest.raises(UsageError, match="is not JSON"):
-        read(Word.JSON, word)
+        read(WordKind.JSON, word)
 
 
 def test_a_class_with_its_own_codec_is_decoded(own_names):

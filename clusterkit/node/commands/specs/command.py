@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Mapping
 
 
-class Word(StrEnum):
+class WordKind(StrEnum):
     """What a word on the command line means: how it is parsed and completed.
 
     The values stand in usage lines.
@@ -58,12 +58,12 @@ class Word(StrEnum):
 
 
 _NUMBERS = (int, float)
-_TYPES: dict[Word, tuple[type, ...]] = {
-    Word.PORT: (int,),
-    Word.COUNT: (int,),
-    Word.WEIGHT: _NUMBERS,
-    Word.JSON: (list,),
-    Word.TRIPLE: (list,),
+_TYPES: dict[WordKind, tuple[type, ...]] = {
+    WordKind.PORT: (int,),
+    WordKind.COUNT: (int,),
+    WordKind.WEIGHT: _NUMBERS,
+    WordKind.JSON: (list,),
+    WordKind.TRIPLE: (list,),
 }
 
 
@@ -136,7 +136,7 @@ class Argument:
     """
 
     name: str
-    kind: Word
+    kind: WordKind
     help: str
     times: Literal["once", "perhaps", "any", "some"] = "once"
     words: tuple[str, ...] = ()
@@ -153,7 +153,7 @@ class Argument:
         shown = self.shown
         if self.looked_up:
             triples = "<id> [<host>] [<port>] …"
-            return triples if self.kind is Word.TRIPLE else f"[{shown}]"
+            return triples if self.kind is WordKind.TRIPLE else f"[{shown}]"
         return {
             "once": shown,
             "perhaps": f"[{shown}]",
@@ -180,7 +180,7 @@ class Option:
     flags: tuple[str, ...]
     name: str = ""
     help: str
-    kind: Word | None = None
+    kind: WordKind | None = None
     default: str | int | float | None = None
     repeats: bool = False
     for_view: bool = False
@@ -226,7 +226,7 @@ class Action:
     @property
     def of_key(self) -> bool:
         """Whether it is about one entity, `kind/key`."""
-        return any(argument.kind is Word.ENTITY for argument in self.arguments)
+        return any(argument.kind is WordKind.ENTITY for argument in self.arguments)
 
 
 @frozen(kw_only=True)
@@ -289,7 +289,7 @@ class Command:
         for argument in self.arguments:
             value = values.get(argument.name)
             fits = isinstance(value, _TYPES.get(argument.kind, (str,)))
-            if argument.kind is Word.TRIPLE:
+            if argument.kind is WordKind.TRIPLE:
                 fits = fits and all(map(_is_triple, typed("list[object]", value)))
             if not fits and (argument.times != "perhaps" or value is not None):
                 raise ConfigError(

@@ -11,7 +11,13 @@ from typing import Final
 
 from clusterkit.node.commands.bench import MIN_SECONDS, SECONDS
 from clusterkit.node.commands.bench_target import MAX_SECONDS
-from clusterkit.node.commands.specs.command import Argument, Command, Option, View, Word
+from clusterkit.node.commands.specs.command import (
+    Argument,
+    Command,
+    Option,
+    View,
+    WordKind,
+)
 from clusterkit.node.commands.specs.entity import ENTITY, SHOW
 from clusterkit.node.commands.specs.listings import LISTINGS
 
@@ -21,51 +27,51 @@ MAX_KEYS: Final = 5000
 
 # Arguments, options and sentences that several rows share.
 
-MEMBER: Final = Argument(name="id", kind=Word.NODE, help="The node's name.")
+MEMBER: Final = Argument(name="id", kind=WordKind.NODE, help="The node's name.")
 _ONE_MEMBER = Argument(
     name="id",
-    kind=Word.NODE,
+    kind=WordKind.NODE,
     help="Another node, which the connected node asks. By default the connected node.",
     times="perhaps",
 )
-_HOST = Argument(name="host", kind=Word.HOST, help="Its host name or IP address.")
-_PORT = Argument(name="port", kind=Word.PORT, help="Its port.")
+_HOST = Argument(name="host", kind=WordKind.HOST, help="Its host name or IP address.")
+_PORT = Argument(name="port", kind=WordKind.PORT, help="Its port.")
 _KNOWN_HOST = Argument(
     name="host",
-    kind=Word.HOST,
+    kind=WordKind.HOST,
     help="Its host name or IP address. By default that of the member.",
     looked_up=True,
 )
 _KNOWN_PORT = Argument(
     name="port",
-    kind=Word.PORT,
+    kind=WordKind.PORT,
     help="Its port; given together with the host.",
     looked_up=True,
 )
 _TRIPLES = Argument(
     name="nodes",
-    kind=Word.TRIPLE,
+    kind=WordKind.TRIPLE,
     help="Name, host and port of each node.",
     times="some",
 )
 _KNOWN_TRIPLES = Argument(
     name="nodes",
-    kind=Word.TRIPLE,
+    kind=WordKind.TRIPLE,
     help="The name of each node. Its host and port may follow.",
     times="some",
     looked_up=True,
 )
 _TARGET = Argument(
     name="target",
-    kind=Word.TARGET,
+    kind=WordKind.TARGET,
     help="The actor's name. For an actor of another node write `name@node`; the "
     "connected node forwards the message. For an entity write `kind/key`, all in "
     "quotes if the key has spaces.",
 )
-_EVENT = Argument(name="event", kind=Word.EVENT, help="The name of the handler.")
+_EVENT = Argument(name="event", kind=WordKind.EVENT, help="The name of the handler.")
 _JSON = Argument(
     name="args",
-    kind=Word.JSON,
+    kind=WordKind.JSON,
     times="any",
     help="The handler's arguments as JSON. A bare word is taken as text. Each becomes "
     "the type that the handler declares: `1.10` stays as typed for a `str`, an object "
@@ -84,7 +90,7 @@ _FORCE_OUT = Option(
 _WEIGHT = Option(
     flags=("-w", "--weight"),
     help="Number of positions on the ring, from 1. By default the ring's rfactor.",
-    kind=Word.WEIGHT,
+    kind=WordKind.WEIGHT,
 )
 _OTHER_ADDRESS = (
     "Fails if a member of this name has another host or port; `update` changes them."
@@ -165,7 +171,7 @@ RING_CHANGES: Final = (
         help="Put the node into a ring of this name, as its only member.",
         example=("join ring", "ok"),
         arguments=(
-            Argument(name="ring", kind=Word.RING, help="The name of the ring."),
+            Argument(name="ring", kind=WordKind.RING, help="The name of the ring."),
         ),
         details="A node belongs to one ring at a time, so it has to `leave` first. "
         "Then `meet` a member to unite the two rings.",
@@ -226,14 +232,14 @@ RING_CHANGES: Final = (
             MEMBER,
             Argument(
                 name="host",
-                kind=Word.HOST,
+                kind=WordKind.HOST,
                 help="Its host name or IP address from now on. By default unchanged.",
                 looked_up=True,
             ),
             _KNOWN_PORT,
             Argument(
                 name="weight",
-                kind=Word.WEIGHT,
+                kind=WordKind.WEIGHT,
                 help="Its number of positions on the ring. By default unchanged.",
                 times="perhaps",
             ),
@@ -243,7 +249,7 @@ RING_CHANGES: Final = (
             Option(
                 flags=("-w", "--weight"),
                 help="The weight, as an option instead of the last argument.",
-                kind=Word.WEIGHT,
+                kind=WordKind.WEIGHT,
             ),
         ),
         details="Adds the node if it is not a member. To change only the weight, leave "
@@ -319,7 +325,7 @@ MEMBER_QUERIES: Final = (
         arguments=(
             Argument(
                 name="id",
-                kind=Word.NODE,
+                kind=WordKind.NODE,
                 help="One member. By default all of them.",
                 times="perhaps",
             ),
@@ -382,7 +388,7 @@ OPERATIONS: Final = (
         arguments=(
             Argument(
                 name="kind",
-                kind=Word.ENTITY_KIND,
+                kind=WordKind.ENTITY_KIND,
                 help="The kind whose keys are listed, the longest mailboxes first.",
                 times="perhaps",
             ),
@@ -391,7 +397,7 @@ OPERATIONS: Final = (
             Option(
                 flags=("--limit",),
                 help=f"How many keys to list, up to {MAX_KEYS}.",
-                kind=Word.COUNT,
+                kind=WordKind.COUNT,
                 default=KEYS,
             ),
         ),
@@ -406,10 +412,10 @@ OPERATIONS: Final = (
         data='a list of `{"id", "host", "port"}`',
         example=("find user:42", "bar, foo"),
         arguments=(
-            Argument(name="key", kind=Word.KEY, help="Any text."),
+            Argument(name="key", kind=WordKind.KEY, help="Any text."),
             Argument(
                 name="n",
-                kind=Word.COUNT,
+                kind=WordKind.COUNT,
                 help="How many nodes. By default the ring's pfactor + 1.",
                 times="perhaps",
             ),
@@ -460,7 +466,7 @@ OPERATIONS: Final = (
         arguments=(
             Argument(
                 name="id",
-                kind=Word.NODE,
+                kind=WordKind.NODE,
                 help="The other node. Required if there are several other members.",
                 times="perhaps",
             ),
@@ -469,7 +475,7 @@ OPERATIONS: Final = (
             Option(
                 flags=("-s", "--seconds"),
                 help=f"Total duration, {MIN_SECONDS:g} to {MAX_SECONDS:g}.",
-                kind=Word.SECONDS,
+                kind=WordKind.SECONDS,
                 default=SECONDS,
             ),
         ),
@@ -529,7 +535,7 @@ OPERATIONS: Final = (
             Option(
                 flags=("--sort",),
                 help="The order of the actors: rate, mailbox, time, busy, restarts or name.",
-                kind=Word.WORD,
+                kind=WordKind.WORD,
                 default="rate",
                 words=("rate", "mailbox", "time", "busy", "restarts", "name"),
                 for_view=True,
@@ -537,7 +543,7 @@ OPERATIONS: Final = (
             Option(
                 flags=("--filter",),
                 help="Show only actors with this in their name, node, type or state.",
-                kind=Word.WORD,
+                kind=WordKind.WORD,
                 for_view=True,
             ),
             Option(

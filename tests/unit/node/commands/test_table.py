@@ -13,7 +13,7 @@ from clusterkit.cli.parsing.command_table import (
 )
 from clusterkit.errors import ConfigError
 from clusterkit.node.commands.server import CommandServer
-from clusterkit.node.commands.specs.command import Where, Word
+from clusterkit.node.commands.specs.command import Where, WordKind
 from clusterkit.node.commands.specs.table import (
     MEMBER_QUERIES,
     OPERATIONS,
@@ -131,4 +131,4 @@ def test_every_kind_is_used():
     kinds |= {a.kind for action in actions for a in action.arguments}
     kinds |= {o.kind for c in COMMANDS.values() for o in c.options}
     kinds |= {o.kind for o in (*CONNECTION_OPTIONS, *OUTPUT_OPTIONS)}
-    assert set(Word) - kinds == {Word.WORD} - kinds
+    assert set(WordKind) - kinds == {WordKind.WORD} - kinds
