@@ -1,7 +1,7 @@
 """Records how long each case of a test takes, in `durations.json`.
 
 `--record-durations` updates the cases that pass in a run, and keeps all others.
-`marks.py` decides from these times which runs have a case.
+`selection.py` decides from these times which runs have a case.
 
 A case's time should not depend on the order of the tests, or on what else the machine does:
 

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import inspect
 from collections import Counter
+from math import inf
 from statistics import median
 
 import pytest
@@ -36,6 +37,9 @@ RELEASE_CASE_MS = 200
 RELEASE_TEST_MS = 2000
 """A slower case is left to a release even then, unless its test names a promise."""
 
+SLOWDOWN = 10
+"""A busy machine may take so many times a case's recorded time before the case times out."""
+
 ESSENTIAL = (
     "tests/structure/",
     "tests/docs/test_commands.py",
@@ -52,6 +56,7 @@ def pytest_collection_modifyitems(config, items):
     recorded = durations.load(config.rootpath)
     times = {item: _time_of(item, recorded) for item in items}
     _add_marks(times)
+    _extend_timeouts(times, float(config.getini("timeout") or inf))
     result = yield
     if hasattr(config, "workerinput"):  # so that all workers end at the same time
         totals = Counter()
@@ -89,6 +94,13 @@ def _add_marks(times):
         is_slow = time > (RELEASE_TEST_MS if of_test else RELEASE_CASE_MS)
         if is_slow and not ((of_test or of_postgres) and _is_essential(item)):
             item.add_marker("release")
+
+
+def _extend_timeouts(times, default):
+    for item, time in times.items():
+        seconds = SLOWDOWN * time / 1000
+        if seconds > default and not item.get_closest_marker("timeout"):
+            item.add_marker(pytest.mark.timeout(seconds))
 
 
 def _is_essential(item):

@@ -18,6 +18,13 @@ def pytest_collection_finish(session):
         print("case", item.name, *marks)
 """
 
+SHOW_TIMEOUTS = """
+def pytest_collection_finish(session):
+    for item in session.items:
+        for mark in item.iter_markers("timeout"):
+            print("case", item.name, *mark.args)
+"""
+
 TESTS = """
 import pytest
 from tests.promises import Promise
@@ -35,6 +42,7 @@ def test_new(): pass
 @pytest.mark.parametrize("case", ["sqlite", "postgres-1", "postgres-2"])
 def test_promise(case): pass
 
+@pytest.mark.timeout(90)
 def test_block():
     with Promise(ID): pass
 """
@@ -46,7 +54,7 @@ def run(top, files, recorded, *options):
     for name, text in files.items():
         (top / name).write_text(text)
     durations.save(top, recorded)
-    plugins = ["-p", "tests.durations", "-p", "tests.selection"]
+    plugins = ["-p", "tests.durations", "-p", "tests.selection", "-p", "timeout"]
     variables = {"PYTHONPATH": str(TOP), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
     return subprocess.run(
         [sys.executable, "-m", "pytest", "-q", *plugins, *options],
@@ -86,6 +94,16 @@ def test_the_marks_follow_from_the_times(tmp_path):
         "test_promise[postgres-2] long full",
         "test_block long full",
         "test_alone",
+    ]
+
+
+def test_a_slow_case_gets_a_longer_timeout_unless_it_has_its_own(tmp_path):
+    files = {"conftest.py": SHOW_TIMEOUTS, "test_a.py": TESTS}
+    times = {"test_slow": {"": 60_000}, "test_block": {"": 60_000}}
+    lines = run(tmp_path, files, {"test_a.py": times}, "--co", "-o", "timeout=120")
+    assert [line[5:] for line in lines if line.startswith("case ")] == [
+        "test_slow 600.0",
+        "test_block 90",
     ]
 
 

@@ -157,8 +157,7 @@ def test_a_flood_of_uploads_loses_and_repeats_no_work(sim_seed):
 
 
 @pytest.mark.parametrize("check", [check_spike, check_mix, check_uploads])
-@pytest.mark.full  # it takes many minutes, and has no recorded time
-@pytest.mark.release
+@pytest.mark.release  # it repeats the checks above on many seeds
 def test_an_overloaded_host_answers_and_shares_its_loop_in_the_median(check):
     with GOES_ON:
         assert shortfalls_in_median(map(check, range(SEEDS))) == []
