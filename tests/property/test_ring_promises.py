@@ -113,6 +113,46 @@ def test_that_limit_excuses_no_other_return(history):
     assert "b left or was removed" in fault
 
 
+@pytest.mark.parametrize(
+    ("rings", "history"),
+    [
+        ("ac b", "b.find(a) b>a a.remove(b) lose()"),
+        ("ab c", "a.remove(b) lose() a.find(c) b.find(c)"),
+        ("abc", "c.remove(b) c>a lose() b.remove_dead(a) lose() b.find(a)"),
+    ],
+    ids=["still joining", "one member stays", "removals on both sides"],
+)
+def test_discovery_may_undo_a_removal_that_has_not_settled(rings, history):
+    """docs/reference/cluster.md names these limits, and their remedy."""
+    world = World(rings.split()).play(f"{history} settle()")
+    assert_faultless(world, "abc")
+    world.play("a.remove(b) settle() b.find(a) c.find(b) settle()")
+    assert_faultless(world, "ac b")
+
+
+@pytest.mark.parametrize(
+    ("rings", "history"),
+    [
+        ("abc d", "a.remove(b) a.find(d) b.find(d)"),
+        ("ab cd", "a.remove(b) a.find(c)"),
+        ("ab cd", "a.remove(b) a.find(b) b.find(c)"),
+        ("abcd", "a.remove(b) a.remove_dead(c) a.find(b) a.find(c)"),
+    ],
+    ids=["two stay", "one meeting", "a does not move", "it meets no dead member"],
+)
+def test_those_limits_excuse_no_other_return(rings, history):
+    world = World(rings.split()).play(history)
+    lists = {name: set("abcd") for name in "abcd"}
+    [fault, *_] = world.judge.judge(world.commands, lists, overlap=True)
+    assert "b left or was removed" in fault
+
+
+def test_a_removed_node_stays_alone_after_it_declines_a_late_answer():
+    """Its refusal gets the same stamp as its departure from the ring that it began in."""
+    world = World(["a", "bcd"]).play("b.restart() lose() b.remove(c) c.find(a)")
+    assert_faultless(world.play("c>a b>c a>c settle() c.find(b) settle()"), "abd c")
+
+
 def test_the_last_member_remembers_its_removals_after_its_leave():
     world = World(["abc"], wild=True).play("b.stop() c.stop() a.remove(bc) a.leave()")
     assert_faultless(world.play("b.start() c.start() settle()"), "a b c")

@@ -2,6 +2,6 @@
 
 An address is only a hint: the node there has to prove the cookie before the rings unite.
 The known addresses and the dials at a time are bounded, however many a source finds.
-Discovery does not bring back a running node that an operator has removed. Seeds are
-dialled by `cluster/ring/`.
+Discovery does not bring back a running node that an operator has removed, except as
+docs/reference/cluster.md says. Seeds are dialled by `cluster/ring/`.
 """
