@@ -22,7 +22,7 @@ def test_the_checkout_loses_no_more_than_the_releases(sim_seed):
 
 
 def test_programs_that_have_shown_a_regression_show_none():
-    compare([14, 122, 328, 132_001_258, 142_001_471])
+    compare([14, 122, 328, 132_001_258, 142_001_471, 389_186_179])
 
 
 def compare(seeds):

@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from clusterkit import Entity, GenServer, call, cast, create_client, later
-from clusterkit.errors import ClusterError
+from clusterkit.errors import ClusterError, NodeDown
 from tests.promises import Promise
 
 from .scenes import once, relay, sink, until
@@ -323,3 +323,33 @@ async def test_a_concurrent_cast_finishes_if_the_next_host_ends_too(sim):
     await trio.sleep(0.5)
     await restart_together(sim, "ab")
     assert await readings_of(web, range(6)) == list(range(6))
+
+
+@Promise("cast-is-handled")
+@pytest.mark.parametrize("count", [10, 80])
+@pytest.mark.parametrize("pause", [0.3, 0.4, 0.5, 0.6, 0.7])
+@once
+async def test_casts_that_the_previous_host_refuses_go_back(sim, pause, count):
+    class Waiting(meter()):
+        @call(concurrent=True)
+        async def wait(self):
+            await trio.sleep(6)
+
+    async def restart():
+        await trio.sleep(pause)
+        await restart_together(sim, "b")
+
+    web, accepted = await start_hosts(sim, "ab", Waiting), []
+    key = next(k for k in range(99) if web.owner(f"meter/{k}").id == "a")
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(lambda: web.call(f"meter/{key}", "wait", timeout=7))
+        await trio.sleep(1)
+        sim.nodes["a"].set_online(False)
+        nursery.start_soon(restart)
+        for n in range(count):
+            await trio.sleep(0.05)
+            with suppress(NodeDown):  # no host is online during the restart
+                await web.cast(f"meter/{key}", "put", n)
+                accepted.append(n)
+    assert len(accepted) >= count - 1
+    assert await readings_of(web, [key]) == accepted
