@@ -2,15 +2,18 @@
 
 It needs fastapi, uvicorn[standard] and a cookie (`cluster-cli cookie new`).
 
-uvicorn poll:app
+uvicorn poll:app  # then open http://localhost:8000
 curl -N localhost:8000/polls/lunch/results
 curl -X POST -H "Idempotency-Key: 1" localhost:8000/polls/lunch/votes/soup
 """
 
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Annotated
 
 from fastapi import Depends, FastAPI, WebSocket
+from fastapi.responses import FileResponse
+from pydantic import BaseModel
 
 from clusterkit import ActorRef, IdempotentRef, aio, call, feed
 from clusterkit.aio import web
@@ -61,8 +64,23 @@ async def vote(
     return await poll.call(Poll.vote, choice)
 
 
+class Vote(BaseModel):
+    id: str  # the idempotency key
+    choice: str
+
+
 @app.websocket("/polls/{key}/socket")
 async def live(socket: WebSocket, poll: ThePoll, since: str | None = None) -> None:
     async with web.send_events(socket, poll, Poll.results, since=since):
-        async for choice in socket.iter_text():
-            await poll.call(Poll.vote, choice)
+        async for text in socket.iter_text():
+            vote, refusal = Vote.model_validate_json(text), None
+            try:
+                await poll.idempotent(vote.id).call(Poll.vote, vote.choice)
+            except Rejected as error:
+                refusal = error.args[0]
+            await socket.send_json({"answer_to": vote.id, "refusal": refusal})
+
+
+@app.get("/")
+async def page() -> FileResponse:
+    return FileResponse(Path(__file__).with_name("poll.html"))

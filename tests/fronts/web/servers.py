@@ -7,7 +7,7 @@ import os
 import socket
 import subprocess
 import sys
-from contextlib import asynccontextmanager
+from contextlib import ExitStack, asynccontextmanager
 
 import httpx
 import trio
@@ -64,3 +64,45 @@ async def server(hub, *command, folder=EXAMPLES):
             if process.returncode is None:
                 process.kill()
             await process.wait()
+
+
+class Processes(ExitStack):
+    """Starts hosts and web workers in a folder, and kills them at the end."""
+
+    def __init__(self, folder, **variables):
+        super().__init__()
+        self.folder = folder
+        path = os.pathsep.join(map(str, [ROOT, EXAMPLES, folder]))
+        self.variables = {
+            "PYTHONPATH": path,
+            "XDG_STATE_HOME": str(folder),
+            **variables,
+        }
+
+    def start(self, *words, **options):
+        process = subprocess.Popen(
+            [sys.executable, "-m", *words],
+            cwd=self.folder,
+            env=os.environ | self.variables,
+            **options,
+        )
+        self.enter_context(process)
+        self.callback(process.kill)
+        return process
+
+    def host(self, name, store, *others):
+        """Return the process of a host, and its address."""
+        words = ["run", name, "--host", "127.0.0.1", "--port", "0", "--store", store]
+        words += ["--entity", "hosted:Chat", *(f"--meet={at}" for at in others)]
+        process = self.start("clusterkit", *words, stdout=subprocess.PIPE, text=True)
+        return process, process.stdout.readline().split()[1]
+
+    def listener(self):
+        """Return a socket for a worker, and its URL."""
+        listener = self.enter_context(socket.create_server(("127.0.0.1", 0)))
+        return listener, f"http://127.0.0.1:{listener.getsockname()[1]}/"
+
+    def worker(self, listener, example="chat"):
+        number = listener.fileno()
+        words = f"uvicorn {example}:app --no-access-log --fd {number}".split()
+        return self.start(*words, pass_fds=[number])

@@ -1,15 +1,12 @@
 """The chat example: in a simulation, and with real processes, PostgreSQL and Chromium."""
 
 import json
-import os
 import queue
 import re
-import socket
 import subprocess
-import sys
 import threading
 import time
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
@@ -18,11 +15,9 @@ from playwright.sync_api import expect
 
 from clusterkit import Rejected
 from clusterkit.testing import simulated
-from tests.docs.checkouts import ROOT
-from tests.fronts.web.dashboard.chromium import PROGRAM, chromium
 from tests.integration.nodes import COOKIE
 
-from .servers import EXAMPLES, load
+from .servers import EXAMPLES, Processes, load
 
 MARKUP = '<img src=x onerror="alert(1)"> & “ü”'
 
@@ -131,73 +126,6 @@ def running_model():
         finally:
             model.end()
             model.shutdown()
-
-
-class Processes(ExitStack):
-    """Starts hosts and web workers in a folder, and kills them at the end."""
-
-    def __init__(self, folder, **variables):
-        super().__init__()
-        self.folder = folder
-        path = os.pathsep.join(map(str, [ROOT, EXAMPLES, folder]))
-        self.variables = {
-            "PYTHONPATH": path,
-            "XDG_STATE_HOME": str(folder),
-            **variables,
-        }
-
-    def start(self, *words, **options):
-        process = subprocess.Popen(
-            [sys.executable, "-m", *words],
-            cwd=self.folder,
-            env=os.environ | self.variables,
-            **options,
-        )
-        self.enter_context(process)
-        self.callback(process.kill)
-        return process
-
-    def host(self, name, store, *others):
-        """Return the process of a host, and its address."""
-        words = ["run", name, "--host", "127.0.0.1", "--port", "0", "--store", store]
-        words += ["--entity", "hosted:Chat", *(f"--meet={at}" for at in others)]
-        process = self.start("clusterkit", *words, stdout=subprocess.PIPE, text=True)
-        return process, process.stdout.readline().split()[1]
-
-    def listener(self):
-        """Return a socket for a worker, and its URL."""
-        listener = self.enter_context(socket.create_server(("127.0.0.1", 0)))
-        return listener, f"http://127.0.0.1:{listener.getsockname()[1]}/"
-
-    def worker(self, listener):
-        number = listener.fileno()
-        words = f"uvicorn chat:app --no-access-log --fd {number}".split()
-        return self.start(*words, pass_fds=[number])
-
-
-@pytest.fixture(scope="module")  # not longer: its asyncio loop would meet other tests
-def browser():
-    if PROGRAM is None and not os.environ.get("CI"):
-        pytest.skip("needs Chromium: apt-get install chromium")
-    with chromium() as browser:
-        yield browser
-
-
-@pytest.fixture
-def tab(browser):
-    """Opens a URL in a tab in which no script may fail."""
-    errors = []
-    with closing(browser.new_context()) as context:
-
-        def open_tab(url):
-            page = context.new_page()
-            page.on("pageerror", lambda error: errors.append(error))
-            page.goto(url, timeout=60_000)
-            expect(page.locator("#status")).to_have_text("Live")
-            return page
-
-        yield open_tab
-    assert errors == []
 
 
 def ask(page, text):

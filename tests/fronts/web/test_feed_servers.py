@@ -29,8 +29,11 @@ class Socket:
             self._protocol.receive_data(await self._stream.receive_some() or None)
         return event
 
+    async def message(self):
+        return json.loads((await self.next()).data)
+
     async def value(self):
-        return json.loads((await self.next()).data)["value"]
+        return (await self.message())["value"]
 
     async def expect_restart(self):
         closing = await self.next()
@@ -76,9 +79,11 @@ async def test_tabs_follow_a_poll_and_do_not_hold_a_shutdown(command, tmp_path):
                 once = {"Idempotency-Key": "1"}
                 voted = await client.post("/polls/a/votes/soup", headers=once)
                 assert voted.json() == 1
-            await socket.send(events.TextMessage("rice"))
-            for choice in ("soup", "rice"):
-                assert await socket.value() == {"choice": choice}
+            assert await socket.value() == {"choice": "soup"}
+            await socket.send(events.TextMessage('{"id": "2", "choice": "rice"}'))
+            both = await socket.message() | await socket.message()  # in either order
+            assert both["value"] == {"choice": "rice"}
+            assert (both["answer_to"], both["refusal"]) == ("2", None)
             assert (await read_until(tab, b"rice")).count(b"soup") == 1
             nursery.start_soon(socket.expect_restart)
         await read_until(tab, b"0\r\n\r\n")  # the response is complete

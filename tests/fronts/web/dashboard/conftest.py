@@ -1,6 +1,5 @@
-"""A simulated cluster of three nodes, and a browser, for the tests of the dashboard."""
+"""A simulated cluster of three nodes, and a browser's page, for the tests of the dashboard."""
 
-import os
 from contextlib import closing
 
 import pytest
@@ -16,16 +15,6 @@ def scene():
 @pytest.fixture
 def replay(scene):
     return Replay(*scene)
-
-
-@pytest.fixture(scope="module")  # not longer: its asyncio loop would meet other tests
-def browser():
-    from .chromium import PROGRAM, chromium  # only these tests need Playwright
-
-    if PROGRAM is None and not os.environ.get("CI"):
-        pytest.skip("needs Chromium: apt-get install chromium")
-    with chromium() as browser:
-        yield browser
 
 
 @pytest.fixture
