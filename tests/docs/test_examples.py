@@ -3,8 +3,13 @@
 from __future__ import annotations
 
 import re
+import runpy
 
 import pytest
+import trio
+
+from clusterkit.errors import CallTimeout
+from clusterkit.testing import simulated
 
 from .checkouts import ROOT, run_python
 from .pages import PAGES, name_of
@@ -161,6 +166,24 @@ def test_example_runs_on_each_store(name, store_url) -> None:
 
 def test_bank_fits_in_eighty_lines() -> None:
     assert len((EXAMPLES / "bank.py").read_text().splitlines()) <= 80
+
+
+@simulated(seeds=[0])
+async def test_a_chore_that_is_done_as_its_lease_ends_does_not_return(sim) -> None:
+    example = runpy.run_path(str(EXAMPLES / "chores.py"))
+    cls, node = example["Chores"], await sim.start("one")
+    chores = await node.start("chores", cls)
+    for chore in ("sweep", "paint"):
+        await chores.cast(cls.put, chore)
+    assert await chores.call(cls.take) == "sweep"
+    node.pause("chores")  # as behind a slow handler: the timer fires before `done` runs
+    await chores.cast(cls.done, "sweep")
+    await trio.sleep(2 * example["LEASE"])
+    node.resume("chores")
+    assert await chores.call(cls.take) == "paint"  # a crash would have lost it
+    await chores.cast(cls.done, "paint")
+    with pytest.raises(CallTimeout):
+        await chores.call(cls.take)
 
 
 def check_printed(example, *arguments) -> None:

@@ -7,6 +7,9 @@ import subprocess
 import sys
 
 import pytest
+from psycopg.conninfo import conninfo_to_dict
+
+from clusterkit.store.location import parse_location
 
 from .checkouts import ROOT
 from .pages import blocks
@@ -65,3 +68,28 @@ def test_a_run_after_a_lock_timeout_leaves_a_valid_index(
     assert postgres.execute(INDEXES, database) == [(True,)]
     migration = f"select version from {prefix}state where key = 'migration'"
     assert postgres.execute(migration, database) == [(1,)]
+
+
+@pytest.mark.parametrize(
+    "scheme",
+    [
+        "postgresql",
+        "postgres",
+        "postgresql+asyncpg",
+        "postgres+pg8000",
+        "PostgreSQL+X_2",
+    ],
+)
+@pytest.mark.parametrize(
+    "query", ["", "?schema=jobs", "?prefix=my_&sslmode=require&password_function=a:b"]
+)
+def test_psql_gets_the_database_of_each_url_that_a_host_accepts(scheme, query):
+    store = f"{scheme}://owner:a+b@localhost:5433/shop{query}"
+    page = (ROOT / "docs/how-to/upgrade.md").read_text()
+    [command] = re.findall(r"(?m)^\$ (url=.*)", page)
+    url = subprocess.check_output(
+        ["bash", "-e", "-c", f'{command}\nprintf %s "$url"'],
+        env=os.environ | {"STORE": store},
+        text=True,
+    )
+    assert conninfo_to_dict(url) == conninfo_to_dict(parse_location(store).target)
