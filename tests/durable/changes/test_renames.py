@@ -132,3 +132,24 @@ async def test_a_renamed_parameter_gets_its_value_and_is_logged_once(sim, caplog
     of_saga, of_undo = (one.getMessage() for one in events(caplog, "argument_renamed"))
     assert "keep lang until" in of_saga
     assert "amount, locale" in of_undo
+
+
+class WithAlias(Order, kind="order"):
+    give_back = Order.refund
+
+
+@Promise("replaced-undo-values")
+@pytest.mark.parametrize(("old", "amount"), [(Order, 500), (WithAlias, 600)])
+@once
+async def test_a_rollback_of_a_rename_needs_an_alias_to_keep_the_values(
+    sim, old, amount
+):
+    node = await sim.start("a", entities=[Renamed], store="db")
+    await node.entity(Renamed, 1).post(Renamed.checkout)  # charges 600
+    await sim.skip(5)
+    await sim.stop("a")
+    node = await sim.start("a", entities=[old], store="db")
+    await sim.skip(60)
+    await node.entity(old, 1).call(old.send_back)
+    await sim.skip(5)
+    assert got == [(amount, "fr")]

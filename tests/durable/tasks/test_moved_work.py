@@ -2,6 +2,7 @@
 
 import random
 from functools import partial
+from itertools import permutations
 
 import pytest
 import trio
@@ -9,6 +10,7 @@ import trio
 from clusterkit import Rejected
 from clusterkit.testing import simulated
 from tests.promises import Promise
+from tests.waiting import until
 
 from .families import Family
 from .sagas import Saga, events, on_both_loops, once
@@ -165,3 +167,84 @@ async def test_other_arguments_alone_are_no_divergence(sim, change):
     await sim.skip(100)
     assert (await saga.end()).outcome == "done"
     assert saga.calls == ["charge", "ship"]
+
+
+DAYS = "friday", "saturday", "sunday"
+
+
+@pytest.mark.parametrize("order", ["".join(one) for one in permutations("abc")])
+@once
+async def test_steps_with_fixed_names_pay_nobody_twice(sim, order):
+    people = [*"abc"]  # stands for a set
+
+    async def script(_, run):
+        for day, person in zip(DAYS, people, strict=True):
+            if day == "sunday" and run.attempt == 1:
+                await saga.sleep(1000)
+            await run.step(f"pay {day}", saga.effect, person)
+
+    saga = Saga(script, is_saga=True)
+    await saga.start(sim)
+    await until(lambda: len(saga.calls) == 2)
+    await trio.sleep(1)
+    people[:] = order
+    await saga.kill()
+    await sim.skip(100)
+    assert len(saga.calls) == len({*saga.calls})
+    assert order != "abc" or saga.calls == people
+
+
+@once
+async def test_a_step_that_takes_an_earlier_result_charges_nobody_twice(sim):
+    """Up to the second charge, only finished steps get each other's arguments.
+
+    A new price looks the same, so the check cannot let that pass.
+    """
+    guests = [*"abc"]  # stands for a set
+
+    def book(guest: str) -> str:
+        return f"booking of {guest}"
+
+    def charge(guest: str, _booking: str) -> None:
+        saga.calls.append(guest)
+
+    async def script(_, run):
+        for day, guest in zip(DAYS, guests, strict=True):
+            booking = await run.step(f"book {day}", book, guest)
+            await run.sleep(f"time to object on {day}", 100)
+            await run.step(f"charge {day}", charge, guest, booking)
+
+    saga = Saga(script, is_saga=True)
+    await saga.start(sim)
+    await trio.sleep(150)
+    guests[:] = "cab"
+    await saga.kill()
+    await sim.skip(1000)
+    assert saga.calls == ["a"]
+
+
+@Promise("bug-makes-saga-stuck")
+@once
+async def test_a_new_price_can_make_it_stuck_and_a_retry_repeats_nothing(sim, caplog):
+    price = 10
+
+    def charge(cents: int) -> None:
+        saga.calls.append(cents)
+
+    async def script(_, run):
+        await run.step("charge january", charge, price)
+        await run.step("charge february", charge, 2 * price)
+        await run.sleep("a month", 100)
+        await run.step("charge march", charge, 3 * price)
+
+    saga = Saga(script, is_saga=True)
+    await saga.start(sim)
+    await saga.parked()
+    price = 20
+    await saga.kill()
+    await sim.skip(200)
+    assert events(caplog, "task_stuck")
+    assert saga.calls == [10, 20]
+    await saga.repair("retry")
+    assert (await saga.end(within=600)).outcome == "done"
+    assert saga.calls == [10, 20, 60]

@@ -5,11 +5,12 @@ from datetime import UTC, datetime, timedelta
 from itertools import pairwise
 from math import inf, nan
 from random import Random
+from unittest import mock
 
 import pytest
 import trio
 
-from clusterkit import Reminder
+from clusterkit import DurableEntity, Entity, Reminder, aio
 from clusterkit.entities.failures import after_reminder
 from clusterkit.entities.reminders.arguments import checked_name, checked_timing
 from clusterkit.errors import BadArguments, ConfigError, NotSaved, RemoteFault
@@ -343,3 +344,21 @@ async def test_reminders_outlive_their_node_on_a_real_store(store_url):
             assert await node.call(f"alarm/{key}", "names") == ["r"]
             await node.call(f"alarm/{key}", "change")
             assert await node.call(f"alarm/{key}", "names") == []
+
+
+@once
+async def test_remind_does_nothing_unless_it_is_awaited(sim):
+    async def init(alarm):
+        plans = [alarm.remind(name, after=60) for name in ("thank", "dun")]
+        await plans[0]
+        plans[1].close()
+
+    world = await World(init=init).start(sim)
+    assert await world.call("names") == ["thank"]
+
+
+@pytest.mark.parametrize("cls", [Entity, DurableEntity, aio.Entity, aio.DurableEntity])
+async def test_a_mock_of_remind_can_be_awaited(cls):
+    with mock.patch.object(cls, "remind") as remind:
+        await remind("dun", after=60)
+    remind.assert_awaited_once()

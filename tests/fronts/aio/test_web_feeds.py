@@ -14,10 +14,10 @@ import pydantic
 import pytest
 from fastapi import BackgroundTasks, FastAPI, WebSocket
 
-from clusterkit import aio, feed, register, saga
+from clusterkit import aio, call, feed, register, saga
 from clusterkit.aio import web
 from clusterkit.aio.web import event_stream, messages, websocket
-from clusterkit.errors import StoreDown
+from clusterkit.errors import RemoteFault, StoreDown
 
 from .asgi import parsed, serving
 from .boards import Board, TheBoard
@@ -392,6 +392,29 @@ async def test_the_end_of_the_block_closes_the_socket(text, code):
         await socket.view
         assert socket.sent[-1]["code"] == code
         await watchers_are(board, [])
+
+
+@on_asyncio
+async def test_a_crash_of_a_handler_reaches_the_server_and_sends_no_close_code():
+    """The server then breaks the connection. After 4500 a page would not reconnect."""
+    failures = [ConnectionError("a service is away")]
+
+    class Flaky(Board):
+        @call
+        def put(self, *values) -> None:
+            if failures:
+                raise failures.pop()
+            super().put(*values)
+
+    async with boards(Flaky) as (site, _):
+        socket = site.connect("/a")
+        socket.say("x")
+        with pytest.raises(RemoteFault):
+            await socket.view
+        assert "websocket.close" not in [message["type"] for message in socket.sent]
+        again = site.connect("/a")
+        again.say("x")
+        assert await again.values(2) == [0, "x"]
 
 
 @on_asyncio

@@ -66,6 +66,37 @@ async def test_a_cancelled_timer_does_not_fire():
         assert await ref.call(Timed.read) == ["second"]
 
 
+@pytest.mark.parametrize("handlers", [1, 2])
+@pytest.mark.parametrize(("work", "expected"), [(9, []), (11, ["late"])])
+@virtual
+async def test_a_timer_that_was_due_arrives_despite_a_cancel(handlers, work, expected):
+    """Programs rely on that for an alarm about slow work."""
+    got = []
+
+    class Exports(GenServer):
+        @call
+        async def begin(self):
+            self.cancel_alarm = self.send_after(10, "late")
+            if handlers == 1:
+                await self.finish()
+
+        @call
+        async def finish(self):
+            await trio.sleep(work)
+            self.cancel_alarm()
+
+        async def handle_info(self, message):
+            got.append(message)
+
+    async with alone() as node:
+        ref = (await node.start("exports", Exports)).within(60)
+        await ref.call(Exports.begin)
+        if handlers == 2:
+            await ref.call(Exports.finish)
+        await trio.sleep(30)
+        assert got == expected
+
+
 @virtual
 async def test_a_restart_cancels_timers():
     class Timed(GenServer):
