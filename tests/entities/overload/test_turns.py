@@ -84,6 +84,26 @@ async def test_overload_breaks_no_chain_of_plain_calls(sim, hosts):
 
 
 @Promise("work-starts-at-once")
+@pytest.mark.parametrize(
+    "base", [Entity, DurableEntity[None]], ids=["plain", "durable"]
+)
+@once
+async def test_an_idle_host_delays_no_call(sim, base):
+    class Clock(base, kind="clock"):
+        @call
+        async def read(self) -> float:
+            return sim.now
+
+    node = await sim.start("a", entities=[Clock], store="db")
+    clock = node.entity(Clock, "k")
+    await clock.call(Clock.read)
+    for _ in range(2):
+        await trio.sleep(1)
+        sent = sim.now
+        assert await clock.call(Clock.read) == sent
+
+
+@Promise("work-starts-at-once")
 @pytest.mark.parametrize("cls", [Worker, Ticker])
 @once
 async def test_a_cheap_burst_needs_few_turns_beside_hot_keys(sim, cls):

@@ -498,6 +498,30 @@ async def test_a_monitor_of_an_unreachable_node_fires_at_once(name):
         assert heard[0][0] == Down(number, f"@{name}", "noconnection")
 
 
+@Promise("monitor-fires-once")
+@virtual
+async def test_monitors_set_while_a_node_is_down_do_not_fire_again_at_its_return():
+    network = MemoryNetwork(Random(0))
+    async with on_network(network, "a") as a:
+        async with on_network(network, "b") as b:
+            await a.kernel.connect(b.address)
+            network.crash("b")
+            abandon(b)
+        with pytest.raises(NodeDown):
+            await a.call("x@b", "ping")
+        heard = []
+        watcher = await a.start("watcher", Shared, heard, "x@b")
+        await watcher.call(Shared.watch_node, "b")
+        await until(lambda: len(heard) == 2, 0.1)
+        async with on_network(network, "b") as b:
+            await a.kernel.connect(b.address)
+            await trio.sleep(1)
+            assert [(down.target, down.reason) for down, _ in heard] == [
+                ("x@b", "noconnection"),
+                ("@b", "noconnection"),
+            ]
+
+
 @virtual
 async def test_a_monitor_of_the_own_node_never_fires():
     async with alone() as node:
