@@ -3,7 +3,8 @@
 A fixed limit alone would leave slow features without any test. So `bin/test` keeps the
 quickest case of each file, and `.ci/run` keeps the quickest case of each test, up to a
 higher limit. If a test names a promise, `.ci/run` keeps its quickest case however slow
-that is, and also its quickest case on PostgreSQL.
+that is, its quickest case on PostgreSQL, and each case that takes under a second. The same
+holds for the tests in `ESSENTIAL` and `TRIED_FIRST`.
 
 A new test has no recorded time, so every run has it. A new case of a known test, such as
 another seed, counts as the median of that test's cases.
@@ -37,6 +38,9 @@ RELEASE_CASE_MS = 200
 RELEASE_TEST_MS = 2000
 """A slower case is left to a release even then, unless its test names a promise."""
 
+RELEASE_PROMISE_MS = 1000
+"""If a test names a promise, none of its quicker cases is left to a release for its time."""
+
 SLOWDOWN = 10
 """A busy machine may take so many times a case's recorded time before the case times out."""
 
@@ -48,6 +52,16 @@ ESSENTIAL = (
     "tests/durable/test_real_hosts.py",
 )
 """Almost any commit can break these tests, so they count like those that name a promise."""
+
+TRIED_FIRST = (
+    "tests/docs/test_tutorial.py",
+    "tests/fronts/web/test_frameworks.py",
+    "tests/operation/cli/test_entity_terminal.py::test_questions_and_the_editor_at_the_prompt",
+    "tests/operation/cli/test_repl_pty.py",
+    "tests/operation/cli/test_terminal_restored.py",
+)
+"""These tests count likewise, because a visitor begins with the tutorial, a web framework or
+the prompt. They start real processes, so none of their cases is quick."""
 
 
 @pytest.hookimpl(wrapper=True)
@@ -92,7 +106,8 @@ def _add_marks(times):
         ):
             item.add_marker("long")
         is_slow = time > (RELEASE_TEST_MS if of_test else RELEASE_CASE_MS)
-        if is_slow and not ((of_test or of_postgres) and _is_essential(item)):
+        may_stay = of_test or of_postgres or time < RELEASE_PROMISE_MS
+        if is_slow and not (may_stay and _is_essential(item)):
             item.add_marker("release")
 
 
@@ -109,7 +124,7 @@ def _is_essential(item):
     if (
         is_world
         or item.get_closest_marker("promise")
-        or item.nodeid.startswith(ESSENTIAL)
+        or item.nodeid.startswith(ESSENTIAL + TRIED_FIRST)
     ):
         return True
     function = inspect.unwrap(item.function)

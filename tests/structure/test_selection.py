@@ -6,7 +6,13 @@ import sys
 from pathlib import Path
 
 from tests import durations
-from tests.selection import FULL_MS, LONG_MS, RELEASE_CASE_MS, RELEASE_TEST_MS
+from tests.selection import (
+    FULL_MS,
+    LONG_MS,
+    RELEASE_CASE_MS,
+    RELEASE_TEST_MS,
+    TRIED_FIRST,
+)
 
 TOP = Path(__file__).parents[2]
 SLOW = max(FULL_MS, RELEASE_TEST_MS) + 1
@@ -52,6 +58,7 @@ def run(top, files, recorded, *options):
     (top / "tests").mkdir()
     (top / "pytest.ini").touch()
     for name, text in files.items():
+        (top / name).parent.mkdir(parents=True, exist_ok=True)
         (top / name).write_text(text)
     durations.save(top, recorded)
     plugins = ["-p", "tests.durations", "-p", "tests.selection", "-p", "timeout"]
@@ -64,6 +71,11 @@ def run(top, files, recorded, *options):
         text=True,
         check=False,
     ).stdout.splitlines()
+
+
+def kept_in_ci(top, files, recorded, *options):
+    lines = run(top, files, recorded, "--co", "-m", "not release", *options)
+    return [line.partition("::")[2] for line in lines if ".py::" in line]
 
 
 def test_the_marks_follow_from_the_times(tmp_path):
@@ -95,6 +107,44 @@ def test_the_marks_follow_from_the_times(tmp_path):
         "test_block long full",
         "test_alone",
     ]
+
+
+def test_ci_keeps_each_case_of_a_promise_under_a_second_unless_it_is_a_repeat(tmp_path):
+    text = """
+import pytest
+from tests.promises import Promise
+
+ID = "call-at-most-once"
+REPEAT = pytest.param("repeat", marks=pytest.mark.release)
+
+@Promise(ID)
+@pytest.mark.parametrize("case", ["quickest", "under", "second", REPEAT])
+def test_promise(case): pass
+
+@pytest.mark.parametrize("case", ["quickest", "under"])
+def test_other(case): pass
+"""
+    cases = {"quickest": 1, "under": 999, "second": 1000, "repeat": 2}
+    recorded = {"test_a.py": {"test_promise": cases, "test_other": cases}}
+    assert kept_in_ci(tmp_path, {"test_a.py": text}, recorded) == [
+        "test_promise[quickest]",
+        "test_promise[under]",
+        "test_other[quickest]",
+    ]
+
+
+def test_ci_keeps_one_case_of_each_test_of_what_a_visitor_tries_first(tmp_path):
+    file = "tests/fronts/web/test_frameworks.py"
+    cases = {"a": 2 * SLOW, "b": SLOW, "c": 3 * SLOW}
+    times = {"test_cases": cases, "test_slow": {"": SLOW}}
+    kept = kept_in_ci(tmp_path, {file: TESTS}, {file: times}, "-k", "cases or slow")
+    assert kept == ["test_cases[b]", "test_slow"]
+
+
+def test_the_tests_of_what_a_visitor_tries_first_exist():
+    for listed in TRIED_FIRST:
+        file, test, _ = durations.split(listed)
+        assert f"def {test or 'test_'}" in (TOP / file).read_text("utf-8"), listed
 
 
 def test_a_slow_case_gets_a_longer_timeout_unless_it_has_its_own(tmp_path):
