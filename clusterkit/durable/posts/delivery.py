@@ -56,6 +56,7 @@ from clusterkit.sagas import attempts
 from clusterkit.sagas.children import inbox
 from clusterkit.sagas.children.outbox import failure, tell_parent
 from clusterkit.sagas.task_outcome import keep_refusal
+from clusterkit.structured_logging import log
 from clusterkit.wire import messages as m
 from clusterkit.wire.state.rename_detector import RenamedField
 
@@ -66,6 +67,8 @@ if TYPE_CHECKING:
     from clusterkit.durable.posts.post import Post
     from clusterkit.store.tasks.record_rows import Parent
     from clusterkit.wire.messages import Record
+
+logger = logging.getLogger("clusterkit.entities")
 
 MAX_ERROR: Final = 1000
 """Characters of an error that are stored."""
@@ -180,6 +183,10 @@ class PostDelivery:
         if tries == DROPPED:
             text = "an operator has dropped it"
             self._give_up(turn := activation.begin(), tries, ClusterError(text), text)
+            if (
+                self._due == AT_ONCE
+            ):  # `posts cancel` could not know that it was in time
+                turn.after_commit(self._report_dropped)
             return turn
         is_new = has_killed(tries)
         if not is_new and attempts.admit_held_try(activation.durables):
@@ -351,6 +358,12 @@ class PostDelivery:
 
     def _report_failure(self, tries: int, error: str) -> None:
         self._report("post_failed", logging.WARNING, tries, error)
+
+    def _report_dropped(self) -> None:
+        post = self._post
+        fields = {"entity": self._activation.name, "post": post.id}
+        fields |= {"handler": event_of(post.data), "sender": post.sender}
+        log(logger, logging.WARNING, "post_dropped", **fields)
 
     def _report_held(self) -> None:
         remedy = f"cluster-cli posts retry --id {self._post.id}"
