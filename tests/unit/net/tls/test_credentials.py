@@ -307,6 +307,33 @@ def test_contexts_with_different_cas_are_refused():
     assert "cannot connect to the listener's: " in refused(made)
 
 
+def checking_names(made, monkeypatch):
+    """Let a dialer check host names, and demand one as Python 3.14.8 does."""
+
+    def wrap_bio(*buffers, server_hostname=None):
+        if server_hostname is None:
+            raise ValueError("check_hostname requires server_hostname")
+        return ssl.SSLContext.wrap_bio(made.dialer, *buffers, False, server_hostname)
+
+    made.dialer.check_hostname = True
+    monkeypatch.setattr(made.dialer, "wrap_bio", wrap_bio)
+    return made
+
+
+def test_a_client_needs_no_host_name_to_try_out_its_contexts(monkeypatch):
+    made = checking_names(contexts("foo"), monkeypatch)
+    assert load(made).expiries == load(contexts("foo")).expiries != {}
+    assert made.dialer.check_hostname
+
+
+def test_a_client_without_a_host_name_still_verifies_the_listener(monkeypatch):
+    ours, theirs = contexts("foo"), contexts("foo", "theirs")
+    theirs.listener.load_verify_locations(files("foo").ca)
+    made = TlsContexts(listener=theirs.listener, dialer=ours.dialer)
+    text = refused(checking_names(made, monkeypatch), None)
+    assert "cannot connect to the listener's: " in text
+
+
 def test_contexts_are_refused_if_python_has_no_tls_unique(monkeypatch):
     monkeypatch.setattr(ssl, "CHANNEL_BINDING_TYPES", [])
     assert "no tls-unique that is the same at both ends" in refused(contexts("foo"))
