@@ -280,7 +280,8 @@ _OWN: Final = (
     Row(
         name="pfactor",
         kind=WHOLE,
-        help="Nodes that hold a copy of a key, besides its owner.",
+        help="How many nodes `owners` lists for a key, besides its owner. Entities do not "
+        "use it, and are not replicated.",
         default=DEFAULT_PFACTOR,
         word=WordKind.WHOLE,
         check=_pfactor,

@@ -11,7 +11,8 @@ import sys
 
 import pytest
 
-from clusterkit.errors import not_installed
+from clusterkit.errors import ConfigError, not_installed
+from clusterkit.web.server import require_web
 
 from .checkouts import ROOT
 from .pages import PAGES, name_of
@@ -44,3 +45,11 @@ def test_a_missing_package_is_named_with_the_interpreter_that_needs_it() -> None
         f"HTTP needs starlette and hypercorn, which {sys.executable} does not have: "
         f"{sys.executable} -m pip install starlette hypercorn"
     )
+
+
+@pytest.mark.parametrize("missing", ["hypercorn", "hypercorn jinja2"])
+def test_one_installation_brings_the_server_and_its_dashboard(monkeypatch, missing):
+    for name in missing.split():
+        monkeypatch.setitem(sys.modules, name, None)
+    with pytest.raises(ConfigError, match=f"pip install {missing}$"):
+        require_web()

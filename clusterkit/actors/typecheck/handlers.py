@@ -19,15 +19,18 @@ if TYPE_CHECKING:
 class CheckedHandler(Handler):
     """A handler that refuses arguments which do not fit its annotations.
 
+    Its `function` takes any arguments, so only `unchecked` has the declared `parameters`.
+    The stored digests of idempotency keys depend on that.
+
     Args:
-        handler: The handler without the check.
+        handler: The handler without the check. It becomes `unchecked`.
     """
 
-    __slots__ = ("_types", "_unchecked")
+    __slots__ = ("_types", "unchecked")
 
     def __init__(self, handler: Handler) -> None:
         self._copy_from(handler)
-        self._unchecked = handler
+        self.unchecked = handler
         self._types = ArgumentTypes(handler)
         self.function = self._checked()
 
@@ -35,7 +38,7 @@ class CheckedHandler(Handler):
         self, server: GenServer, args: list[Any], kwargs: dict[str, Any]
     ) -> Any:
         """Run the function for an actor; `check` was called before."""
-        return await self._unchecked.run(server, args, kwargs)
+        return await self.unchecked.run(server, args, kwargs)
 
     def check(self, args: Sequence[Any], kwargs: Mapping[str, Any] | None) -> None:
         """Check arguments against the signature and the annotations.

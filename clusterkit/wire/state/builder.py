@@ -291,6 +291,11 @@ class _Builder:
 
     def _convert(self, annotation: Any, cls: type, args: tuple[Schema, ...]) -> Schema:
         if cls.__module__.startswith("pydantic."):
+            if cls.__name__ == "BaseModel":
+                raise Unsupported(
+                    "BaseModel does not say which model to read back; name the model's "
+                    "own class, or a union of such classes"
+                )
             if cls.__name__ == "Json":  # the field holds what was parsed
                 return ANY
             if hasattr(cls, "get_secret_value"):

@@ -56,7 +56,7 @@ def fields_of(cls: Any) -> dict[str, Field] | None:
 
     It knows dataclasses, pydantic models, attrs classes, `TypedDict` and named tuples.
     """
-    if is_model(cls):
+    if is_model(cls) and any(map(is_model, cls.__bases__)):  # not `BaseModel` itself
         cls.model_rebuild(raise_errors=False)  # as its first validation does
         return _of_pydantic(cls.model_fields)
     if dataclasses.is_dataclass(cls):
