@@ -24,9 +24,8 @@ from tests.core.casts.shrink import shrink
 from tests.core.casts.versions import TOP, version
 from tests.core.casts.workload import fits
 from tests.core.casts.world import say
+from tests.releases import RELEASES
 from tests.store.fixtures import unpacked
-
-RELEASES = {"0.6.0": "e83f1091", "0.5.0": "3beb70b4"}
 
 LARGE_BATCH = 200
 """From so many programs that do not fit, their sum of losses must not grow at all."""

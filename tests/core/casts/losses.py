@@ -7,7 +7,6 @@ from math import inf
 
 from tests.core.casts.arrival import had_arrived
 from tests.core.casts.history import UNDER_WAY, History
-from tests.core.casts.refusals import has_timed_out_in_a_pause, is_long_poll_in_a_move
 
 
 def losses_of(ledger):
@@ -31,8 +30,8 @@ def losses_of(ledger):
 def cast_for_a_node_that_is_ending_or_away(history, cast):
     """It is accepted and kept for the next run, and lost if that or its sender is missing.
 
-    0.5.0 made a handler wait. Raising crashes handlers at each restart, waiting freezes
-    them, and a node that lets work in is never done.
+    Raising would crash handlers at each restart, waiting would freeze them, and a node
+    that lets work in is never done.
     """
     closed = cast.sender.run.ended + UNDER_WAY
     return not cast.times and any(
@@ -83,19 +82,6 @@ def call_by_new_work_within_an_ending_node(history, call):
     return is_local and cause and cast_by_new_work_within_an_ending_node(history, cause)
 
 
-def call_that_times_out_in_the_pause_of_a_move(history, call):
-    """A move that waits for running calls pauses later ones for longer. 0.6.0 cut them."""
-    return has_timed_out_in_a_pause(history, call)
-
-
-def long_poll_on_a_host_that_is_removed(history, call):
-    """Its entity moves, which may cut it. 0.5.0 left the entity running outside of the ring."""
-    if not is_long_poll_in_a_move(history, call):
-        return False
-    host, events = call.life.run, history.program.events
-    return host.offline <= call.ended and any(e.removed == host.node for e in events)
-
-
 MEANT_FOR_CASTS = (
     cast_that_a_full_mailbox_has_kept_at_its_sender,
     cast_for_a_node_that_is_ending_or_away,
@@ -105,6 +91,4 @@ MEANT_FOR_CALLS = (
     call_by_new_work_within_an_ending_node,
     call_to_a_node_that_is_ending_or_away,
     call_from_outside_whose_own_node_ends,
-    call_that_times_out_in_the_pause_of_a_move,
-    long_poll_on_a_host_that_is_removed,
 )

@@ -3,29 +3,21 @@
 from __future__ import annotations
 
 from collections import Counter
-from contextlib import ExitStack
 
 import pytest
 
-from tests.core.casts.comparison import (
-    LARGE_BATCH,
-    Comparison,
-    has_grown,
-    program_of,
-    released,
-)
+from tests.core.casts.comparison import LARGE_BATCH, Comparison, has_grown, program_of
 from tests.core.casts.programs import Actor, Program, Source
+from tests.core.casts.versions import version
 from tests.core.casts.workload import fits
 
 
 @pytest.fixture(scope="module")
-def comparison():
-    with ExitStack() as stack:
-        try:
-            worse = stack.enter_context(released("0.5.0"))
-            better = stack.enter_context(released("0.6.0"))
-        except LookupError as error:
-            pytest.skip(str(error))
+def comparison(release_without_undos, release_without_names):
+    with (
+        version("0.5.0", release_without_undos) as worse,
+        version("0.6.0", release_without_names) as better,
+    ):
         yield Comparison(worse, [better])
 
 

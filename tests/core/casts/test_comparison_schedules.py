@@ -6,11 +6,12 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.core.casts.comparison import RELEASES, Comparison, program_of, released
+from tests.core.casts.comparison import Comparison, program_of, released
 from tests.core.casts.judge import FITTING_WORK, LAW
 from tests.core.casts.versions import TOP, version
 from tests.marks import schedule_seeds
 from tests.promises import STRICT
+from tests.releases import RELEASES
 
 PROGRAMS = 8 if STRICT else 60
 """For each seed of the test run. `bin/explore` plays more, since its seeds are new."""

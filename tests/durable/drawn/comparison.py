@@ -1,4 +1,4 @@
-"""Checks drawn saga programs, and that those without a new option do no worse than on 0.6.0.
+"""Checks drawn saga programs, and that they do no worse than on the latest release.
 
     python -m tests.durable.drawn.comparison FIRST COUNT [--only FAMILY] [--shrink]
 
@@ -16,20 +16,18 @@ from collections import Counter
 from contextlib import ExitStack
 from dataclasses import replace
 from functools import partial
-from itertools import pairwise
 
 from tests.core.casts.comparison import released
 from tests.core.casts.shrink import shrink
 from tests.core.casts.versions import TOP, version
 from tests.core.casts.world import say
+from tests.releases import LATEST
 
 from .audit import Violation, violations
 from .draw import draw, with_faults
 from .orders import draw_orders, with_aimed_faults
 from .shrink import variants
 from .world import play
-
-RELEASE = "0.6.0"
 
 FAMILIES = {"trees": (draw, with_faults), "orders": (draw_orders, with_aimed_faults)}
 """What draws the program of a seed, and what adds its faults."""
@@ -52,21 +50,6 @@ def costs(journal):
             "seconds": journal.all("hook")[-1].time,
         }
     )
-
-
-def undos_stored_again(journal):
-    """Return how often a step with an undo was tried with other parameters than before."""
-    return sum(
-        before != now
-        for name, tries in journal.parameters.items()
-        if journal.program.node(name).undo
-        for before, now in pairwise(tries)
-    )
-
-
-def net_costs(journal):
-    """Return the costs without the one commit that the manual names for each such try."""
-    return costs(journal) - Counter(commits=undos_stored_again(journal))
 
 
 class Comparison:
@@ -93,23 +76,23 @@ class Comparison:
 
     def judge(self, program, journal):
         failures = _failures(journal)
-        if program.has_new_option or self.theirs is None:
+        if self.theirs is None:
             return failures
         before = self.theirs(program)
-        broken = _broken(before)
+        broken = {failure.law for failure in _failures(before)}
         if failures:
             return [
                 Violation(
-                    law, f"{text} ({'also' if law in broken else 'not'} on {RELEASE})"
+                    law, f"{text} ({'also' if law in broken else 'not'} on {LATEST})"
                 )
                 for law, text in failures
             ]
         self.mended += bool(broken)
-        if broken or _differs_by_design(journal):
+        if broken:
             return []
         for total, each in zip(self.sums, (journal, before), strict=True):
             total.update(costs(each))
-        return self._compare(program, net_costs(journal), costs(before))
+        return self._compare(program, costs(journal), costs(before))
 
     def _compare(self, program, ours, theirs):
         for number in range(1, REPEATS + 2):
@@ -122,11 +105,11 @@ class Comparison:
                 return [
                     Violation(law, f"{t} (schedule +{number})") for law, t in failures
                 ]
-            if _broken(there) or _differs_by_design(here):
+            if _failures(there):
                 return []
-            ours, theirs = ours & net_costs(here), theirs | costs(there)
+            ours, theirs = ours & costs(here), theirs | costs(there)
         return [
-            Violation(kind, f"{ours[kind]:g}, and {theirs[kind]:g} on {RELEASE}")
+            Violation(kind, f"{ours[kind]:g}, and {theirs[kind]:g} on {LATEST}")
             for kind in grown
         ]
 
@@ -149,21 +132,7 @@ class Comparison:
     def summary(self):
         ours, theirs = self.sums
         sums = ", ".join(f"{k} {ours[k]:.0f}:{theirs[k]:.0f}" for k in MARGINS)
-        return f"here and on {RELEASE}: {sums}; {self.mended} break a law only there"
-
-
-def _differs_by_design(journal):
-    """Return whether a child has passed in a line, or work has waited for a removed parameter.
-
-    On the release a cancel may have ended that cycle, and that work may have needed no argument.
-    """
-    return bool(journal.all("warning", "line_passed") or journal.all("listing"))
-
-
-def _broken(journal):
-    """Return the laws that the release breaks. What it does not log changes no cost."""
-    laws = {failure.law for failure in _failures(journal)}
-    return laws - {"traps_are_logged", "doubts_are_logged"}
+        return f"here and on {LATEST}: {sums}; {self.mended} break a law only there"
 
 
 def _failures(journal):
@@ -199,7 +168,7 @@ def main():
     given = parser.parse_args()
     with ExitStack() as stack:
         checkout = stack.enter_context(version("checkout", given.checkout))
-        release = stack.enter_context(released(RELEASE))
+        release = stack.enter_context(released(LATEST))
         players = partial(checkout.run, play), partial(release.run, play)
         seeds, holds = range(given.first, given.first + given.count), True
         for family in [given.only] if given.only else FAMILIES:

@@ -8,10 +8,11 @@ import pytest
 from tests.core.casts.comparison import released
 from tests.marks import schedule_seeds
 from tests.promises import STRICT, judge
+from tests.releases import LATEST
 
 from . import order_rules, rules, step_rules
 from .audit import violations
-from .comparison import RELEASE, Comparison
+from .comparison import Comparison
 from .laws import LAWS
 from .ledger import LEDGER_LAWS, is_order
 from .orders import THEMES, draw_orders, theme_of
@@ -72,8 +73,8 @@ def test_drawn_programs_keep_the_laws_in_storms(sim_seed, number):
     check(Storms(), 2 * sim_seed + number, "storms")
 
 
-def test_programs_without_a_new_option_do_no_worse_than_on_the_release():
-    with released(RELEASE) as release:
+def test_programs_do_no_worse_than_on_the_latest_release():
+    with released(LATEST) as release:
         for family, seed in ("trees", 3), ("orders", 20):
             comparison = Comparison(play, partial(release.run, play), family)
             check(comparison, seed)

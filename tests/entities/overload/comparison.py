@@ -24,7 +24,7 @@ from dataclasses import replace
 from functools import partial
 from queue import SimpleQueue
 
-from tests.core.casts.comparison import RELEASES, released
+from tests.core.casts.comparison import released
 from tests.core.casts.versions import TOP, version
 from tests.core.casts.world import say
 from tests.entities.overload import load_laws as laws, medians, mix_laws, scene_laws
@@ -34,6 +34,7 @@ from tests.entities.overload.drawn_scenes import draw_program
 from tests.entities.overload.mixed_services import play_mix
 from tests.entities.overload.scene_services import play_program
 from tests.entities.overload.services import play, play_without_admission
+from tests.releases import RELEASES
 
 
 class RunFailed(Exception):
