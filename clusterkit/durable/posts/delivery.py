@@ -183,9 +183,8 @@ class PostDelivery:
         if tries == DROPPED:
             text = "an operator has dropped it"
             self._give_up(turn := activation.begin(), tries, ClusterError(text), text)
-            if (
-                self._due == AT_ONCE
-            ):  # `posts cancel` could not know that it was in time
+            # `posts drop` logs a failing post itself. Only the host knows of a cancelled one.
+            if self._due == AT_ONCE:
                 turn.after_commit(self._report_dropped)
             return turn
         is_new = has_killed(tries)

@@ -8,7 +8,7 @@ import trio
 from clusterkit import DurableEntity, TaskRun, call, saga
 from clusterkit.durable.posts import repairs
 from clusterkit.entities import failures
-from clusterkit.errors import ClusterError
+from clusterkit.errors import ClusterError, ConfigError
 from tests.waiting import TIMEOUT
 
 
@@ -94,6 +94,7 @@ async def test_it_takes_only_the_waiting_posts_to_one_handler(
     for handler in "send", "probe":
         ran = await cancel(handler, terminal=True)
         assert ran.out == "no such post waits for its first try\n"
+    assert "no such post waits" in (await cancel("sned")).err
     posts = (await at_foo("posts")).data["posts"]
     assert [(post["state"], post["tries"]) for post in posts] == [
         ("retrying", 1),
@@ -141,6 +142,16 @@ async def test_a_cancel_of_all_tasks_points_to_the_jobs_that_are_still_posts(
     with pytest.raises(ClusterError, match="an operator has dropped it"):
         await mail.result(Mail.campaign)
     assert World.sent == []
+
+
+@pytest.mark.parametrize("url", ["sqlite"], indirect=True)
+async def test_a_node_that_lacks_the_command_is_to_be_upgraded(at_foo, monkeypatch):
+    def refuse(*_):
+        raise ConfigError("expected list, retry or drop, not 'cancel'")  # as 0.8.0 does
+
+    monkeypatch.setattr("clusterkit.composition.commands.posts._selection", refuse)
+    ran = await at_foo("posts", "cancel", "--of", "mail", "--handler", "send")
+    assert "has no `posts cancel`; upgrade it" in ran.err
 
 
 @pytest.mark.parametrize(
