@@ -79,7 +79,17 @@ def priority_amid_a_backlog_without_limit_keys(backlog, figure, release):
     return is_amid and backlog.limit == "no keys" and release == "0.7.0"
 
 
-MEANT = (memory_under_limit_keys, priority_amid_a_backlog_without_limit_keys)
+def new_job_behind_its_own_limit_key(backlog, figure, release):
+    """The steps of one limit key keep their order. 0.8.0 left most of them in the store."""
+    is_new = figure.probe and figure.probe.role == "new"
+    return is_new and backlog.limit == "tenant keys" and release == "0.8.0"
+
+
+MEANT = (
+    memory_under_limit_keys,
+    priority_amid_a_backlog_without_limit_keys,
+    new_job_behind_its_own_limit_key,
+)
 
 
 def is_meant(backlog, figure, release):
