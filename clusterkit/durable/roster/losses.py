@@ -1,0 +1,110 @@
+"""`Losses`: the hosts that this host has lost sight of, until it has voted on them.
+
+A host that has lost its whole network takes all others for dead. When the network returns,
+the store often answers before the members do. So the host first dials them again.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+import trio
+
+from clusterkit.cluster.membership.failure_detector import trusts_closed_ports
+from clusterkit.stalls import AwakeTimeout
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from clusterkit.entities.host import EntityHost
+
+PAUSE: Final = 0.05
+"""Seconds between two checks whether the store or a lost host answers."""
+
+
+class Loss(NamedTuple):
+    """When a host was lost, and the kinds that wait for the vote on it."""
+
+    time: float
+    kinds: set[str]
+
+
+class Losses:
+    """Collects the losses of one host.
+
+    Attributes:
+        open: The losses on which it has not voted yet, by the lost host's name.
+    """
+
+    def __init__(self, host: EntityHost) -> None:
+        self.open: dict[str, Loss] = {}
+        self._runtime, self._directory = host.runtime, host.directory
+        self._waits, self._database = host.kind_waits, host.store.database()
+
+    def __repr__(self) -> str:
+        return f"<Losses {sorted(self.open)}>"
+
+    @property
+    def kinds(self) -> set[str]:
+        """The kinds that wait for a vote."""
+        return {kind for loss in self.open.values() for kind in loss.kinds}
+
+    def add(self, node: str, kinds: set[str]) -> None:
+        """Let some kinds wait, unless their host has ended. That keeps stops and kills fast."""
+        loss = Loss(trio.current_time(), set() if self.has_ended(node) else kinds)
+        self.open[node] = loss
+        self._waits.update(self._waits.kinds | loss.kinds)
+        if self._may_return(node):
+            self._waits.begin_redial()
+
+    def close(self, voted: Mapping[str, Loss]) -> None:
+        """Forget the losses of a vote. A host may have returned and been lost again since."""
+        self.open = {n: loss for n, loss in self.open.items() if voted.get(n) != loss}
+
+    def has_ended(self, node: str) -> bool:
+        """Return whether a host has said goodbye, or its port is closed."""
+        link = self._runtime.kernel.peers.get(node)
+        is_closed = link is not None and link.port_closed_at is not None
+        return self._directory.state_of(node) == "left" or (
+            is_closed and trusts_closed_ports(self._runtime.config)
+        )
+
+    async def redial(self) -> dict[str, Loss]:
+        """Give the lost hosts a chance to return; return the losses that are ready for a vote."""
+        losses = dict(self.open)
+        if any(map(self._may_return, losses)):
+            while not await self._database.probe():
+                self._waits.begin_redial()
+                await trio.sleep(2 * PAUSE)
+            await self._dial(losses)
+        if not any(map(self._may_return, self.open.keys() - losses.keys())):
+            self._waits.end_redial()
+        return losses
+
+    async def _dial(self, losses: Mapping[str, Loss]) -> None:
+        """Wait for `probe_timeout`; longer for a host that answers, until it refutes its death."""
+        config, peers = self._runtime.config, self._runtime.kernel.peers
+        links = [link for node in losses if (link := peers.get(node))]
+        for link in links:
+            if link.address is not None:
+                link.dial_next(link.address)
+        until = trio.current_time() + config.probe_timeout
+
+        def is_awaited(node: str) -> bool:
+            connection = (link := peers.get(node)) and link.connection
+            has_answered = (
+                connection and connection.session.last_received > losses[node].time
+            )
+            return self._may_return(node) and bool(
+                has_answered or trio.current_time() < until
+            )
+
+        with AwakeTimeout(config.dead_after):
+            while any(is_awaited(link.name) for link in links):  # noqa: ASYNC110 - no event
+                await trio.sleep(PAUSE)
+
+    def _may_return(self, node: str) -> bool:
+        is_member = self._directory.state_of(node) is not None
+        return (
+            is_member and node not in self._directory.seen and not self.has_ended(node)
+        )

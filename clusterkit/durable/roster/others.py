@@ -1,0 +1,117 @@
+"""`OtherHosts`: the rows of the other hosts, and which of them have stopped answering.
+
+It does no I/O, and gets the time as an argument.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from math import inf
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Collection, Mapping
+
+    from clusterkit.store.host_rows import HostRow, ListedHost
+
+POLL: Final = 1.0
+"""Seconds between two reads of the rows, and between two questions."""
+
+QUESTIONS_PER_SECOND: Final = 3
+"""A row is also dead if it has ignored this many questions for each second of its patience.
+A host asks at most twice a second, so that decides only if the store keeps failing."""
+
+
+@dataclass(slots=True)
+class OtherHost:
+    """Another host's row, and what this host has observed of it.
+
+    Attributes:
+        is_inherited: Whether it is as this host found it at its start.
+        answered_at: When the row has last changed; `-inf` if this host has not seen that.
+            To appear is no change, since a restore may have brought the row.
+        silence: Seconds for which this host has asked since then, without an outage.
+        questions: How often it has asked since then.
+    """
+
+    version: int
+    row: HostRow
+    is_inherited: bool = False
+    answered_at: float = -inf
+    silence: float = 0.0
+    questions: int = 0
+
+    @property
+    def has_answered(self) -> bool:
+        """Whether its host has used this very store, and not only the original of a copy."""
+        return self.answered_at > -inf
+
+
+class OtherHosts:
+    """Follows the rows of all hosts but one.
+
+    Attributes:
+        by_key: The rows.
+        owes_answer: Whether one of them has asked since this host's last write.
+    """
+
+    def __init__(self, has_ended: Callable[[str, HostRow], bool]) -> None:
+        self.by_key: dict[str, OtherHost] = {}
+        self.owes_answer = False
+        self._has_ended = has_ended
+        self._read_at = -inf
+
+    def __repr__(self) -> str:
+        return (
+            f"<OtherHosts {sorted(other.row.name for other in self.by_key.values())}>"
+        )
+
+    @property
+    def rows(self) -> dict[str, HostRow]:
+        """The rows by their keys."""
+        return {key: other.row for key, other in self.by_key.items()}
+
+    def working_on(self, kinds: Collection[str]) -> dict[str, OtherHost]:
+        """Return the hosts that work on one of some kinds."""
+        return {
+            key: other
+            for key, other in self.by_key.items()
+            if any(kind in kinds for kind in other.row.works)
+        }
+
+    def note_read(
+        self, rows: Mapping[str, ListedHost], now: float, *, has_asked: bool
+    ) -> None:
+        """Take the rows that a read has found."""
+        is_first = self._read_at == -inf
+        # Time in which this host was frozen, or its request slow, is no silence of the others.
+        silence = min(now - self._read_at, POLL) if has_asked else 0.0
+        known, self.by_key, self._read_at = self.by_key, {}, now
+        for key, (version, row) in rows.items():
+            if (other := known.get(key)) and other.version == version:
+                other.silence += silence
+            else:
+                other = OtherHost(version, row, is_first, now if other else -inf)
+                self.owes_answer |= row.asks and not is_first
+            self.by_key[key] = other
+
+    def note_write(self, *, has_asked: bool) -> None:
+        """Note that this host has changed its own row."""
+        self.owes_answer = False
+        for other in self.by_key.values():
+            other.questions += has_asked
+
+    def note_outage(self) -> None:
+        """Begin each silence anew, since the other hosts may have lost the store, too."""
+        for other in self.by_key.values():
+            other.silence = 0.0
+
+    def dead(self) -> dict[str, int]:
+        """Return the versions of the rows whose hosts are dead, by their keys."""
+        return {
+            key: other.version
+            for key, other in self.by_key.items()
+            if other.silence > other.row.patience
+            or other.questions > QUESTIONS_PER_SECOND * other.row.patience
+            or self._has_ended(key, other.row)
+        }
