@@ -9,10 +9,12 @@ from dataclasses import dataclass
 from math import inf
 from typing import TYPE_CHECKING, Final
 
+from clusterkit.store.host_rows import ListedHost
+
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Mapping
 
-    from clusterkit.store.host_rows import HostRow, ListedHost
+    from clusterkit.store.host_rows import HostRow
 
 POLL: Final = 1.0
 """Seconds between two reads of the rows, and between two questions."""
@@ -105,6 +107,21 @@ class OtherHosts:
         """Begin each silence anew, since the other hosts may have lost the store, too."""
         for other in self.by_key.values():
             other.silence = 0.0
+
+    def with_less_patience(self) -> dict[str, ListedHost]:
+        """Return the silent rows, each with the patience that is left.
+
+        A host stores those when it stops. Otherwise hosts that run only for a few seconds
+        would never find a row dead. A living host needs up to `POLL` to see a question.
+        """
+        return {
+            key: ListedHost(
+                other.version,
+                other.row._replace(patience=other.row.patience - other.silence + POLL),
+            )
+            for key, other in self.by_key.items()
+            if other.silence > POLL
+        }
 
     def dead(self) -> dict[str, int]:
         """Return the versions of the rows whose hosts are dead, by their keys."""

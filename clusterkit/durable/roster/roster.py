@@ -100,7 +100,8 @@ class Roster:
         self._scope.cancel()
         if not self._database.is_down:
             with trio.move_on_after(seconds), suppress(StoreError):
-                await self._database.transact(partial(host_rows.delete_host, self._key))
+                silent = self._others.with_less_patience()
+                await self._database.transact(partial(_store_end, self._key, silent))
 
     async def _run(self, has_started: trio.Event) -> None:
         try:
@@ -298,11 +299,9 @@ class Roster:
         """Set an end to each wait in which some work would be left to nobody."""
         earlier, self._excused_at, rows = self._excused_at, {}, self._others.rows
         for kind in {kind for kinds in missed.values() for kind in kinds}:
-            if all(
-                self._obstacle(key) and {*self._tasks[kind]} - {*rows[key].tasks[kind]}
-                for key in missed
-                if kind in missed[key]
-            ):
+            keys, tasks = [k for k in missed if kind in missed[k]], {*self._tasks[kind]}
+            is_lacking = any(tasks - {*rows[key].tasks[kind]} for key in keys)
+            if is_lacking and all(map(self._obstacle, keys)):
                 self._excused_at[kind] = -inf
             elif self._sight().sees_worker(kind, rows):
                 limit = trio.current_time() + BESIDE_WORKER
@@ -350,6 +349,16 @@ class Roster:
 def _tasks_of(cls: Any) -> list[str]:
     version, tasks = cls._clusterkit_version, cls._clusterkit_tasks
     return [f"{version}/{name}" for name in sorted(tasks) if tasks[name].durable]
+
+
+def _store_end(
+    key: str, silent: Mapping[str, ListedHost], transaction: Transaction
+) -> None:
+    if silent:  # or this could deadlock with a decision, which changes several rows
+        host_rows.lock_hosts(transaction)
+    for other, listed in silent.items():
+        host_rows.amend_host(other, listed, transaction)
+    host_rows.delete_host(key, transaction)
 
 
 def _store_decision(
