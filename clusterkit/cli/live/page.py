@@ -7,14 +7,19 @@ from collections import Counter
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from clusterkit.cli.live.grid import Column
+from clusterkit.cli.output.render import wait_text
 from clusterkit.cli.output.tables import NOTHING
 from clusterkit.node.overview.figures import Figure, Figures
+from clusterkit.node.overview.serialization import to_plain
 from clusterkit.text.units import cell_amount, cell_duration
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
     from clusterkit.node.overview.snapshot import ActorRow, MemberRow, Snapshot
+
+MAX_WAITS: Final = 3
+"""Waiting hosts that get a line."""
 
 NODE_COLUMNS: Final = (
     Column("NODE", 0, is_number=False),
@@ -59,7 +64,8 @@ class LivePage(NamedTuple):
 
     Attributes:
         left_out: The number of actors that nodes have left out.
-        lead: The lines about durable kinds, each with whether it needs attention.
+        lead: The lines about waiting hosts and durable kinds, each with whether it needs
+            attention.
     """
 
     title: str
@@ -93,8 +99,15 @@ def cluster_page(snapshot: Snapshot) -> LivePage:
             for actor in report.actors
         ],
         sum(report.actors_left_out for report in reports.values()),
-        _lead(Figures(snapshot)),
+        [*((line, True) for line in _waits(snapshot)), *_lead(Figures(snapshot))],
     )
+
+
+def _waits(snapshot: Snapshot) -> list[str]:
+    lines = [wait_text(to_plain(wait)) for wait in snapshot.waits]
+    if lines[MAX_WAITS:]:
+        lines[MAX_WAITS:] = [f"{len(lines)} hosts wait in all  → entities"]
+    return lines
 
 
 def _lead(figures: Figures) -> list[tuple[str, bool]]:

@@ -217,7 +217,7 @@ def _tree_of_actors(result: CommandResult) -> str:
 
 
 def _entities(result: CommandResult) -> str:
-    """Return the counts, the keys if there are any, and the nodes that did not answer."""
+    """Return the counts, the keys if there are any, and the nodes that wait or are silent."""
     numbers = ("ACTIVE", "MAILBOX", "HANDLED", "MOVED", "CRASHED", "LOST")
 
     def columns(headers: Sequence[str], rows: Sequence[Any], style: Style) -> str:
@@ -235,7 +235,14 @@ def _entities(result: CommandResult) -> str:
         if (active := sum(row["active"] for row in kinds)) > len(keys):
             parts.append(f"{len(keys)} of {active} keys; --limit sets how many")
     missing = [f"{r['node']} is not counted: {r['error']}" for r in data["unanswered"]]
-    return "\n\n".join([*parts, "\n".join(missing)] if missing else parts)
+    notes = [*missing, *map(wait_text, data.get("waits", ()))]  # 0.8.0 has no waits
+    return "\n\n".join([*parts, "\n".join(notes)] if notes else parts)
+
+
+def wait_text(wait: Mapping[str, Any]) -> str:
+    """Return whom a host waits for, and why. The reason is last, since `top` cuts lines."""
+    peer = wait["peer"] or "the store"
+    return f"{wait['host']} waits for {peer} ({wait['cause']}): {wait['reason']}"
 
 
 def _cookies(result: CommandResult) -> str:

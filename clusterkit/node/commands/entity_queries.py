@@ -10,6 +10,7 @@ from clusterkit.cluster.reserved_names import RUNS
 from clusterkit.errors import BadArguments, CallError
 from clusterkit.node.commands.rows import MAX_HANDLERS
 from clusterkit.node.commands.specs.table import MAX_KEYS
+from clusterkit.node.overview.serialization import to_plain
 from clusterkit.runtime.faults import to_fault
 
 if TYPE_CHECKING:
@@ -32,9 +33,11 @@ def answer_entity_queries(server: GenServer, kinds: Mapping[str, HostedKind]) ->
         if not (kind is None or type(kind) is str) or type(limit) is not int:
             raise BadArguments("a kind or none, and a number of keys are needed")
         chosen = [k for k in kinds.values() if kind in (None, k.name)]
+        waits = server.node._optional.waits(of_others=True)  # noqa: SLF001
         return {
             "kinds": [asdict(k.statistics()) for k in chosen],
             "keys": _keys(chosen[0], min(limit, MAX_KEYS)) if kind and chosen else [],
+            "waits": [to_plain(w) for w in waits if kind in (None, *w.kinds)],
         }
 
     @server.on_call(RUNS)

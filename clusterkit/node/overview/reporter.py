@@ -108,6 +108,7 @@ class Reporter:
             tasks=whole.tasks[:rows],
             kinds=whole.kinds[: MAX_ITEMS if rows else 0],
             limits=whole.limits[:rows],
+            waits=whole.waits[:rows],
         )
 
     def _read(self, period: float) -> NodeReport:
@@ -149,6 +150,7 @@ class Reporter:
             kinds=kinds.rows(period) if kinds else (),
             limits=kinds.limits() if kinds else (),
             overload_rate=(self._refused - refused) / period if period else 0.0,
+            waits=self._optional.waits(of_others=True),
         )
 
     def _links(self, period: float) -> list[LinkRow]:

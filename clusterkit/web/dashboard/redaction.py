@@ -10,7 +10,7 @@ import re
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
-from clusterkit.node.overview.snapshot import Crash, EventRow
+from clusterkit.node.overview.snapshot import Crash, EventRow, HostWaitRow
 from clusterkit.runtime.process.crash_history import group_of
 from clusterkit.web.health import LIVING
 
@@ -34,6 +34,7 @@ def _member(member: MemberRow) -> MemberRow:
         report = replace(
             report, actors=tuple(actors), events=tuple(events), tasks=tuple(tasks)
         )
+        report = replace(report, waits=tuple(map(_wait, report.waits)))
     status = member.status and "offline"
     is_online = member.state in LIVING and not status
     return replace(
@@ -51,6 +52,13 @@ def _actor(actor: ActorRow) -> ActorRow:
     age = actor.crash.age
     crash = Crash(actor=actor.name, event="", error="", traceback="", age=age)
     return replace(actor, crash=crash)
+
+
+def _wait(wait: HostWaitRow) -> HostWaitRow:
+    host, peer = wait.host.partition("@")[0], wait.peer.partition("@")[0]
+    return HostWaitRow(
+        host=host, peer=peer, kinds=wait.kinds, cause=wait.cause, reason=""
+    )
 
 
 def _event(event: EventRow) -> EventRow:

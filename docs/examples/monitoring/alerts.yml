@@ -106,6 +106,14 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "No host can read some rows of {{ $labels.kind }}; deploy the newer release."
+      # A start or a takeover waits for seconds. The range bridges a cause that changes back and
+      # forth, so keep `for` well above it.
+      - alert: ClusterkitHostWaits
+        expr: max_over_time(clusterkit_host_waits[2m]) > 0
+        for: 4m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.node }} waits for {{ or $labels.peer \"the store\" }} ({{ $labels.cause }}); see cluster-cli entities."
       - alert: ClusterkitPostSetAside
         expr: clusterkit_posts_set_aside > 0
         labels: {severity: critical}

@@ -350,3 +350,29 @@ tests:
           - exp_labels: {severity: warning, node: a, certificate: ca}
             exp_annotations: {summary: "The ca certificate of a expires soon; see tls_expires in its log."}
       - {alertname: ClusterkitCertificateExpires, eval_time: 60m}
+  - interval: 15s
+    input_series:
+      - series: clusterkit_host_waits{node="a"}
+        values: 0x80
+      # A start, and a takeover of 30 seconds.
+      - series: clusterkit_host_waits{node="a", peer="b", cause="no_answer"}
+        values: 1 stale _x18 1 1 1 stale
+      # From minute 10 to 16.
+      - series: clusterkit_host_waits{node="c", peer="a", cause="cookie"}
+        values: _x40 1x24 stale
+      # The same time, but with gaps.
+      - series: clusterkit_host_waits{node="d", cause="store"}
+        values: _x40 1 stale _x2 1 stale _x2 1 stale _x2 1 stale _x2 1 stale _x2 1 stale
+    alert_rule_test:
+      - {alertname: ClusterkitHostWaits, eval_time: 4m}
+      - {alertname: ClusterkitHostWaits, eval_time: 7m}
+      - {alertname: ClusterkitHostWaits, eval_time: 9m}
+      - {alertname: ClusterkitHostWaits, eval_time: 13m}
+      - alertname: ClusterkitHostWaits
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: critical, node: c, peer: a, cause: cookie}
+            exp_annotations: {summary: "c waits for a (cookie); see cluster-cli entities."}
+          - exp_labels: {severity: critical, node: d, cause: store}
+            exp_annotations: {summary: "d waits for the store (store); see cluster-cli entities."}
+      - {alertname: ClusterkitHostWaits, eval_time: 19m}

@@ -380,10 +380,11 @@ OPERATIONS: Final = (
     Command(
         name="entities",
         help="Count the entities of all nodes, or list the keys of one kind.",
-        data='`{"kinds", "keys", "unanswered"}`; `kinds` is a list of `{"node", "kind", '
+        data='`{"kinds", "keys", "unanswered", "waits"}`; `kinds` is a list of `{"node", "kind", '
         '"type", "active", "mailbox", "handled", "started", "moved", "crashed", "lost"}`, '
-        '`keys` of `{"node", "key", "state", "mailbox"}`, and `unanswered` of '
-        '`{"node", "error"}`',
+        '`keys` of `{"node", "key", "state", "mailbox"}`, `unanswered` of '
+        '`{"node", "error"}`, and `waits` of `{"host", "peer", "kinds", "cause", "reason"}` '
+        "for the hosts that leave stored work to a peer that they have not met",
         example=("entities cart", "bar  running  0  alice@example.com"),
         arguments=(
             Argument(

@@ -12,7 +12,7 @@ from starlette.applications import Starlette
 from starlette.routing import Mount
 
 from clusterkit import Limit, web
-from clusterkit.node.overview.snapshot import Crash
+from clusterkit.node.overview.snapshot import Crash, HostWaitRow
 from clusterkit.web.dashboard import stream
 from tests.durable.limits.queues import enqueue, queue
 from tests.fronts.web.dashboard import checkout
@@ -67,6 +67,26 @@ def test_three_nodes_under_a_prefix_with_markup_as_text(page, replay):
         assert page.locator(".injected").count() == 0
         assert fits(page, 400)
         assert page.context.storage_state() == {"cookies": [], "origins": []}
+
+
+def test_a_waiting_host_comes_and_goes_above_all_else(page, replay):
+    members = first, *others = replay.current.members
+    wait = HostWaitRow(
+        host="c@far:7022", peer="a@near:7022", kinds=("x",), cause="tls", reason=MARKUP
+    )
+    waiting = replace(first, report=replace(first.report, waits=(wait,)))
+    with in_thread(serving(replay.app)) as (url, call):
+        page.goto(f"{url}/ui")
+        advance(page, call, replay, members=(waiting, *others))
+        notice = page.locator("main > #waits:first-child")
+        expect(notice).to_contain_text("c waits for a,")
+        expect(notice).to_be_in_viewport()
+        unlock(page)
+        expect(notice).to_contain_text(MARKUP)
+        assert page.locator(".injected").count() == 0
+        assert fits(page, 400)
+        advance(page, call, replay, members=members)
+        expect(notice).to_have_count(0)
 
 
 def test_an_operator_goes_to_an_entity_and_back_behind_a_login(page, tmp_path):
