@@ -35,8 +35,10 @@ POD = {
     "status.podIP": "10.0.0.1",
     "cookie": "monster",
     "operator": "m" * 32,
+    "store": "shop.db",
+    "shop:Order": f"{__name__}:Cart",
 }
-"""What Kubernetes puts in the place of a reference."""
+"""What Kubernetes puts in the place of a reference, and the class of these tests."""
 
 
 class Cart(DurableEntity[int], kind="cart"):
@@ -93,11 +95,11 @@ def test_a_file_of_settings_on_a_page_starts_a_node(block: Block, machine) -> No
 
 @pytest.mark.parametrize("block", UNITS, ids=str)
 def test_a_unit_on_a_page_starts_a_node(block: Block, machine) -> None:
-    text = block.text.replace("%l", "one").replace("%H", "one.example.org")
+    text = block.text.replace("%l", "one")
     (line,) = re.findall(r"^ExecStart=(.*)$", text.replace("\\\n", " "), re.MULTILINE)
     line = line.replace("/etc/shop", str(machine))
     line = re.sub(r"postgresql://\S+", "shop.db", line)
-    line = line.replace("shop:Cart", f"{__name__}:Cart")
+    line = line.replace("shop:Order", f"{__name__}:Cart")
     start(shlex.split(line)[1:], {})
 
 

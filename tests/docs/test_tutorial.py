@@ -70,6 +70,17 @@ def test_the_nodes_of_the_readme_meet_and_answer_a_call_at_the_prompt(reader):
     reader.follow(actors)
 
 
+def test_the_hosts_of_the_readme_meet_through_their_store(reader):
+    _, rest = README.read_text(encoding="utf-8").split("## A saga")
+    saga, hosts = rest.split("## Durable entities")[0].split("## More processes")
+    assert "--meet" not in hosts
+    assert "`cluster-cli -p 7022 nodes` lists both" in hosts
+    reader.follow(saga.split("```sh")[0] + "```sh\ncluster-cli cookie new\n```")
+    reader.follow(hosts)
+    listing = "```sh\ncluster-cli -p 7022 nodes\n```\n<!-- test: eventually -->\n"
+    reader.follow(f"{listing}```text\n…one…\n…two…\n```")
+
+
 @pytest.mark.parametrize(
     "reader", [{"PYTEST_PLUGINS": "pytest_trio.plugin"}], indirect=True
 )

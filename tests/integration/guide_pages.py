@@ -61,6 +61,11 @@ def told(page, containing, changes=None):
     return replaced(command, changes or {}).split()
 
 
+def with_dns():
+    """Return the entries that kubernetes.md adds for pods without durable tasks."""
+    return block("kubernetes.md", "text", "CLUSTERKIT_DNS")
+
+
 class Manifest:
     """The StatefulSet of kubernetes.md, with the entries that another text adds.
 

@@ -42,6 +42,7 @@ from .guide_pages import (
     replaced,
     text_of,
     told,
+    with_dns,
 )
 from .guide_shop import Cart
 from .machines import (
@@ -287,10 +288,10 @@ def machine_of(node):
 
 
 class Deploy(Guide):
-    """docs/how-to/deploy.md: the systemd unit, on machines with files of hosts."""
+    """docs/how-to/deploy.md: the systemd unit, whose hosts meet through their store."""
 
     unit_block = ("ini", "cluster-cli run")
-    own_changes = {"shop:Cart": "guide_shop:Cart --actor counter=app.counter:Counter"}
+    own_changes = {"shop:Order": "guide_shop:Cart --actor counter=app.counter:Counter"}
     clean_status = 0
 
     def command(self, machine):
@@ -308,9 +309,8 @@ class Deploy(Guide):
             "/etc/shop/cookie": machine.folder / "cookie",
             "postgresql://shop@db.example.org/shop": self.folder / "shop.db",
             "%l": machine.name,
-            "%H": self.host(machine),
         }
-        return Unit(*self.unit_block, changes | self.own_changes)
+        return Unit(*self.unit_block, self.own_changes | changes)
 
     async def end(self, machine):
         unit = self.unit(machine)
@@ -338,19 +338,16 @@ class Deploy(Guide):
                 if (folder / "begun").exists():
                     return
 
-    def host(self, machine):
-        return f"{machine.name}.example.org"
-
     def publish(self):
         lines = {
-            name: f"{machine.address} {self.host(machine)} {name}\n"
+            name: f"{machine.address} {name}.example.org {name}\n"
             for name, machine in self.machines.items()
             if machine.address
         }
         Path("/etc/hosts").write_text("".join(lines.values()))
         for name, machine in self.machines.items():
             # Debian gives a machine's own name such an address.
-            own = f"127.0.0.1 localhost\n127.0.1.1 {self.host(machine)} {name}\n"
+            own = f"127.0.0.1 localhost\n127.0.1.1 {name}.example.org {name}\n"
             others = "".join(line for other, line in lines.items() if other != name)
             (machine.folder / "hosts").write_text(own + others)
 
@@ -370,12 +367,15 @@ class Workers(Deploy):
 
 
 class Uvicorn(Deploy):
-    """The page's unit for uvicorn."""
+    """The page's unit for uvicorn, which has seeds and advertises its machine's name."""
 
     names = ("one", "two")
     unit_block = ("text", "ExecStart=")
-    own_changes = {"carts:app": "--factory guide_shop:web_app"}
+    own_changes = {"%H": "%l.example.org", "carts:app": "--factory guide_shop:web_app"}
     clean_status = -signal.SIGTERM  # uvicorn raises it again, which systemd accepts
+
+    def host(self, machine):
+        return f"{machine.name}.example.org"
 
 
 class Pods(Guide):
@@ -420,6 +420,7 @@ class Kubernetes(Pods):
         self.manifest = Manifest()
         operator = base64.b64encode(secrets.token_bytes(33)).decode()
         self.secrets = {"cookie": self.cookie, "operator": operator}
+        self.secrets["store"] = str(folder / "shop.db")
 
     def command(self, machine):
         state = machine.folder / "state"
@@ -428,7 +429,7 @@ class Kubernetes(Pods):
             machine.name, machine.address, self.secrets
         )
         variables["CLUSTERKIT_ENTITIES"] = "guide_shop:Cart"
-        variables["CLUSTERKIT_STORE"] = str(self.folder / "shop.db")
+        variables["CLUSTERKIT_ACTORS"] = "counter=app.counter:Counter"
         changes = {"/var/lib/nodes": state}
         variables["CLUSTERKIT_STATE"] = replaced(variables["CLUSTERKIT_STATE"], changes)
         program, *words = self.manifest.command
@@ -475,14 +476,15 @@ class Kubernetes(Pods):
 
 
 class Ipv6Tls(Kubernetes):
-    """The same pods with IPv6 addresses, and with the reference's recipe for TLS."""
+    """The same pods with IPv6 addresses, DNS, and the reference's recipe for TLS."""
 
     network = "fd77::"
 
     def __init__(self, folder):
         super().__init__(folder)
         run("ip", "addr", "add", f"{self.network}1/64", "dev", "switch", "nodad")
-        self.manifest = Manifest(block("../reference/security.md", "text", "volumes:"))
+        tls = block("../reference/security.md", "text", "volumes:")
+        self.manifest = Manifest(with_dns() + tls)
         for made in ("ca.key", "foo.key", "tool.key"):
             script = block("tls.md", "sh", f"-keyout {made}")
             run("sh", "-ec", f'cd "$0"\n{script}', folder)
@@ -493,7 +495,7 @@ class Ipv6Tls(Kubernetes):
     def command(self, machine):
         words, variables = super().command(machine)
         [line] = re.findall("With IPv6, .*", text_of("kubernetes.md"))
-        variables |= dict(re.findall(r"`(\w+)=(\S+)`", line))
+        variables |= dict(re.findall(r"`(\w+)=([^`]+)`", line))
         folder = str(self.folder)
         return words, {
             k: v.replace("/etc/nodes-tls", folder) for k, v in variables.items()
@@ -512,7 +514,7 @@ class EmptyDir(Kubernetes):
     """The same pods, whose state files are deleted with them."""
 
     keeps_state = False
-    roll = Guide.roll  # without its file, a pod depends on DNS
+    roll = Guide.roll  # without its file, a pod is ready before it has met the others
 
     async def stop(self, names):
         await super().stop(names)

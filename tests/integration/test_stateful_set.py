@@ -14,7 +14,7 @@ from math import inf
 import pytest
 import trio
 
-from clusterkit import DurableEntity, Entity, call, create_client
+from clusterkit import DurableEntity, Entity, TaskRun, call, create_client, saga
 from clusterkit.cli.parsing.parser import parse
 from clusterkit.cli.run.foreground import create_options
 from clusterkit.cli.run.settings import run_settings
@@ -23,7 +23,7 @@ from clusterkit.names import Address
 from clusterkit.net.host_lookup import LookupFailed
 from clusterkit.testing.sim import simulate
 
-from .guide_pages import KEPT, PAGES, Manifest, cookie_steps
+from .guide_pages import KEPT, PAGES, Manifest, cookie_steps, with_dns
 
 PODS = ("nodes-0", "nodes-1", "nodes-2")
 OLD, NEW = "mN3v+1u8" * 5 + "oYk2", "Jp6f/e1i" * 5 + "Kc8W"
@@ -35,6 +35,14 @@ class Cart(DurableEntity[int], kind="cart"):
     def add(self) -> int:
         self.state += 1
         return self.state
+
+
+class Order(DurableEntity[int], kind="order"):
+    """Its saga lets the pods find each other in the store."""
+
+    @saga
+    async def checkout(self, run: TaskRun) -> None:
+        pass
 
 
 class Limiter(Entity, kind="limiter"):
@@ -72,11 +80,13 @@ class StatefulSet:
         sim: The simulation.
         gap: Seconds between the end of a pod and the start of the next.
         variables: Further variables of each pod.
+        has_tasks: Whether the pods meet through the store. Otherwise they use DNS.
     """
 
-    def __init__(self, sim, gap=5.0, variables=None):
+    def __init__(self, sim, gap=5.0, variables=None, *, has_tasks=False):
         self.sim = sim
-        self.manifest = Manifest()
+        self.manifest = Manifest("" if has_tasks else with_dns())
+        self._entities = [Cart, Limiter, *[Order] * has_tasks]
         self.cookie = OLD
         self.slowest = 0.0
         self._gap, self._variables = gap, variables or {}
@@ -109,13 +119,15 @@ class StatefulSet:
         """Start a pod at a new address, and wait until its readiness probe passes."""
         address = self._addresses[pod] = next(self._unused)
         self.sim.network.move(pod, address)
-        secrets = {"cookie": self.cookie, "operator": "m" * 32}
+        secrets = {"cookie": self.cookie, "operator": "m" * 32, "store": "db"}
         environ = self.manifest.environment(pod, address, secrets) | self._variables
+        del environ["CLUSTERKIT_ENTITIES"]
         words = self.manifest.command[1:]
         settings = run_settings(parse(words).values, pytest.fail, environ)
         options = create_options(settings, None, None)
         del options["host"]  # it means the simulated machine to `start`
-        options |= {"entities": [Cart, Limiter], "store": "db"}
+        options["advertise"] = options.get("advertise") or address  # its default route
+        options |= {"entities": self._entities, "store": "db"}
         node = await self.sim.start(**options)
         await trio.sleep(self.sim.rng.uniform(0, self.manifest.readiness_period))
         with trio.fail_after(120):
@@ -180,8 +192,11 @@ class StatefulSet:
         {"gap": 0.0},
         {"gap": 40.0},
         {"gap": 1.0, "variables": {"CLUSTERKIT_ON_EXIT": "leave"}},
+        {"gap": 5.0, "has_tasks": True},
+        {"gap": 0.0, "has_tasks": True},
+        {"gap": 1.0, "has_tasks": True, "variables": {"CLUSTERKIT_ON_EXIT": "leave"}},
     ],
-    ids=["usual", "fast", "slow", "leave"],
+    ids=["usual", "fast", "slow", "leave", "store", "store-fast", "store-leave"],
 )
 def test_a_rollout_costs_callers_only_a_pause(kubernetes, form, sim_seed):
     async def main(pods):
