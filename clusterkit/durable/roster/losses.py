@@ -17,6 +17,10 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from clusterkit.entities.host import EntityHost
+    from clusterkit.net.link import Link
+
+LONGEST_REDIAL: Final = 0.5
+"""Callers wait during a redial, so a raised `probe_timeout` does not prolong it."""
 
 PAUSE: Final = 0.05
 """Seconds between two checks whether the store or a lost host answers."""
@@ -88,19 +92,20 @@ class Losses:
         for link in links:
             if link.address is not None:
                 link.dial_next(link.address)
-        until = trio.current_time() + config.probe_timeout
+        until = trio.current_time() + min(config.probe_timeout, LONGEST_REDIAL)
 
-        def is_awaited(node: str) -> bool:
-            connection = (link := peers.get(node)) and link.connection
-            has_answered = (
-                connection and connection.session.last_received > losses[node].time
-            )
-            return self._may_return(node) and bool(
-                has_answered or trio.current_time() < until
-            )
+        def is_awaited(link: Link) -> bool:
+            if not self._may_return(link.name):
+                return False
+            session = link.connection and link.connection.session
+            has_answered = session and session.last_received > losses[link.name].time
+            is_alive = (
+                self._directory.state_of(link.name) == "alive"
+            )  # it hosts nothing
+            return trio.current_time() < until or bool(has_answered and not is_alive)
 
         with AwakeTimeout(config.dead_after):
-            while any(is_awaited(link.name) for link in links):  # noqa: ASYNC110 - no event
+            while any(map(is_awaited, links)):  # noqa: ASYNC110 - no event
                 await trio.sleep(PAUSE)
 
     def _may_return(self, node: str) -> bool:

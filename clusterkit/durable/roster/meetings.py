@@ -108,7 +108,9 @@ class HostMeetings:
                 peer.id
             ).up()  # it may be a member already
         except ClusterError as error:
-            self.failures[key] = Obstacle(error.code, str(error))
+            # Each new text would be a change of the row, which needs the lock.
+            if key not in self.failures or self.failures[key].cause != error.code:
+                self.failures[key] = Obstacle(error.code, str(error))
             self._on_failure()
         finally:
             self._is_meeting = False
