@@ -153,3 +153,12 @@ BATCHES = SPIKES | {
     "memory": STRICTER,
     "idle": STRICTER,
 }
+
+ROSTER = {
+    "kept": [Promise("healthy-host-keeps-tasks")],
+    "progress": [Promise("wait-ends"), STARTS_AGAIN, POST, REMINDER],
+    "once": [POST, REMINDER, HOOK],
+    "meet": [Promise("hosts-meet-through-store")],
+    "idle": [Promise("idle-hosts-write-nothing")],
+    "blackout": STRICTER,
+}

@@ -142,20 +142,12 @@ class HostWorld:
         await self._last(f"{host} is removed with {force=}, and runs", 0.1, 6, 20)
 
     async def _partition(self, host):
-        """Cut off a host, the member that hosts nothing, or both.
-
-        The host also loses the store until it knows that the others are alive. Otherwise
-        they would be lost hosts to it, and it would rightly take their tasks.
-        """
+        """Cut off a host, the member that hosts nothing, or both. The store stays in reach."""
         side = self.rng.choice(([self.web], [host], [self.web, host]))
         self._lose(*side)
         self.sim.partition(side)
-        if host in side:
-            self.store.down(host)
         await self._last(f"{side} are cut off", *PARTITIONS)
         self.sim.heal()
-        await self._until_all_are_alive()
-        self.store.up()
 
     async def _crash(self, host):
         self._lose(host)

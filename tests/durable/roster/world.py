@@ -1,0 +1,442 @@
+"""Hosts of one store under overlapping faults, in which some of them cannot see the others.
+
+Each seed begins some work on each key, plays one to three faults, and waits for the work to end.
+The judge needs no private part of the package. To play the seeds 0 to 199, or to tell one story:
+
+    python -m tests.durable.roster.world 0 200
+    python -m tests.durable.roster.world 17
+"""
+
+from __future__ import annotations
+
+import logging
+import sys
+from collections import Counter
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from functools import partial
+from random import Random
+from typing import NamedTuple
+
+import trio
+
+from clusterkit.errors import ClusterError
+from clusterkit.store.tasks.record_rows import PARKED
+from clusterkit.testing import simulate
+from tests.durable.roster.jobs import KeptTasks, Violation, job_class
+from tests.durable.world import insist, play_seeds
+from tests.promises import OVERTIME
+from tests.sim.rings import at
+from tests.waiting import eventually
+
+STORE = "jobs.db"
+HOSTS, NEW_HOSTS = "abcde", "xyz"
+KEYS = 12
+
+FAULTS = (
+    *("unplug", "partition") * 3,
+    *("no_seeds", "bad_seed", "stray", "stray"),
+    *("freeze", "kill", "kill", "stop", "outage", "outage", "wipe"),
+)
+
+SETTLED = 90.0
+"""Seconds after the last fault, or after the last work is due, within which all must be well."""
+
+UNFINISHED = "ck_task", "ck_post", "ck_reminder"
+
+
+class Fault(NamedTuple):
+    """A method of the world, when it begins, and for how long it lasts."""
+
+    what: str
+    begins: float
+    seconds: float
+
+
+@dataclass(frozen=True)
+class Schedule:
+    """What a seed has drawn. A rule sets some of it, so that nearly any seed needs that rule.
+
+    Attributes:
+        has_callers: Whether callers use the hosts that a fault has parted from the others.
+        hooks_remind: Whether the hook of a task sets a reminder.
+    """
+
+    seed: int
+    hosts: int
+    faults: tuple[Fault, ...]
+    has_callers: bool
+    hooks_remind: bool
+
+    @classmethod
+    def drawn(cls, seed):
+        rng = Random(f"roster {seed}")
+        faults = [
+            Fault(rng.choice(FAULTS), rng.uniform(0, 12), 2 * 60 ** rng.random() ** 1.5)
+            for _ in range(rng.choice((1, 2, 2, 3)))
+        ]
+        hosts = rng.choice((2, 3, 3, 4, 5, 5))
+        has_callers, hooks_remind = rng.random() < 0.3, rng.random() < 0.2
+        if rng.random() < 0.08:
+            faults = [faults[0]._replace(what="blackout")]
+        return cls(seed, hosts, tuple(faults), has_callers, hooks_remind)
+
+    @property
+    def seconds(self):
+        """When the last fault ends."""
+        return max(fault.begins + fault.seconds for fault in self.faults)
+
+
+class RosterWorld:
+    """Plays a schedule.
+
+    Attributes:
+        members: The hosts with the right cookie that have started, and have not been stopped.
+        joining: Those of them that have not seen all the others yet.
+        strays: The hosts with a wrong cookie.
+        busy: The hosts that a fault has frozen, or is ending or starting.
+        cuts: The sides that are cut off now.
+        outages: For each host, how many faults keep the store from it.
+        violations: The kind and the text of each.
+    """
+
+    def __init__(self, sim, schedule):
+        self.sim, self.schedule = sim, schedule
+        self.rng, self.store = sim.generator("schedule"), sim.store(STORE)
+        self.members, self.strays, self.busy = set(), set(), set()
+        self.joining, self.cuts, self.outages = set(), [], Counter()
+        self.violations, self.story = [], []
+        self.kept = KeptTasks(self.tell, self.violations)
+        self.job = job_class(self.kept, hooks_remind=schedule.hooks_remind)
+        self._new_hosts, self._expected = iter(NEW_HOSTS), {}
+
+    def tell(self, text):
+        self.story.append(f"{self.sim.now:8.3f} {text}")
+
+    async def run(self):
+        await self._form()
+        due = await self._begin_work()
+        async with trio.open_nursery() as nursery:
+            for fault in self.schedule.faults:
+                nursery.start_soon(self._play, fault)
+            nursery.start_soon(self._call_healthy_hosts)
+        if not self.sim.nodes:
+            await self._start("last")
+        self.tell(f"the faults are over; {sorted(self.sim.nodes)} run")
+        await trio.sleep_until(due)
+        if await self._expect("progress", self._unfinished_work):
+            await self._check_effects()
+        await self._expect("meet", self._hosts_apart)
+        await self._check_idleness()
+
+    async def _form(self):
+        rng, has_seeds = self.rng, self.rng.random() < 0.5
+        self.sim.network.everywhere(delay=rng.choice((0.001, 0.02)), spread=0.002)
+        self.store.latency(rng.choice((0.001, 0.02)), spread=0.002)
+        for name in HOSTS[: self.schedule.hosts]:
+            node = await self._start(name, seeds=[at("a")] * has_seeds)
+            if name != "a":
+                await node.meet(at("a"))
+        await eventually(lambda: not self._hosts_apart())
+        await trio.sleep(2)
+        self.joining, self.kept.healthy = set(), set(self.members)
+
+    async def _begin_work(self):
+        """Return when the last work is due. Every other key has only tasks that keep running."""
+        rng, node, seconds = self.rng, self.sim.nodes["a"], self.schedule.seconds + 8
+        for key in range(KEYS):
+            work = {rng.choice(("render", "ship")): seconds * rng.uniform(0.7, 1)}
+            if key % 2:
+                more = rng.sample(("park", "remind", "post"), rng.randint(1, 3))
+                if "park" in more and rng.random() < 0.6:
+                    work = {}  # a running task would keep the saga in memory
+                if not work or more != ["park"]:
+                    self.kept.has_stored_work.add(key)
+                work |= {what: rng.uniform(4, seconds) for what in more}
+            elif self.schedule.hooks_remind and key % 4:
+                work = {"render": rng.uniform(4, seconds)}
+                self.kept.has_stored_work.add(key)
+            self._expected[key] = sorted(work)
+            await node.entity(self.job, key).call(self.job.begin, work)
+            self.tell(f"key {key}: { ({w: round(s, 1) for w, s in work.items()}) }")
+        return trio.current_time() + seconds
+
+    # The faults.
+
+    async def _play(self, fault):
+        await trio.sleep(fault.begins)
+        free = sorted(self.members.intersection(self.sim.nodes) - self.busy)
+        if free:
+            self.rng.shuffle(free)
+            await getattr(self, f"_{fault.what}")(free, fault.seconds)
+
+    async def _unplug(self, hosts, seconds):
+        """Take a host's whole network. The store and the members return in either order."""
+        lag = min(self.rng.choice((0, 0.2, 1, 5, 15)), seconds / 2)
+        parts = [self._cut(hosts[:1]), self._store_down(hosts[:1])]
+        self.rng.shuffle(parts)
+        with parts[0]:
+            with parts[1]:
+                await trio.sleep(seconds - lag)
+            await self._last(lag, hosts[:1])
+
+    async def _blackout(self, hosts, seconds):
+        """Take the network of all hosts, and give it back at once. No other fault goes with it.
+
+        No host is healthy then. But none has died, so a stricter check lets none take another's task.
+        """
+        self.tell("all hosts lose their network")
+        self.kept.kind = "blackout"
+        self.sim.partition(*([name] for name in hosts))
+        self.store.down(silent=True)
+        await trio.sleep(seconds)
+        self.tell("the network is back")
+        self.sim.heal()
+        self.store.up()
+
+    async def _partition(self, hosts, seconds):
+        side = hosts[: self.rng.randint(1, max(1, len(hosts) // 2))]
+        with self._cut(side):
+            await self._last(seconds, side)
+
+    async def _outage(self, hosts, seconds):
+        is_total = self.rng.random() < 0.4
+        with self._store_down([*HOSTS, *NEW_HOSTS] if is_total else hosts[:1]):
+            await trio.sleep(seconds)
+
+    async def _no_seeds(self, _hosts, _seconds):
+        await self._start(next(self._new_hosts))
+
+    async def _bad_seed(self, _hosts, _seconds):
+        await self._start(next(self._new_hosts), seeds=[at("nowhere")])
+
+    async def _stray(self, hosts, seconds):
+        """Start a host with a wrong cookie. It runs on while the work has to end."""
+        name, seeds = next(self._new_hosts), [at(hosts[0])] * self.rng.randint(0, 1)
+        await self._start(name, seeds=seeds, cookie=f"a typo of {name}")
+        await self._last(seconds, [name])
+
+    async def _freeze(self, hosts, seconds):
+        with self._taken(hosts[0], "is frozen"):
+            self.sim.pause(hosts[0])
+            await trio.sleep(seconds)
+            self.sim.resume(hosts[0])
+
+    async def _kill(self, hosts, seconds, *, may_return=True):
+        silent = self.rng.random() < 0.6
+        with self._taken(hosts[0], "loses its power" if silent else "is killed"):
+            await self.sim.crash(hosts[0], silent=silent)
+            if may_return and self.rng.random() < 0.6:
+                await trio.sleep(seconds)
+                await self._restart(hosts[0])
+
+    async def _stop(self, hosts, _seconds):
+        with self._taken(hosts[0], "shuts down"):
+            await self.sim.stop(hosts[0])
+            self.members.remove(hosts[0])
+
+    async def _wipe(self, hosts, seconds):
+        """Kill all hosts for good, beside a stray. That one has to end their work."""
+        await self._stray(hosts, min(seconds, 10))
+        for name in hosts:
+            if name in self.sim.nodes and name not in self.busy:
+                await self._kill([name], 0, may_return=False)
+
+    # Their parts.
+
+    async def _start(self, name, **options):
+        self.tell(f"{name} starts with {options}")
+        (self.strays if "cookie" in options else self.members).add(name)
+        options |= {"entities": [self.job], "store": STORE, "rfactor": 16}
+        start = partial(self.sim.start, name, disk=self.rng.random() < 0.5, **options)
+        return await self._begin(name, start)
+
+    async def _restart(self, name):
+        self.tell(f"{name} starts again")
+        await self._begin(name, partial(self.sim.restart, name))
+
+    async def _begin(self, name, start):
+        self.busy.add(name)
+        node = await insist(start)
+        self.busy.remove(name)
+        if name in self.members:
+            self.joining.add(name)
+        sees_workers = not self.cuts or self.kept.healthy & {*self._side(name)}
+        self.kept.begin_life(name, is_healthy=name in self.members and sees_workers)
+        self._note_health()
+        return node
+
+    @contextmanager
+    def _taken(self, name, text):
+        self.tell(f"{name} {text}")
+        self.busy.add(name)
+        self._note_health()
+        yield
+        self.busy.discard(name)
+        self.tell(f"{name} {'runs' if name in self.sim.nodes else 'is gone'}")
+
+    @contextmanager
+    def _cut(self, side):
+        self.tell(f"{side} are cut off")
+        self.cuts.append(side)
+        self._part()
+        yield
+        self.tell(f"{side} have the network again")
+        self.cuts.remove(side)
+        self._part()
+
+    def _part(self):
+        sides = {self._side(name) for name in (*HOSTS, *NEW_HOSTS)}
+        self.sim.partition(*sorted(sides))
+        self._note_health()
+
+    def _side(self, name):
+        return tuple(
+            other
+            for other in (*HOSTS, *NEW_HOSTS)
+            if all((other in cut) == (name in cut) for cut in self.cuts)
+        )
+
+    @contextmanager
+    def _store_down(self, names):
+        silent = self.rng.random() < 0.6
+        self.tell(f"the store {'hangs for' if silent else 'refuses'} {names}")
+        self.outages.update(names)
+        for name in names:
+            self.store.down(name, silent=silent)
+        self._note_health()
+        yield
+        self.tell(f"the store is back for {names}")
+        self.outages.subtract(names)
+        for name in names:
+            if not self.outages[name]:
+                self.store.up(name)
+
+    def _note_health(self):
+        """Take out of the healthy hosts those that miss the store or a majority now.
+
+        The promise counts working hosts. So a host that is still joining counts on no side.
+        """
+        running = self.members.intersection(self.sim.nodes)
+        self.joining -= {name for name in running if running <= self._seen_by(name)}
+        awake, voters = running - self.busy, self.members - self.joining
+        self.kept.healthy &= {
+            name
+            for name in awake
+            if not self.outages[name]
+            and 2 * len(voters.intersection(awake, self._side(name))) > len(voters)
+        }
+
+    def _seen_by(self, name):
+        members = self.sim.nodes[name].members.all()
+        return {member.id for member in members if member.state == "alive"}
+
+    # Callers.
+
+    async def _last(self, seconds, side):
+        """Let a fault last. Meanwhile callers may use the hosts that it has parted."""
+        with trio.move_on_after(seconds):
+            for _ in range(2 * self.schedule.has_callers):
+                await trio.sleep(self.rng.uniform(0, seconds / 2))
+                await self._call(self.rng.choice(side), is_far=True)
+            await trio.sleep_forever()
+
+    async def _call_healthy_hosts(self):
+        """Use the healthy hosts, which must disturb nothing."""
+        for _ in range(4):
+            await trio.sleep(self.rng.uniform(0, self.schedule.seconds / 4))
+            parked = f"select 1 from ck_task where state = '{PARKED}'"
+            self.kept.counts["parked sagas seen"] += len(self.store.execute(parked))
+            if self.kept.healthy:
+                name = self.rng.choice(sorted(self.kept.healthy))
+                await self._call(name, is_far=False)
+
+    async def _call(self, name, *, is_far):
+        if name not in self.sim.nodes or name in self.busy:
+            return
+        node, key = self.sim.nodes[name], self.rng.randrange(KEYS)
+        self.tell(f"a caller on {name} uses key {key}")
+        with suppress(ClusterError), trio.move_on_after(6):
+            if is_far:
+                self.kept.note_far_caller(node.owner(str(key), kind="job").id, key)
+            await node.entity(self.job, key).call(self.job.look, is_far)
+
+    # The checks at the end.
+
+    async def _expect(self, kind, complaint):
+        """Wait until there is nothing to complain of; return whether that has happened."""
+        with suppress(trio.TooSlowError):
+            return await eventually(lambda: not complaint(), SETTLED + OVERTIME)
+        self.violations.append(Violation(kind, complaint()))
+        return False
+
+    def _unfinished_work(self):
+        left = {
+            table: keys
+            for table in UNFINISHED
+            if (keys := self.store.execute(f"select * from {table}"))
+        }
+        return left and f"this work does not end: {left}"
+
+    def _hosts_apart(self):
+        running = sorted(self.members.intersection(self.sim.nodes))
+        seen = {name: sorted(self._seen_by(name)) for name in running}
+        is_whole = all(alive == running for alive in seen.values())
+        return not is_whole and f"the hosts see {seen}"
+
+    async def _check_effects(self):
+        self.kept.healthy.clear()
+        node = self.sim.nodes[min(self.sim.nodes)]
+        for key, expected in self._expected.items():
+            ended = await insist(node.entity(self.job, key).call, self.job.look, False)
+            if sorted(ended) != expected:
+                text = f"key {key} has ended {ended}, and not {expected}"
+                self.violations.append(Violation("once", text))
+
+    async def _check_idleness(self):
+        for name in sorted(self.strays):
+            await self.sim.stop(name)
+        query, before = "select key, version from ck_state where kind = '_host'", None
+        for _ in range(int(SETTLED + OVERTIME) // 3):
+            if before == (before := self.store.execute(query)):
+                return
+            await trio.sleep(3)
+        self.violations.append(Violation("idle", f"the rows keep changing: {before}"))
+
+
+class _Warnings(logging.Handler):
+    """Tells when a host begins to wait, and what else the nodes warn of."""
+
+    def __init__(self, tell):
+        super().__init__(logging.WARNING)
+        self._tell = tell
+
+    def emit(self, record):
+        self._tell(f"    {record.getMessage():.150}")
+
+
+def play(schedule):
+    """Return the violations, some counts, and the story."""
+    worlds, logger = [], logging.getLogger("clusterkit")
+
+    async def main(sim):
+        worlds.append(world := RosterWorld(sim, schedule))
+        logger.addHandler(handler := _Warnings(world.tell))
+        try:
+            await world.run()
+        except Exception as error:
+            error.add_note("\n".join(world.story))
+            raise
+        finally:
+            logger.removeHandler(handler)
+
+    simulate(main, seed=schedule.seed, limit=10_000)
+    [world] = worlds
+    counts = world.kept.counts + Counter({kind for kind, _ in world.violations})
+    lines = [repr(schedule), *world.story, *map(": ".join, world.violations)]
+    return world.violations, counts, "\n".join(lines)
+
+
+if __name__ == "__main__":
+    seeds = map(int, sys.argv[1:])
+    sys.exit(play_seeds(lambda seed: play(Schedule.drawn(seed)), *seeds))
