@@ -4,6 +4,10 @@
 those kinds, since another host may be running that task. At first it also *stands by*: it
 starts no entity for a post, a reminder or a parked saga. That ends with its first caller,
 because the other hosts may be unable to do that caller's work.
+
+A host that is cut off often notices that later than the others do. If its network returns in
+between, it would start entities whose tasks have moved. So it also holds stored work back while
+it suspects most of the hosts.
 """
 
 from __future__ import annotations
@@ -31,11 +35,13 @@ class KindWaits:
     """The waits of one host.
 
     Attributes:
+        guarded: The kinds for which it may have to wait: those on the roster.
         kinds: The kinds for which it waits.
         is_redialling: Whether it starts no entity of those kinds yet, even for a caller.
     """
 
     def __init__(self, host: EntityHost) -> None:
+        self.guarded: Collection[str] = ()
         self.kinds: frozenset[str] = frozenset()
         self.is_redialling = False
         self._host = host
@@ -70,6 +76,16 @@ class KindWaits:
         if kind in self.kinds:
             self._called.add(kind)
 
+    def must_hold(self, activation: Activation) -> bool:
+        """Return whether a start has to wait until the host knows whom it has lost."""
+        kind, directory = activation.kind.name, self._host.directory
+        if self.is_redialling and kind in self.kinds:
+            return True
+        if kind not in self.guarded or not _has_only_stored_work(activation):
+            return False
+        hosts = directory.possible_holders(kind)
+        return 2 * sum(host in directory.suspects for host in hosts) > len(hosts)
+
     def refuse_stored_work(self, activation: Activation) -> bool:
         """Refuse the messages of a starting entity if the host stands by; return whether it has.
 
@@ -77,7 +93,7 @@ class KindWaits:
         at once.
         """
         kind, queue = activation.kind.name, activation.mailbox.queue
-        if not all(_is_stored_work(record) for record, *_ in queue):
+        if not _has_only_stored_work(activation):
             self.note_caller(kind)
         if not queue or not self.stands_by(kind):
             return False
@@ -92,6 +108,10 @@ class KindWaits:
                 calls.fail(origin, record, caused_by(cause, NotSaved, outcome="stale"))
             origin.flush()
         return True
+
+
+def _has_only_stored_work(activation: Activation) -> bool:
+    return all(_is_stored_work(record) for record, *_ in activation.mailbox.queue)
 
 
 def _is_stored_work(record: Record) -> bool:

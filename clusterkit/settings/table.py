@@ -216,8 +216,9 @@ _OWN: Final = (
     Row(
         name="advertise",
         kind=TEXT,
-        help="The address that other nodes dial, as `host` or `host:port`. Required if "
-        "`host` is a wildcard address such as 0.0.0.0.",
+        help="The address that other nodes dial, as `host` or `host:port`. With a `store` "
+        "and the `host` 0.0.0.0, it is by default the address of the default route. Any "
+        "other wildcard address as `host` requires it.",
         word=WordKind.ADVERTISED,
         check=_advertised,
     ),
@@ -233,7 +234,8 @@ _OWN: Final = (
         name="meet",
         kind=TEXTS,
         help="Nodes to meet, each as `id@host:port` or `id host port`; the node tries "
-        "until it reaches them. `create_cluster` calls them `seeds`.",
+        "until it reaches them. `create_cluster` calls them `seeds`. Hosts that share a "
+        "kind with durable tasks need none, since they meet through their store.",
         default=(),
         word=WordKind.ADDRESS,
         check=_addresses,

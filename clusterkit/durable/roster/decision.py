@@ -27,6 +27,7 @@ class Sight(NamedTuple):
         ring: The name of its ring; "" while it has none.
         fellows: The hosts that are in its ring, or were. Any other is a *stranger*.
         seen: The fellows that are alive, with their kinds.
+        listed: Those of the seen that have had a row. Any other may never wait, as on 0.8.0.
         suspects: Those of the seen that it may be about to lose.
         lost: The fellows that it has just lost, and has dialled again in vain.
         ended: Those of the lost that have said goodbye, or whose port is closed.
@@ -38,6 +39,7 @@ class Sight(NamedTuple):
     ring: str
     fellows: Collection[str]
     seen: Mapping[str, Collection[str]]
+    listed: Collection[str]
     suspects: Collection[str]
     lost: Collection[str]
     ended: Collection[str]
@@ -50,9 +52,10 @@ class Sight(NamedTuple):
         return row.name in self.fellows and self.ring in {"", row.ring}
 
     def sees_worker(self, kind: str, others: Mapping[str, HostRow]) -> bool:
-        """Return whether a host in sight works on a kind. A host without a row never waits."""
+        """Return whether a host in sight works on a kind."""
         rows = [*filter(self.is_fellow, others.values())]
-        waiting = {r.name for r in rows} - {r.name for r in rows if kind in r.works}
+        listed = {row.name for row in rows}.union(self.listed)
+        waiting = listed - {row.name for row in rows if kind in row.works}
         return any(kind in self.seen[name] for name in self.seen.keys() - waiting)
 
     def missed(self, kind: str, others: Mapping[str, HostRow]) -> set[str]:

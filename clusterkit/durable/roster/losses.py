@@ -22,6 +22,10 @@ if TYPE_CHECKING:
 LONGEST_REDIAL: Final = 0.5
 """Callers wait during a redial, so a raised `probe_timeout` does not prolong it."""
 
+MAX_REDIALS: Final = 2
+"""If so many votes have failed, the next comes as soon as the store answers. Otherwise a store
+that is up only for moments would never get one."""
+
 PAUSE: Final = 0.05
 """Seconds between two checks whether the store or a lost host answers."""
 
@@ -42,6 +46,7 @@ class Losses:
 
     def __init__(self, host: EntityHost) -> None:
         self.open: dict[str, Loss] = {}
+        self._redials = 0
         self._runtime, self._directory = host.runtime, host.directory
         self._waits, self._database = host.kind_waits, host.store.database()
 
@@ -56,7 +61,7 @@ class Losses:
     def add(self, node: str, kinds: set[str]) -> None:
         """Let some kinds wait, unless their host has ended. That keeps stops and kills fast."""
         loss = Loss(trio.current_time(), set() if self.has_ended(node) else kinds)
-        self.open[node] = loss
+        self.open[node], self._redials = loss, 0
         self._waits.update(self._waits.kinds | loss.kinds)
         if self._may_return(node):
             self._waits.begin_redial()
@@ -80,13 +85,15 @@ class Losses:
             while not await self._database.probe():
                 self._waits.begin_redial()
                 await trio.sleep(2 * PAUSE)
-            await self._dial(losses)
+            self._redials += 1
+            if self._redials <= MAX_REDIALS:
+                await self._dial(losses)
         if not any(map(self._may_return, self.open.keys() - losses.keys())):
             self._waits.end_redial()
         return losses
 
     async def _dial(self, losses: Mapping[str, Loss]) -> None:
-        """Wait for `probe_timeout`; longer for a host that answers, until it refutes its death."""
+        """Wait briefly; longer for a host that answers, until it has refuted its death."""
         config, peers = self._runtime.config, self._runtime.kernel.peers
         links = [link for node in losses if (link := peers.get(node))]
         for link in links:

@@ -120,7 +120,7 @@ class OtherHosts:
                 other.row._replace(patience=other.row.patience - other.silence + POLL),
             )
             for key, other in self.by_key.items()
-            if other.silence > POLL
+            if POLL < other.silence <= other.row.patience
         }
 
     def dead(self) -> dict[str, int]:

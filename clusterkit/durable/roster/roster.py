@@ -71,6 +71,7 @@ class Roster:
         self._losses = Losses(host)
         self._meetings = HostMeetings(host, gossip, self._apply)
         self._rows: dict[str, ListedHost] = {}  # as this host has last read them
+        self._listed: set[str] = set()
         self._digest: Row | None = None
         self._written_at = -inf
         self._write_error: StoreError | None = None
@@ -80,6 +81,7 @@ class Roster:
         self._must_vote, self._writing = trio.Event(), trio.Lock()
         self._scope = trio.CancelScope()
         self._directory.on_loss = self._note_loss
+        host.kind_waits.guarded = self._tasks.keys()
 
     def __repr__(self) -> str:
         return f"<Roster others={len(self._others.by_key)} waits={sorted(self._waits)}>"
@@ -87,6 +89,7 @@ class Roster:
     async def start(self) -> None:
         """Write the row, before the host announces its kinds."""
         _running.add(self._key)
+        self._database.add_clock_user(self)
         self._database.spawn(self._run, has_started := trio.Event())
         with suppress(StoreError):  # the host waits; stored work needs writes, too
             await self._write()
@@ -113,6 +116,14 @@ class Roster:
                     await self._poll(nursery)
         finally:
             _running.discard(self._key)
+
+    def until_due(self, transaction: Transaction) -> float:
+        """Keep a simulation from skipping time during a wait that is about to end."""
+        is_settled = all(map(self._obstacle, self._missed())) and not self._losses.open
+        return inf if is_settled else 0.0
+
+    def clock_skipped(self, seconds: float) -> None:
+        """Do nothing, since the roster does not use the store's clock."""
 
     # The three tasks.
 
@@ -172,6 +183,8 @@ class Roster:
         others = {key: listed for key, listed in rows.items() if key != self._key}
         self._others.note_read(others, trio.current_time(), has_asked=has_asked)
         self._rows = rows
+        self._listed.update(listed.row.name for listed in others.values())
+        self._listed &= self._directory.seen
 
     async def _write_if_due(self) -> None:
         """Take the lock only for news. A question or an answer holds up no other host."""
@@ -243,7 +256,8 @@ class Roster:
             ring=self._gossip.announced_name,
             fellows=directory.fellows(),
             seen={node: directory.holders[node] for node in directory.seen},
-            suspects={n for n in directory.seen if directory.state_of(n) != "alive"},
+            listed={*self._listed},
+            suspects=directory.seen.intersection(directory.suspects),
             lost=lost,
             ended={*filter(self._losses.has_ended, lost)},
             dead=self._others.dead(),

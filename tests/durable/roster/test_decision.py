@@ -29,7 +29,13 @@ def rows_of(text):
 
 
 def sight(seen="", *, fellows="bcde", lost="", ended="", dead="", **more):
-    fields = {"ring": "ring", "suspects": "", "new": (), "excused": ()} | more
+    fields = {
+        "ring": "ring",
+        "listed": "",
+        "suspects": "",
+        "new": (),
+        "excused": (),
+    } | more
     return Sight(
         fellows={*fellows},
         seen=dict.fromkeys(seen, (KIND,)),
@@ -52,6 +58,7 @@ TABLE = {
     "a new host has joined a worker": ("BS", sight("b", **NEW), "works", ""),
     "a new host has joined one that waits": ("bS", sight("b", **NEW), "waits", ""),
     "a host without a row counts as a worker": ("S", sight("b", **NEW), "works", ""),
+    "but not if it has had one": ("S", sight("b", listed="b", **NEW), "waits", ""),
     "a stranger displaces no worker": ("AS", sight(), "works", ""),
     "nor one whose row was deleted": ("S", sight(), "works", ""),
     "a returning host finds its row deleted": ("BC", sight(lost="bc"), "waits", ""),

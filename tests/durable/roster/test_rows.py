@@ -63,7 +63,14 @@ async def test_unknown_fields_and_unreadable_rows_are_ignored(database):
     later = fields | {"zone": "b", "waits": [fields["waits"][0] | {"since": 7}]}
     for key, text in {"known": KEPT[2][2], "later": json.dumps(later)}.items():
         await insert(database, key, 1, text)
-    for n, text in enumerate(["", "[]", "{}", "7", '{"waits": 1}']):
+    unfit = (
+        {"patience": None},
+        {"address": "z@unix:/z"},
+        {"tasks": []},
+        {"works": ["z"]},
+    )
+    texts = (json.dumps(fields | each) for each in unfit)
+    for n, text in enumerate(["", "[]", "{}", "7", '{"waits": 1}', *texts]):
         await insert(database, str(n), 1, text)
     rows = await database.transact(host_rows.read_hosts)
     assert [*rows] == ["known", "later"]
