@@ -99,11 +99,11 @@ class World:
 
         self.Job = Job
 
-    async def start(self, name="a", cls=None):
+    async def start(self, name="a", cls=None, **options):
         seeds = [node.address for node in self.sim.nodes.values()]
         entities = [cls or self.Job]
         self.node = await self.sim.start(
-            name, entities=entities, store=STORE, seeds=seeds
+            name, entities=entities, store=STORE, seeds=seeds, **options
         )
         return self
 

@@ -208,7 +208,7 @@ async def test_a_deploy_that_removes_a_timeout_is_a_divergence(sim, caplog, reme
             await trio.sleep(0.1)
     seconds = None
     await saga.kill()
-    await trio.sleep(70)
+    await trio.sleep(80)  # the replay checks every 15 s whether a minute has passed
     [line] = events(caplog, "task_stuck" if remedy else "task_diverged")
     assert "was cancelled at an earlier start" in line.getMessage()
     assert saga.calls == ([] if remedy else ["a"])

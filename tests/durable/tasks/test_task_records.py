@@ -3,7 +3,7 @@
 import pytest
 import trio
 
-from clusterkit import DurableEntity, TaskGaveUp, TaskRunning, call, task
+from clusterkit import Config, DurableEntity, TaskGaveUp, TaskRunning, call, task
 from clusterkit.errors import (
     ConfigError,
     DecodeError,
@@ -280,15 +280,18 @@ async def test_deploys_and_crashes_of_handlers_use_up_no_attempt(sim):
 
 
 @Promise("only-crashes-use-attempts")
+@pytest.mark.parametrize(("roster", "starts"), [(True, 2), (False, 3)])
 @once
-async def test_two_sides_of_a_partition_do_not_use_up_each_others_attempts(sim):
-    world = await World(sim).start()
-    await world.start("b")
+async def test_two_sides_of_a_partition_do_not_use_up_each_others_attempts(
+    sim, roster, starts
+):
+    world = await World(sim).start(config=Config(roster=roster))
+    await world.start("b", config=Config(roster=roster))
     await sim.converged()
     await world.do(("start", "n", *[3, ("turn",)] * 20))
     sim.network.partition({"a"}, {"b"})
     await trio.sleep(40)
-    assert len(world.begun) == 3
+    assert len(world.begun) == starts
     sim.network.heal()
     await eventually(lambda: not world.records(), 120)
     assert world.lines() == ["done n"]
