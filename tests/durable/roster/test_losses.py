@@ -154,3 +154,25 @@ async def test_a_partition_stalls_no_reminder_that_the_smaller_side_has_claimed(
     assert len(ticks) == 12
     for times in ticks.values():
         assert max(b - a for a, b in pairwise([*times, sim.now])) <= 12
+
+
+@Promise("healthy-host-keeps-tasks")
+@once
+async def test_a_caller_of_another_entity_does_not_let_a_waiting_host_resume_its_task(
+    sim,
+):
+    app = Exports(attempts=5)
+    *_, c = await start_ring(sim, "abc", **app.options)
+    key = next(k for k in map(str, range(99)) if c.owner(k, kind="export").id == "c")
+    await c.entity(app.cls, key).call(app.cls.begin)
+    await eventually(lambda: app.starts)
+    sim.partition(["c"])
+    sim.store(STORE).down("c")
+    app.may_end.set()  # that commit fails, so c wants to start the task again
+    app.may_end = trio.Event()
+    await trio.sleep(20)
+    sim.store(STORE).up()
+    await trio.sleep(3)
+    await app.status(c)
+    await trio.sleep(12)
+    assert [host == "c" for _, host in app.starts] == [True, False]
