@@ -42,13 +42,16 @@ class Losses:
 
     Attributes:
         open: The losses on which it has not voted yet, by the lost host's name.
+        ready: Those of them whose hosts it has dialled in vain.
     """
 
     def __init__(self, host: EntityHost) -> None:
         self.open: dict[str, Loss] = {}
+        self.ready: dict[str, Loss] = {}
+        self._away: set[str] = set()
         self._redials = 0
         self._runtime, self._directory = host.runtime, host.directory
-        self._waits, self._database = host.kind_waits, host.store.database()
+        self._kind_waits, self._database = host.kind_waits, host.store.database()
 
     def __repr__(self) -> str:
         return f"<Losses {sorted(self.open)}>"
@@ -62,13 +65,20 @@ class Losses:
         """Let some kinds wait, unless their host has ended. That keeps stops and kills fast."""
         loss = Loss(trio.current_time(), set() if self.has_ended(node) else kinds)
         self.open[node], self._redials = loss, 0
-        self._waits.update(self._waits.kinds | loss.kinds)
+        self.ready.pop(node, None)
+        self._kind_waits.update(self._kind_waits.kinds | loss.kinds)
         if self._may_return(node):
-            self._waits.begin_redial()
+            self._kind_waits.begin_redial()
 
     def close(self, voted: Mapping[str, Loss]) -> None:
         """Forget the losses of a vote. A host may have returned and been lost again since."""
         self.open = {n: loss for n, loss in self.open.items() if voted.get(n) != loss}
+        self.ready = {n: loss for n, loss in self.ready.items() if n in self.open}
+
+    def away(self) -> list[str]:
+        """Return the members that it has dialled in vain, and has not seen since."""
+        self._away = {*filter(self._may_return, self._away)}
+        return sorted(self._away)
 
     def has_ended(self, node: str) -> bool:
         """Return whether a host has said goodbye, or its port is closed."""
@@ -78,19 +88,20 @@ class Losses:
             is_closed and trusts_closed_ports(self._runtime.config)
         )
 
-    async def redial(self) -> dict[str, Loss]:
-        """Give the lost hosts a chance to return; return the losses that are ready for a vote."""
+    async def redial(self) -> None:
+        """Give the lost hosts a chance to return; then their losses are `ready`."""
         losses = dict(self.open)
         if any(map(self._may_return, losses)):
             while not await self._database.probe():
-                self._waits.begin_redial()
+                self._kind_waits.begin_redial()
                 await trio.sleep(2 * PAUSE)
             self._redials += 1
             if self._redials <= MAX_REDIALS:
                 await self._dial(losses)
         if not any(map(self._may_return, self.open.keys() - losses.keys())):
-            self._waits.end_redial()
-        return losses
+            self._kind_waits.end_redial()
+        self.ready = {n: loss for n, loss in self.open.items() if losses.get(n) == loss}
+        self._away.update(self.ready)
 
     async def _dial(self, losses: Mapping[str, Loss]) -> None:
         """Wait briefly; longer for a host that answers, until it has refuted its death."""
@@ -106,9 +117,8 @@ class Losses:
                 return False
             session = link.connection and link.connection.session
             has_answered = session and session.last_received > losses[link.name].time
-            is_alive = (
-                self._directory.state_of(link.name) == "alive"
-            )  # it hosts nothing
+            # One that is alive, but still not seen, has come back without entities.
+            is_alive = self._directory.state_of(link.name) == "alive"
             return trio.current_time() < until or bool(has_answered and not is_alive)
 
         with AwakeTimeout(config.dead_after):

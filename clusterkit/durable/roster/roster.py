@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import trio
 
-from clusterkit.durable.roster.decision import Decision, Sight, decide
+from clusterkit.durable.roster.decision import Decision, Sight, decide, seconds_to_wait
 from clusterkit.durable.roster.losses import Losses
 from clusterkit.durable.roster.meetings import HostMeetings, Obstacle, obstacle_between
 from clusterkit.durable.roster.others import POLL, OtherHosts
@@ -21,7 +21,7 @@ from clusterkit.store.host_rows import HostRow, HostWait, ListedHost
 from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Mapping
+    from collections.abc import Callable, Mapping
 
     from clusterkit.cluster.platform import Platform
     from clusterkit.cluster.ring.gossip_ring import GossipRing
@@ -33,11 +33,7 @@ logger = logging.getLogger("clusterkit.cluster")
 R = TypeVar("R")
 
 QUICK_POLL: Final = 0.1
-"""Seconds between two reads of the rows while a new host awaits its first answer."""
-
-BESIDE_WORKER: Final = 10.0
-"""The most seconds for which a host waits in sight of a working one, which leaves it keys.
-Until then, that host may only be late in noticing the same loss."""
+"""Seconds between two reads of the rows while a wait is about to end."""
 
 MAX_SHOWN: Final = 3
 """How many of the hosts that it waits for a host names to operators."""
@@ -75,7 +71,7 @@ class Roster:
         self._digest: Row | None = None
         self._written_at = -inf
         self._write_error: StoreError | None = None
-        self._waits, self._new = set(self._tasks), set(self._tasks)
+        self._waiting_kinds, self._new = set(self._tasks), set(self._tasks)
         self._excused_at: dict[str, float] = {}
         self._has_warned = False
         self._must_vote, self._writing = trio.Event(), trio.Lock()
@@ -84,7 +80,7 @@ class Roster:
         host.kind_waits.guarded = self._tasks.keys()
 
     def __repr__(self) -> str:
-        return f"<Roster others={len(self._others.by_key)} waits={sorted(self._waits)}>"
+        return f"<Roster others={len(self._others.by_key)} waits={sorted(self._waiting_kinds)}>"
 
     async def start(self) -> None:
         """Write the row, before the host announces its kinds."""
@@ -129,8 +125,7 @@ class Roster:
 
     async def _poll(self, nursery: trio.Nursery) -> None:
         while True:
-            rivals = self._others.working_on(self._waits).values()
-            period = POLL if all(one.has_answered for one in rivals) else QUICK_POLL
+            period = QUICK_POLL if self._expects_news() else POLL
             await trio.sleep_until(self._host.poll.next_time(period))
             try:
                 await self._read()
@@ -141,12 +136,23 @@ class Roster:
             workers = self._others.working_on(self._tasks)
             self._meetings.meet_next(self._identity(), workers, nursery)
 
+    def _expects_news(self) -> bool:
+        """Return whether a vote is open, or a missed host is new to it or is back in sight."""
+        missed = (self._others.by_key[key] for key in self._missed())
+        return bool(self._losses.ready) or any(
+            not one.has_answered or one.row.name in self._directory.seen
+            for one in missed
+        )
+
     async def _follow_hosts(self) -> None:
+        """Write without waiting for a poll if this host, or one that returns, may work now."""
         while True:
             await self._directory.changed()
             self._apply()
-            if self._waits and not self._missed():
-                self._must_vote.set()  # so that it works without waiting for a poll
+            own = self._rows.get(self._key)
+            has_return = own is not None and own.row.lost != self._losses.away()
+            if has_return or (self._waiting_kinds and not self._missed()):
+                self._must_vote.set()
 
     def _note_loss(self, node: str, kinds: set[str]) -> None:
         if shared := kinds & self._tasks.keys():
@@ -157,14 +163,13 @@ class Roster:
         while True:
             await self._must_vote.wait()
             self._must_vote = trio.Event()
-            losses = await self._losses.redial()
+            await self._losses.redial()
             try:
-                await self._write(losses)
+                await self._write()
             except StoreError:
                 await trio.sleep(POLL)
                 self._must_vote.set()
             else:
-                self._losses.close(losses)
                 self._apply()
 
     # The store.
@@ -188,10 +193,9 @@ class Roster:
 
     async def _write_if_due(self) -> None:
         """Take the lock only for news. A question or an answer holds up no other host."""
-        own = self._rows.get(self._key)
-        if own is None or decide(
-            self._key, self._wish(), self._rows, self._sight()
-        ) != Decision(own.row, self._waits, set()):
+        own, is_voting = self._rows.get(self._key), bool(self._losses.ready)
+        decision = decide(self._key, self._wish(), self._rows, self._sight())
+        if own is None or decision != (own.row, self._waiting_kinds, set(), is_voting):
             await self._write()
         elif self._others.owes_answer or (
             own.row.asks and trio.current_time() >= self._written_at + POLL / 2
@@ -199,12 +203,16 @@ class Roster:
             await self._transact(partial(host_rows.touch_host, self._key))
             self._note_write(own.row)
 
-    async def _write(self, lost: Collection[str] = ()) -> None:
+    async def _write(self) -> None:
+        """Decide under the lock. If losses are ready, that is the vote on them."""
         async with self._writing:
-            work = partial(_store_decision, self._key, self._wish(), self._sight(lost))
+            losses = dict(self._losses.ready)
+            work = partial(_store_decision, self._key, self._wish(), self._sight())
             decision, rows = await self._transact(work)
-        self._waits, self._digest = decision.waits, None
-        self._new &= decision.waits
+        self._waiting_kinds, self._digest = decision.waiting_kinds, None
+        self._new &= decision.waiting_kinds
+        if not decision.is_open:
+            self._losses.close(losses)
         self._take(rows)
         self._note_write(decision.row)
 
@@ -233,6 +241,7 @@ class Roster:
         return self._identity()._replace(
             works=self._taken_kinds(),
             asks=any(one.is_inherited for one in self._others.by_key.values()),
+            lost=self._losses.away(),
             waits=[self._wait_for(key, missed[key]) for key in unmet],
         )
 
@@ -246,17 +255,20 @@ class Roster:
             tasks=self._tasks,
             works=[],
             asks=False,
+            lost=[],
             waits=[],
         )
 
-    def _sight(self, lost: Collection[str] = ()) -> Sight:
+    def _sight(self) -> Sight:
         directory, now = self._directory, trio.current_time()
-        lost = {*lost} - directory.seen
+        lost = self._losses.ready.keys() - directory.seen
         return Sight(
+            name=self._runtime.name,
             ring=self._gossip.announced_name,
             fellows=directory.fellows(),
             seen={node: directory.holders[node] for node in directory.seen},
             listed={*self._listed},
+            linked={*filter(self._runtime.kernel.is_connected, directory.seen)},
             suspects=directory.seen.intersection(directory.suspects),
             lost=lost,
             ended={*filter(self._losses.has_ended, lost)},
@@ -274,7 +286,7 @@ class Roster:
     def _missed(self) -> dict[str, list[str]]:
         """Return the kinds for which this host waits for each other one, by its key."""
         missed: dict[str, list[str]] = {}
-        if kinds := sorted(self._waits.intersection(self._taken_kinds())):
+        if kinds := sorted(self._waiting_kinds.intersection(self._taken_kinds())):
             sight, rows = self._sight(), self._others.rows
             for kind in kinds:
                 for key in sorted(sight.missed(kind, rows)):
@@ -299,27 +311,25 @@ class Roster:
         can_meet = not all(obstacle_between(own, rows[key]) for key in missed)
         if not can_meet or any(key in self._meetings.failures for key in missed):
             self._warn_once(missed)
-        if self._has_warned and not self._waits:
+        if self._has_warned and not self._waiting_kinds:
             self._has_warned = False
             log(logger, logging.INFO, "host_works")
         is_hopeful = bool(self._new) and not self._has_warned
         self._host.discovery.expects_host = can_meet and is_hopeful
         before = kind_waits.kinds
-        kind_waits.update(self._waits | self._losses.kinds)
+        kind_waits.update(self._waiting_kinds | self._losses.kinds)
         for kind in sorted(before - kind_waits.kinds):
             self._recoveries[kind].sweep_now()
 
     def _excuse(self, missed: Mapping[str, list[str]]) -> None:
         """Set an end to each wait in which some work would be left to nobody."""
-        earlier, self._excused_at, rows = self._excused_at, {}, self._others.rows
+        earlier, self._excused_at = self._excused_at, {}
+        unmet = {*filter(self._obstacle, missed)}
         for kind in {kind for kinds in missed.values() for kind in kinds}:
-            keys, tasks = [k for k in missed if kind in missed[k]], {*self._tasks[kind]}
-            is_lacking = any(tasks - {*rows[key].tasks[kind]} for key in keys)
-            if is_lacking and all(map(self._obstacle, keys)):
-                self._excused_at[kind] = -inf
-            elif self._sight().sees_worker(kind, rows):
-                limit = trio.current_time() + BESIDE_WORKER
-                self._excused_at[kind] = earlier.get(kind, limit)
+            known = self._identity(), self._others.rows, self._sight()
+            if (seconds := seconds_to_wait(kind, *known, unmet)) < inf:
+                end = trio.current_time() + seconds
+                self._excused_at[kind] = min(earlier.get(kind, inf), end)
 
     def _warn_once(self, missed: Mapping[str, list[str]]) -> None:
         key = next(filter(self._obstacle, missed), None)

@@ -56,7 +56,7 @@ RULES = {
         returns(Roster, "_note_loss"), "kept", "partition"
     ),
     "a host that sees less than half loses the vote": RosterRule(
-        returns(decision, "_sees_half", True), "kept", "partition"
+        returns(decision, "_vote", decision._Vote.WON), "kept", "partition"
     ),
     "a host redials the lost before it votes": RosterRule(
         returns(Losses, "_may_return", False), "blackout", "blackout"

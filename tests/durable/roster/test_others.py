@@ -7,7 +7,7 @@ from clusterkit.durable.roster.others import OtherHosts
 from clusterkit.store.host_rows import HostRow, ListedHost
 
 ROW = HostRow(
-    "b@10.0.0.2:7022", "ring", "two/1", 5.5, {"mail": []}, ["mail"], False, []
+    "b@10.0.0.2:7022", "ring", "two/1", 5.5, {"mail": []}, ["mail"], False, [], []
 )
 
 

@@ -45,6 +45,7 @@ async def test_the_rows_of_format_1_are_read_and_written_alike(database):
         ["mail"],
         False,
         [],
+        [],
     )
     assert (b.ring, b.works, b.asks) == ("green", [], True)
     assert [wait[:4] for wait in b.waits] == [
