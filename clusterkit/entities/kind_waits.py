@@ -2,8 +2,8 @@
 
 `durable.roster` decides for which kinds a host *waits*. It then resumes no interrupted task of
 those kinds, since another host may be running that task. At first it also *stands by*: it
-starts no entity for a post, a reminder or a parked saga. That ends with its first caller,
-because the other hosts may be unable to do that caller's work.
+starts no entity for a post, a reminder or a parked saga. That ends with its first caller, or
+when one of its entities sets a reminder, because the other hosts may be unable to do that work.
 
 A host that is cut off often notices that later than the others do. If its network returns in
 between, it would start entities whose tasks have moved. So it also holds stored work back while

@@ -10,15 +10,23 @@ and the kinds that it *works* on. For any other kind with durable tasks, the hos
 - A row does not expire. A new or waiting host *asks*: it changes its row each second. Each
   living host *answers* by changing its own. A row is deleted if it stays silent, or if its
   process has ended (`others.py`). So idle hosts write nothing, and no clocks are compared.
-- A host *sees* the live members of its ring that host entities. It dials a working host that
-  it does not see, but only after that row has changed (`meetings.py`). No row changes in a
-  copy of the store, so staging never dials production.
-- A host begins to work only if it sees every host that works. A host that loses sight of
-  another waits too, dials it again (`losses.py`), and then *votes*. If it still sees half of
-  the working hosts, it deletes the rows of the lost and goes on. `decision.py` has both
-  rules, and `roster.py` applies them under a lock in the store.
+- A host *sees* the live members of its ring that host entities. It *misses* a working host
+  that it does not see, and dials it, but only after that row has changed (`meetings.py`). No
+  row changes in a copy of the store, so staging never dials production.
+- A host begins to work only if it misses nobody. If a host that it has seen disappears, that
+  is a *loss*. It then waits too, dials the lost host again (`losses.py`), and *votes*. If half
+  of the working hosts are on its side, it deletes the rows of the lost, and goes on.
+- `decision.py` has those rules as a pure function. `view.py` gathers its input, and
+  `roster.py` runs it under a lock in the store.
 - A waiting host stays ready, takes keys and serves callers, because the other host may be
   the broken one. `entities/kind_waits.py` says which stored work it leaves alone.
+
+So each kind on a host goes through these phases:
+
+    start ── misses nobody ──► works ── a loss ──► redials ──► votes ── wins ──► works
+      │                          ▲                               │
+      │                          │ misses nobody, or is excused  │ loses
+      └──── misses a host ────► waits ◄──────────────────────────┘
 
 **A timeline.** The machine of c loses its network, and gets the store back first:
 
@@ -43,7 +51,9 @@ Then c would have deleted them, and taken over.
 3. A host waits only for a row that keeps answering, and that host's side covers all keys.
    Where that is untrue, the host is *excused* from its wait: if the other host lacks one of
    its tasks, or if a working host in its sight leaves it keys.
-4. The roster only avoids needless restarts. If it errs, two hosts run a task as they would
+4. A host counts another for its side only on evidence: a link, or the same losses in that
+   host's row. In a large ring, a host that is cut off goes on seeing most members for long.
+5. The roster only avoids needless restarts. If it errs, two hosts run a task as they would
    without it, and the entity's revision still lets only one of them commit.
 
 docs/reference/hosts.md has the rules for operators, and their prices.

@@ -14,6 +14,7 @@ from clusterkit.durable.roster.losses import Losses
 from clusterkit.durable.roster.meetings import HostMeetings
 from clusterkit.durable.roster.others import OtherHosts
 from clusterkit.durable.roster.roster import Roster
+from clusterkit.durable.roster.view import HostView
 from clusterkit.entities.kind_waits import KindWaits
 from tests.durable.rules import Rule, around, returns
 
@@ -32,15 +33,15 @@ class RosterRule(Rule):
         return violations, story
 
 
-@around(Roster, "_sight")
-def work_from_the_start(roster, sight, *args):
-    found = sight(roster, *args)
+@around(HostView, "sight")
+def work_from_the_start(view, sight):
+    found = sight(view)
     return found._replace(excused={*found.excused, *found.new})
 
 
-@around(Roster, "_wish")
-def always_ask(roster, wish):
-    return wish(roster)._replace(asks=True)
+@around(HostView, "wish")
+def always_ask(view, wish):
+    return wish(view)._replace(asks=True)
 
 
 @around(OtherHosts, "note_read")

@@ -1,0 +1,221 @@
+"""`HostView`: what one host knows of the roster, and what the host does about it.
+
+It gathers the input for `decide`, and passes each decision on to the rest of the host. It
+neither reads nor writes the store.
+"""
+
+from __future__ import annotations
+
+import logging
+from math import inf
+from typing import TYPE_CHECKING, Any, Final
+
+import trio
+
+from clusterkit.durable.roster.decision import Sight, seconds_to_wait
+from clusterkit.durable.roster.losses import Losses
+from clusterkit.durable.roster.meetings import HostMeetings, Obstacle, obstacle_between
+from clusterkit.durable.roster.others import POLL
+from clusterkit.names import NodeInfo
+from clusterkit.store.host_rows import HostRow, HostWait
+from clusterkit.structured_logging import log
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from clusterkit.cluster.ring.gossip_ring import GossipRing
+    from clusterkit.durable.host import DurableHost
+    from clusterkit.durable.roster.others import OtherHosts
+
+logger = logging.getLogger("clusterkit.cluster")
+
+MAX_SHOWN: Final = 3
+"""How many of the hosts that it waits for a host names to operators."""
+
+_NO_ANSWER: Final = Obstacle("no_answer", "it has not answered in the store yet")
+_MEETING: Final = Obstacle("meeting", "the two are about to meet")
+
+
+class HostView:
+    """One host's view of the roster.
+
+    Attributes:
+        tasks: By kind, `version/name` for each of its durable tasks.
+        waiting_kinds: The kinds for which it waits, by its last decision.
+    """
+
+    def __init__(
+        self,
+        durables: DurableHost,
+        gossip: GossipRing,
+        others: OtherHosts,
+        process: str,
+    ) -> None:
+        self._host = host = durables.host
+        self._runtime, self._directory = host.runtime, host.directory
+        self._gossip, self._others, self._process = gossip, others, process
+        self._recoveries = durables.task_recoveries
+        kinds = sorted(self._recoveries)
+        self.tasks = {kind: _tasks_of(host.kinds[kind].cls) for kind in kinds}
+        self.losses = Losses(host)
+        self.meetings = HostMeetings(host, gossip, self.apply)
+        self.waiting_kinds, self._new_kinds = set(kinds), set(kinds)
+        self._listed: set[str] = set()
+        self._excused_at: dict[str, float] = {}
+        self._has_failed_to_meet = False
+        host.kind_waits.guarded = self.tasks.keys()
+
+    def __repr__(self) -> str:
+        return f"<HostView waiting={sorted(self.waiting_kinds)}>"
+
+    def note_rows(self) -> None:
+        """Remember which hosts in sight have a row, since a vote may delete it."""
+        self._listed.update(row.name for row in self._others.rows.values())
+        self._listed &= self._directory.seen
+
+    def note_decision(self, waiting_kinds: set[str]) -> None:
+        """Take the outcome of a stored decision."""
+        self.waiting_kinds = waiting_kinds
+        self._new_kinds &= waiting_kinds
+
+    # The input of a decision.
+
+    def identity(self) -> HostRow:
+        """Return this host's row without anything that depends on the other hosts."""
+        runtime, config = self._runtime, self._runtime.config
+        return HostRow(
+            address=str(NodeInfo(runtime.name, *runtime.kernel.address)),
+            ring=self._gossip.announced_name,
+            process=self._process,
+            patience=max(config.store_timeout, config.dead_after) + POLL,
+            tasks=self.tasks,
+            works=[],
+            asks=False,
+            lost=[],
+            waits=[],
+        )
+
+    def wish(self) -> HostRow:
+        """Return the row that this host writes if it may work on all its kinds."""
+        missed = self.missed()
+        unmet = [*filter(self._obstacle, missed)][:MAX_SHOWN]
+        return self.identity()._replace(
+            works=self._taken_kinds(),
+            asks=any(one.is_inherited for one in self._others.by_key.values()),
+            lost=self.losses.away(),
+            waits=[self._wait_for(key, missed[key]) for key in unmet],
+        )
+
+    def sight(self) -> Sight:
+        """Return what this host knows of the others now."""
+        directory, now = self._directory, trio.current_time()
+        lost = self.losses.ready.keys() - directory.seen
+        return Sight(
+            name=self._runtime.name,
+            ring=self._gossip.announced_name,
+            fellows=directory.fellows(),
+            seen={node: directory.holders[node] for node in directory.seen},
+            listed={*self._listed},
+            linked={*filter(self._runtime.kernel.is_connected, directory.seen)},
+            suspects=directory.seen.intersection(directory.suspects),
+            lost=lost,
+            ended={*filter(self.losses.has_ended, lost)},
+            dead=self._others.dead(),
+            new={*self._new_kinds},
+            excused={kind for kind, at in self._excused_at.items() if at <= now},
+        )
+
+    def _taken_kinds(self) -> list[str]:
+        """Return the kinds whose keys this host takes; none while it is offline, for example."""
+        router, me = self._runtime.router, self._runtime.name
+        taken = next((h.kinds for h in router.placement.hosts if h.node.id == me), ())
+        return [kind for kind in self.tasks if router.is_starting or kind in taken]
+
+    # Whom it waits for.
+
+    def missed(self) -> dict[str, list[str]]:
+        """Return the kinds for which this host waits for each other one, by its key."""
+        missed: dict[str, list[str]] = {}
+        if kinds := sorted(self.waiting_kinds.intersection(self._taken_kinds())):
+            sight, rows = self.sight(), self._others.rows
+            for kind in kinds:
+                for key in sorted(sight.missed(kind, rows)):
+                    missed.setdefault(key, []).append(kind)
+        return missed
+
+    def expects_news(self) -> bool:
+        """Return whether a vote is open, or a missed host has not answered or is back in sight."""
+        missed = (self._others.by_key[key] for key in self.missed())
+        return bool(self.losses.ready) or any(
+            not one.has_answered or one.row.name in self._directory.seen
+            for one in missed
+        )
+
+    def is_settled(self) -> bool:
+        """Return whether this host works, or knows why it has not met those that it misses."""
+        return not self.losses.open and all(map(self._obstacle, self.missed()))
+
+    def waits(self) -> list[HostWait]:
+        """Return some of the hosts that this one waits for; first those with a known obstacle."""
+        missed = self.missed()
+        keys = sorted(missed, key=lambda key: self._obstacle(key) is None)
+        return [self._wait_for(key, missed[key]) for key in keys[:MAX_SHOWN]]
+
+    def _obstacle(self, key: str) -> Obstacle | None:
+        """Return why a living host was not met; None while that is open."""
+        other = self._others.by_key[key]
+        if not other.has_answered:
+            return None
+        failure = self.meetings.failures.get(key)
+        return obstacle_between(self.identity(), other.row) or failure
+
+    def _wait_for(self, key: str, kinds: list[str]) -> HostWait:
+        other = self._others.by_key[key]
+        so_far = _MEETING if other.has_answered else _NO_ANSWER
+        obstacle = self._obstacle(key) or so_far
+        return HostWait(self.identity().address, other.row.address, kinds, *obstacle)
+
+    # What follows from a decision.
+
+    def apply(self) -> None:
+        """Limit the waits, say why they last, and tell the rest of the host."""
+        missed, kind_waits = self.missed(), self._host.kind_waits
+        self._limit_waits(missed)
+        self._follow_meetings(missed)
+        before = kind_waits.kinds
+        kind_waits.update(self.waiting_kinds | self.losses.kinds)
+        for kind in sorted(before - kind_waits.kinds):
+            self._recoveries[kind].sweep_now()
+
+    def _limit_waits(self, missed: Mapping[str, list[str]]) -> None:
+        earlier, self._excused_at = self._excused_at, {}
+        unmet = {*filter(self._obstacle, missed)}
+        for kind in {kind for kinds in missed.values() for kind in kinds}:
+            known = self.identity(), self._others.rows, self.sight()
+            if (seconds := seconds_to_wait(kind, *known, unmet)) < inf:
+                end = trio.current_time() + seconds
+                self._excused_at[kind] = min(earlier.get(kind, inf), end)
+
+    def _follow_meetings(self, missed: Mapping[str, list[str]]) -> None:
+        """Warn once if the hosts cannot meet. Until then, a new host lets its callers wait."""
+        own, rows = self.identity(), self._others.rows
+        can_meet = not all(obstacle_between(own, rows[key]) for key in missed)
+        has_failed = not can_meet or any(
+            key in self.meetings.failures for key in missed
+        )
+        key = next(filter(self._obstacle, missed), None)
+        if has_failed and key is not None and not self._has_failed_to_meet:
+            self._has_failed_to_meet, wait = True, self._wait_for(key, missed[key])
+            fields = {"kinds": ",".join(wait.kinds), "peer": wait.peer}
+            reason = f"it works on this store, and was not met: {wait.reason}"
+            log(logger, logging.WARNING, "host_waits", **fields, reason=reason)
+        elif self._has_failed_to_meet and not self.waiting_kinds:
+            self._has_failed_to_meet = False
+            log(logger, logging.INFO, "host_works")
+        is_joining = bool(self._new_kinds) and not self._has_failed_to_meet
+        self._host.discovery.expects_host = can_meet and is_joining
+
+
+def _tasks_of(cls: Any) -> list[str]:
+    version, tasks = cls._clusterkit_version, cls._clusterkit_tasks
+    return [f"{version}/{name}" for name in sorted(tasks) if tasks[name].durable]
