@@ -39,15 +39,17 @@ async def test_a_host_whose_network_returns_takes_no_task(sim, seconds, lag):
 
 
 @Promise("healthy-host-keeps-tasks")
-@pytest.mark.parametrize("parted", "abc")
 @once
-async def test_the_smaller_side_of_a_partition_takes_no_task(sim, parted):
-    app, others = Exports(), "abc".replace(parted, "")
-    a, *_ = await start_ring(sim, "abc", **app.options)
-    healthy = keys_on(others, await app.begin(a))
-    sim.partition([parted])
+async def test_the_smaller_side_of_a_partition_takes_no_task_although_it_votes_first(
+    sim,
+):
+    app = Exports()
+    a, _ = await start_ring(sim, "ab", config=Config(probe_timeout=3), **app.options)
+    await start_ring(sim, "c", **app.options)
+    healthy = keys_on("ab", await app.begin(a))
+    sim.partition(["c"])
     await trio.sleep(20)
-    assert await app.outcomes(sim.nodes[others[0]], healthy) == {"done"}
+    assert await app.outcomes(a, healthy) == {"done"}
 
 
 @once
