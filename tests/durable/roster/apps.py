@@ -16,6 +16,14 @@ WRONG_COOKIE = "a typo"
 once = simulated(seeds=[0])
 
 
+class Idler(DurableEntity[int], kind="export"):
+    """Its task never runs, but makes its hosts list themselves."""
+
+    @task(durable=True)
+    async def write(self, run) -> None:
+        pass
+
+
 class Exports:
     """A kind whose tasks run until the test lets them end. By default they have one attempt.
 

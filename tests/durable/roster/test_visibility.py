@@ -3,7 +3,7 @@
 import pytest
 import trio
 
-from clusterkit import Config, DurableEntity, task
+from clusterkit import Config
 from clusterkit.cli.output.render import CommandResult, render
 from clusterkit.durable.roster.roster import Roster
 from clusterkit.metrics import Metrics
@@ -12,6 +12,7 @@ from clusterkit.node.commands.specs.command import View
 from clusterkit.store.host_rows import HostWait
 from clusterkit.testing import simulated
 from clusterkit.web.dashboard.renderer import compiled_templates
+from tests.durable.roster.apps import Idler
 from tests.fronts.web.dashboard.clusters import MARKUP
 from tests.fronts.web.dashboard.pages import Page, top
 from tests.operation.metrics.samples import samples, total
@@ -26,13 +27,7 @@ def _templates():
     compiled_templates()  # a thread would compile them, while virtual time runs on
 
 
-class Export(DurableEntity[int], kind="export"):
-    @task(durable=True)
-    async def write(self, run) -> None:
-        pass
-
-
-HOST = {"entities": [Export], "store": "app.db"}
+HOST = {"entities": [Idler], "store": "app.db"}
 
 
 async def healthy(sim, **options):

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.durable.roster.test_visibility import Export
+from tests.durable.roster.apps import Idler
 from tests.store.fixtures import release_or_skip
 from tests.waiting import eventually
 
@@ -12,7 +12,7 @@ WITHOUT_WAITS = "3191d280"
 @pytest.fixture
 async def stray(start_node, tmp_path):
     """Yield a healthy host, and the line about a second one with a wrong cookie."""
-    host = {"entities": [Export], "store": tmp_path / "app.db"}
+    host = {"entities": [Idler], "store": tmp_path / "app.db"}
     async with (
         start_node("a", **host) as a,
         start_node("c", cookie="a wrong one", **host) as c,
