@@ -15,7 +15,7 @@ TIMES = [field.name for field in fields(Config) if field.type == "float"]
 
 
 CHOICES = ("outbox_policy", "mailbox_policy", "detector", "phi_form")
-SWITCHES = ("check_arguments", "busy_poll", "show_values")
+SWITCHES = ("check_arguments", "busy_poll", "show_values", "roster")
 
 
 def test_every_field_is_a_count_a_time_a_choice_or_a_switch():
