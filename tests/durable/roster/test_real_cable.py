@@ -14,7 +14,7 @@ import pytest
 import trio
 
 from tests.durable.hosts import ROOT
-from tests.durable.roster.test_real_meetings import Site
+from tests.durable.roster.real_hosts import Site
 from tests.integration.machines import (
     ALONE,
     SWITCH,
