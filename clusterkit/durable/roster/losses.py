@@ -76,8 +76,14 @@ class Losses:
         self.ready = {n: loss for n, loss in self.ready.items() if n in self.open}
 
     def away(self) -> list[str]:
-        """Return the members that it has dialled in vain, and has not seen since."""
-        self._away = {*filter(self._may_return, self._away)}
+        """Return the members that it has dialled in vain, and has not seen since.
+
+        One that an operator has removed stays until the vote ends, which may need this host's word.
+        """
+        removed = {
+            node for node in self.ready if self._directory.state_of(node) is None
+        }
+        self._away = {n for n in self._away if n in removed or self._may_return(n)}
         return sorted(self._away)
 
     def has_ended(self, node: str) -> bool:

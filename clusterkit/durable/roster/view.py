@@ -145,10 +145,11 @@ class HostView:
 
     def expects_news(self) -> bool:
         """Return whether a vote is open, or a missed host has not answered or is back in sight."""
-        missed = (self._others.by_key[key] for key in self.missed())
+        ring, seen = self._gossip.announced_name, self._directory.seen
         return bool(self.losses.ready) or any(
-            not one.has_answered or one.row.name in self._directory.seen
-            for one in missed
+            not other.has_answered
+            or (other.row.ring == ring and other.row.name in seen)
+            for other in map(self._others.by_key.__getitem__, self.missed())
         )
 
     def is_settled(self) -> bool:

@@ -24,6 +24,22 @@ async def test_hosts_that_each_run_for_five_seconds_get_past_a_dead_row(sim):
     assert app.restarted() == {"0"}
 
 
+@Promise("healthy-host-keeps-tasks")
+@once
+async def test_a_host_restores_the_patience_that_it_has_lost_in_a_freeze(sim):
+    app = Exports()
+    [a] = await start_ring(sim, "a", **app.options)
+    await app.begin(a, 1)
+    for _ in range(3):
+        sim.pause("a")
+        await sim.start("script", ring="other", **app.options)
+        await trio.sleep(4.2)
+        await sim.stop("script")
+        sim.resume("a")
+        await trio.sleep(3)
+    assert await app.outcomes(a, ["0"]) == {"done"}
+
+
 @Promise("wait-ends")
 @pytest.mark.parametrize(("dead", "seconds_up"), [("c", 0.4), ("bc", 3)])
 @once
