@@ -72,6 +72,8 @@ class Schedule:
     settled: float = 1200.0
     """Seconds after the last fault after which the audit names the work that is left."""
     spike: Spike | None = None
+    roster: bool = True
+    """Without it, both sides of each split contend for the tasks, even if nobody calls."""
 
     @classmethod
     def draw(cls, seed):
@@ -118,7 +120,7 @@ class WorkshopWorld(World):
     """Plays one schedule."""
 
     def __init__(self, sim, schedule):
-        super().__init__(sim, schedule, schedule.spike)
+        super().__init__(sim, schedule, schedule.spike, roster=schedule.roster)
         self.tempo = schedule.tempo
         self.log, self.violations = Log(lambda: sim.now), []
         self.log.kill = self.kill

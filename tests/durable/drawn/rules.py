@@ -353,7 +353,7 @@ RULES = {
     "an operator skips only one undo": Rule(
         replaces(repairs, "skip", drop_undos), "all_undone", SKIPPED_UNDO
     ),
-    "an undo keeps to the limit": Rule(returns(unwinding, "limit_of"), "limits", 11),
+    "an undo keeps to the limit": Rule(returns(unwinding, "limit_of"), "limits", 172),
     "an undo keeps to the timeout": Rule(undo_without_a_timeout, "limits", 5),
     "a cancel waits for a final step": Rule(
         replaces(TaskRecord, "is_undoing", property(undo_beside_final_steps)),
@@ -393,7 +393,7 @@ RULES = {
         returns_later(TakingWaits, "may_keep", True), "facts", 56
     ),
     "no try begins after its deadline": Rule(
-        returns(PassedDeadlines, "add"), "deadlines", 93
+        returns(PassedDeadlines, "add"), "deadlines", 12
     ),
 }
 

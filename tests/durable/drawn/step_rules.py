@@ -149,7 +149,9 @@ RULES = {
         "progress",
         stormy(Node(2, "until", seconds=5), fault=Fault("kill", "signalled")),
     ),
-    "the standby ends with its conflict": Rule(stay_on_standby, "begins", TRIALS),
+    "the standby ends with its conflict": Rule(
+        stay_on_standby, "begins", stormy(STEP, seed=2, trials=4, settled=60)
+    ),
     "a deletion removes the tasks that its class lacks": Rule(
         returns_later(DurableHost, "end_unknown_tasks", False), "deleted", TRIALS
     ),
