@@ -182,7 +182,11 @@ async def test_an_error_comes_after_the_messages(place, handler, what, error):
 @virtual
 async def test_arguments_are_checked(handler):
     async with there(config={"check_arguments": True}) as (ref, _):
-        for args, text in [((), "'what'"), (("a", "b"), "too many"), ((7,), "what is")]:
+        for args, text in [
+            ((), "'what'"),
+            (("a", "b"), "too many"),
+            ((7,), "what must be"),
+        ]:
             with pytest.raises(BadArguments, match=text):
                 async with ref.stream(handler, *args) as s:
                     await s.collect()
