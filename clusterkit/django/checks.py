@@ -1,0 +1,33 @@
+"""System checks, which find mistakes in the settings before a command runs."""
+
+from __future__ import annotations
+
+from django.core import checks
+
+from clusterkit.django.database import database
+from clusterkit.django.options import read_backends
+from clusterkit.errors import ConfigError
+
+
+def check_database(**_: object) -> list[checks.CheckMessage]:
+    """Report a database that cannot hold the store, or that a host would lock."""
+    db = database()
+    if db.vendor not in {"postgresql", "sqlite"}:
+        text = f"clusterkit needs PostgreSQL or SQLite; {db.alias!r} is {db.vendor}."
+        hint = "A router can send the app 'clusterkit' to another database."
+        return [checks.Error(text, hint, id="clusterkit.E001")]
+    mode = str(db.settings_dict["OPTIONS"].get("transaction_mode")).upper()
+    if db.vendor == "sqlite" and mode not in {"IMMEDIATE", "EXCLUSIVE"}:
+        text = "Views can fail with 'database is locked' while a host runs."
+        hint = f"Set 'transaction_mode' to 'IMMEDIATE' in the OPTIONS of {db.alias!r}."
+        return [checks.Warning(text, hint, id="clusterkit.W001")]
+    return []
+
+
+def check_queues(**_: object) -> list[checks.CheckMessage]:
+    """Report a mistake in the setting `TASKS`."""
+    try:
+        read_backends()
+    except ConfigError as error:
+        return [checks.Error(str(error), id="clusterkit.E002")]
+    return []

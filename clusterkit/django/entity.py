@@ -1,0 +1,78 @@
+"""The entity behind each task. Its saga waits for `run_after`, and then runs one step.
+
+The names of the saga and its steps, and its parameters, are stored with each waiting task.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from bisect import bisect_right
+from datetime import UTC, datetime, timedelta
+from functools import cache
+from types import new_class
+from typing import TYPE_CHECKING, Final
+
+from clusterkit import Rejected, TaskRun, aio, blocking, saga
+from clusterkit.django.attempt import record_interruption
+from clusterkit.django.database import database
+from clusterkit.django.options import kind_of, read_queues
+from clusterkit.django.pool import WorkerPool
+
+if TYPE_CHECKING:
+    from clusterkit.django.models import TaskRecord
+
+_PRIORITY_BANDS: Final = (0, 1, 50)
+"""Django's priorities at which clusterkit's priorities 1, 2 and 3 begin."""
+
+
+class QueuedTask(aio.DurableEntity[None]):
+    """One task. Its key is the task's id, and its kind is the task's queue."""
+
+    # Without `grace`, a shutdown or a move would interrupt a running task. With `queue`,
+    # the post of a retry is accepted even if the failed run has not quite ended.
+    @saga(public=True, queue=True, grace=timedelta(days=1))
+    async def run(
+        self, run: TaskRun, path: str, priority: int, run_after: datetime | None
+    ) -> None:
+        """Run the task. The step is named after its function, which operators then see."""
+        if run_after is not None:
+            await run.sleep("run_after", run_after)
+        limit = self._pool.queue.limit
+        await run.step(path, self._try_once, limit=limit, priority=priority)
+
+    @run.ended
+    async def ended(self, run: TaskRun) -> None:
+        """Fail the record and kill the worker, if an operator has cancelled the task."""
+        if run.outcome != "done" and not isinstance(run.error, Rejected):
+            error = run.error or asyncio.CancelledError("the task was cancelled")
+            # The record comes first, so that no further attempt can begin.
+            await asyncio.to_thread(record_interruption, self.key, error, 1)
+            self._pool.kill(self.key)
+
+    async def _try_once(self) -> None:
+        await self._pool.run(self.key, self.node.name)
+
+    @property
+    def _pool(self) -> WorkerPool:
+        return _pool_of(self.name.partition("/")[0])
+
+
+@cache
+def _pool_of(kind: str) -> WorkerPool:
+    return WorkerPool(read_queues()[kind])
+
+
+@cache
+def _class_of(kind: str) -> type[QueuedTask]:
+    """Return a class with that kind, since a post takes its kind from a class."""
+    return new_class("QueuedTask", (QueuedTask,), {"kind": kind})
+
+
+def post(record: TaskRecord) -> None:
+    """Start a record's saga when the open transaction commits."""
+    cls = _class_of(kind_of(record.backend, record.queue_name))
+    priority = bisect_right(_PRIORITY_BANDS, record.priority)
+    # Without USE_TZ the time is local, and Django has made TIME_ZONE the local zone.
+    run_after = record.run_after and record.run_after.astimezone(UTC)
+    task = blocking.using(database()).entity(cls, record.id)
+    task.post(QueuedTask.run, record.path, priority, run_after)

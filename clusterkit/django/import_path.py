@@ -1,0 +1,30 @@
+"""Hands `sys.path` on to a new Python, since `manage.py` may have added to it."""
+
+from __future__ import annotations
+
+import os
+import sys
+from typing import Final
+
+_ORIGINAL: Final = "_CLUSTERKIT_PYTHONPATH"
+
+
+def environment_with_import_path() -> dict[str, str]:
+    """Return the environment for a Python that is to find the same modules as this one."""
+    return {
+        _ORIGINAL: os.environ.get("PYTHONPATH", ""),
+        **os.environ,
+        "PYTHONPATH": os.pathsep.join(sys.path),
+    }
+
+
+def restore_import_path() -> None:
+    """Give `PYTHONPATH` its old value in that Python.
+
+    A task may start a program that runs on another version of Python. With our standard
+    library in its path, that program would crash.
+    """
+    if original := os.environ.pop(_ORIGINAL, None):
+        os.environ["PYTHONPATH"] = original
+    elif original is not None:
+        del os.environ["PYTHONPATH"]

@@ -1,0 +1,129 @@
+"""Reads the queues and options of the setting `TASKS`, and checks them."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from datetime import timedelta
+from typing import Any, Final, NamedTuple
+
+from django.conf import settings
+from django.utils.module_loading import import_string
+
+from clusterkit import Limit
+from clusterkit.errors import ConfigError
+from clusterkit.names import check_name, check_seconds
+from clusterkit.text.spelling import did_you_mean
+
+_KEEP: Final = timedelta(days=30)
+_LONGEST_TIMEOUT: Final = timedelta(days=24)  # `poll` takes at most 2**31 ms
+_QUEUE_DEFAULTS: Final[Mapping[str, Any]] = {
+    "max_attempts": 1,  # Django's tasks do not expect to be repeated
+    "timeout": None,
+    "tasks_per_worker": 1000,  # bounds a leak of memory
+    "per_host": 4,
+    "concurrency": None,
+    "rate": None,
+}
+
+
+class Queue(NamedTuple):
+    """One entry of `QUEUES`. None means no limit."""
+
+    limit: Limit
+    max_attempts: int | None
+    timeout: float | None
+    tasks_per_worker: int | None
+
+
+class BackendOptions(NamedTuple):
+    """One entry of `TASKS`. Its queues are listed by their kinds."""
+
+    alias: str
+    queues: dict[str, Queue]
+    keep: timedelta
+
+
+def kind_of(backend: str, queue_name: str) -> str:
+    """Return the name of a queue's kind of entities and of its limit, as `tasks.mail`."""
+    return f"{'tasks' if backend == 'default' else backend}.{queue_name}"
+
+
+def read_queues() -> dict[str, Queue]:
+    """Return the queues of all of clusterkit's backends, by their kinds."""
+    return {kind: q for each in read_backends() for kind, q in each.queues.items()}
+
+
+def read_backends() -> list[BackendOptions]:
+    """Return the entries of `TASKS` whose backend is clusterkit's.
+
+    Raises:
+        ConfigError: An entry has a mistake. The message names its place.
+    """
+    found: list[BackendOptions] = []
+    for alias, entry in getattr(settings, "TASKS", {}).items():
+        try:
+            if _is_ours(entry):
+                found.append(_read_backend(alias, entry, found))
+        except (ConfigError, ImportError) as error:
+            raise ConfigError(f"TASKS[{alias!r}]: {error}") from error
+    return found
+
+
+def _is_ours(entry: Mapping[str, Any]) -> bool:
+    if "BACKEND" not in entry:
+        raise ConfigError("it needs a 'BACKEND'")
+    # By name, since a project with another backend may be unable to import ours.
+    bases = import_string(entry["BACKEND"]).__mro__
+    return any(base.__module__ == "clusterkit.django.backend" for base in bases)
+
+
+def _read_backend(
+    alias: str, entry: Mapping[str, Any], earlier: list[BackendOptions]
+) -> BackendOptions:
+    _check_keys(entry, ("BACKEND", "QUEUES", "OPTIONS"))
+    options = _check_keys(entry.get("OPTIONS", {}), ("keep",), " in OPTIONS")
+    keep = options.get("keep", _KEEP)
+    if not isinstance(keep, timedelta) or keep < timedelta(0):
+        raise ConfigError(f"keep must be a timedelta of 0 or more, not {keep!r}")
+    names = entry.get("QUEUES", ["default"])
+    # Django reads an empty list as "any queue", but a host serves only those it knows.
+    if not names or isinstance(names, str) or not isinstance(names, Collection):
+        raise ConfigError(f"QUEUES must be a list or a dict of queues, not {names!r}")
+    queues = {}
+    for name in names:
+        kind = kind_of(alias, check_name(name, "queue name"))
+        if any(kind in other.queues for other in earlier):
+            raise ConfigError(f"another backend has the kind {kind}; rename this alias")
+        given = names[name] if isinstance(names, Mapping) else {}
+        try:
+            queues[kind] = _read_queue(check_name(kind, "kind"), given)
+        except ConfigError as error:
+            raise ConfigError(f"queue {name!r}: {error}") from error
+    return BackendOptions(alias, queues, keep)
+
+
+def _read_queue(kind: str, given: object) -> Queue:
+    options = {**_QUEUE_DEFAULTS, **_check_keys(given, _QUEUE_DEFAULTS)}
+    counts = {name: options.pop(name) for name in ("max_attempts", "tasks_per_worker")}
+    for name, count in counts.items():
+        if count is not None and (type(count) is not int or count < 1):
+            raise ConfigError(f"{name} must be 1 or more, or None, not {count!r}")
+    if (timeout := options.pop("timeout")) is not None:
+        timeout = check_seconds(timeout, "timeout")
+        if timeout > _LONGEST_TIMEOUT.total_seconds():
+            raise ConfigError("timeout must be at most 24 days, or None")
+    if options["per_host"] is None:
+        raise ConfigError("per_host is the number of workers, so it cannot be None")
+    return Queue(Limit(kind, **options), timeout=timeout, **counts)
+
+
+def _check_keys(
+    given: object, known: Collection[str], where: str = ""
+) -> Mapping[str, Any]:
+    if not isinstance(given, Mapping):
+        raise ConfigError(f"the options{where} must be a dict, not {given!r}")
+    for key in given:
+        if key not in known:
+            hint = did_you_mean(str(key), known) or f"; there are {', '.join(known)}"
+            raise ConfigError(f"unknown option {key!r}{where}{hint}")
+    return given
