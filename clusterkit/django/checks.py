@@ -16,6 +16,10 @@ def check_database(**_: object) -> list[checks.CheckMessage]:
         text = f"clusterkit needs PostgreSQL or SQLite; {db.alias!r} is {db.vendor}."
         hint = "A router can send the app 'clusterkit' to another database."
         return [checks.Error(text, hint, id="clusterkit.E001")]
+    if not db.settings_dict["AUTOCOMMIT"]:
+        text = f"clusterkit needs AUTOCOMMIT, which is off for {db.alias!r}."
+        hint = "Without it, no worker would commit the outcome of its task."
+        return [checks.Error(text, hint, id="clusterkit.E001")]
     mode = str(db.settings_dict["OPTIONS"].get("transaction_mode")).upper()
     if db.vendor == "sqlite" and mode not in {"IMMEDIATE", "EXCLUSIVE"}:
         text = "Views can fail with 'database is locked' while a host runs."
@@ -24,7 +28,7 @@ def check_database(**_: object) -> list[checks.CheckMessage]:
     return []
 
 
-def check_queues(**_: object) -> list[checks.CheckMessage]:
+def check_tasks_setting(**_: object) -> list[checks.CheckMessage]:
     """Report a mistake in the setting `TASKS`."""
     try:
         read_backends()

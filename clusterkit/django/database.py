@@ -1,4 +1,4 @@
-"""The database that holds the records and the store, and the care of its connections."""
+"""Connections to the database that holds the records of the tasks, and the store."""
 
 from __future__ import annotations
 
@@ -6,15 +6,12 @@ import logging
 import time
 from contextlib import contextmanager, suppress
 from itertools import count
-from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, TypeVar
-from urllib.parse import quote, urlencode
+from typing import TYPE_CHECKING, Final, TypeVar
 
 from django import db
 from django.apps import apps
 from django.core.exceptions import ImproperlyConfigured
 
-from clusterkit.errors import ConfigError
 from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
@@ -25,6 +22,7 @@ if TYPE_CHECKING:
     from clusterkit.django.models import TaskRecord
 
 T = TypeVar("T")
+TABLE: Final = "clusterkit_taskrecord"
 MISSING_APP: Final = "add 'clusterkit.django' to INSTALLED_APPS"
 
 logger = logging.getLogger("clusterkit.store")
@@ -39,34 +37,13 @@ def _model() -> type[TaskRecord]:
 
 
 def database() -> BaseDatabaseWrapper:
-    """Return this thread's connection to that database. A router may choose it."""
+    """Return this thread's connection to the database of `TaskRecord`; routers apply."""
     return db.connections[db.router.db_for_write(_model())]
 
 
 def records() -> db.models.QuerySet[TaskRecord]:
     """Return all records. They are read from the primary, since a replica may lag."""
     return _model().objects.using(database().alias)
-
-
-def store_url() -> str:
-    """Return the setting `store` for a node on that database.
-
-    Raises:
-        ConfigError: It is SQLite, but no ordinary file.
-    """
-    connection: Any = database()
-    if connection.vendor == "sqlite":
-        name = str(connection.settings_dict["NAME"])
-        if name == ":memory:" or name.startswith("file:"):
-            raise ConfigError(f"a host needs the path of a SQLite file, not {name!r}")
-        return str(Path(name).resolve())
-    given = {
-        name: value
-        for name, value in connection.get_connection_params().items()
-        if isinstance(value, str | int | Path)  # the others are objects of the driver
-        and name not in {"prepare_threshold", "client_encoding"}  # a node sets its own
-    }
-    return f"postgresql://?{urlencode(given, quote_via=quote)}"
 
 
 @contextmanager
@@ -80,14 +57,17 @@ def like_a_request() -> Iterator[None]:
 
 
 def discard_open_transactions() -> None:
-    """Roll back what a task has left open. It would swallow the task's outcome."""
+    """Roll back the transactions that a task has left open.
+
+    Otherwise the task's outcome would be written inside one, and never commit.
+    """
     for connection in db.connections.all(initialized_only=True):
         if connection.connection is not None and not connection.autocommit:
             _discard(connection)
 
 
-def until_done(query: Callable[[], T]) -> T:
-    """Repeat a query on new connections until it succeeds, however long an outage lasts."""
+def retry_query(query: Callable[[], T]) -> T:
+    """Repeat a query on a new connection after any database error, without a time limit."""
     failures = count()
     while True:
         try:

@@ -1,6 +1,7 @@
 """The entity behind each task. Its saga waits for `run_after`, and then runs one step.
 
-The names of the saga and its steps, and its parameters, are stored with each waiting task.
+Each waiting task stores the saga's arguments, and the names of the saga and its steps. So
+changing those would break the tasks that wait during a deploy.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from types import new_class
 from typing import TYPE_CHECKING, Final
 
 from clusterkit import Rejected, TaskRun, aio, blocking, saga
-from clusterkit.django.attempt import record_interruption
+from clusterkit.django.attempt import save_interruption
 from clusterkit.django.database import database
 from clusterkit.django.options import kind_of, read_queues
 from clusterkit.django.pool import WorkerPool
@@ -28,8 +29,8 @@ _PRIORITY_BANDS: Final = (0, 1, 50)
 class QueuedTask(aio.DurableEntity[None]):
     """One task. Its key is the task's id, and its kind is the task's queue."""
 
-    # Without `grace`, a shutdown or a move would interrupt a running task. With `queue`,
-    # the post of a retry is accepted even if the failed run has not quite ended.
+    # Without `grace`, a shutdown or a move would interrupt a running task. `queue=True`
+    # lets the post of `retry()` wait for a failed run that is still ending.
     @saga(public=True, queue=True, grace=timedelta(days=1))
     async def run(
         self, run: TaskRun, path: str, priority: int, run_after: datetime | None
@@ -42,11 +43,11 @@ class QueuedTask(aio.DurableEntity[None]):
 
     @run.ended
     async def ended(self, run: TaskRun) -> None:
-        """Fail the record and kill the worker, if an operator has cancelled the task."""
+        """After a cancel, or another early end, fail the record and kill the worker."""
         if run.outcome != "done" and not isinstance(run.error, Rejected):
             error = run.error or asyncio.CancelledError("the task was cancelled")
             # The record comes first, so that no further attempt can begin.
-            await asyncio.to_thread(record_interruption, self.key, error, 1)
+            await asyncio.to_thread(save_interruption, self.key, error, 1)
             self._pool.kill(self.key)
 
     async def _try_once(self) -> None:

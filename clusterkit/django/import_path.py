@@ -11,10 +11,13 @@ _ORIGINAL: Final = "_CLUSTERKIT_PYTHONPATH"
 
 def environment_with_import_path() -> dict[str, str]:
     """Return the environment for a Python that is to find the same modules as this one."""
+    path = [
+        entry for entry in sys.path if type(entry) is str
+    ]  # Python ignores a `Path`
     return {
         _ORIGINAL: os.environ.get("PYTHONPATH", ""),
         **os.environ,
-        "PYTHONPATH": os.pathsep.join(sys.path),
+        "PYTHONPATH": os.pathsep.join(path),
     }
 
 

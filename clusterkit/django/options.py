@@ -72,7 +72,7 @@ def read_backends() -> list[BackendOptions]:
 def _is_ours(entry: Mapping[str, Any]) -> bool:
     if "BACKEND" not in entry:
         raise ConfigError("it needs a 'BACKEND'")
-    # By name, since a project with another backend may be unable to import ours.
+    # Compare names, because importing our backend fails without Django's API for tasks.
     bases = import_string(entry["BACKEND"]).__mro__
     return any(base.__module__ == "clusterkit.django.backend" for base in bases)
 
@@ -83,8 +83,10 @@ def _read_backend(
     _check_keys(entry, ("BACKEND", "QUEUES", "OPTIONS"))
     options = _check_keys(entry.get("OPTIONS", {}), ("keep",), " in OPTIONS")
     keep = options.get("keep", _KEEP)
-    if not isinstance(keep, timedelta) or keep < timedelta(0):
-        raise ConfigError(f"keep must be a timedelta of 0 or more, not {keep!r}")
+    if not isinstance(keep, timedelta) or not 0 <= keep.days <= 365_000:
+        raise ConfigError(
+            f"keep must be a timedelta of 0 to 365,000 days, not {keep!r}"
+        )
     names = entry.get("QUEUES", ["default"])
     # Django reads an empty list as "any queue", but a host serves only those it knows.
     if not names or isinstance(names, str) or not isinstance(names, Collection):
@@ -109,7 +111,7 @@ def _read_queue(kind: str, given: object) -> Queue:
         if count is not None and (type(count) is not int or count < 1):
             raise ConfigError(f"{name} must be 1 or more, or None, not {count!r}")
     if (timeout := options.pop("timeout")) is not None:
-        timeout = check_seconds(timeout, "timeout")
+        timeout = check_seconds(timeout, "timeout", finite=True)
         if timeout > _LONGEST_TIMEOUT.total_seconds():
             raise ConfigError("timeout must be at most 24 days, or None")
     if options["per_host"] is None:

@@ -1,8 +1,8 @@
 """The worker processes of one queue on a host. They start on demand, and stay when idle.
 
 Tasks do not run in the host's own threads, because a task that holds the GIL or runs out of
-memory would take the host and all its other tasks down. A worker is a new Python, and no
-fork, because the host has threads.
+memory would take the host and all its other tasks down. A worker is a fresh Python process.
+Forking would be unsafe, because the host has threads.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ import os
 import signal
 import sys
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from multiprocessing import Pipe
 from subprocess import DEVNULL, PIPE, Popen, TimeoutExpired
 from threading import Lock
@@ -22,14 +22,17 @@ from typing import TYPE_CHECKING, Final
 from weakref import WeakValueDictionary
 
 from clusterkit.django import worker as worker_module
-from clusterkit.django.attempt import record_interruption
+from clusterkit.django.attempt import save_interruption
 from clusterkit.django.import_path import environment_with_import_path
 
 if TYPE_CHECKING:
     from clusterkit.django.options import Queue
 
-_TIME_TO_START: Final = 300  # seconds in which a worker must load Django and the task
-_TIME_TO_EXIT: Final = 5  # seconds in which an error tracker can send its last reports
+_TIME_TO_START: Final = 300
+"""Seconds until a worker must call its task. That includes loading Django and the task."""
+
+_TIME_TO_EXIT: Final = 5
+"""Seconds in which a worker's error tracker can send its last reports."""
 
 _GUARD: Final = """
 import os, signal
@@ -49,24 +52,27 @@ class Worker:
     def __init__(self) -> None:
         self.tasks_run = 0
         self.is_cancelled = False
-        guard = [sys.executable, "-ISc", _GUARD]
-        self._guard = Popen(guard, stdin=PIPE, process_group=0)  # noqa: S603
-        self.pipe, other_end = Pipe()
-        with other_end:
-            descriptor = other_end.fileno()
-            self.process = Popen(  # noqa: S603
-                [sys.executable, "-um", worker_module.__name__, str(descriptor)],
-                stdin=DEVNULL,
-                pass_fds=[descriptor],
-                process_group=self._guard.pid,
-                env=environment_with_import_path(),
-            )
+        with ExitStack() as on_error:
+            guard = [sys.executable, "-ISc", _GUARD]
+            self._guard = Popen(guard, stdin=PIPE, process_group=0)  # noqa: S603
+            on_error.enter_context(self._guard)  # its exit closes the guard's stdin
+            self.pipe, other_end = Pipe()
+            with other_end:
+                descriptor = other_end.fileno()
+                self.process = Popen(  # noqa: S603
+                    [sys.executable, "-um", worker_module.__name__, str(descriptor)],
+                    stdin=DEVNULL,
+                    pass_fds=[descriptor],
+                    process_group=self._guard.pid,
+                    env=environment_with_import_path(),
+                )
+            on_error.pop_all()
 
     def receive(self, timeout: float | None) -> str | Exception | None:
         """Return the worker's next message.
 
         Raises:
-            TimeoutError: None has come in time.
+            TimeoutError: No message has arrived in time.
             EOFError, OSError: The worker has died.
         """
         if not self.pipe.poll(timeout):
@@ -74,11 +80,11 @@ class Worker:
         message: str | Exception | None = self.pipe.recv()
         return message
 
-    def stop(self, patience: float) -> None:
+    def stop(self, timeout: float) -> None:
         """Give the worker some seconds to exit by itself, and then kill its group."""
         self.pipe.close()
         with suppress(TimeoutExpired):
-            self.process.wait(patience)
+            self.process.wait(timeout)
         os.killpg(self._guard.pid, signal.SIGKILL)
         self._guard.communicate()
         self.process.kill()  # a task may have taken it out of the group
@@ -98,7 +104,7 @@ class WorkerPool:
         atexit.register(self._stop_idle)
 
     async def run(self, id: str, host: str) -> None:
-        """Make one attempt at a task; raise what its step is to raise.
+        """Hand a task to a worker, and raise the error that the worker reports.
 
         Cancellation:
             Leaves the worker alone, since an outage of the store also cancels a step.
@@ -106,12 +112,12 @@ class WorkerPool:
         """
         task_lock = self._task_locks.setdefault(id, Lock())
 
-        def attempt() -> Exception | None:
+        def in_thread() -> Exception | None:
             with task_lock:
-                return self._attempt(id, host)
+                return self._hand_over(id, host)
 
         loop = asyncio.get_running_loop()
-        if (error := await loop.run_in_executor(self._threads, attempt)) is not None:
+        if (error := await loop.run_in_executor(self._threads, in_thread)) is not None:
             raise error
 
     def kill(self, id: str) -> None:
@@ -121,7 +127,7 @@ class WorkerPool:
                 worker.is_cancelled = True
                 worker.process.kill()  # its thread then kills the rest of the group
 
-    def _attempt(self, id: str, host: str) -> Exception | None:
+    def _hand_over(self, id: str, host: str) -> Exception | None:
         worker, has_begun = self._take(id), False
         try:
             worker.pipe.send((id, host, self.queue.max_attempts))
@@ -130,7 +136,7 @@ class WorkerPool:
                 worker.receive(self.queue.timeout)
                 answer = worker.receive(None)  # it may be waiting for the database
         except (EOFError, OSError) as cause:  # a `TimeoutError` is an `OSError`
-            return self._lose(id, cause, has_begun=has_begun)
+            return self._handle_lost_worker(id, cause, has_begun=has_begun)
         self._release(id)
         return answer if isinstance(answer, Exception) else None
 
@@ -149,14 +155,16 @@ class WorkerPool:
         with self._lock:
             worker = self._busy.pop(id)
             worker.tasks_run += 1
-            is_worn = worker.tasks_run == self.queue.tasks_per_worker
-            if not is_worn and not worker.is_cancelled:
+            is_used_up = worker.tasks_run == self.queue.tasks_per_worker
+            if not is_used_up and not worker.is_cancelled:
                 self._idle.append(worker)
                 return
         worker.stop(_TIME_TO_EXIT)
 
-    def _lose(self, id: str, cause: Exception, *, has_begun: bool) -> Exception | None:
-        """End a worker that has died or taken too long, and count its attempt."""
+    def _handle_lost_worker(
+        self, id: str, cause: Exception, *, has_begun: bool
+    ) -> Exception | None:
+        """Stop a worker that has died or timed out; count an attempt if its task had begun."""
         with self._lock:
             worker = self._busy.pop(id)
         worker.stop(0 if has_begun else _TIME_TO_EXIT)
@@ -171,7 +179,7 @@ class WorkerPool:
             error = ChildProcessError(f"the worker has ended with the status {status}")
         if not has_begun:  # so it uses no attempt
             return RuntimeError(f"before the task began, {error}")
-        return record_interruption(id, error, self.queue.max_attempts)
+        return save_interruption(id, error, self.queue.max_attempts)
 
     def _stop_idle(self) -> None:
         deadline = monotonic() + _TIME_TO_EXIT

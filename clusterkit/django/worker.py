@@ -3,6 +3,7 @@
 The host sends `(id, host name, max_attempts)` through a pipe. The worker sends `CALLING`
 before it calls the task's function, and `RETURNED` afterwards, so that the queue's timeout
 covers only that call. Its last message is None, or the error that the step is to raise.
+If the task cannot start or has finished, the worker sends only that last message.
 """
 
 from __future__ import annotations
@@ -21,9 +22,9 @@ from django.conf import settings
 
 from clusterkit.django.attempt import (
     read_unfinished,
-    record_failure,
-    record_start,
-    record_success,
+    save_failure,
+    save_start,
+    save_success,
     summary_of,
 )
 from clusterkit.django.database import discard_open_transactions, like_a_request
@@ -37,62 +38,73 @@ CALLING: Final = "calling"
 RETURNED: Final = "returned"
 
 
-def serve(host: Pipe) -> None:
+def serve(pipe: Pipe) -> None:
     """Set Django up, and run tasks until the host closes the pipe."""
-    _leave_signals_to(host)
+    _set_up_signals_and_pipe(pipe)
     restore_import_path()
     for entry in settings.DATABASES.values():
         entry.get("OPTIONS", {}).pop("pool", None)  # or each worker would fill a pool
     django.setup()
-    with suppress(EOFError):  # an ordinary exit, so that logs and reports are sent
+    # An ordinary exit, so that logs and error reports are sent.
+    with suppress(EOFError, BrokenPipeError):
         while True:
-            request = host.recv()
+            request = pipe.recv()
             # A new context, so that no task inherits a language or a time zone.
-            host.send(Context().run(_answer, host, *request))
+            pipe.send(Context().run(_run_attempt, pipe, *request))
 
 
-def _leave_signals_to(host: Pipe) -> None:
-    """Let only the host end this process, and make sure that it notices any other end."""
+def _set_up_signals_and_pipe(pipe: Pipe) -> None:
+    """Ignore SIGTERM, and keep the pipe from the processes that a task starts."""
 
     def after_fork() -> None:
-        signal.signal(signal.SIGTERM, signal.SIG_DFL)  # a pool ends its children by it
-        host.close()  # a child that kept the pipe would hide this process's death
+        # `multiprocessing` stops its children with SIGTERM.
+        signal.signal(signal.SIGTERM, signal.SIG_DFL)
+        pipe.close()  # a child that kept it open would hide this worker's death
 
     # A process manager may signal all processes of a service. Unlike SIG_IGN, a handler
     # is not passed on to the programs that a task starts.
     signal.signal(signal.SIGTERM, lambda *_: None)
     os.register_at_fork(after_in_child=after_fork)
-    os.set_inheritable(host.fileno(), False)  # noqa: FBT003
+    os.set_inheritable(pipe.fileno(), False)  # noqa: FBT003
 
 
-def _answer(host: Pipe, id: str, name: str, most: int | None) -> Exception | None:
-    with like_a_request():
-        try:
-            record = read_unfinished(id)
-            result = None if record is None else record_start(record, name)
-        except Exception as error:  # noqa: BLE001 - it waits for a deploy that mends it
-            return RuntimeError(summary_of(error))
-        if record is None or result is None:
-            return None
-        try:
-            return_value = _call(host, result)
-        except BaseException as error:  # noqa: BLE001 - `sys.exit` fails only its task
-            return record_failure(record, error, most)
-        record_success(record, return_value)
+@like_a_request()
+def _run_attempt(
+    pipe: Pipe, id: str, host: str, max_attempts: int | None
+) -> Exception | None:
+    try:
+        record = read_unfinished(id)
+        result = None if record is None else save_start(record, host)
+    except Exception as error:  # noqa: BLE001 - the step retries until a deploy has the task
+        return RuntimeError(summary_of(error))
+    if record is None or result is None:
         return None
+    pipe.send(CALLING)
+    try:
+        return_value = _call(pipe, result)
+    except BaseException as error:  # noqa: BLE001 - `sys.exit` fails only its task
+        return save_failure(record, error, max_attempts)
+    save_success(record, return_value)
+    return None
 
 
-def _call(host: Pipe, result: base.TaskResult[..., Any]) -> str:
+def _call(pipe: Pipe, result: base.TaskResult[..., Any]) -> str:
     """Call a task's function, and return its value as JSON."""
     task = result.task
     context = [base.TaskContext(task_result=result)] if task.takes_context else []
-    host.send(CALLING)
     try:
         value = task.call(*context, *result.args, **result.kwargs)
         return json.dumps(normalize_json(value))
     finally:
-        host.send(RETURNED)
+        if pipe.closed:  # this is a child of `os.fork`, which must write no outcome
+            os._exit(_exit_status(sys.exception()))
+        pipe.send(RETURNED)
         discard_open_transactions()
+
+
+def _exit_status(error: BaseException | None) -> int:
+    code = error.code if isinstance(error, SystemExit) else error
+    return code if isinstance(code, int) else int(code is not None)
 
 
 if __name__ == "__main__":

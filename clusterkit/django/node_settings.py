@@ -1,0 +1,63 @@
+"""Derives a node's store from `DATABASES`, and its cookie from `SECRET_KEY`."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+from urllib.parse import quote, urlencode
+
+from django.conf import settings
+from django.utils.crypto import salted_hmac
+
+from clusterkit.cluster.cookies.file import CookieFile
+from clusterkit.django.database import database
+from clusterkit.errors import ConfigError
+
+
+def store_url() -> str:
+    """Return the setting `store` for the database of `TaskRecord`.
+
+    Raises:
+        ConfigError: It is SQLite, but no ordinary file.
+    """
+    connection: Any = database()
+    if connection.vendor == "sqlite":
+        name = str(connection.settings_dict["NAME"])
+        if name == ":memory:" or name.startswith("file:"):
+            raise ConfigError(f"a host needs the path of a SQLite file, not {name!r}")
+        return str(Path(name).resolve())
+    given = {
+        name: value
+        for name, value in connection.get_connection_params().items()
+        if isinstance(value, str | int | Path)  # the others are objects of the driver
+        and name not in {"prepare_threshold", "client_encoding"}  # a node sets its own
+    }
+    return f"postgresql://?{urlencode(given, quote_via=quote)}"
+
+
+def derived_cookies() -> str:
+    """Return the text of a cookie file.
+
+    In a deploy that rotates the key, the old hosts know only the previous key, which is the
+    first of `SECRET_KEY_FALLBACKS`. So a new host dials with that key's cookie, and accepts
+    both cookies.
+
+    Raises:
+        ConfigError: The key is that of `startproject`, and `DEBUG` is off.
+    """
+    if not _is_usable(settings.SECRET_KEY):
+        raise ConfigError(
+            "SECRET_KEY begins with 'django-insecure-', so it may have been published, and "
+            "cannot protect a host; replace it, or set CLUSTERKIT_COOKIE"
+        )
+    keys = filter(_is_usable, [*settings.SECRET_KEY_FALLBACKS[:1], settings.SECRET_KEY])
+    cookies = tuple(dict.fromkeys(_cookie_of(key).encode() for key in keys))
+    return CookieFile(cookies, step=len(cookies) - 1).to_bytes().decode()
+
+
+def _is_usable(key: str | bytes) -> bool:
+    return settings.DEBUG or "django-insecure-" not in str(key)
+
+
+def _cookie_of(key: str | bytes) -> str:
+    return salted_hmac("clusterkit", "cookie", key, algorithm="sha256").hexdigest()
