@@ -3,194 +3,179 @@
 from __future__ import annotations
 
 import json
-import os
 import re
-import shutil
-import sys
-import threading
-from contextlib import closing
 from datetime import datetime, timedelta
-from http.server import BaseHTTPRequestHandler, HTTPServer
-from pathlib import Path
-from urllib.parse import parse_qs, urlsplit
+from importlib.util import find_spec
 from zoneinfo import ZoneInfo
 
 import pytest
-import trio
 
-from tests.waiting import eventually
-
-from . import django_shop
 from .checkouts import ROOT
+from .django_shop import Reader, supplier_server, wait_for
 from .pages import blocks
-from .terminal import Terminal
 
 PAGE = ROOT / "docs" / "how-to" / "from-celery.md"
+REFERENCE = ROOT / "docs" / "reference" / "django.md"
 BLOCKS = blocks(PAGE)
+FILES = {block.saved_as: block.text for block in BLOCKS if block.saved_as}
 COMMANDS = [c for b in BLOCKS if b.language == "sh" for c in b.text.splitlines()]
+CLI = "python manage.py clusterkit"
+HOST, HOST_WITH_SAGA = (c for c in COMMANDS if c.startswith(f"{CLI} run"))
+LOOK_UP, DELETE, RETRY = (b.text for b in BLOCKS if b.language == "pycon")
+TASKS_API = "django.tasks" if find_spec("django.tasks") else "django_tasks"
 
-CUSTOMER = """
-import django, io
-from django.test import Client
-
-django.setup()
-Client().post("/checkout", {"email": "bob@example.com", "item": "milk"})
-Client().post("/upload", {"file": io.BytesIO(b"a photo")})
+DOCTEST = """
+import doctest
+test = doctest.DocTestParser().get_doctest({!r}, dict(TaskRecord=TaskRecord), "", "", 0)
+assert not doctest.DocTestRunner().run(test).failed
 """
 
-DISCONNECT_DJANGO = """
-select pg_terminate_backend(pid) from pg_stat_activity
-where datname = current_database() and application_name = 'django'
+WRONG_BATCH = """
+from shop.tasks import send_receipt, send_report
+for _ in range(30):
+    send_receipt.enqueue(4711)
+send_report.enqueue("2030-01-02")
 """
-
-
-class Reader:
-    """Types commands in the project's folder, and notes those of the page."""
-
-    def __init__(self, folder, store):
-        self.folder, self.typed, self.port = folder, set(), None
-        self.env = {
-            "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
-            "HOME": str(folder),
-            "PYTHONPATH": str(ROOT),
-            "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1",
-            "DJANGO_SETTINGS_MODULE": "settings",
-            "CLUSTERKIT_STORE": store,
-        }
-
-    def start(self, command):
-        self.typed.add(command)
-        option = "" if self.port is None else f" --port {self.port}"
-        return closing(Terminal(command + option, self.folder, self.env))
-
-    def run(self, command):
-        with self.start(command) as terminal:
-            assert terminal.end() == 0, terminal.text
-            return terminal.text
-
-    def save(self, files):
-        for name, text in files.items():
-            (self.folder / name).parent.mkdir(exist_ok=True)
-            (self.folder / name).write_text(text)
 
 
 @pytest.fixture
 def supplier():
-    """An HTTP server that notes its requests in `orders`."""
-
-    class Handler(BaseHTTPRequestHandler):
-        def do_POST(self):
-            body = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
-            server.orders.append((self.headers["Idempotency-Key"], body))
-            self.send_response(503 if len(server.orders) == 1 else 204)
-            self.end_headers()
-
-    with HTTPServer(("127.0.0.1", 0), Handler) as server:
-        server.orders = []
-        threading.Thread(target=server.serve_forever, args=[0.05]).start()
+    with supplier_server() as server:
         yield server
-        server.shutdown()
 
 
 @pytest.fixture
-def database(postgres):
-    name = postgres.fresh_name()
-    postgres.execute(f"create database {name}")
-    return name
-
-
-@pytest.fixture
-def reader(tmp_path, postgres, database, supplier):
+def reader(tmp_path, postgres, supplier):
     """A reader who has added the page's files to a project."""
-    address = parse_qs(urlsplit(postgres.url()).query)
-    default = {
-        "ENGINE": "django.db.backends.postgresql",
-        "NAME": database,
-        "USER": "postgres",
-        "HOST": address["host"][0],
-        "PORT": address["port"][0],
-        "OPTIONS": {"application_name": "django"},
-    }
-    settings = (
-        f"{django_shop.SETTINGS}DATABASES = dict(default={default})\n"
-        f"SUPPLIER_URL = 'http://127.0.0.1:{supplier.server_port}'\n"
-    )
-    reader = Reader(tmp_path, postgres.url(database))
-    reader.save(django_shop.FILES | {"settings.py": settings})
-    reader.run("python manage.py makemigrations --skip-checks")
-    reader.save({block.saved_as: block.text for block in BLOCKS if block.saved_as})
-    shutil.copy(ROOT / "docs/examples/web/batch/pool.py", tmp_path / "shop")
+    reader = Reader(tmp_path, postgres, supplier)
+    files = {n: text.replace("django.tasks", TASKS_API) for n, text in FILES.items()}
+    reader.add_settings(files.pop("settings.py"))
+    if TASKS_API == "django_tasks":
+        reader.add_settings("INSTALLED_APPS += ['django_tasks']\n")
+    reader.save(files)
+    reader.run("python manage.py migrate")
     return reader
 
 
-def wait_for(condition):
-    return trio.run(eventually, condition)
+def shell(reader, code):
+    reader.save({"typed.py": code})
+    return reader.run('python manage.py shell -v 0 -c "$(cat typed.py)"')
+
+
+def replay(reader, session):
+    """Type a session of the page into Django's shell, and compare what it prints."""
+    shell(reader, DOCTEST.format(session))
+
+
+def statuses(reader, task):
+    query = f"select status from clusterkit_taskrecord where path = 'shop.tasks.{task}'"
+    return [status for (status,) in reader.sql(query)]
 
 
 @pytest.mark.timeout(300)
-def test_a_reader_can_follow_the_page(reader, postgres, database, supplier):
-    reader.run("cluster-cli store sql > shop/migrations/clusterkit.sql")
-    reader.run("python manage.py migrate")
-    # This test's order is rolled back, so Ann must get no mail below.
-    assert "1 passed" in reader.run("python -m pytest -p django_fixtures")
+def test_a_reader_can_follow_the_page(reader, supplier):
+    assert "Ran 1 test" in reader.run("python manage.py test")
+    reader.save({"outage": ""})
+    reader.place_order_4711()
 
-    postgres.execute("alter table shop_order alter id restart with 4711", database)
-    reader.save({"customer.py": CUSTOMER, "outage": ""})
-    reader.run("python customer.py")
-
-    reader.run("cluster-cli cookie new")
-    reader.port = 0
-    (run,) = (command for command in COMMANDS if " run " in command)
-    with reader.start(run) as host:
-        host.wait_for(" ring=ring\n")
-        reader.port = re.search(r"ready one@127.0.0.1:(\d+)", host.text)[1]
-
-        host.wait_for("BrokenProcessPool")
-        wait_for((reader.folder / "file.small").exists)
-        wait_for(lambda: len(supplier.orders) == 2)
+    with reader.host(HOST):
+        wait_for(lambda: statuses(reader, "order_from_supplier") == ["SUCCESSFUL"])
         check_the_outage(reader)
-        # The report needs a query, so the host must replace these connections.
-        assert postgres.execute(DISCONNECT_DJANGO, database)
+        check_the_failed_thumbnail(reader)
         check_the_report(reader)
-
-        host.press_ctrl_c()
-        assert host.end() == 0
-    assert not re.search("KeyboardInterrupt|leaked", host.text)
+        check_the_wrong_batch(reader)
+    with reader.host(HOST_WITH_SAGA):
+        check_the_saga(reader)
     assert supplier.orders == [("order-4711", {"item": "milk"})] * 2
     assert set(COMMANDS) - reader.typed == set()
 
 
 def check_the_outage(reader):
-    mails, show = reader.folder / "mails", "cluster-cli show mail/receipt-4711"
-    wait_for(lambda: "no mail server" in reader.run(show))
-    assert "mail/receipt-4711" in reader.run("cluster-cli tasks --failed")
-    assert "mail/receipt-4711" in reader.run("cluster-cli tasks")
-    assert "no posts" in reader.run("cluster-cli posts --of mail/receipt-4711")
-    assert "no posts" in reader.run("cluster-cli posts")
-
+    wait_for(lambda: "send_receipt" in reader.run(f"{CLI} tasks --failed"))
     (reader.folder / "outage").unlink()
-    assert "1 task is tried again" in reader.run("cluster-cli tasks retry --of mail")
-    reader.run("cluster-cli tasks retry --of supply")
-    sent = wait_for(mails.read_text)
-    assert sent == "bob@example.com Order 4711: You ordered milk.\n"
-    (printed,) = (block.text for block in BLOCKS if block.language == "text")
-    pattern = ".*".join(map(re.escape, printed.split("…")))
-    wait_for(lambda: re.search(pattern, reader.run(show)))
+    assert "1 task is tried again" in reader.run(f"{CLI} tasks retry --of tasks.mail")
+    wait_for(lambda: statuses(reader, "send_receipt") == ["SUCCESSFUL"])
+    assert reader.read("mails") == "bob@example.com Order 4711: You ordered milk.\n"
+    replay(reader, LOOK_UP)
+
+
+def check_the_failed_thumbnail(reader):
+    wait_for(lambda: statuses(reader, "make_thumbnail") == ["FAILED"])
+    replay(reader, RETRY)
+    wait_for((reader.folder / "file.small").exists)
 
 
 def check_the_report(reader):
-    mails, berlin = reader.folder / "mails", ZoneInfo("Europe/Berlin")
-    reader.run("cluster-cli jobs run report")
-    wait_for(lambda: "boss@example.com" in mails.read_text())
-    (job,) = json.loads(reader.run("cluster-cli jobs --json"))["data"]["jobs"]
-    day = datetime.fromisoformat(job["due"]).astimezone(berlin).date() - timedelta(1)
-    assert f"Report for {day}: Orders: " in mails.read_text()
-    assert job["every"] == "Europe/Berlin 06:00:00"
+    reader.run(f"{CLI} jobs run report")
+    wait_for(lambda: "boss@example.com" in reader.read("mails"))
+    jobs = json.loads(reader.run(f"{CLI} jobs --json"))["data"]["jobs"]
+    (job,) = (job for job in jobs if job["every"] == "Europe/Berlin 06:00:00")
+    due = datetime.fromisoformat(job["due"]).astimezone(ZoneInfo("Europe/Berlin"))
+    assert f"Report for {due.date() - timedelta(1)}: Orders: " in reader.read("mails")
+
+
+def check_the_wrong_batch(reader):
+    reader.save({"mails": ""})
+    reader.run(f"{CLI} limits pause tasks.mail --yes")
+    shell(reader, WRONG_BATCH)
+    replay(reader, DELETE.replace("30000", "30"))
+    reader.run(f"{CLI} limits resume tasks.mail")
+    check_that_only_the_report_goes_out(reader)
+
+
+def check_that_only_the_report_goes_out(reader):
+    wait_for(lambda: reader.read("mails"))
+    wait_for(lambda: "no tasks" in reader.run(f"{CLI} tasks --of tasks.mail"))
+    (mail,) = reader.read("mails").splitlines()
+    assert "Report for 2030-01-01" in mail
+
+
+def check_the_saga(reader):
+    reader.save({"outage": ""})
+    shell(reader, "from shop.refunds import *; start_refund(Order.objects.get())")
+    wait_for(lambda: "no mail server" in reader.run(f"{CLI} show refund/4711"))
+    (reader.folder / "outage").unlink()
+    reader.run(f"{CLI} tasks retry --of refund")
+    wait_for(lambda: "Its reference is R-1." in reader.read("mails"))
+    assert reader.read("payments") == "refund-4711\n"
+
+
+@pytest.mark.timeout(300)
+def test_the_reference_clears_a_queue_and_spares_the_correct_task(reader):
+    section = REFERENCE.read_text("utf-8").split("### Clear a queue")[1].split("\n#")[0]
+    drop_posts, cancel_tasks = re.findall(r"Run `(.*?)`", section)
+    with reader.host(HOST):
+        reader.run(f"{CLI} limits pause tasks.mail --yes")
+        shell(reader, WRONG_BATCH)
+        replay(reader, DELETE.replace("30000", "30"))
+        reader.run(f"{CLI} {drop_posts} --yes")
+
+        def is_empty():
+            reader.run(f"{CLI} {cancel_tasks} --yes")
+            return "no tasks" in reader.run(f"{CLI} tasks --of tasks.mail")
+
+        wait_for(is_empty)
+        assert shell(reader, "print(TaskRecord.objects.all().retry())") == "1\n"
+        reader.run(f"{CLI} limits resume tasks.mail")
+        check_that_only_the_report_goes_out(reader)
+
+
+@pytest.mark.timeout(120)
+def test_the_immediate_backend_of_the_reference_takes_any_queue(reader):
+    (block,) = (b for b in blocks(REFERENCE) if "ImmediateBackend" in b.text)
+    reader.add_settings(block.text.replace("django.tasks", TASKS_API))
+    reader.save({"crashed": ""})  # or the thumbnail would end the view's process
+    reader.place_order_4711()
+    assert "Order 4711" in reader.read("mails")
+
+
+def test_the_shop_needs_at_most_15_lines_beside_its_business_code():
+    lines = (FILES["settings.py"] + FILES["shop/schedule.py"]).splitlines()
+    assert len([line for line in lines if line]) <= 15
 
 
 def test_the_rate_leaves_a_margin_for_requests_that_arrive_late():
-    text = PAGE.read_text("utf-8")
-    allowed = re.search(r"supplier allows (\d+) requests a minute", text)[1]
-    starts, seconds = re.search(r"SUPPLIER = .*rate=\((\d+), (\d+)\)", text).groups()
-    assert int(starts) <= int(allowed)
-    assert int(seconds) > 60
+    allowed = re.search(r"allows (\d+) requests a minute", PAGE.read_text("utf-8"))[1]
+    rate = re.search(r'"rate": \((\d+), (\d+)\)', FILES["settings.py"])
+    assert int(rate[1]) <= int(allowed)
+    assert int(rate[2]) > 60

@@ -30,14 +30,6 @@ class Member(models.Model):
     points = models.IntegerField(default=0)
 """
 
-HOST = """
-import django
-
-django.setup()
-
-from club.welcome import Welcome
-"""
-
 SIGN_UP = """
 import time
 from club.welcome import sign_up
@@ -87,9 +79,10 @@ def project(tmp_path, postgres, database):
         if block.saved_as
     }
     files["settings.py"] = (
-        f"INSTALLED_APPS = ['club']\nDATABASES = { ({'default': default}) }"
+        "INSTALLED_APPS = ['club', 'clusterkit.django']\n"
+        f"DATABASES = { ({'default': default}) }"
     )
-    files |= {"club/__init__.py": "", "club/models.py": MODELS, "host.py": HOST}
+    files |= {"club/__init__.py": "", "club/models.py": MODELS}
     (tmp_path / "club").mkdir()
     for name, text in files.items():
         (tmp_path / name).write_text(text)
@@ -97,6 +90,7 @@ def project(tmp_path, postgres, database):
         "DJANGO_SETTINGS_MODULE": "settings",
         "PYTHONPATH": f"{ROOT}:{tmp_path}",
         "CLUSTERKIT_COOKIE": COOKIE,
+        "XDG_STATE_HOME": str(tmp_path),
     }
 
 
@@ -110,14 +104,13 @@ def test_django_test_passes(project):
     assert "Ran 1 test" in django(project, "test", "--noinput", "club").stderr
 
 
-def test_django_host_gets_the_post_of_another_process(
-    project, postgres, database, tmp_path
-):
+def test_django_host_gets_the_post_of_another_process(project, tmp_path):
     django(project, "migrate", "--run-syncdb")
-    (command,) = re.findall(r"`cluster-cli (run .*?)`", PAGE.read_text())
-    words = command.replace("$DATABASE", postgres.url(database)).split()
+    (command,) = re.findall(
+        r"`python manage.py (clusterkit run .*?)`", PAGE.read_text()
+    )
     with subprocess.Popen(
-        [sys.executable, "-m", "clusterkit", *words, "--port", "0"],
+        [sys.executable, "-m", "django", *command.split(), "--port", "0"],
         cwd=tmp_path,
         env=os.environ | project,
         stdout=subprocess.PIPE,

@@ -31,7 +31,8 @@ def known_values():
     """Every default and numeric constant, by name, in all ways to write its value."""
     known = {name: {value} for name, value in pages.defaults().items()}
     for found in pkgutil.walk_packages(clusterkit.__path__, "clusterkit."):
-        if found.name.endswith("__main__"):
+        # The modules of the Django app need a project's settings.
+        if found.name.endswith("__main__") or ".django." in found.name:
             continue
         for name, value in vars(importlib.import_module(found.name)).items():
             if name.isupper() and name[0] != "_" and type(value) in {int, float}:
