@@ -1,0 +1,61 @@
+"""What the tests need inside the project, beside its tasks."""
+
+from threading import Thread
+
+from asgiref.sync import async_to_sync
+from django.core import checks
+from django.core.servers.basehttp import ThreadedWSGIServer, WSGIRequestHandler
+from django.db import connection
+from django.test import override_settings
+
+
+class Router:
+    """Keeps clusterkit in the database `queue`."""
+
+    def db_for_write(self, model, **_):
+        return "queue" if model._meta.app_label == "clusterkit" else None
+
+    def allow_migrate(self, db, app_label, **_):
+        return (db == "queue") == (app_label == "clusterkit")
+
+
+def awaited(function, *args):
+    return async_to_sync(function)(*args)
+
+
+def problems(**settings):
+    """Return the messages of the system checks under other settings."""
+    with override_settings(**settings):
+        return [f"{it.id}: {it.msg} {it.hint or ''}" for it in checks.run_checks()]
+
+
+def store_schema():
+    """Return the columns, constraints and indexes of the store's tables and views."""
+    look = connection.introspection
+    with connection.cursor() as cursor:
+        return {
+            table.name: {
+                "columns": sorted(
+                    repr((it.name, it.type_code, it.null_ok, it.default))
+                    for it in look.get_table_description(cursor, table.name)
+                ),
+                "constraints": sorted(
+                    map(repr, look.get_constraints(cursor, table.name).items())
+                    if table.type == "t"
+                    else ()
+                ),
+            }
+            for table in look.get_table_list(cursor)
+            if table.name.startswith("ck_")
+        }
+
+
+def serve_http():
+    """Serve the project as `runserver` does, and return its address."""
+    from django.contrib.staticfiles.handlers import StaticFilesHandler
+    from django.core.wsgi import get_wsgi_application
+
+    server = ThreadedWSGIServer(("127.0.0.1", 0), WSGIRequestHandler)
+    server.set_app(StaticFilesHandler(get_wsgi_application()))
+    Thread(target=server.serve_forever, daemon=True).start()
+    return f"http://127.0.0.1:{server.server_port}"

@@ -1,0 +1,145 @@
+"""The app's migrations create the store, and keep what is stored."""
+
+import sqlite3
+import subprocess
+import sys
+from contextlib import closing
+from datetime import timedelta
+from hashlib import sha256
+from pathlib import Path
+
+import pytest
+
+import clusterkit
+from clusterkit.store.dialect import Dialect
+from clusterkit.store.schema import script
+from tests.fronts.django_app.kept_store import DUMP
+from tests.fronts.django_app.projects import outcome, tasks_with, until
+
+DONE = ("SUCCESSFUL", 1, [])
+STORE_SQL = {"0002_store": "f6594c0e9be6a72c"}
+"""The digest of the SQL that each migration of the store was added for."""
+
+PRINT_SCRIPT = """
+import sys
+from clusterkit.store.dialect import Dialect
+from clusterkit.store.schema import script
+print(script(Dialect(sys.argv[1], "ck_", "")))
+"""
+
+
+def schema_of(shop):
+    shop.module("django.db").connection.close()  # SQLite may remember the old one
+    return shop.module("shop.support").store_schema()
+
+
+def test_each_change_of_the_stores_sql_has_a_migration_in_the_app():
+    sql = "".join(script(Dialect(name, "ck_", "")) for name in ("sqlite", "postgresql"))
+    digest = sha256(sql.encode()).hexdigest()[:16]
+    folder = Path(clusterkit.__file__).parent / "django/migrations"
+    names = sorted(path.stem for path in folder.glob("*_store.py"))
+    assert (names, digest) == (sorted(STORE_SQL), STORE_SQL.get(names[-1])), (
+        "Django runs each migration once, so a project that has migrated would never get "
+        f"the store's new SQL. Copy {names[-1]}.py in clusterkit/django/migrations to the "
+        "next number, let the copy depend on the latest migration, and add it to STORE_SQL "
+        f"with the digest {digest!r}. Change a digest only if its migration is unreleased."
+    )
+
+
+def test_the_models_need_no_further_migration(idle):
+    idle.call_command("makemigrations", "clusterkit", check=True, dry_run=True)
+
+
+def test_two_commands_set_a_project_up(new_project):
+    """`.ci/run` repeats this test on the wheel, to show that it has the whole app."""
+    shop = new_project()
+    assert "Applying clusterkit.0002_store... OK" in shop.manage("migrate")
+    result = shop.jobs.echo.enqueue()
+    host = shop.host()
+    assert outcome(result) == DONE
+    host.terminate()
+    assert host.wait(60) == 0
+
+
+def test_the_store_outlasts_a_reversal_and_a_second_migration(new_project, store_url):
+    shop = new_project(store_url).migrate()
+    result, schema = shop.jobs.echo.enqueue(), schema_of(shop)
+    store = shop.query("select * from ck_format")
+    shop.call_command("migrate", "clusterkit", "0001", verbosity=0)
+    shop.migrate()
+    assert shop.stored() == [1, 1]
+    assert shop.jobs.echo.get_result(result.id) == result
+    shop.call_command("migrate", "clusterkit", "zero", verbosity=0)
+    shop.migrate()
+    assert shop.stored() == [0, 1]
+    assert (schema_of(shop), shop.query("select * from ck_format")) == (schema, store)
+
+
+def test_the_migration_makes_the_store_that_a_host_makes(new_project, store_url):
+    shop = new_project(store_url)
+    shop.call_command("migrate", "clusterkit", "0001", verbosity=0)
+    host = shop.host()
+    assert outcome(shop.jobs.echo.using(priority=1).enqueue()) == DONE
+    shop.cli(host, "limits", "pause", "tasks.default", "--yes")
+    by_host = schema_of(shop)
+    assert {"ck_state", "ck_post", "ck_task"} < by_host.keys()
+    shop.migrate()  # beside the host; it adds the tables of features that were not used
+    shop.cli(host, "limits", "resume", "tasks.default")
+    assert outcome(shop.jobs.echo.enqueue()) == DONE
+    completed = schema_of(shop)
+    assert {table: completed[table] for table in by_host} == by_host
+    other = new_project(store_url + "other")
+    assert completed == schema_of(other.migrate())
+
+
+def test_the_migration_completes_the_store_of_the_previous_release(
+    new_project, store_url, previous_release
+):
+    shop = new_project(store_url)
+    connection = shop.module("django.db").connection
+    command = [sys.executable, "-c", PRINT_SCRIPT, connection.vendor]
+    sql = subprocess.check_output(command, cwd=previous_release, text=True)
+    with connection.cursor() as cursor:
+        run = cursor.executescript if connection.vendor == "sqlite" else cursor.execute
+        for part in sql.split("\n\n"):
+            run(part)
+    store = shop.query("select id from ck_format")
+    assert schema_of(shop.migrate()) == schema_of(
+        new_project(store_url + "x").migrate()
+    )
+    assert shop.query("select id from ck_format") == store
+    shop.host()
+    assert outcome(shop.jobs.echo.using(priority=1).enqueue()) == DONE
+
+
+@pytest.fixture
+def kept(new_project, sqlite_url):
+    with closing(sqlite3.connect(sqlite_url)) as database:
+        database.executescript(DUMP.read_text())
+    options = {"keep": timedelta(days=100 * 365)}
+    return new_project(
+        sqlite_url, TASKS=tasks_with(["default", "mail"], OPTIONS=options)
+    )
+
+
+def test_the_kept_store_opens_and_its_waiting_tasks_run(kept):
+    ids = dict(kept.migrate().query("select args, id from clusterkit_taskrecord"))
+    backend = kept.jobs.echo.get_backend()
+    done, failed, posted, deferred, due, asleep = (
+        backend.get_result(ids[args])
+        for args in (
+            *('["done"]', "[1]", '["posted"]'),
+            *('["deferred"]', '["due"]', '["asleep"]'),
+        )
+    )
+    assert (outcome(done), done.return_value) == (DONE, [["done"], {"to": "Müller"}])
+    assert outcome(failed) == ("FAILED", 1, ["OSError"])
+    assert (posted.task.queue_name, posted.task.priority) == ("mail", 60)
+    assert {it.status for it in (posted, deferred, due, asleep)} == {"READY"}
+    host = kept.host()
+    assert [outcome(it) for it in (posted, deferred, due)] == [DONE] * 3
+    assert kept.records.filter(status="FAILED").retry() == 1
+    assert outcome(failed) == ("SUCCESSFUL", 2, ["OSError"])
+    until(lambda: len(kept.query("select 1 from ck_task")) == 1)
+    kept.cli(host, "tasks", "cancel", "--of", f"tasks.default/{asleep.id}")
+    assert outcome(asleep) == ("FAILED", 0, ["CancelledError"])
