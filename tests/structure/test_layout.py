@@ -108,7 +108,8 @@ def named_paths():
     """Yield each package's folder, and the files and folders that its docstring names."""
     for file in PACKAGE.rglob("__init__.py"):
         text = ast.get_docstring(ast.parse(file.read_text()))
-        yield file.parent, set(re.findall(r"`(\w[\w/]*(?:\.py|/))`", text))
+        names = set(re.findall(r"`(\w[\w/]*(?:\.py|/))`", text))
+        yield file.parent, names - {"manage.py"}  # that is in the user's Django project
 
 
 def test_each_path_in_the_docstring_of_a_package_exists():
