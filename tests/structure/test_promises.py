@@ -25,6 +25,7 @@ ABOUT_THE_STORE = {
     "Tasks and sagas",
     "Limits",
     "Locks and jobs",
+    "Django's tasks",
     "save-is-never-lost",
     "stale-save-refused",
     "feed-shows-only-committed",

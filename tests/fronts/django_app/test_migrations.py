@@ -76,20 +76,24 @@ def test_the_store_outlasts_a_reversal_and_a_second_migration(new_project, store
 
 
 def test_the_migration_makes_the_store_that_a_host_makes(new_project, store_url):
-    shop = new_project(store_url)
+    def use(shop):
+        """Return the schema after a first pause, for which a host migrates SQLite itself."""
+        host = shop.host()
+        assert outcome(shop.jobs.echo.using(priority=1).enqueue()) == DONE
+        shop.cli(host, "limits", "pause", "tasks.unused", "--yes")
+        return schema_of(shop)
+
+    shop = new_project(store_url, ["default", "unused"])
     shop.call_command("migrate", "clusterkit", "0001", verbosity=0)
-    host = shop.host()
-    assert outcome(shop.jobs.echo.using(priority=1).enqueue()) == DONE
-    shop.cli(host, "limits", "pause", "tasks.default", "--yes")
-    by_host = schema_of(shop)
+    by_host = use(shop)
+    by_migration = use(new_project(store_url + "x", ["default", "unused"]).migrate())
     assert {"ck_state", "ck_post", "ck_task"} < by_host.keys()
-    shop.migrate()  # beside the host; it adds the tables of features that were not used
-    shop.cli(host, "limits", "resume", "tasks.default")
+    for table, parts in by_host.items():
+        assert parts["columns"] == by_migration[table]["columns"]
+        assert {*parts["constraints"]} <= {*by_migration[table]["constraints"]}
+    shop.migrate()  # beside the host; it adds the tables and indexes of unused features
     assert outcome(shop.jobs.echo.enqueue()) == DONE
-    completed = schema_of(shop)
-    assert {table: completed[table] for table in by_host} == by_host
-    other = new_project(store_url + "other")
-    assert completed == schema_of(other.migrate())
+    assert schema_of(shop) == by_migration
 
 
 def test_the_migration_completes_the_store_of_the_previous_release(

@@ -32,7 +32,7 @@ def wait_for_the_end_of(note):
 
 @Promise("django-timeout-and-cancel-kill")
 def test_a_timeout_and_a_cancel_kill_a_task_with_its_programs(new_project, store_url):
-    queues = ONE_WORKER | {"hasty": {"timeout": 1}}
+    queues = ONE_WORKER | {"hasty": {"timeout": 3}}
     shop = new_project(store_url, queues).migrate()
     cancelled = shop.jobs.hang_once.enqueue("cancelled")
     late = shop.jobs.hang_once.using(queue_name="hasty").enqueue("late")

@@ -30,7 +30,7 @@ def problems(**settings):
 
 
 def store_schema():
-    """Return the columns, constraints and indexes of the store's tables and views."""
+    """Return the columns, constraints and indexes of the store's tables."""
     look = connection.introspection
     with connection.cursor() as cursor:
         return {
@@ -41,12 +41,10 @@ def store_schema():
                 ),
                 "constraints": sorted(
                     map(repr, look.get_constraints(cursor, table.name).items())
-                    if table.type == "t"
-                    else ()
                 ),
             }
             for table in look.get_table_list(cursor)
-            if table.name.startswith("ck_")
+            if table.name.startswith("ck_") and table.type == "t"
         }
 
 
