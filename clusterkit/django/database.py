@@ -62,7 +62,11 @@ def discard_open_transactions() -> None:
     Otherwise the task's outcome would be written inside one, and never commit.
     """
     for connection in db.connections.all(initialized_only=True):
-        if connection.connection is not None and not connection.autocommit:
+        if (driver := connection.connection) is None:
+            continue
+        # Django does not know of a `BEGIN` in raw SQL, but sqlite3 and psycopg do.
+        status = getattr(getattr(driver, "info", None), "transaction_status", 0)
+        if not connection.autocommit or status or getattr(driver, "in_transaction", 0):
             _discard(connection)
 
 

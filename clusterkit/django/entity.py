@@ -8,16 +8,16 @@ from __future__ import annotations
 
 import asyncio
 from bisect import bisect_right
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime
 from functools import cache
 from types import new_class
 from typing import TYPE_CHECKING, Final
 
 from clusterkit import Rejected, TaskRun, aio, blocking, saga
-from clusterkit.django.attempt import save_interruption
+from clusterkit.django.actor import GRACE, NAME, HostActor, pools
 from clusterkit.django.database import database
-from clusterkit.django.options import kind_of, read_queues
-from clusterkit.django.pool import WorkerPool
+from clusterkit.django.options import kind_of
+from clusterkit.django.protocol import Attempt, RunningOn
 
 if TYPE_CHECKING:
     from clusterkit.django.models import TaskRecord
@@ -29,16 +29,19 @@ _PRIORITY_BANDS: Final = (0, 1, 50)
 class QueuedTask(aio.DurableEntity[None]):
     """One task. Its key is the task's id, and its kind is the task's queue."""
 
-    # Without `grace`, a shutdown or a move would interrupt a running task. `queue=True`
-    # lets the post of `retry()` wait for a failed run that is still ending.
-    @saga(public=True, queue=True, grace=timedelta(days=1))
+    # A host loads a whole backlog. This unloads the tasks that still wait, and the finished
+    # ones, ten times sooner than the default, and so bounds the host's memory.
+    idle = 30
+
+    # `queue=True` lets the post of `retry()` wait for a failed run that is still ending.
+    @saga(public=True, queue=True, grace=GRACE)
     async def run(
         self, run: TaskRun, path: str, priority: int, run_after: datetime | None
     ) -> None:
         """Run the task. The step is named after its function, which operators then see."""
         if run_after is not None:
             await run.sleep("run_after", run_after)
-        limit = self._pool.queue.limit
+        limit = pools()[self._queue].queue.limit
         await run.step(path, self._try_once, limit=limit, priority=priority)
 
     @run.ended
@@ -46,21 +49,32 @@ class QueuedTask(aio.DurableEntity[None]):
         """After a cancel, or another early end, fail the record and kill the worker."""
         if run.outcome != "done" and not isinstance(run.error, Rejected):
             error = run.error or asyncio.CancelledError("the task was cancelled")
-            # The record comes first, so that no further attempt can begin.
-            await asyncio.to_thread(save_interruption, self.key, error, 1)
-            self._pool.kill(self.key)
+            await asyncio.to_thread(pools()[self._queue].cancel, self.key, error)
 
     async def _try_once(self) -> None:
-        await self._pool.run(self.key, self.node.name)
+        pool = pools()[self._queue]
+        request = Attempt(self.key, self.node.name, None, pool.queue.max_attempts)
+        while True:
+            await self.node.ref(HostActor, NAME).cast(HostActor.stay_for_workers)
+            answer = await pool.run(request)
+            if not isinstance(answer, RunningOn):
+                break
+            await self._wait_for_worker(answer.host)
+            request = request._replace(former_host=answer.host)
+        if answer is not None:
+            raise answer
+
+    async def _wait_for_worker(self, host: str) -> None:
+        """Wait until another host has died, or runs this task no longer."""
+        other = self.node.ref(HostActor, NAME, at=host)
+        while host in await self.node.members.alive():
+            if not await other.call(HostActor.is_running, self._queue, self.key):
+                return
+            await asyncio.sleep(1)
 
     @property
-    def _pool(self) -> WorkerPool:
-        return _pool_of(self.name.partition("/")[0])
-
-
-@cache
-def _pool_of(kind: str) -> WorkerPool:
-    return WorkerPool(read_queues()[kind])
+    def _queue(self) -> str:
+        return self.name.partition("/")[0]
 
 
 @cache

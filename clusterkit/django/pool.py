@@ -1,32 +1,30 @@
-"""The worker processes of one queue on a host. They start on demand, and stay when idle.
+"""The workers of one queue on a host. They start on demand, and stay when they are idle.
 
-Tasks do not run in the host's own threads, because a task that holds the GIL or runs out of
-memory would take the host and all its other tasks down. A worker is a fresh Python process.
-Forking would be unsafe, because the host has threads.
+The host itself imports no task, and calls no receiver. Code that holds the GIL, hangs or runs
+out of memory would take the host and all its other tasks down.
 """
 
 from __future__ import annotations
 
 import asyncio
 import atexit
-import os
-import signal
-import sys
+import logging
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, suppress
-from multiprocessing import Pipe
-from subprocess import DEVNULL, PIPE, Popen, TimeoutExpired
 from threading import Lock
 from time import monotonic
 from typing import TYPE_CHECKING, Final
 from weakref import WeakValueDictionary
 
-from clusterkit.django import worker as worker_module
-from clusterkit.django.attempt import save_interruption
-from clusterkit.django.import_path import environment_with_import_path
+from clusterkit.django.attempt import read_unfinished, save_failure
+from clusterkit.django.database import like_a_request
+from clusterkit.django.protocol import Announce, Answer, Attempt, Mark
+from clusterkit.django.worker_process import WorkerProcess
+from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
     from clusterkit.django.options import Queue
+
+logger = logging.getLogger("clusterkit.entities")
 
 _TIME_TO_START: Final = 300
 """Seconds until a worker must call its task. That includes loading Django and the task."""
@@ -34,126 +32,123 @@ _TIME_TO_START: Final = 300
 _TIME_TO_EXIT: Final = 5
 """Seconds in which a worker's error tracker can send its last reports."""
 
-_GUARD: Final = """
-import os, signal
-signal.signal(signal.SIGTERM, signal.SIG_IGN)
-os.read(0, 1)
-os.killpg(0, signal.SIGKILL)
-"""
-"""The program that kills its process group once the host's end of its stdin has closed.
-
-A thread of the worker could not do that while a task holds the GIL in C code.
-"""
-
-
-class Worker:
-    """A worker process. It shares a process group with its guard and its own children."""
-
-    def __init__(self) -> None:
-        self.tasks_run = 0
-        self.is_cancelled = False
-        with ExitStack() as on_error:
-            guard = [sys.executable, "-ISc", _GUARD]
-            self._guard = Popen(guard, stdin=PIPE, process_group=0)  # noqa: S603
-            on_error.enter_context(self._guard)  # its exit closes the guard's stdin
-            self.pipe, other_end = Pipe()
-            with other_end:
-                descriptor = other_end.fileno()
-                self.process = Popen(  # noqa: S603
-                    [sys.executable, "-um", worker_module.__name__, str(descriptor)],
-                    stdin=DEVNULL,
-                    pass_fds=[descriptor],
-                    process_group=self._guard.pid,
-                    env=environment_with_import_path(),
-                )
-            on_error.pop_all()
-
-    def receive(self, timeout: float | None) -> str | Exception | None:
-        """Return the worker's next message.
-
-        Raises:
-            TimeoutError: No message has arrived in time.
-            EOFError, OSError: The worker has died.
-        """
-        if not self.pipe.poll(timeout):
-            raise TimeoutError
-        message: str | Exception | None = self.pipe.recv()
-        return message
-
-    def stop(self, timeout: float) -> None:
-        """Give the worker some seconds to exit by itself, and then kill its group."""
-        self.pipe.close()
-        with suppress(TimeoutExpired):
-            self.process.wait(timeout)
-        os.killpg(self._guard.pid, signal.SIGKILL)
-        self._guard.communicate()
-        self.process.kill()  # a task may have taken it out of the group
-        self.process.wait()
-
 
 class WorkerPool:
-    """Runs the tasks of a queue. A thread of the host waits for each busy worker."""
+    """Runs the tasks of a queue. A thread of the host waits for each busy worker.
+
+    Attributes:
+        at_work: What those threads are working on.
+    """
 
     def __init__(self, queue: Queue) -> None:
         self.queue = queue
+        self.at_work: list[Attempt | Announce] = []
         self._threads = ThreadPoolExecutor(queue.limit.per_host, queue.limit.name)
-        self._idle: list[Worker] = []
-        self._busy: dict[str, Worker] = {}  # by the id of its task
+        self._idle: list[WorkerProcess] = []
+        self._busy: dict[WorkerProcess, Attempt | Announce] = {}
         self._lock = Lock()  # for those two
         self._task_locks = WeakValueDictionary[str, Lock]()
         atexit.register(self._stop_idle)
 
-    async def run(self, id: str, host: str) -> None:
-        """Hand a task to a worker, and raise the error that the worker reports.
+    async def run(self, request: Attempt) -> Answer:
+        """Hand a task to a worker, and return the worker's answer.
 
         Cancellation:
             Leaves the worker alone, since an outage of the store also cancels a step.
             The task's next try waits until that worker has finished.
         """
-        task_lock = self._task_locks.setdefault(id, Lock())
+        task_lock = self._task_locks.setdefault(request.id, Lock())
 
-        def in_thread() -> Exception | None:
+        def in_thread() -> Answer:
             with task_lock:
-                return self._hand_over(id, host)
+                return self._work_on(request)
 
         loop = asyncio.get_running_loop()
-        if (error := await loop.run_in_executor(self._threads, in_thread)) is not None:
-            raise error
+        return await loop.run_in_executor(self._threads, in_thread)
 
-    def kill(self, id: str) -> None:
-        """Kill the worker of a cancelled task, if it has one."""
+    def is_running(self, id: str) -> bool:
+        """Return whether an attempt at a task is under way, or its outcome is being saved."""
+        return any(_is_attempt_at(id, request) for request in self.at_work.copy())
+
+    def cancel(self, id: str, error: BaseException) -> None:
+        """Fail a task, and kill its worker if it has one. This waits for the database."""
+        self._fail(id, error, 1)  # first, so that no further attempt can begin
         with self._lock:  # or the worker could have gone on to another task
-            if worker := self._busy.get(id):
-                worker.is_cancelled = True
-                worker.process.kill()  # its thread then kills the rest of the group
+            for worker, request in self._busy.items():
+                if _is_attempt_at(id, request):
+                    worker.is_cancelled = True
+                    worker.process.kill()  # its thread then kills the rest of the group
 
-    def _hand_over(self, id: str, host: str) -> Exception | None:
-        worker, has_begun = self._take(id), False
+    def _work_on(self, request: Attempt | Announce) -> Answer:
+        self.at_work.append(request)
         try:
-            worker.pipe.send((id, host, self.queue.max_attempts))
-            answer = worker.receive(_TIME_TO_START)
-            if has_begun := answer == worker_module.CALLING:
-                worker.receive(self.queue.timeout)
-                answer = worker.receive(None)  # it may be waiting for the database
-        except (EOFError, OSError) as cause:  # a `TimeoutError` is an `OSError`
-            return self._handle_lost_worker(id, cause, has_begun=has_begun)
-        self._release(id)
-        return answer if isinstance(answer, Exception) else None
+            return self._hand_over(request)
+        finally:
+            self.at_work.remove(request)
 
-    def _take(self, id: str) -> Worker:
+    def _hand_over(self, request: Attempt | Announce) -> Answer:
+        worker, has_begun = self._take(request), False
+        timeout: float | None = _TIME_TO_START
+        try:
+            worker.pipe.send(request)
+            while isinstance(answer := worker.receive(timeout), Mark):
+                has_begun = True
+                timeout = self.queue.timeout if answer is Mark.CALLING else None
+        except (EOFError, OSError) as cause:  # a `TimeoutError` is an `OSError`
+            has_timed_out = isinstance(cause, TimeoutError)
+        else:
+            self._release(worker)
+            return answer
+        with self._lock:
+            del self._busy[worker]
+        worker.stop(0 if has_begun else _TIME_TO_EXIT)
+        if worker.is_cancelled:
+            return None
+        status = worker.process.returncode
+        error = (
+            TimeoutError(f"the worker was killed after {timeout:g} s")
+            if has_timed_out
+            else ChildProcessError(f"the worker has ended with the status {status}")
+        )
+        if isinstance(request, Announce):
+            return error
+        if not has_begun:  # so it uses no attempt
+            return RuntimeError(f"before the task began, {error}")
+        return self._fail(request.id, error, request.max_attempts)
+
+    @like_a_request()
+    def _fail(self, id: str, error: BaseException, max_attempts: int | None) -> Answer:
+        """Save a failure that no worker can save, and let a worker send its signal."""
+        if (record := read_unfinished(id)) is None:
+            return None
+        answer = save_failure(record, error, max_attempts)
+        if record.finished_at is not None:
+            self._threads.submit(self._announce, Announce(record, error))
+        return answer
+
+    def _announce(self, request: Announce) -> None:
+        try:
+            answer = self._work_on(request)
+        except Exception as error:  # noqa: BLE001 - nobody awaits this thread
+            answer = error
+        if answer is not None:
+            fields = {"id": request.record.id, "error": str(answer)}
+            log(logger, logging.WARNING, "task_signal_skipped", **fields)
+
+    def _take(self, request: Attempt | Announce) -> WorkerProcess:
         while True:
             with self._lock:
                 worker = self._idle.pop() if self._idle else None
-            worker = worker or Worker()
+            worker = worker or WorkerProcess()
             if not worker.tasks_run or worker.process.poll() is None:
                 with self._lock:
-                    self._busy[id] = worker
+                    self._busy[worker] = request
                 return worker
             worker.stop(0)  # it has died while it was idle
 
-    def _release(self, id: str) -> None:
+    def _release(self, worker: WorkerProcess) -> None:
         with self._lock:
-            worker = self._busy.pop(id)
+            del self._busy[worker]
             worker.tasks_run += 1
             is_used_up = worker.tasks_run == self.queue.tasks_per_worker
             if not is_used_up and not worker.is_cancelled:
@@ -161,29 +156,13 @@ class WorkerPool:
                 return
         worker.stop(_TIME_TO_EXIT)
 
-    def _handle_lost_worker(
-        self, id: str, cause: Exception, *, has_begun: bool
-    ) -> Exception | None:
-        """Stop a worker that has died or timed out; count an attempt if its task had begun."""
-        with self._lock:
-            worker = self._busy.pop(id)
-        worker.stop(0 if has_begun else _TIME_TO_EXIT)
-        if worker.is_cancelled:
-            return None
-        error: Exception
-        if isinstance(cause, TimeoutError):
-            seconds = self.queue.timeout if has_begun else _TIME_TO_START
-            error = TimeoutError(f"the worker was killed after {seconds:g} s")
-        else:
-            status = worker.process.returncode
-            error = ChildProcessError(f"the worker has ended with the status {status}")
-        if not has_begun:  # so it uses no attempt
-            return RuntimeError(f"before the task began, {error}")
-        return save_interruption(id, error, self.queue.max_attempts)
-
     def _stop_idle(self) -> None:
         deadline = monotonic() + _TIME_TO_EXIT
         for worker in self._idle:
             worker.pipe.close()  # so that they all exit at the same time
         for worker in self._idle:
             worker.stop(deadline - monotonic())
+
+
+def _is_attempt_at(id: str, request: Attempt | Announce) -> bool:
+    return isinstance(request, Attempt) and request.id == id

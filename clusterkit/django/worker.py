@@ -1,9 +1,6 @@
 """A worker: a process that runs one task at a time for its host.
 
-The host sends `(id, host name, max_attempts)` through a pipe. The worker sends `CALLING`
-before it calls the task's function, and `RETURNED` afterwards, so that the queue's timeout
-covers only that call. Its last message is None, or the error that the step is to raise.
-If the task cannot start or has finished, the worker sends only that last message.
+All of the project's tasks and receivers run here, and none in the host.
 """
 
 from __future__ import annotations
@@ -12,14 +9,16 @@ import json
 import os
 import signal
 import sys
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from contextvars import Context
 from multiprocessing.connection import Connection
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
 import django
 from django.conf import settings
+from django.urls import get_resolver
 
+from clusterkit import RetryAfter
 from clusterkit.django.attempt import (
     read_unfinished,
     save_failure,
@@ -29,83 +28,131 @@ from clusterkit.django.attempt import (
 )
 from clusterkit.django.database import discard_open_transactions, like_a_request
 from clusterkit.django.import_path import restore_import_path
-from clusterkit.django.tasks_api import base, normalize_json
+from clusterkit.django.protocol import Announce, Answer, Attempt, Mark, RunningOn
+from clusterkit.django.results import result_of, task_of
+from clusterkit.django.tasks_api import base, normalize_json, signals
 
 if TYPE_CHECKING:
-    Pipe = Connection[Any, Any]
+    from collections.abc import Iterator
 
-CALLING: Final = "calling"
-RETURNED: Final = "returned"
-
-
-def serve(pipe: Pipe) -> None:
-    """Set Django up, and run tasks until the host closes the pipe."""
-    _set_up_signals_and_pipe(pipe)
-    restore_import_path()
-    for entry in settings.DATABASES.values():
-        entry.get("OPTIONS", {}).pop("pool", None)  # or each worker would fill a pool
-    django.setup()
-    # An ordinary exit, so that logs and error reports are sent.
-    with suppress(EOFError, BrokenPipeError):
-        while True:
-            request = pipe.recv()
-            # A new context, so that no task inherits a language or a time zone.
-            pipe.send(Context().run(_run_attempt, pipe, *request))
+    from clusterkit.django.models import TaskRecord
 
 
-def _set_up_signals_and_pipe(pipe: Pipe) -> None:
-    """Ignore SIGTERM, and keep the pipe from the processes that a task starts."""
+class Worker:
+    """Sets this process up, and answers the requests that come through the pipe."""
 
-    def after_fork() -> None:
+    def __init__(self, pipe: Connection[Any, Any]) -> None:
+        self._pipe = pipe
+        self._folder = os.open(".", os.O_RDONLY)  # it stays valid if a deploy moves it
+        # A process manager may signal all processes of a service. Unlike SIG_IGN, a handler
+        # is not passed on to the programs that a task starts.
+        signal.signal(signal.SIGTERM, lambda *_: None)
+        os.register_at_fork(after_in_child=self._after_fork)
+        os.set_inheritable(pipe.fileno(), False)  # noqa: FBT003
+        restore_import_path()
+        for entry in settings.DATABASES.values():
+            entry.get("OPTIONS", {}).pop(
+                "pool", None
+            )  # or each worker would fill a pool
+        django.setup()
+        if getattr(settings, "ROOT_URLCONF", None):
+            _ = get_resolver().url_patterns  # the views' modules may connect receivers
+
+    def serve(self) -> None:
+        """Return when the host closes the pipe, so that logs and error reports are sent."""
+        with suppress(EOFError, BrokenPipeError):
+            while True:
+                request = self._pipe.recv()
+                # A new context, so that no task inherits a language or a time zone.
+                self._pipe.send(Context().run(self._answer, request))
+
+    def _after_fork(self) -> None:
         # `multiprocessing` stops its children with SIGTERM.
         signal.signal(signal.SIGTERM, signal.SIG_DFL)
-        pipe.close()  # a child that kept it open would hide this worker's death
+        self._pipe.close()  # a child that kept it open would hide this worker's death
 
-    # A process manager may signal all processes of a service. Unlike SIG_IGN, a handler
-    # is not passed on to the programs that a task starts.
-    signal.signal(signal.SIGTERM, lambda *_: None)
-    os.register_at_fork(after_in_child=after_fork)
-    os.set_inheritable(pipe.fileno(), False)  # noqa: FBT003
+    def _answer(self, request: Attempt | Announce) -> Answer:
+        with like_a_request():
+            if isinstance(request, Attempt):
+                return self._start(request)
+            record = request.record
+            try:
+                result = result_of(record, task_of(record))
+            except Exception as error:  # noqa: BLE001 - a cancel may end a task that a deploy broke
+                return RuntimeError(summary_of(error))
+            self._announce(result, request.error)
+            return None
 
+    def _start(self, request: Attempt) -> Answer:
+        if (record := read_unfinished(request.id)) is None:
+            return None
+        if record.status == "RUNNING":
+            for host in json.loads(record.worker_ids)[-1:]:
+                if host not in {request.host, request.former_host}:
+                    return RunningOn(host)
+        try:
+            task = task_of(record)
+        except Exception as error:  # noqa: BLE001 - the step retries until a deploy has the task
+            return RuntimeError(summary_of(error))
+        if not save_start(record, request.host):
+            return RetryAfter(1)  # the next try reads what has changed
+        result = result_of(record, task)
+        signals.task_started.send_robust(type(task.get_backend()), task_result=result)
+        return self._run(record, result, request.max_attempts)
 
-@like_a_request()
-def _run_attempt(
-    pipe: Pipe, id: str, host: str, max_attempts: int | None
-) -> Exception | None:
-    try:
-        record = read_unfinished(id)
-        result = None if record is None else save_start(record, host)
-    except Exception as error:  # noqa: BLE001 - the step retries until a deploy has the task
-        return RuntimeError(summary_of(error))
-    if record is None or result is None:
-        return None
-    pipe.send(CALLING)
-    try:
-        return_value = _call(pipe, result)
-    except BaseException as error:  # noqa: BLE001 - `sys.exit` fails only its task
-        return save_failure(record, error, max_attempts)
-    save_success(record, return_value)
-    return None
+    def _run(
+        self,
+        record: TaskRecord,
+        result: base.TaskResult[..., Any],
+        max_attempts: int | None,
+    ) -> Exception | None:
+        task, failure = result.task, None
+        context = [base.TaskContext(task_result=result)] if task.takes_context else []
+        with self._calling():
+            try:
+                value = task.call(*context, *result.args, **result.kwargs)
+                max_attempts = 1  # it has done its work, even if its value is not JSON
+                return_value = json.dumps(normalize_json(value))
+            except BaseException as error:  # noqa: BLE001 - `sys.exit` fails only its task
+                failure = error
+            if (
+                self._pipe.closed
+            ):  # this is a child of `os.fork`; it must write no outcome
+                code = failure.code if isinstance(failure, SystemExit) else failure
+                os._exit(code if isinstance(code, int) else int(code is not None))
+        answer = None
+        if failure is None:
+            save_success(record, return_value)
+        else:
+            answer = save_failure(record, failure, max_attempts)
+        if record.finished_at is not None:
+            self._announce(result_of(record, task), failure)
+        return answer
 
+    def _announce(
+        self, result: base.TaskResult[..., Any], failure: BaseException | None
+    ) -> None:
+        """Send the signal `task_finished`."""
+        sender = type(result.task.get_backend())
+        with self._calling():
+            try:
+                if failure is not None:
+                    raise failure  # noqa: TRY301 - Django's log reads `sys.exc_info()`
+            except BaseException:  # noqa: BLE001 - it is `failure`
+                signals.task_finished.send_robust(sender, task_result=result)
+            else:
+                signals.task_finished.send_robust(sender, task_result=result)
 
-def _call(pipe: Pipe, result: base.TaskResult[..., Any]) -> str:
-    """Call a task's function, and return its value as JSON."""
-    task = result.task
-    context = [base.TaskContext(task_result=result)] if task.takes_context else []
-    try:
-        value = task.call(*context, *result.args, **result.kwargs)
-        return json.dumps(normalize_json(value))
-    finally:
-        if pipe.closed:  # this is a child of `os.fork`, which must write no outcome
-            os._exit(_exit_status(sys.exception()))
-        pipe.send(RETURNED)
+    @contextmanager
+    def _calling(self) -> Iterator[None]:
+        """Time the project's code, and then undo what would harm the next task."""
+        self._pipe.send(Mark.CALLING)
+        yield
+        with suppress(BrokenPipeError):  # the outcome counts, even if the host is gone
+            self._pipe.send(Mark.RETURNED)
+        os.fchdir(self._folder)
         discard_open_transactions()
 
 
-def _exit_status(error: BaseException | None) -> int:
-    code = error.code if isinstance(error, SystemExit) else error
-    return code if isinstance(code, int) else int(code is not None)
-
-
 if __name__ == "__main__":
-    serve(Connection(int(sys.argv[1])))
+    Worker(Connection(int(sys.argv[1]))).serve()

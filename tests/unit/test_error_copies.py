@@ -26,7 +26,8 @@ EACH_WAY = pytest.mark.parametrize("way", WAYS.values(), ids=WAYS)
 
 def own_errors():
     for found in pkgutil.walk_packages(clusterkit.__path__, "clusterkit."):
-        if not found.name.endswith("__main__"):
+        # The modules of the app for Django need its settings, and define no errors.
+        if not found.name.endswith("__main__") and ".django." not in found.name:
             importlib.import_module(found.name)
     classes = [BaseException]
     for cls in classes:  # the list grows meanwhile

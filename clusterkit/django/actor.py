@@ -1,0 +1,69 @@
+"""`HostActor`: the one actor that the app runs on each host."""
+
+from __future__ import annotations
+
+import asyncio
+from datetime import timedelta
+from functools import cache, partial
+from typing import Final
+
+from django.utils import timezone
+
+from clusterkit import JobRun, TaskRun, aio, call, cast, task
+from clusterkit.django.database import like_a_request, records
+from clusterkit.django.options import BackendOptions, read_backends, read_queues
+from clusterkit.django.pool import WorkerPool
+
+NAME: Final = "django"
+
+GRACE: Final = timedelta(days=1)
+"""How long a shutdown or a move waits for a running task, which would else start again."""
+
+
+@cache
+def pools() -> dict[str, WorkerPool]:
+    """Return this host's pools of workers, by the kinds of their queues."""
+    return {kind: WorkerPool(queue) for kind, queue in read_queues().items()}
+
+
+class HostActor(aio.GenServer):
+    """Deletes old records, and speaks for the workers of its host.
+
+    An outage of the store cancels a task's step, but its worker goes on. From then on, the
+    saga's grace no longer holds the entity, so it may move to another host. That host asks
+    this actor before it starts the task again.
+    """
+
+    async def init(self) -> None:
+        """Register an hourly job for each backend. Only one host runs it."""
+        for backend in read_backends():
+            job = partial(_prune, backend)
+            await self.node.once(f"prune {backend.alias}", job, every=3600)
+
+    @call
+    def is_running(self, kind: str, id: str) -> bool:
+        """Return whether a worker of this host runs a task."""
+        return kind in pools() and pools()[kind].is_running(id)
+
+    @cast
+    async def stay_for_workers(self) -> None:
+        """Let a shutdown wait for the workers, even if their steps have been cancelled."""
+        if not self.wait_for_workers.running:
+            await self.wait_for_workers.start()
+
+    @task(grace=GRACE)
+    async def wait_for_workers(self, run: TaskRun) -> None:
+        """Run for as long as any worker is busy."""
+        while True:
+            await asyncio.sleep(0.2)
+            if not any(pool.at_work for pool in pools().values()):
+                return
+
+
+async def _prune(backend: BackendOptions, _: JobRun) -> None:
+    @like_a_request()
+    def delete() -> None:
+        oldest = timezone.now() - backend.keep
+        records().filter(backend=backend.alias, finished_at__lt=oldest).delete()
+
+    await asyncio.to_thread(delete)

@@ -1,0 +1,80 @@
+"""`WorkerProcess`: how a host starts a worker, listens to it, and ends it.
+
+A worker is a fresh Python process. Forking would be unsafe, because the host has threads.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+import sys
+from contextlib import ExitStack, suppress
+from multiprocessing import Pipe
+from subprocess import DEVNULL, PIPE, Popen, TimeoutExpired
+from typing import TYPE_CHECKING, Final
+
+from clusterkit.django.import_path import environment_with_import_path
+
+if TYPE_CHECKING:
+    from clusterkit.django.protocol import Answer, Mark
+
+_GUARD: Final = """
+import os, signal
+signal.signal(signal.SIGTERM, signal.SIG_IGN)
+os.read(0, 1)
+os.killpg(0, signal.SIGKILL)
+"""
+"""The program that kills its process group once the host's end of its stdin has closed.
+
+A thread of the worker could not do that while a task holds the GIL in C code.
+"""
+
+
+class WorkerProcess:
+    """A worker process. It shares a process group with its guard and its own children."""
+
+    def __init__(self) -> None:
+        self.tasks_run = 0
+        self.is_cancelled = False
+        with ExitStack() as on_error:
+            guard = [sys.executable, "-ISc", _GUARD]
+            self._guard = Popen(guard, stdin=PIPE, process_group=0)  # noqa: S603
+            on_error.enter_context(self._guard)  # its exit closes the guard's stdin
+            self.pipe, other_end = Pipe()
+            with other_end:
+                descriptor = other_end.fileno()
+                self.process = Popen(  # noqa: S603
+                    [
+                        sys.executable,
+                        "-um",
+                        "clusterkit.django.worker",
+                        str(descriptor),
+                    ],
+                    stdin=DEVNULL,
+                    pass_fds=[descriptor],
+                    process_group=self._guard.pid,
+                    env=environment_with_import_path(),
+                )
+            on_error.pop_all()
+
+    def receive(self, timeout: float | None) -> Mark | Answer:
+        """Return the worker's next message.
+
+        Raises:
+            TimeoutError: No message has arrived in time.
+            EOFError, OSError: The worker has died.
+        """
+        if not self.pipe.poll(timeout):
+            raise TimeoutError
+        message: Mark | Answer = self.pipe.recv()
+        return message
+
+    def stop(self, timeout: float) -> None:
+        """Give the worker some seconds to exit by itself, and then kill its group."""
+        self.pipe.close()
+        with suppress(TimeoutExpired):
+            self.process.wait(timeout)
+        os.killpg(self._guard.pid, signal.SIGKILL)
+        self._guard.communicate()
+        self.process.kill()  # a task may have taken it out of the group
+        self.process.wait()
