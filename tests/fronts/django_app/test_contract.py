@@ -134,6 +134,11 @@ def test_rejected_never_repeats_a_task(jobs):
     assert outcome(result) == ("FAILED", 1, ["Rejected"])
 
 
+def test_a_result_that_is_no_json_does_not_repeat_a_task_that_has_returned(jobs):
+    result = jobs.misbehave.using(queue_name="mail").enqueue("return no json")
+    assert outcome(result)[:2] == ("FAILED", 1)
+
+
 def test_retry_runs_a_failed_task_under_its_id_and_no_successful_one(shop, jobs):
     failed, done = finished(jobs.flaky.enqueue(1)), finished(jobs.echo.enqueue())
     assert shop.records.filter(id__in=[failed.id, done.id]).retry() == 1

@@ -90,6 +90,7 @@ USUAL_FORMS = {
 
 @pytest.fixture
 def problems(idle):
+    idle.module(API)  # so that Django's own check of the backends runs, too
     return idle.module("shop.support").problems
 
 
@@ -135,7 +136,8 @@ def test_without_the_app_a_check_and_enqueue_say_to_add_it(new_project):
     advice = "add 'clusterkit.django' to INSTALLED_APPS"
     with raises(f"ImproperlyConfigured: {advice}"):
         shop.jobs.echo.enqueue()
-    # The backport has its checks only if it is installed as an app itself.
+    # Django checks backends only once its API is imported; the backport must be an app.
+    shop.write("shop/__init__.py", f"import {API}")
     shop.configure(INSTALLED_APPS=["shop", *{API} - {"django.tasks"}])
     assert advice in shop.manage("check", status=1)
 

@@ -47,7 +47,8 @@ def test_a_timeout_and_a_cancel_kill_a_task_with_its_programs(new_project, store
     assert outcome(behind) == DONE
     for result in (cancelled, late):
         (note,) = until(partial(shop.notes, "task_finished", result.id))
-        assert (note["status"], note["pid"]) == ("FAILED", host.pid)
+        assert note["status"] == "FAILED"
+        assert note["pid"] != host.pid  # a receiver must not stall the host
 
 
 def test_the_death_of_a_busy_worker_is_a_failed_attempt_of_its_task_alone(
