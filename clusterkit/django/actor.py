@@ -40,10 +40,16 @@ class HostActor(aio.GenServer):
             job = partial(_prune, backend)
             await self.node.once(f"prune {backend.alias}", job, every=3600)
 
+    async def terminate(self, reason: str) -> None:
+        """Tell the pools that the host ends."""
+        if reason == "shutdown":
+            for pool in pools().values():
+                pool.close()
+
     @call
     def is_running(self, kind: str, id: str) -> bool:
         """Return whether a worker of this host runs a task."""
-        return kind in pools() and pools()[kind].is_running(id)
+        return kind in pools() and id in pools()[kind].running
 
     @cast
     async def stay_for_workers(self) -> None:
@@ -56,7 +62,7 @@ class HostActor(aio.GenServer):
         """Run for as long as any worker is busy."""
         while True:
             await asyncio.sleep(0.2)
-            if not any(pool.at_work for pool in pools().values()):
+            if not any(pool.running for pool in pools().values()):
                 return
 
 

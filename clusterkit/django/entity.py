@@ -13,7 +13,7 @@ from functools import cache
 from types import new_class
 from typing import TYPE_CHECKING, Final
 
-from clusterkit import Rejected, TaskRun, aio, blocking, saga
+from clusterkit import Rejected, RetryAfter, TaskRun, aio, blocking, saga
 from clusterkit.django.actor import GRACE, NAME, HostActor, pools
 from clusterkit.django.database import database
 from clusterkit.django.options import kind_of
@@ -59,18 +59,18 @@ class QueuedTask(aio.DurableEntity[None]):
             answer = await pool.run(request)
             if not isinstance(answer, RunningOn):
                 break
-            await self._wait_for_worker(answer.host)
+            if await self._still_runs_on(answer.host):
+                # Waiting here would hold a slot, and a shutdown of this host.
+                raise RetryAfter(5) from RuntimeError(f"it still runs on {answer.host}")
             request = request._replace(former_host=answer.host)
         if answer is not None:
             raise answer
 
-    async def _wait_for_worker(self, host: str) -> None:
-        """Wait until another host has died, or runs this task no longer."""
+    async def _still_runs_on(self, host: str) -> bool:
+        if host not in await self.node.members.alive():
+            return False  # its workers have died with it
         other = self.node.ref(HostActor, NAME, at=host)
-        while host in await self.node.members.alive():
-            if not await other.call(HostActor.is_running, self._queue, self.key):
-                return
-            await asyncio.sleep(1)
+        return await other.call(HostActor.is_running, self._queue, self.key)
 
     @property
     def _queue(self) -> str:

@@ -10,6 +10,7 @@ import asyncio
 import atexit
 import logging
 from concurrent.futures import ThreadPoolExecutor
+from math import inf
 from threading import Lock
 from time import monotonic
 from typing import TYPE_CHECKING, Final
@@ -37,13 +38,16 @@ class WorkerPool:
     """Runs the tasks of a queue. A thread of the host waits for each busy worker.
 
     Attributes:
-        at_work: What those threads are working on.
+        running: The ids of the tasks whose attempts are under way, or are being saved.
     """
 
     def __init__(self, queue: Queue) -> None:
         self.queue = queue
-        self.at_work: list[Attempt | Announce] = []
+        self.running: set[str] = set()
         self._threads = ThreadPoolExecutor(queue.limit.per_host, queue.limit.name)
+        # Its own thread, so that the signals of a mass cancel hold no task up.
+        self._announcer = ThreadPoolExecutor(1, queue.limit.name)
+        self._announce_until = inf
         self._idle: list[WorkerProcess] = []
         self._busy: dict[WorkerProcess, Attempt | Announce] = {}
         self._lock = Lock()  # for those two
@@ -61,30 +65,27 @@ class WorkerPool:
 
         def in_thread() -> Answer:
             with task_lock:
-                return self._work_on(request)
+                self.running.add(request.id)
+                try:
+                    return self._hand_over(request)
+                finally:
+                    self.running.remove(request.id)
 
         loop = asyncio.get_running_loop()
         return await loop.run_in_executor(self._threads, in_thread)
-
-    def is_running(self, id: str) -> bool:
-        """Return whether an attempt at a task is under way, or its outcome is being saved."""
-        return any(_is_attempt_at(id, request) for request in self.at_work.copy())
 
     def cancel(self, id: str, error: BaseException) -> None:
         """Fail a task, and kill its worker if it has one. This waits for the database."""
         self._fail(id, error, 1)  # first, so that no further attempt can begin
         with self._lock:  # or the worker could have gone on to another task
             for worker, request in self._busy.items():
-                if _is_attempt_at(id, request):
+                if isinstance(request, Attempt) and request.id == id:
                     worker.is_cancelled = True
                     worker.process.kill()  # its thread then kills the rest of the group
 
-    def _work_on(self, request: Attempt | Announce) -> Answer:
-        self.at_work.append(request)
-        try:
-            return self._hand_over(request)
-        finally:
-            self.at_work.remove(request)
+    def close(self) -> None:
+        """Give the waiting signals a few more seconds, since the host's exit awaits them."""
+        self._announce_until = monotonic() + _TIME_TO_EXIT
 
     def _hand_over(self, request: Attempt | Announce) -> Answer:
         worker, has_begun = self._take(request), False
@@ -114,7 +115,9 @@ class WorkerPool:
             return error
         if not has_begun:  # so it uses no attempt
             return RuntimeError(f"before the task began, {error}")
-        return self._fail(request.id, error, request.max_attempts)
+        if (failure := self._fail(request.id, error, request.max_attempts)) is None:
+            _log_lost_signal(request.id, error)  # the task itself had finished
+        return failure
 
     @like_a_request()
     def _fail(self, id: str, error: BaseException, max_attempts: int | None) -> Answer:
@@ -123,17 +126,18 @@ class WorkerPool:
             return None
         answer = save_failure(record, error, max_attempts)
         if record.finished_at is not None:
-            self._threads.submit(self._announce, Announce(record, error))
+            self._announcer.submit(self._announce, Announce(record, error))
         return answer
 
     def _announce(self, request: Announce) -> None:
+        answer: object = "the host has stopped"
         try:
-            answer = self._work_on(request)
+            if monotonic() < self._announce_until:
+                answer = self._hand_over(request)
         except Exception as error:  # noqa: BLE001 - nobody awaits this thread
             answer = error
         if answer is not None:
-            fields = {"id": request.record.id, "error": str(answer)}
-            log(logger, logging.WARNING, "task_signal_skipped", **fields)
+            _log_lost_signal(request.record.id, answer)
 
     def _take(self, request: Attempt | Announce) -> WorkerProcess:
         while True:
@@ -164,5 +168,5 @@ class WorkerPool:
             worker.stop(deadline - monotonic())
 
 
-def _is_attempt_at(id: str, request: Attempt | Announce) -> bool:
-    return isinstance(request, Attempt) and request.id == id
+def _log_lost_signal(id: object, why: object) -> None:
+    log(logger, logging.WARNING, "task_signal_skipped", id=id, error=str(why))
