@@ -190,6 +190,28 @@ def test_a_restart_of_the_database_repeats_no_task(new_project, postgres, how):
     assert starts(shop) == {"ends": 1, "goes on": 1, "waits": 1}
 
 
+@Promise("django-task-twice")
+def test_a_long_outage_during_a_deploy_repeats_no_task(new_project, postgres):
+    shop = new_project(postgres.fresh_url()).migrate()
+    long = shop.jobs.hold.enqueue("long")
+    old = shop.host("old")
+    shop.begun("long")
+    new = shop.host("new")
+    old.terminate()
+    wait_until_it_works(shop, new)
+    shop.module("django.db").connection.close()
+    postgres.stop()
+    until(lambda: "slot_lost" in shop.read("old.log"))  # the step is cancelled
+    postgres.start()
+    until(
+        lambda: "still runs on old" in shop.read("new.log") or starts(shop)["long"] > 1
+    )
+    assert (starts(shop), old.poll()) == ({"long": 1}, None)
+    shop.release()
+    assert old.wait(60) == 0
+    assert (outcome(long), long.worker_ids) == (DONE, ["old"])
+
+
 def test_an_outage_longer_than_the_timeout_changes_no_outcome(new_project, postgres):
     queues = {"default": {"timeout": 8, "per_host": 2}}
     shop = new_project(postgres.fresh_url(), queues).migrate()

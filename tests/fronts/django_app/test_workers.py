@@ -160,3 +160,41 @@ def test_with_djangos_pool_slow_tasks_do_not_starve_another_queue(
     until(lambda: len(shop.notes("begin")) == 4)
     result = finished(shop.jobs.surroundings.using(queue_name="mail").enqueue())
     assert result.return_value["pool"] is False
+
+
+def test_a_raw_transaction_and_a_changed_folder_end_with_their_task(
+    new_project, store_url
+):
+    shop = new_project(store_url, ONE_WORKER)
+    shop.settings["DATABASES"]["default"]["CONN_MAX_AGE"] = 600
+    shop.configure()
+    shop.migrate().host()
+    assert outcome(shop.jobs.leave_raw_transaction_and_folder.enqueue()) == DONE
+    assert outcome(shop.jobs.mail.enqueue("next")) == DONE
+    assert shop.notes("begin", "next")  # the path of the notes is relative
+    assert shop.query("select id from shop_order") == []
+
+
+def test_a_worker_loads_the_views_and_neither_a_fork_nor_a_bad_value_repeats_a_task(
+    new_project,
+):
+    queues = {"default": {"per_host": 1, "max_attempts": None}}
+    shop = new_project(queues=queues, ROOT_URLCONF="shop.urls").migrate()
+    shop.host()
+    assert finished(shop.jobs.is_loaded.enqueue("shop.urls")).return_value is True
+    forked = shop.jobs.fork_and_exit.enqueue()
+    assert (outcome(forked), forked.return_value) == (DONE, 7)
+    unstorable = shop.jobs.misbehave.enqueue("return an object")
+    assert outcome(unstorable) == ("FAILED", 1, ["TypeError"])
+
+
+def test_a_receiver_that_hangs_blocks_neither_its_queue_nor_the_shutdown(new_project):
+    shop = new_project(queues={"default": {"per_host": 1, "timeout": 2}}).migrate()
+    hangs = "signals.task_finished.connect(lambda **_: time.sleep(600), weak=False)"
+    shop.write("shop/jobs.py", f"{shop.read('shop/jobs.py')}\n{hangs}\n")
+    host = shop.host()
+    assert outcome(shop.jobs.hold.enqueue("late")) == ("FAILED", 1, ["TimeoutError"])
+    assert [outcome(shop.jobs.echo.enqueue()) for _ in range(2)] == [DONE] * 2
+    host.terminate()
+    assert host.wait(60) == 0
+    assert shop.read("one.log").count("task_signal_skipped") == 3

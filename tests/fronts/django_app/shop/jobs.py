@@ -148,6 +148,25 @@ def leave_a_mess():
 
 
 @task
+def leave_raw_transaction_and_folder():
+    connection.cursor().execute("begin")
+    Order.objects.create(id=-3)
+    os.chdir("shop")
+
+
+@task
+def fork_and_exit():
+    if not (child := os.fork()):
+        sys.exit(7)
+    return os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
+
+
+@task
+def is_loaded(module):
+    return module in sys.modules
+
+
+@task
 def surroundings():
     print("a line from a task")
     program = [sys.executable, "-c", "import os; print(os.getenv('PYTHONPATH'))"]
