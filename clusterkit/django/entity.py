@@ -30,7 +30,7 @@ class QueuedTask(aio.DurableEntity[None]):
     """One task. Its key is the task's id, and its kind is the task's queue."""
 
     # A host loads a whole backlog. This unloads the tasks that still wait, and the finished
-    # ones, ten times sooner than the default, and so bounds the host's memory.
+    # ones, ten times sooner than the default, which saves memory.
     idle = 30
 
     # `queue=True` lets the post of `retry()` wait for a failed run that is still ending.

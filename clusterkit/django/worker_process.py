@@ -10,6 +10,7 @@ import signal
 import sys
 from contextlib import ExitStack, suppress
 from multiprocessing import Pipe
+from pathlib import Path
 from subprocess import DEVNULL, PIPE, Popen, TimeoutExpired
 from typing import TYPE_CHECKING, Final
 
@@ -18,15 +19,18 @@ from clusterkit.django.import_path import environment_with_import_path
 if TYPE_CHECKING:
     from clusterkit.django.protocol import Answer, Mark
 
-_GUARD: Final = """
+_SHELL: Final = Path("/bin/sh")
+_GUARD_IN_SHELL: Final = "trap '' TERM; read line; kill -s KILL 0"
+_GUARD_IN_PYTHON: Final = """
 import os, signal
 signal.signal(signal.SIGTERM, signal.SIG_IGN)
 os.read(0, 1)
 os.killpg(0, signal.SIGKILL)
 """
-"""The program that kills its process group once the host's end of its stdin has closed.
+"""A *guard* kills its process group once the host's end of its stdin has closed.
 
-A thread of the worker could not do that while a task holds the GIL in C code.
+A thread of the worker could not do that while a task holds the GIL in C code. The shell
+takes a fifth of Python's memory, but some images for containers have none.
 """
 
 
@@ -36,8 +40,10 @@ class WorkerProcess:
     def __init__(self) -> None:
         self.tasks_run = 0
         self.is_cancelled = False
+        guard = [sys.executable, "-ISc", _GUARD_IN_PYTHON]
+        if _SHELL.exists():
+            guard = [str(_SHELL), "-c", _GUARD_IN_SHELL]
         with ExitStack() as on_error:
-            guard = [sys.executable, "-ISc", _GUARD]
             self._guard = Popen(guard, stdin=PIPE, process_group=0)  # noqa: S603
             on_error.enter_context(self._guard)  # its exit closes the guard's stdin
             self.pipe, other_end = Pipe()

@@ -80,8 +80,9 @@ def test_a_task_refuses_the_result_of_another(idle):
         {"queue_name": "mial"},
         {"backend": "unknown"},
         {"run_after": datetime(2040, 1, 1)},  # noqa: DTZ001
+        {"run_after": datetime.max.replace(tzinfo=UTC)},
     ],
-    ids=["high", "low", "fraction", "queue", "backend", "naive"],
+    ids=["high", "low", "fraction", "queue", "backend", "naive", "never"],
 )
 def test_a_task_with_a_wrong_option_is_invalid(idle, options):
     with raises("InvalidTask"):

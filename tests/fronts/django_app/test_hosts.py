@@ -4,6 +4,7 @@ import os
 import signal
 from collections import Counter
 from itertools import count
+from pathlib import Path
 
 import pytest
 
@@ -117,6 +118,20 @@ def test_after_kill_9_a_task_ends_with_its_host_and_starts_again(
     shop.host()
     assert outcome(running) == ("SUCCESSFUL", 2, [])  # although max_attempts is 1
     assert outcome(waiting) == DONE
+
+
+def test_a_worker_also_ends_with_its_host_on_a_machine_without_a_shell(new_project):
+    shop = new_project().migrate()
+    module = "clusterkit.django.worker_process"
+    no_shell = f"import {module} as it; it._SHELL = it.Path('/no/shell')"
+    shop.write("settings.py", f"{shop.read('settings.py')}\n{no_shell}")
+    shop.jobs.hang_once.enqueue("running")
+    host = shop.host()
+    note = shop.begun("running")
+    guard = Path(f"/proc/{os.getpgid(note['pid'])}/cmdline").read_text()
+    assert "killpg" in guard
+    host.kill()
+    until(lambda: not is_alive(note["pid"]) and not is_alive(note["child"]))
 
 
 def test_after_kill_9_the_other_host_repeats_only_what_was_running(
