@@ -1,8 +1,9 @@
 """`LateRestart`: postpones the restart after a crash while tasks of the entity work.
 
-Undoing a turn restores the state, but no other attribute, so the instance has to start
-anew. That would cancel its tasks, and a durable task would begin again. So the instance
-goes on until they have ended, or only wait in steps.
+Rolling back a crashed turn restores the entity's state, but none of its other attributes.
+So the instance has to be replaced. An immediate restart would cancel its tasks, and each
+durable task would have to begin again. Therefore the old instance keeps running until its
+tasks have ended, or are only waiting in steps.
 """
 
 from __future__ import annotations
@@ -20,11 +21,11 @@ LONGEST_WAIT: Final = 600.0
 
 
 class LateRestart:
-    """A pending restart, which waits from the first crash of an instance for its tasks.
+    """A restart that waits for an instance's tasks, counting from the instance's first crash.
 
     Args:
         tasks: The tasks of that instance.
-        reason: What `terminate` gets.
+        reason: The reason that is passed to `terminate`.
     """
 
     def __init__(self, tasks: DurableTasks, reason: str) -> None:
@@ -46,7 +47,8 @@ class LateRestart:
             activation.queue_callback(partial(self._restart, activation))
 
     async def _restart(self, activation: DurableActivation) -> None:
-        await activation.gate.wait_until_empty()  # a task begins after its commit
+        # A task that a turn has started begins only after that turn's commit.
+        await activation.gate.wait_until_empty()
         if self._tasks.working(self._deadline):
             activation.runtime.spawn(self._wait)
         else:

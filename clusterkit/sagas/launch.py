@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 
 def begin(tasks: DurableTasks, record: TaskRecord, status: TaskStatus) -> Run:
-    """Start the method. A task that is ending gets a run which only leads to its hook."""
+    """Start a task's method. If only the hook is left, create a run that goes straight to it."""
     spec, attempt = record.spec, status.attempt
     if status.stored_state == CANCELLED:
         run = Run(tasks, spec, record.key, attempt)
@@ -58,7 +58,10 @@ def begin(tasks: DurableTasks, record: TaskRecord, status: TaskStatus) -> Run:
 
 
 def _policy(record: TaskRecord) -> type[EndPolicy]:
-    """Choose how a method ends. A stored request outlasts a deploy that removes its option."""
+    """Choose the policy that decides how a run reacts to a cancel, and how it ends.
+
+    A stored request to end still applies after a deploy has removed `compensates=True`.
+    """
     if record.undoes:
         return UndoPolicy
     takes_requests = record.spec.compensates or record.status.asked
@@ -85,7 +88,7 @@ def _report_restart(
 
 
 def _follow(method: Any, server: object, run: Run, /, *args: Any, **kwargs: Any) -> Any:
-    """Call the method of a task; that of a durable one under its check for divergence."""
+    """Call a task's method. For a durable task, also check that it follows its stored steps."""
     start, runner = partial(method, server, run, *args, **kwargs), runner_of(run)
     if runner is None:
         return start()

@@ -1,4 +1,4 @@
-"""`LineCount`: counts the runs that wait in the lines of a kind, for a metric."""
+"""`LineCount`: counts the runs that are queued for tasks with `queue=True`, for a metric."""
 
 from __future__ import annotations
 
@@ -17,14 +17,15 @@ if TYPE_CHECKING:
     from clusterkit.store.engine import Transaction
 
 MOST: Final = 100_000
-"""The count of a task stops here, since each host repeats it while the backlog lasts."""
+"""Counting stops at this many runs for each task, because every host repeats the count for
+as long as the backlog lasts."""
 
 _COUNT: Final = f"""select count(*) from (select 1 from ck_task
 where kind = :kind and name = :name and {IS_IN_LINE} limit :most) runs"""  # noqa: S608
 
 
 class LineCount:
-    """The waiting runs of all hosts.
+    """Counts the queued runs of one kind of entity, across all hosts.
 
     Attributes:
         by_task: The last count of each task with `queue=True`; empty without `LINE_INDEX`.
@@ -54,7 +55,8 @@ class LineCount:
         self._is_counting = False
 
     def _read(self, transaction: Transaction) -> dict[str, int]:
-        if not LINE_INDEX.is_valid(transaction):  # a count would read all tasks
+        # Without the index, a count would read all tasks.
+        if not LINE_INDEX.is_valid(transaction):
             return {}
         count = partial(
             transaction.execute_by_index, _COUNT, kind=self._kind, most=MOST

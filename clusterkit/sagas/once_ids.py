@@ -1,4 +1,4 @@
-"""Checks the turn or step that uses `ExactlyOnce`: its ids, its state and its age."""
+"""Checks that a turn or step may use `ExactlyOnce`: its id, its entity's state and its age."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 MAX_ID: Final = 500
 
 _POST_ID: Final = re.compile(r"post-\d+-(?P<posted>[0-9a-f]+)")
-"""What `Post.message_id` returns."""
+"""Matches the ids that `Post.message_id` returns."""
 
 
 def checked_key(key: str) -> str:
@@ -51,7 +51,9 @@ def check_id(key: str, turn: Turn | None, keep: float) -> set[str]:
 
 
 async def confirm_turn(turn: Turn) -> None:
-    """Store the turn's intent, and wait until the store confirms the state that it sees.
+    """Store the turn's intent, and wait until the store confirms that its state is current.
+
+    An *intent* is a stored note that the turn has begun to run the user's SQL.
 
     Raises:
         NotSaved: The state is stale, or an earlier turn has failed.
@@ -66,7 +68,7 @@ async def confirm_turn(turn: Turn) -> None:
 def overdue_work(
     step: StepTry | None, turn: Turn | None, keep: float
 ) -> StepTry | Intent | None:
-    """Return the step, reminder or hook, if it may have run more than `keep` ago."""
+    """Return the current step, reminder or hook, if it may have run over `keep` seconds ago."""
     work: StepTry | Intent
     if step is not None:
         work, activation = step, step.runner.tasks.activation
@@ -79,7 +81,7 @@ def overdue_work(
 
 
 def forgotten(key: str, keep: float) -> ConfigError:
-    """Return the refusal for the id of overdue work."""
+    """Return the error for work that is so old that `ExactlyOnce` may have forgotten its id."""
     insert, quoted = "insert into ck_once values", key.replace("'", "''")
     return ConfigError(
         f"ExactlyOnce may have run this id more than keep={keep:g} s ago, and forgotten "

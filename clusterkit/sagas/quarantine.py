@@ -1,8 +1,9 @@
-"""`Quarantine`: the bound of the `TaskRoom` for *suspects*, which may have killed their hosts.
+"""`Quarantine`: limits how many *suspects*, tasks that may have killed hosts, run at once.
 
-A task loses no attempt while it waits. So one that has only run beside the culprit gets an
-attempt without it. A host has one suspect *on trial* at first, and one more for each that
-survives. The bound begins anew when no suspect is left.
+A task loses no attempt while it waits here. So an innocent task, which merely ran on the
+same hosts as the culprit, gets an attempt apart from the culprit. At first a host has only
+one suspect *on trial*. Each suspect that survives its trial raises that bound by one. The
+bound returns to one when no suspect is left.
 
     waiting ── `admit` ──► admitted ── `begin` ──► on trial ── progress, or `TRIAL` ──► free
 """
@@ -24,21 +25,21 @@ Task = tuple[str, int]
 """The name of a task's entity, and the id of its record."""
 
 TRIAL: Final = 600.0
-"""Seconds after which a suspect that still runs has survived."""
+"""Seconds after which a suspect that is still running has survived its trial."""
 
 
 class Suspect(Enum):
     """What further deaths mean for a suspect."""
 
-    KEPT = auto()  # it would be held at worst
+    KEPT = auto()  # at worst it is held, which suspends it but keeps its record
     AT_RISK = auto()  # it could give up, so no held work is tried during its trial
 
 
 class Quarantine:
-    """Says which suspects may ask for a place.
+    """Decides which suspects may ask the `TaskRoom` for a place to run.
 
     Args:
-        on_admit: Gets each suspect that has waited, and is admitted now.
+        on_admit: Called with each suspect when it is admitted.
 
     Attributes:
         at_risk: The admitted suspects that could give up, also after their trial.
@@ -64,7 +65,7 @@ class Quarantine:
         return task in self._admitted
 
     def ask(self, task: Task, suspect: Suspect) -> None:
-        """Let a suspect wait, unless it is admitted."""
+        """Put a suspect on the waiting list, unless it is already admitted."""
         if task not in self._admitted:
             self._waiting[task] = suspect
             self._admit_next()
@@ -75,18 +76,18 @@ class Quarantine:
         self._timers.start(task, TRIAL, partial(self._end_trial, task))
 
     def leave(self, task: Task, *, has_progressed: bool = False) -> None:
-        """Forget a suspect that no longer is one, or that has no attempt on this host."""
+        """Remove a task that is no longer a suspect, or that has no attempt on this host."""
         self._waiting.pop(task, None)
         self.at_risk.discard(task)
         self._end_trial(task, has_survived=has_progressed)
 
     def withdraw(self, task: Task) -> None:
-        """Forget a suspect, unless it has begun."""
+        """Remove a suspect, unless its trial has begun."""
         if task in self._waiting or self._admitted.get(task) is False:
             self.leave(task)
 
     def forget_trials(self, name: str) -> None:
-        """Forget the suspects that have begun in an entity which ends."""
+        """Remove the suspects of an entity that is stopping, if their trials have begun."""
         for task in [t for t in (*self._admitted, *self.at_risk) if t[0] == name]:
             if self._admitted.get(task, True):
                 self.leave(task)

@@ -1,8 +1,9 @@
 """`ResultWaits`: the requests that wait on one host for the results of public tasks.
 
-Only the store says what the result is, so a wait starts no entity and keeps none in memory.
-One statement sees the outcome, the task records and the posts as of the same moment. A commit
-turns a post into a record, and a record into an outcome. So no read falls between two of them.
+Results are read only from the store, so a wait neither starts an entity nor keeps it in
+memory. One commit turns a post into a task record, and another turns the record into an
+outcome. A single statement reads the outcome, the records and the posts as of the same
+moment. So a read always finds a run in one of these three forms.
 """
 
 from __future__ import annotations
@@ -30,16 +31,18 @@ if TYPE_CHECKING:
 
 
 HOLD: Final = 20.0
-"""Seconds for which the owner of the key holds a request. Its own commit ends that early."""
+"""Seconds for which the host that owns the entity keeps a request open. It answers sooner
+when it commits the task's outcome."""
 
 POLL: Final = 1.0
-"""The same for another host, which learns of no commit; and the pause after a failure."""
+"""Seconds for which any other host keeps a request open, since such a host is not told of
+commits. Also the pause after a failure."""
 
 TaskName = tuple[str, str, str, str]
 """The kind and the key of an entity, and the name and the key of its task."""
 
 LARGE: Final = 64 * 1024
-"""Bytes from which a result is read only as the first of a batch."""
+"""A result of this many bytes or more is fetched only if it is the first in its batch."""
 
 _WANTED: Final = "wanted.kind, wanted.key, wanted.name, wanted.task_key"
 _NAME: Final = f"replace(replace(replace(name, '{WITH_STEPS}', ''), '{NEWER}', ''), '{UNDOES}', '')"
@@ -48,8 +51,9 @@ _ENTITIES: Final = "(select distinct kind, key from wanted) entity"
 _RECORDS: Final = """ck_task task
   where task.kind = entity.kind and task.key = entity.key and task.id >= 0"""
 
-# No index has the names of tasks. So a batch reads each entity's records once, into a set.
-# PostgreSQL would build one for `in` only if it expected few rows.
+# No index covers the names of tasks. So a batch reads each entity's records once, into a
+# set. SQLite does that for `in`. PostgreSQL would do so only if it expected few rows, so
+# there a JSON object serves as the set.
 _IN_SET: Final = (
     f"({_WANTED}) in (select {_STORED} from {_ENTITIES} cross join {_RECORDS})"  # noqa: S608
 )
@@ -57,10 +61,12 @@ _IN_JSON: Final = f"""(select jsonb_object_agg(stored, true) from {_ENTITIES},
   lateral (select row({_STORED})::text stored from {_RECORDS} offset 0) records)
   ? row({_WANTED})::text"""  # noqa: S608
 
-# A post begins with one byte for its array, and the name of its handler.
+# A post's data begins with a one-byte array header, followed by its handler's name.
 _EVENT: Final = "substr(data, 2, length(wanted.event) / 2)"
 
-# A release without the public task uses up a post's tries, and leaves no outcome for it.
+# Whether a post still stands for a run. A release that lacks the public task uses up the
+# post's tries and stores no outcome. So such a post counts, if it is newer than the
+# outcome.
 _IS_RUN: Final = f"(due < {SET_ASIDE} or tries >= {MAX_TRIES} and posted > found.at)"
 
 _HAS_NO_POST: Final = f"""(select 1 from ck_post
@@ -97,7 +103,8 @@ _TRACES: Final = f"""select run from (
     union all select substr(data, length(data) - 35) from ck_post {_OF_ENTITY}
     and (due < {SET_ASIDE} or tries >= {MAX_TRIES})) tails
 ) traces where run <runs>"""  # noqa: S608
-"""Those of some keys that have an outcome, a waiting run, a record or a post. A post ends with it."""
+"""Selects those of the given run keys that have an outcome, a waiting run, a record or a
+post. In a post, the run key is at the end of the data."""
 
 _TRACE_WORDS: Final = {
     "postgresql": ("encode(tail, 'escape')", "= any (:runs::text[])"),
@@ -131,11 +138,12 @@ class ResultWaits:
     async def wait(
         self, task: TaskName, seconds: float, *, is_run: bool = False
     ) -> TaskResult | None:
-        """Return the result of the latest run; None after some time, or if the hosts change.
+        """Return the latest run's result; None after `seconds`, or when the hosts change.
 
         Raises:
             StoreError: The store does not answer, or refuses.
-            NoSuchRun: The key `is_run`, that of a run, and the store has no trace of it.
+            NoSuchRun: The key names a single run (`is_run`), and the store has no trace of
+                that run.
         """
         router, deadline = self._host.runtime.router, trio.current_time() + seconds
         placement = router.placement
@@ -143,7 +151,9 @@ class ResultWaits:
         while True:
             scope = trio.CancelScope(deadline=deadline)
             scopes = self._waiting.setdefault(task, {})
-            scopes[scope] = None  # before the read, which may miss a commit
+            # Register before the read, so that a commit during the read still wakes this
+            # wait.
+            scopes[scope] = None
             try:
                 if (result := await self._reads.submit(task)) is not None:
                     return result
@@ -183,7 +193,7 @@ class ResultWaits:
 def _have_traces(
     tasks: list[TaskName], past: int, transaction: Transaction
 ) -> list[bool]:
-    """Read each line once, however many of its runs are awaited."""
+    """Return for each run whether the store knows it, with one query for each entity's task."""
     engine, found = transaction.dialect.engine, set[TaskName]()
     text, runs = _TRACE_WORDS[engine]
     query = _TRACES.replace("<text>", text).replace("<runs>", runs)

@@ -1,19 +1,24 @@
 """`TaskRoom`: bounds the durable tasks that work on a host.
 
-A task needs a *place* to open an attempt. Without one it is *queued*: its record is stored,
-but no attempt is open. So it can be cancelled, the death of its host does not count against
-it, and its entity can leave memory.
+To open an attempt, a task needs a *place*, which is one unit of the host's capacity.
+Without a place the task is *queued*: its record is stored, but no attempt is open. A queued
+task can be cancelled, the death of its host does not count against it, and its entity can
+leave memory.
 
     queued ── a place is free ──► offered ── its entity opens the attempt ──► working
 
-A task gives its place up while it only waits in steps. When such a wait ends in memory, it
-takes a place beyond the bounds. It may hold a lock or a slot that the working tasks need.
+A task gives up its place while it only waits in steps. If the task is still in memory when
+the wait ends, it gets a place at once, even beyond the bounds. That is because it may hold
+a lock or a limit's slot that the working tasks need.
 
-`max_tasks` never gives way. Two further bounds apply where the host would otherwise fail:
-near `max_entities`, and after a task has lost several hosts. Those grow if the queue does not
-move, since tasks may wait for one another; but the first always leaves entities for calls.
-A task that may be what kills the hosts also waits for the `Quarantine`. It is queued meanwhile,
-and other tasks pass it.
+The bound `max_tasks` is never raised. Two further bounds apply where the host would
+otherwise fail: one when the host is near `max_entities`, and one after several hosts have
+died while running a task. These two bounds are raised if the queue stalls, because working
+tasks may be waiting for queued tasks. Even then, some of `max_entities` stays free for
+calls.
+
+A task that is suspected of killing hosts must also be admitted by the `Quarantine`. Until
+then it counts as queued, and other tasks overtake it.
 """
 
 from __future__ import annotations
@@ -38,26 +43,30 @@ logger = logging.getLogger("clusterkit.entities")
 
 ENTITY_SHARE: Final = 0.9
 STALLED_SHARE: Final = 0.98
-"""The share of `max_entities` that working tasks may keep in memory; the second if they stall.
-The rest is for calls to other entities."""
+"""The share of `max_entities` that working tasks may keep in memory. `STALLED_SHARE`
+applies once the queue has stalled. The rest is for calls to other entities."""
 
 AFTER_DEATHS: Final = 1000
 LEAST_AFTER_DEATHS: Final = 64
-"""Further tasks that may work once a task has lost two hosts, and the least after more losses."""
+"""How many more tasks may begin to work, once two hosts have died while running one task.
+Each further death lowers that number, down to `LEAST_AFTER_DEATHS`."""
 
 REVIEW: Final = 60.0
-"""Seconds of queueing between two log lines, and between two changes of a bound."""
+"""Seconds between two reviews while tasks are queued. A review logs the queue, and may
+raise a bound."""
 
 STALLED: Final = 0.01
-"""A bound gives way if fewer queued tasks than this share of the working ones begin in that time."""
+"""The queue has stalled if the tasks that left it between two reviews are fewer than this
+share of the working tasks. The bound that blocks the queue is then raised."""
 
 GROWTH: Final = 1.1
-"""Otherwise the bound after deaths grows by this factor, as the host has survived."""
+"""The factor by which each review raises the bound after deaths, since the host has
+survived. If that bound has stalled the queue, it doubles instead."""
 
 MAX_OFFERS: Final = 1000
 OFFER_TIME: Final = 10.0
-"""The places that wait for their entities at a time, and the seconds for which each does. An
-entity that comes later asks again."""
+"""How many offers of a place may be open at once, and the seconds after which an offer
+expires. An entity that misses its offer asks again."""
 
 _REMEDIES: Final = {
     "max_tasks": "add hosts, or raise max_tasks",
@@ -68,9 +77,10 @@ _REMEDIES: Final = {
 
 
 class TaskRoom:
-    """Gives places to the tasks of one host, oldest first.
+    """Decides which of a host's durable tasks may work, oldest first.
 
-    A task is known by the name of its entity and the id of its record, which is its start time.
+    A task is identified by its entity's name and its record's id. That id is also the time
+    at which the task was started.
 
     Args:
         wake: Makes the entity of a task call `take` again.
@@ -86,14 +96,15 @@ class TaskRoom:
         self.queued: Counter[str] = Counter()
         self.quarantine = Quarantine(host, self._line_up)
         self._queue: dict[str, set[int]] = {}
-        self._heap: list[tuple[int, str]] = []  # also those that have left the queue
+        # The heap may still contain tasks that have left the queue.
+        self._heap: list[tuple[int, str]] = []
         self._places: dict[str, set[int]] = {}  # of the working and the offered tasks
         self._count = 0
         self._offers: dict[tuple[str, int], Timer] = {}
         self._is_offer_due = False
         self._max_tasks = runtime.config.max_tasks
         self._review_timer: Timer | None = None
-        self._begun = 0  # from the queue, since the last review
+        self._begun = 0  # tasks that have begun from the queue since the last review
         self._reset_bounds()
         host.store.database().add_clock_user(self)
 
@@ -102,7 +113,7 @@ class TaskRoom:
 
     @property
     def has_suspect_at_risk(self) -> bool:
-        """Whether a task that could give up is on trial. No held work is tried then."""
+        """Whether a suspect that could give up is on trial, which postpones tries of held work."""
         return any(map(self.quarantine.is_on_trial, self.quarantine.at_risk))
 
     # Places.
@@ -116,7 +127,8 @@ class TaskRoom:
                 self._enqueue(name, task)
                 return False
         elif self._queue and self.quarantine.blocks((name, task)):
-            self.release(name, task)  # a child's outcome has cleared it
+            # It is no longer a suspect, because a child's outcome has counted as progress.
+            self.release(name, task)
         if task in self._places.get(name, ()):
             if self._end_offer(name, task):
                 self._begun += 1
@@ -159,7 +171,7 @@ class TaskRoom:
         self.quarantine.forget_trials(name)
 
     def _reached_bound(self, name: str) -> str:
-        """Return the bound that leaves no place for a task of this entity; "" if none does."""
+        """Return the name of the bound that blocks a task of this entity; "" if none does."""
         if self._count >= self._max_tasks:
             return "max_tasks"
         if self._count >= self._after_deaths:
@@ -170,15 +182,15 @@ class TaskRoom:
     # The queue.
 
     def is_queued(self, name: str, task: int) -> bool:
-        """Return whether a task waits for an offer."""
+        """Return whether a task is waiting to be offered a place."""
         return task in self._queue.get(name, ())
 
     def is_offered(self, name: str, task: int) -> bool:
-        """Return whether a place waits for a task."""
+        """Return whether a task has been offered a place, and has not taken it yet."""
         return (name, task) in self._offers
 
     def offered_to(self, name: str) -> list[int]:
-        """Return the tasks of an entity for which a place waits."""
+        """Return the tasks of an entity that have been offered a place."""
         return [t for t in self._places.get(name, ()) if self.is_offered(name, t)]
 
     def queued_entities(self) -> list[str]:
@@ -196,7 +208,7 @@ class TaskRoom:
         return True
 
     def _line_up(self, name: str, task: int) -> None:
-        """Let a queued task get an offer."""
+        """Make a queued task eligible for the offer of a place."""
         if self.is_queued(name, task):
             heappush(self._heap, (task, name))
             self._offer_soon()
@@ -222,7 +234,7 @@ class TaskRoom:
             self._runtime.timers.call_after(0, self._offer)
 
     def _offer(self) -> None:
-        """Offer the free places. A host that shuts down leaves its queue to the next."""
+        """Offer the free places to queued tasks, unless this host is shutting down."""
         self._is_offer_due, runtime = False, self._runtime
         while len(self._offers) < MAX_OFFERS and runtime.ending is None:
             if (oldest := self._oldest()) is None or self._reached_bound(oldest[0]):
@@ -246,7 +258,7 @@ class TaskRoom:
     def clock_skipped(self, seconds: float) -> None:
         """Do nothing, since no place depends on the store's clock."""
 
-    # The bounds that give way.
+    # The bounds that can be raised.
 
     def _reset_bounds(self) -> None:
         self._max_entities = ENTITY_SHARE * self._runtime.config.max_entities
@@ -254,7 +266,7 @@ class TaskRoom:
         self._deaths = 1
 
     def note_deaths(self, deaths: int) -> None:
-        """Let fewer tasks work, since one has lost several hosts. Memory may be the cause."""
+        """Lower the bound after a task has seen several hosts die, perhaps for lack of memory."""
         if deaths > self._deaths:
             more = max(AFTER_DEATHS // 4 ** (deaths - 2), LEAST_AFTER_DEATHS)
             self._deaths = deaths
@@ -268,11 +280,12 @@ class TaskRoom:
         self._review_timer = self._runtime.timers.call_after(REVIEW, self._review)
 
     def _review(self) -> None:
-        """Log a queue that has lasted, and widen its bound. Without a queue, reset the bounds."""
+        """Log that tasks are still queued, and raise the bounds. If none are, reset the bounds."""
         if not self._queue:
             self._reset_bounds()
             return
-        if len(self._heap) > 2 * self.queued.total():  # most were cancelled or moved
+        # Rebuild the heap if most of its tasks have been cancelled or have moved.
+        if len(self._heap) > 2 * self.queued.total():
             self._heap = sorted((t, n) for n, ids in self._queue.items() for t in ids)
         oldest = self._oldest()
         if bound := self._reached_bound(oldest[0]) if oldest else "quarantine":

@@ -30,7 +30,8 @@ _IS_KEPT: Final = (
     "kept.kind = excluded.kind and kept.key = excluded.key and kept.id = excluded.id"
 )
 
-# It inserts nothing. A conflict finds each row by the primary key, and a join may not.
+# This upsert never inserts. It is used because `on conflict` always finds the row by its
+# primary key, whereas the plan for a join might not.
 UPDATED: Final = CommitStatement(
     "updated",
     {"id": int, "name": str, **PROGRESS, "data": bytes},
@@ -60,9 +61,10 @@ STEPS_DELETED: Final = CommitStatement(
     sqlite=f"""delete from ck_answer where (kind, key, id) in (select found.kind, found.key,
     found.id from given cross join ck_answer found where {_IS_IN_RANGE})""",  # noqa: S608
 )
-"""Removes the steps of a task. The same commit must write none of them."""
+"""Removes the steps of a task. The same commit must not write any of those steps."""
 
-# The scheduler locks alarms in this order. `matching_ctids` says why a name is a range.
+# The scheduler locks alarms in this order, too. See `matching_ctids` for why the name is
+# matched with `between`.
 _LOCK_ALARMS: Final = f"""
 select 1 from (<named> order by kind, key, name) saved, lateral (
   select 1 from ck_reminder where kind = saved.kind || '{ALARMS}' and key = saved.key
@@ -78,8 +80,8 @@ ALARM_SET: Final = CommitStatement(
     retry = excluded.retry""",  # noqa: S608
     lock=_LOCK_ALARMS,
 )
-"""Writes the alarm of a task that is parked. Its stamp is the time of the commit, for
-`ClockWatch`, and never lies after `due`."""
+"""Writes the alarm of a parked task. The column `stamp` records the time of the commit for
+`ClockWatch`, but never a time after `due`."""
 
 _IS_ALARM: Final = (
     f"found.kind = given.kind || '{ALARMS}' and found.key = given.key "

@@ -1,4 +1,4 @@
-"""Lets a `cancel` in a call remove the stored posts that would start its task."""
+"""Lets `cancel()` in the handler of a call remove stored posts that would start the task."""
 
 from __future__ import annotations
 
@@ -24,9 +24,13 @@ _WAITING: Final = LoadSubquery(
 
 
 async def withdraw(tasks: DurableTasks, turn: Turn, spec: TaskSpec, key: str) -> None:
-    """Let a turn remove these posts, or the one with a key. Their runs count as cancelled."""
+    """Remove the stored posts that would start a task, and record their runs as cancelled.
+
+    If `key` is not empty, only the post with that run key is removed.
+    """
     activation = turn.activation
-    await activation.gate.wait_for_ended()  # an earlier turn may have delivered one
+    # An earlier turn, not yet committed, may have handled one of the posts.
+    await activation.gate.wait_for_ended()
     tables, entity = activation.durables.tables, (activation.kind.name, activation.key)
     read = partial(tables.read, _WAITING, *entity)
 
@@ -42,5 +46,6 @@ async def withdraw(tasks: DurableTasks, turn: Turn, spec: TaskSpec, key: str) ->
     for id_, due, head, tail in await turn.ask_store(f"{spec.name}.cancel()", read):
         if cancels(head + tail):
             turn.add(TAKEN, (due, id_))
-            tasks.withdrawn.add(id_)  # the inbox may have read it
+            # The inbox may already have read the post, and must not deliver it.
+            tasks.withdrawn.add(id_)
             turn.after_undo(partial(tasks.withdrawn.discard, id_))

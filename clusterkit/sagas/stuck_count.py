@@ -23,21 +23,22 @@ _IS_HELD: Final = {
     "postgresql": "position(:never::bytea in data)",
 }
 _WITH_INDEX: Final = f"ck_answer where {IS_FAILING}"
-# Until a host has built that index, the count covers one page of all kinds.
+# Until a host has built the index of failing steps, only one page of them is counted, and
+# all kinds share that page.
 _WITHOUT_INDEX: Final = f"""(select kind, key, id, data from ck_answer
 where expires = {FAILING} and {EXPIRING} limit :page) failing where true"""  # noqa: S608
 
 
 class StuckCount(NamedTuple):
-    """The state of a count that passes over the failing steps again and again.
+    """The progress of a count that scans the failing steps page by page, and then starts over.
 
     Attributes:
-        total: The result of the last pass, or of this one if that is higher already.
-        so_far: What this pass has found.
-        after: The key and the id of its last row.
-        keys: The keys with a stuck task on its last page, unless that is held.
+        total: The result of the last complete scan, or `so_far` if that is already higher.
+        so_far: What the current scan has counted.
+        after: The key and the id of the last row that was read.
+        keys: The entity keys on the last page that have a task which is stuck but not held.
         held: The held steps among `total`.
-        held_so_far: Those among `so_far`.
+        held_so_far: The held steps among `so_far`.
     """
 
     total: int = 0

@@ -1,6 +1,6 @@
 """`TaskResult`: how a public task has ended, in the form that is stored and sent.
 
-The error of any task or step is cut to the same lengths.
+This module also truncates the stored error of any task or step, always to the same lengths.
 """
 
 from __future__ import annotations
@@ -23,11 +23,11 @@ if TYPE_CHECKING:
 
 MAX_TYPE: Final = 100
 MAX_MESSAGE: Final = 500
-"""The characters that are stored of an error's class and text. They count towards the
-`HEADER_BYTES` of a step's row."""
+"""The most characters that are stored of an error's class name, and of its text. They count
+towards the `HEADER_BYTES` of a step's row."""
 
 MAX_LINE: Final = 200
-"""The characters that are stored of an error's file and line, from their end."""
+"""The most characters that are stored of an error's file and line. The end is kept."""
 
 
 class TaskResult(NamedTuple):
@@ -69,7 +69,7 @@ class TaskResult(NamedTuple):
 
 
 def encode_returned(run: Run) -> bytes:
-    """Return the value of a task that is done. If it cannot be stored, the run fails."""
+    """Encode what a successful run has returned. If that is impossible, make the run fail."""
     if run.outcome == "done":
         cls = type(run.tasks.server)
         method = cls._clusterkit_tasks[run.name].function
@@ -85,7 +85,7 @@ def encode_returned(run: Run) -> bytes:
 def failure_of(
     activation: DurableActivation, error: BaseException, *, hides: bool
 ) -> TaskResult:
-    """Return the result for an error. A secret one keeps only its class and `code`."""
+    """Return the result for an error. With `hides`, keep only the error's class and `code`."""
     errors, runtime, data = leaves(error), activation.runtime, b""
     error = errors[0] if len(errors) == 1 else ungrouped(error)
     if isinstance(error, Rejected):
@@ -100,7 +100,7 @@ def stored_line(error: BaseException) -> str | None:
 
 
 def stored_error(error: BaseException, *, is_secret: bool) -> tuple[str, str]:
-    """Return the class and the text of an error. A secret one has no text."""
+    """Return an error's class name and text. The text is empty if the task `is_secret`."""
     message = "" if is_secret else text_of(error, MAX_MESSAGE)
     if message and isinstance(error, RetryAfter) and error.__cause__ is not None:
         message = text_of(f"{message}, from {describe(error.__cause__)}", MAX_MESSAGE)

@@ -1,8 +1,8 @@
 """The state of a task and of its steps, in the words that operators see.
 
-`lifecycle` has the states that a host goes through. An operator also wants to know what holds
-a task up. That follows from its record, its stored steps, and the tries that its host reports.
-This module does no I/O.
+`lifecycle` has the states that a host uses internally. An operator also wants to know what
+a task is waiting for. This module derives that from the task's record, its stored steps,
+and the running tries that its host reports. It does no I/O.
 """
 
 from __future__ import annotations
@@ -32,7 +32,8 @@ class LiveRun(NamedTuple):
     Attributes:
         node: The host.
         age: The seconds since the run has begun.
-        tries: The step, verb, age, earlier failures and `Step.began` of each; the oldest first.
+        tries: The running tries, oldest first. Each has the step's name, its verb, the
+            try's age, the number of earlier failures, and `Step.began`.
     """
 
     node: str
@@ -41,7 +42,10 @@ class LiveRun(NamedTuple):
 
 
 class SeenStep(NamedTuple):
-    """A row of a step. Its `header` is None if damaged. It has an `age` during a try."""
+    """A step as operators see it.
+
+    `header` is None if the step's row is damaged. `age` is set only while a try is running.
+    """
 
     name: str
     is_open: bool
@@ -66,7 +70,7 @@ class SeenStep(NamedTuple):
 
     @property
     def urgency(self) -> int:
-        """Its rank among the steps that run or fail; 0 for any other."""
+        """The rank of its state, if the step is running or failing; otherwise 0."""
         return _URGENCY.get(self.state, 0)
 
     @property
@@ -85,7 +89,8 @@ def state_of(stored: str, steps: Sequence[SeenStep], *, has_begun: bool) -> str:
     """
     states = {step.state for step in steps}
     if any(s.age is not None and s.header and s.header.is_retried for s in steps):
-        states.add("retrying")  # a try ends no failure
+        # A failing step still counts as retrying while its next try runs.
+        states.add("retrying")
     if stored not in (RUNNING, PARKED) and "stuck" not in states:
         return stored.replace(" ", "_")
     if urgent := states & _URGENCY.keys():
@@ -102,7 +107,10 @@ def seen_steps(
     undoes: bool = False,
     with_cancelled: bool = False,
 ) -> list[SeenStep]:
-    """Return the steps in rows, and those that run. A saga that `undoes` awaits each child."""
+    """Return a task's stored steps, together with the steps that are running now.
+
+    With `undoes`, a cancelled child is shown as open, because the saga still waits for it.
+    """
     steps: dict[str, SeenStep] = {}
     for id_, data in found:
         (_, name, is_open), header = rows.parse_id(id_), None
@@ -120,13 +128,14 @@ def seen_steps(
     for name, verb, age, failures, began in run.tries if run else ():
         header = steps[name].header if name in steps else None
         header = header or rows.Step(rows.OPEN, verb, began, tries=failures)
-        if header.is_open and header.tries <= failures:  # or the try has ended since
+        # Otherwise the try has ended since the host reported it.
+        if header.is_open and header.tries <= failures:
             steps[name] = SeenStep(name, is_open=True, header=header, age=age)
     return list(steps.values())
 
 
 def _is_awaited(step: rows.Step, *, undoes: bool) -> bool:
-    """Return whether a parent waits for the end of the child that it has given up."""
+    """Return whether a parent still waits for the end of a child that it has cancelled."""
     if undoes:
         return bool(step.notes.child)
     return bool(step.notes.compensates) and step.notes.asked in (ASK, HURRY)

@@ -1,6 +1,7 @@
 """`DurableTaskTurn`: the block of `run.turn()` as a turn of a durable entity.
 
-The entity takes its next message when the block ends. The task goes on after the commit.
+The entity takes its next message as soon as the block ends. The task itself continues only
+after the turn has committed.
 """
 
 from __future__ import annotations
@@ -58,17 +59,19 @@ class DurableTaskTurn(TaskTurn):
         await super().__aexit__(kind, error, traceback)
         if error is None or (isinstance(error, Exception) and self._only_undoes(error)):
             await self._tasks.wait(self._settled)
-            if not self._has_succeeded:  # the entity restarts
+            if not self._has_succeeded:  # The turn has failed, so the entity restarts.
                 self.run.cut()
                 raise self.run.no_turn()
         if error is not None and error is not raised:
-            raise error from error.__cause__  # so that `except Rejected` catches it
+            # Raise the error without its exception group, so that `except Rejected` catches
+            # it.
+            raise error from error.__cause__
 
     def _only_undoes(self, error: BaseException) -> bool:
         return isinstance(error, Rejected)
 
     def failed(self, error: BaseException) -> None:
-        """Stop the task without its hook, unless the error only undoes the turn."""
+        """Stop the task without its hook, unless this error merely rolls the turn back."""
         if not self._only_undoes(error):
             super().failed(error)
 
@@ -76,7 +79,8 @@ class DurableTaskTurn(TaskTurn):
         """Let the block run as a turn of the entity, and queue that turn for its commit."""
         tasks, run = self._tasks, self.run
         record = tasks.records_of_runs.get(run)
-        if record is None or not record.is_running:  # a cancel awaits its commit
+        # The task was cancelled, though that may not be committed yet.
+        if record is None or not record.is_running:
             self.refuse()
             return
         turn = self._turn = tasks.begin_turn(run.name)
@@ -110,7 +114,11 @@ class DurableTaskTurn(TaskTurn):
 
 
 class SagaTurn(DurableTaskTurn):
-    """One turn of a saga. Any error only undoes it. Outside of steps it may only read."""
+    """One turn of a saga.
+
+    An error rolls the turn back, and never crashes the entity. Outside of a step, the turn
+    may only read the state.
+    """
 
     _late_error: Exception | None = None
 

@@ -39,7 +39,10 @@ _STEPS_OF_MANY: Final = f"""select n, step.* from unnest(:kinds::text[], :keys::
 def read_records(
     wanted: Sequence[tuple[str, list[str]]], transaction: Transaction
 ) -> list[tuple[str, Row]]:
-    """Return the records of entities. Those that wait in a line need their task key listed."""
+    """Return the task records of some entities.
+
+    A record that is waiting in a queue is returned only if `wanted` lists its task key.
+    """
     entities, children = zip(*wanted, strict=True)
     kinds, keys = zip(*(one.split("/", 1) for one in entities), strict=True)
     if transaction.dialect.engine == "sqlite":
@@ -59,7 +62,7 @@ def read_records(
 def read_open_steps(
     runs: Sequence[tuple[int, str]], transaction: Transaction
 ) -> list[Row]:
-    """Return the open steps of runs: the place of the run from 1, the `id` and the header."""
+    """Return each open step of `runs`: its run's position (from 1), its `id` and its header."""
     ranges = [(*entity.split("/", 1), *open_range(id_)) for id_, entity in runs]
     if transaction.dialect.engine == "sqlite":
         return [
