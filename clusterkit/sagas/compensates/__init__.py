@@ -1,15 +1,18 @@
 """The deprecated `@saga(compensates=True)`, whose method reverses its own steps under `except`.
 
-A cancel does not cut such a saga. It is a *request*, which makes one of its verbs fail.
-The failure is stored in the step's row like any other. So a later start needs no timing to
-repeat it, and the saga takes a path that a failed step could have led it to anyway.
+Cancelling such a saga does not interrupt its method. Instead the cancel is a *request* to
+end, which makes one of the saga's *verbs* fail. A verb is a call such as `run.step` or
+`run.sleep`. The failure is stored in the step's row like any other failure. So a replay
+repeats it regardless of timing, and the saga takes a path that an ordinary failed step
+could also have led to.
 
     debit ── credit ──────────────────►   asked during `credit`: its try ends, and stands
     debit ─┬ credit: Cancelled ─ refund   asked during `debit`: `credit` never begins
 
-A condition that holds comes before a request, as it comes before a deadline. So a `run.until`
-whose condition is true returns its value, and the request is left for a later verb.
+A true condition takes precedence over a request, just as it does over a deadline. So a
+`run.until` whose condition is true returns its value, and the request makes a later verb
+fail.
 
-Two places choose this package: `sagas/launch.py` for a run, and `DurableTasks.cancel_record`
-for a cancel.
+Two places call into this package: `sagas/launch.py` when a run begins, and
+`DurableTasks.cancel_record` when a saga is cancelled.
 """

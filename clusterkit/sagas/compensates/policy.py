@@ -1,4 +1,4 @@
-"""`RequestPolicy`: says which verbs of a run fail, once its saga is asked to end."""
+"""`RequestPolicy`: decides which steps and waits of a run fail, once its saga is asked to end."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ _WAITS: Final = "sleep", "until"
 
 
 class RequestPolicy(EndPolicy):
-    """Follows the verbs of one run of a saga that compensates."""
+    """Tracks the steps and waits of one run of a saga with `compensates=True`."""
 
     step_class: type[StepTries] = RequestTries
     child_class: type[ChildStep] = RequestChild
@@ -38,16 +38,22 @@ class RequestPolicy(EndPolicy):
         super().__init__(runner)
         self._waits, self._threads = runner.waits, runner.threads
         self._attempt = runner.run.attempt
-        self._exposed: set[str] = set()  # the open verbs that a request may end
-        self._in_doubt: set[str] = set()  # the steps that may have had a cut try
-        self._raised: set[str] = set()  # the verbs that it has ended
+        # The verbs in progress that a request to end may make fail.
+        self._exposed: set[str] = set()
+        # The steps that may have had a try which was interrupted.
+        self._in_doubt: set[str] = set()
+        self._raised: set[str] = set()  # the verbs that the request has made fail
         self._has_failed = self._has_gone_on = False
 
     def __repr__(self) -> str:
         return f"<RequestPolicy level={self._record.asked} raised={len(self._raised)}>"
 
     async def follow(self, method: Awaitable[Any]) -> Any:
-        """Await the method. If the request ends it and no verb has followed, it is cancelled."""
+        """Await the saga's method.
+
+        If the method ends with the error that the request to end has caused, and no verb
+        has begun since that error, the run counts as cancelled.
+        """
         try:
             return await method
         except Exception as error:
@@ -60,7 +66,7 @@ class RequestPolicy(EndPolicy):
     def enter(self, name: str, verb: str, *, is_stop: bool) -> None:
         """Note that a verb begins. After a failure, a step or child may be a compensation."""
         self._has_failed |= _is_under_rejection()
-        if is_stop:  # it fails even if the saga has caught an earlier cancel
+        if is_stop:  # Such a verb fails even if the saga has caught an earlier cancel.
             self._exposed.add(name)
             return
         self._has_gone_on |= bool(self._raised)
@@ -68,8 +74,8 @@ class RequestPolicy(EndPolicy):
             self._exposed.add(name)
         elif verb in ("step", "child") and not self._has_failed:
             self._exposed.add(name)
-            # A try that was cut has left no row. It can only be that of a step which this
-            # attempt reaches before its first new outcome.
+            # An interrupted try leaves no row. But only a step that this attempt reaches
+            # before it stores its first new outcome can have had such a try.
             is_sure = self._attempt in (1, self._record.progress_attempt)
             is_sure |= bool(self._record.notes_of(name).unbegun)
             if verb == "step" and not is_sure:
@@ -87,11 +93,11 @@ class RequestPolicy(EndPolicy):
             self._commits.report("cancel_waits", name, remedy=remedy)
 
     def is_unbegun(self, name: str) -> bool:
-        """Return whether a request may end a step, and no try of it can have been cut."""
+        """Return whether a request to end may fail a step, and the step had no interrupted try."""
         return name in self._exposed and name not in self._in_doubt
 
     def leave(self, name: str, *, is_new: bool, is_cancelled: bool) -> None:
-        """Note that a verb has ended. A compensation waits for the threads of a cancelled one."""
+        """Note that a verb has ended. If it was cancelled, compensations wait for its threads."""
         work = is_cancelled and is_new and self._threads.work.get(name)
         if work and self._commits.is_alive:
             self._threads.add_barrier(name, work)
@@ -101,7 +107,11 @@ class RequestPolicy(EndPolicy):
             self._record.progress_attempt = self._attempt
 
     def begin_try(self, name: str) -> bool:
-        """Return whether a try may begin. Its outcome then ends any doubt."""
+        """Return whether a try may begin.
+
+        If it may, the step is no longer in doubt: this try's outcome supersedes any earlier
+        try that was interrupted.
+        """
         if self.interrupts(name):
             return False
         self._in_doubt.discard(name)
@@ -115,21 +125,23 @@ class RequestPolicy(EndPolicy):
                 self._raised.add(name)
 
     def interrupts(self, name: str) -> bool:
-        """Return whether an open verb, which is in no try, has to fail now."""
+        """Return whether a request to end makes a verb fail now. The verb must not be in a try."""
         record = self._record
         if not record.asked or name not in self._exposed or name in record.steps:
             return False
         step = record.open_steps.get(name)
         if not (step and _has_tried(step)):
             return name not in self._in_doubt
-        # A hurry takes the tries that are left. So what uses no try cannot end the step,
-        # and neither can a try that may have been cut since its last error.
+        # `HURRY` takes away the remaining tries, so the step fails with its last error.
+        # That does not apply if the step is held, or if its last error used up no try. Nor
+        # does it apply if a later try may have been interrupted, since that try may have
+        # succeeded.
         if record.asked != HURRY or step.is_held or step.notes.no_try:
             return False
         return name not in self._in_doubt or step.retry > self._commits.clock.now()
 
     async def interrupt(self, name: str, verb: str) -> bool:
-        """Store the failure of a verb if the request ends it; return whether it does."""
+        """Store a verb's failure if the request to end applies to it; return whether it applies."""
         if not self.interrupts(name):
             return False
         await leave_former_limit(self._commits, name, None)
@@ -138,15 +150,17 @@ class RequestPolicy(EndPolicy):
 
     def _store_failure(self, name: str, verb: str, turn: Turn) -> None:
         step = self._waits.current(name, verb).noted(asked=self._record.asked)
-        if not _has_tried(step):  # or else it may have acted, and keeps its error
+        # A step that has been tried may have had its effect, so it keeps its own error.
+        if not _has_tried(step):
             step = step._replace(error_type="Cancelled", error_message="")
-        if step.verb == "sleep":  # release 0.4.0 would take it for done
+        # Release 0.4.0 would mistake a failed sleep for a finished one.
+        if step.verb == "sleep":
             self._record.bars_old_hosts = True
             self._commits.tasks.rewrite(turn, self._record)
         self._outcomes.save(name, step, turn, status=FAILED, retry=0)
 
     def _has_caused(self, error: BaseException) -> bool:
-        """Return whether an error only has the failures of verbs that the request has ended."""
+        """Return whether an error consists only of failures that the request to end has caused."""
         errors = failures_in(error)
         return bool(errors) and all(
             isinstance(e, StepFailed) and e.step in self._raised for e in errors
@@ -154,7 +168,7 @@ class RequestPolicy(EndPolicy):
 
 
 def ask_to_end(tasks: DurableTasks, turn: Turn, record: TaskRecord, level: int) -> None:
-    """Let a turn store a request, or raise its level."""
+    """Store a request that a saga end, or raise the request's level, as part of a turn."""
     if level > (status := record.status).asked:
         tasks.set_status(turn, record, status.with_level(level))
         if status.state is State.PARKED:
@@ -163,7 +177,7 @@ def ask_to_end(tasks: DurableTasks, turn: Turn, record: TaskRecord, level: int) 
 
 
 def _is_under_rejection() -> bool:
-    """Return whether the calling code handles a `Rejected`, which no verb need have raised."""
+    """Return whether the calling code is handling a `Rejected`, even one that no step raised."""
     error = sys.exception()
     return error is not None and any(
         isinstance(e, Rejected) for e in failures_in(error)

@@ -1,4 +1,4 @@
-"""What a request to end changes in a `run.step` and a `run.child`."""
+"""How `run.step` and `run.child` behave in a compensating saga that is asked to end."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 class RequestTries(StepTries):
-    """Looks for a request after each wait before a try. A try that has begun goes on."""
+    """Checks for a request to end before each try. A try that has begun is not interrupted."""
 
     _watches_threads = True
 
@@ -25,7 +25,7 @@ class RequestTries(StepTries):
         return cast("RequestPolicy", self._runner.policy)
 
     async def _reserve(self, *, is_unbegun: bool = False) -> bool:
-        """Wait for a slot, and then take the note `unbegun` from the step."""
+        """Wait for a slot, and then remove the note `unbegun` from the step."""
         commits, policy, name = self._runner.commits, self._policy, self.name
         if await policy.interrupt(name, "step"):
             return False
@@ -41,12 +41,13 @@ class RequestTries(StepTries):
         return step if step and self._policy.begin_try(self.name) else None
 
     async def _after_failure(self) -> None:
-        if self.name in self._runner.threads.work:  # a compensation may follow
+        # Wait for the step's threads, because a compensation may follow.
+        if self.name in self._runner.threads.work:
             await self._runner.threads.wait(self.name)
 
 
 class RequestChild(ChildStep):
-    """Passes a request on to its child, and still waits for the outcome."""
+    """Forwards a request to end to the child, and still waits for the child's outcome."""
 
     async def _wait_for_change(self, name: str) -> None:
         runner, record = self._runner, self._runner.record

@@ -1,10 +1,13 @@
-"""Moves durable tasks from a host that has ended to the next one.
+"""Moves durable tasks from a host that has stopped or died to the next host.
 
-The record of a durable task is a row in the store. The owner of its key finds that row and
-starts the entity, which resumes the task in the turn of `init`.
+The record of a durable task is a row in the store. The host that owns the entity's key
+finds that row and starts the entity. The entity resumes the task in the transaction that
+runs `init`.
 
-- A record has no lease, so a running task costs the store nothing. In a partition, two hosts
-  may run it; the entity's revision lets only one of two rival commits succeed.
-- An orderly shutdown gives the open attempts back, so a deploy uses none up.
-- A record whose task the class lacks is logged and kept, until a request ends it.
+- A record has no lease to renew, so a running task puts no load on the store. In a network
+  partition, two hosts may run the same task. If both commit, the check of the entity's
+  revision lets only one commit succeed.
+- An orderly shutdown refunds the attempts that are running, so a deploy uses up no attempt.
+- If the entity's class does not define a record's task, the record is logged and kept until
+  somebody cancels it or deletes the entity.
 """

@@ -1,13 +1,14 @@
 """Releases the attempts of all durable tasks of a host that shuts down.
 
-An attempt that is released does not count against the task's limit. Each entity would
-release its own with its last commit. But there may be no time to stop all entities, or
-the process manager may kill the host during the grace period. So the host does it for
-all of them, in a few statements.
+To *release* an attempt is to refund it, so that it does not count against the task's
+`attempts`. Normally each entity releases its own attempts in its last commit. But there may
+be no time to stop all entities, or the process manager may kill the host during the grace
+period. So the host releases the attempts of all entities at once, in a few statements.
 
-A commit writes a whole record, and could count the attempt again. So each commit that begins
-later stores its attempts as released. The statements run again after the commit that is under
-way, as one of the node's last writes.
+A commit writes a whole record, so it could count a released attempt again. Therefore each
+commit that begins after the release stores its attempts as released. A commit may also be
+in flight already. So the statements run a second time after that commit, among the node's
+last writes.
 """
 
 from __future__ import annotations
@@ -67,7 +68,7 @@ async def release_attempts(durables: DurableHost) -> None:
     try:
         async with durables.release_lock:
             await _release_committed(durables, every)
-    finally:  # also if the caller has no more time
+    finally:  # Do this even if the caller has run out of time.
         durables.tables.database.spawn_awaited(_release_rest, durables, every, sent)
 
 
@@ -104,7 +105,8 @@ async def _release_committed(durables: DurableHost, every: list[DurableTasks]) -
             log(logger, logging.WARNING, "attempts_not_refunded", **fields)
             return
         for row, record, status in batch:
-            # An attempt without a run stays open here, so that it begins or is withdrawn.
+            # If the attempt has no run yet, leave it open in memory. It then either begins,
+            # or is withdrawn.
             if row in done and record.committed is status and record.run is not None:
                 record.committed = transition(
                     status, TaskEvent.RELEASE, record.spec.attempts

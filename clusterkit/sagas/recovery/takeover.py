@@ -1,16 +1,17 @@
 """`Takeover`: decides when a host resumes tasks that another host may be running.
 
-In a partition, a host on each side owns the key, and each commit makes the activation
-on the other side stale. A host whose commit is refused as stale has *lost* to that
-*rival*. It writes nothing for the tasks as long as the entity's revision keeps rising.
+In a network partition, a host on each side owns the entity's key. Each commit makes the
+activation on the other side stale. A host whose commit is refused as stale has *lost* to
+the other host, its *rival*. The loser writes nothing for the tasks as long as the entity's
+revision keeps rising.
 
-A task may commit nothing for a long time. A host that takes over from such a silent
-rival knows that the rival may be alive. It therefore raises the revision regularly, as
-a heartbeat. So each side takes a task at most twice, and without a rival a task costs
-the store nothing.
+A task may commit nothing for a long time, and then the loser takes the task over. That host
+knows that its silent rival may be alive. It therefore raises the revision regularly, as a
+heartbeat, which keeps the rival from taking the task back. So each side takes a task at
+most twice. Without a rival there is no heartbeat, and a task puts no load on the store.
 
-If handlers write on both sides, they interrupt every attempt. Growing pauses then limit
-the wasted work.
+If handlers commit on both sides, their commits interrupt every attempt. Growing pauses
+between the attempts then limit the wasted work.
 """
 
 from __future__ import annotations
@@ -34,26 +35,28 @@ if TYPE_CHECKING:
 
 HEARTBEAT: Final = 3.0
 SILENCE: Final = 10.0
-"""Seconds between two heartbeats, and without a commit until a host takes over."""
+"""`HEARTBEAT` is the seconds between two heartbeats. A host takes the tasks over when its
+rival has committed nothing for `SILENCE` seconds."""
 
 TICK: Final = 0.4
 FIRST_POLL: Final = 0.8
-"""Seconds between two checks of an entity on this host, and until the first poll of the
-store. A rival whose handler has caused the loss takes the tasks over before that
-poll."""
+"""`TICK` is the seconds between two checks of an entity on this host. `FIRST_POLL` is the
+seconds from a lost commit to the first poll of the store. If the commit lost to a handler
+on another host, that delay lets the other host take the tasks over first."""
 
 FREE_LOSSES: Final = 2
-"""Consecutive losses that cause no pause."""
+"""How many commits a host may lose in a row before it pauses between takeovers."""
 
 
 class _Conflict:
-    """What a host knows of an entity whose commit it has lost to a rival.
+    """What a host knows about an entity after another host's commit has made it stale.
 
     Attributes:
         abandoned: The open attempts that no host runs any more.
         is_waiting: Whether this host leaves the tasks alone.
         has_rival: Whether it has seen an attempt of another host.
-        is_polling: Whether a poll waits for admission or the store.
+        is_polling: Whether a poll is in progress, waiting for the host's admission control
+            or for the store.
         version: The revision at its last poll.
         due: The time of its next poll or heartbeat.
         losses: How often it has lost the tasks since they have made progress here.
@@ -92,11 +95,11 @@ class Takeover:
         return name in self._conflicts and self._conflicts[name].is_waiting
 
     def has_conflict(self, name: str) -> bool:
-        """Return whether an entity has lately lost to a rival."""
+        """Return whether another host's commit has recently made an entity stale here."""
         return name in self._conflicts
 
     def begin(self, name: str, own: set[Row]) -> None:
-        """Note that an entity was stale, which has ended its `own` attempts."""
+        """Note that an entity was found stale, which has ended this host's attempts `own`."""
         conflict = self._conflicts.setdefault(name, _Conflict())
         if not self._is_following:
             self._is_following = True
@@ -112,7 +115,7 @@ class Takeover:
                 conflict.pause_end += retry_pause(conflict.losses, rng)
 
     def note_progress(self, name: str, age: float) -> None:
-        """Forget the losses of an entity whose task commits after its first moments."""
+        """Reset an entity's count of lost commits, if a task older than `FIRST_POLL` commits."""
         if age > FIRST_POLL and name in self._conflicts:
             self._conflicts[name].losses = 0
 
@@ -122,7 +125,7 @@ class Takeover:
             self._end(name)
 
     def _end(self, name: str) -> None:
-        """Forget a conflict. The standby ends too, or it would hold back later tasks."""
+        """Forget a conflict, and take the tasks over, or later tasks would be held back too."""
         self._take_over(name, self._conflicts.pop(name))
 
     def _tasks(self, name: str) -> DurableTasks | None:
@@ -174,9 +177,11 @@ class Takeover:
         """
         try:
             loaded = await self._durables.load(self._kind.name, name.partition("/")[2])
-        except NewerState:  # the start then fails too, and is logged and repeated
+        except NewerState:
+            # Let the entity start. That start fails too, and is logged and retried.
             return True
-        except StoreError:  # the rival's heartbeats may have failed, too
+        except StoreError:
+            # The rival's heartbeats may have failed too, so its silence proves nothing.
             conflict.version, conflict.due = None, trio.current_time() + FIRST_POLL
             return False
         attempts = open_attempts(loaded.rows[TASK_RECORDS])

@@ -2,8 +2,9 @@
 
 An alarm is claimed and retried like a reminder. The commit that unparks its task removes it.
 
-This scheduler has no periodic poll. A host knows the alarms that it has set. It learns of the
-others from the sweep of `TaskRecovery`, which also follows each change of the hosts.
+This scheduler does not poll periodically. A host knows the alarms that it has set itself.
+It learns of other hosts' alarms from the sweep of `TaskRecovery`, which runs regularly and
+after each change of the hosts.
 """
 
 from __future__ import annotations
@@ -33,9 +34,10 @@ if TYPE_CHECKING:
 
 
 class AlarmScheduler(ReminderScheduler):
-    """Delivers the alarms of a kind for one host. It begins with the first alarm."""
+    """Delivers the alarms of a kind on one host. It starts running when the first is expected."""
 
-    holds = False  # no command lists or resumes an alarm
+    # Alarms are never held, because no command could list or resume them.
+    holds = False
 
     def __init__(self, host: EntityHost, kind: str) -> None:
         self._database = host.store.database()
@@ -65,7 +67,8 @@ class AlarmScheduler(ReminderScheduler):
         except StoreError:
             self._expect(POLL)
             raise
-        if self._count:  # it may have left alarms for lack of room
+        # The poll may have left due alarms unclaimed, for lack of capacity.
+        if self._count:
             self._expect(POLL)
 
     async def _call(self, entity: str, name: str, timeout: float) -> Any:

@@ -1,11 +1,12 @@
 """`Conditions`: finds the waits of `run.until` that a change may have ended.
 
-One turn calls all conditions of an entity. It is undone, and the store never hears of it. Only
-a condition that holds or raises there is woken, and gets a `StepTurn` that decides. That turn
-comes next, so that no later message or deadline overtakes the change.
+After a change, a single trial turn calls all conditions of the entity. That turn is always
+rolled back, and never reaches the store. A wait is woken only if its condition is true or
+raises in the trial. The wait then gets its own `StepTurn`, which calls the condition again
+and decides. That turn runs next, so that no later message or deadline overtakes the change.
 
-A condition may change the state, and so mislead those after it. So false values count only
-if the state is unchanged after them.
+A condition may change the state, and so mislead the conditions that are called after it.
+Therefore a batch of false results is trusted only if the state is unchanged afterwards.
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ def is_missing_fact(error: BaseException) -> bool:
 
 
 class Reservation:
-    """A place in the mailbox for a turn that a woken task is about to request."""
+    """A position in the mailbox, reserved for a turn that a woken task is about to request."""
 
     def __init__(self) -> None:
         self.decided = trio.Event()
@@ -50,12 +51,12 @@ class Reservation:
         return f"<Reservation decided={self.decided.is_set()}>"
 
     def fill(self, turn: Callable[[], Awaitable[None]]) -> None:
-        """Give the place to a turn."""
+        """Supply the turn that runs at the reserved position."""
         self._turn = turn
         self.decided.set()
 
     async def run(self) -> None:
-        """Run the turn, unless its verb ends first."""
+        """Run the turn once it is supplied; do nothing if the `run.until` ends first."""
         await self.decided.wait()
         if self._turn is not None:
             await self._turn()
@@ -66,10 +67,12 @@ class Condition:
 
     Attributes:
         new_event: Makes an event that the caller's loop can await.
-        woken: Ends the wait after its last try.
-        false_try: That try, if it was false. Otherwise each change wakes it.
-        resumes_at_once: Returns whether the entity can afford to wait for its task.
-        reservation: The place of its next turn.
+        woken: Set to wake the `run.until` from the wait that follows its last try.
+        false_try: The last try, if the condition was false in it. If this is None, every
+            change wakes the wait.
+        resumes_at_once: Returns whether the task would resume promptly when woken, so that
+            the entity can afford to wait for it.
+        reservation: The position in the mailbox that is reserved for its next turn.
     """
 
     def __init__(
@@ -100,7 +103,8 @@ class Condition:
         try:
             with self.false_try:
                 value = self._function()
-                if value and iscoroutine(value):  # only its own task can await it
+                # An async condition can only be awaited by its own task, so wake that task.
+                if value and iscoroutine(value):
                     value.close()
                 return not value
         except ENDS_PROGRAM:
@@ -113,7 +117,7 @@ class Conditions:
     """The conditions of one activation that wait in memory.
 
     Attributes:
-        unchecked: Those that have not seen the last change.
+        unchecked: The conditions that have not been called since the last change.
     """
 
     def __init__(self, activation: DurableActivation) -> None:
@@ -131,7 +135,7 @@ class Conditions:
         self._waiting[condition] = None
 
     def discard(self, condition: Condition) -> None:
-        """Forget a condition that has had its turn, or has ended. Others may wait for that."""
+        """Forget a condition that has had its turn or has ended, and resume checking the others."""
         if condition.reservation is not None:
             condition.reservation.decided.set()
             condition.reservation = None
@@ -140,7 +144,7 @@ class Conditions:
         self._queue_check()
 
     def note_change(self) -> None:
-        """Check all conditions, after the messages that are queued."""
+        """Queue a check of all conditions, behind the messages that are already in the mailbox."""
         self.unchecked = self._waiting.copy()
         self._queue_check()
 
@@ -160,7 +164,9 @@ class Conditions:
             if n < len(portion):
                 if reservation := self._wake(portion[n]):
                     following.append(reservation.run)
-                if has_changed:  # it consumes a fact, so the others wait for its turn
+                # The condition changes the state, perhaps by consuming what the others wait
+                # for. So check the others only after its own turn.
+                if has_changed:
                     if reservation:
                         self._is_queued = True
                         following.append(self._check)

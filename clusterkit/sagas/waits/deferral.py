@@ -1,7 +1,8 @@
-"""`MoveDeferral`: leaves the next verbs of a run to the next host.
+"""`MoveDeferral`: leaves a run's next steps to the host that takes its entity over.
 
-When an entity is being handed over or its host is shutting down, a new try might be interrupted
-halfway. So its verb waits here, until the run is interrupted or the entity stays after all.
+When an entity is being handed over or its host is shutting down, a new try might be
+interrupted halfway. So the *verb*, a call such as `run.step`, waits here instead. It waits
+until the run is interrupted, or until the entity stays after all.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ if TYPE_CHECKING:
 
 
 class MoveDeferral:
-    """Blocks verbs until their run is cut, or the move is called off.
+    """Blocks new steps until their run is interrupted, or the entity's move is called off.
 
     Attributes:
         has_deferred: Whether a verb is left to the next host.
@@ -46,7 +47,10 @@ class MoveDeferral:
         self._verbs.resume(name)
 
     async def defer_end(self) -> None:
-        """Leave the method's end to the next host, if a timer may have beaten a deferred verb."""
+        """Leave the end of the method to the next host, if a verb has been deferred.
+
+        The method may have ended only because a timer fired while that verb was blocked.
+        """
         if self.has_deferred:
             await self._outlast_move()
 
@@ -65,7 +69,7 @@ class MoveDeferral:
         await trio.lowlevel.checkpoint()
 
     async def _watch_move(self, over: trio.Event) -> None:
-        """Set an event when the move is called off, or the node ends."""
+        """Set `over` when the move is called off, or the node stops."""
         try:
             while self._commits.is_entity_leaving and not over.is_set():
                 with trio.move_on_after(attempts.MOVE_CHECK):
@@ -74,6 +78,6 @@ class MoveDeferral:
             over.set()
 
     def wake(self) -> None:
-        """Let the deferred verbs look at their run again."""
+        """Wake the deferred verbs, so that they check whether their run is still alive."""
         if self._woken is not None:
             self._woken.set()

@@ -1,14 +1,16 @@
 """`EarlierPosts`: makes a deadline wait for the posts that were written before it.
 
-Such a post may meet a condition, or carry the outcome of a child. So while a run has an open
-`until` or child, each of its deadlines that is due costs a read of the store. A post that is
-retried or held counts, and one that is set aside does not.
+Such a post may make a condition true, or carry the outcome of a child. So while a run
+awaits an `until` or a child, each deadline that becomes due first reads the store for
+earlier posts. A post that is being retried or is held delays the deadline. A post that is
+set aside (dead-lettered) does not.
 
     due ──► read ──► no earlier post ──► the mailbox ──► the deadline passes
              ▲  │
              └──┘ after a pause
 
-The way through the mailbox puts the deadline behind the conditions that the last post has woken.
+The deadline goes through the entity's mailbox, so that it expires only after the conditions
+that the last post has woken are checked.
 """
 
 from __future__ import annotations
@@ -32,10 +34,11 @@ if TYPE_CHECKING:
 
 SHORTEST_PAUSE: Final = 0.25
 LONGEST_PAUSE: Final = 60.0
-"""Seconds between two reads. Within these bounds, it is an eighth of the delay so far."""
+"""Bounds for the seconds between two reads. Within them, the pause is an eighth of the time
+by which the deadline is overdue."""
 
 WARN_AFTER: Final = 60.0
-"""Seconds of delay from which each read is logged."""
+"""Once a deadline is overdue by this many seconds, each further read logs a warning."""
 
 _POSTED: Final = "posted from ck_post where kind = wanted.kind and key = wanted.key"
 OLDEST_POSTS: Final = LoadSubquery(
@@ -43,17 +46,18 @@ OLDEST_POSTS: Final = LoadSubquery(
     f"""select * from (select {_POSTED} and due = 0 order by id limit 1) as fresh union all
     select * from (select {_POSTED} and {HAS_FAILED} order by posted limit 1) as failed""",  # noqa: S608
 )
-"""When the first new post to an entity was written, and the first that has failed."""
+"""Selects when an entity's oldest new post was written, and when its oldest failed post
+was."""
 
 
 class EarlierPosts:
-    """Postpones the deadlines of one run, and lets them pass in their order.
+    """Postpones the deadlines of one run, and then lets them expire in order.
 
     Args:
         waiting: The verbs that have begun to wait.
 
     Attributes:
-        is_used: Whether the run has come to an `until` or a child.
+        is_used: Whether the run has reached an `until` or a child.
     """
 
     def __init__(self, commits: StepCommits, waiting: Container[str]) -> None:
@@ -80,7 +84,7 @@ class EarlierPosts:
         self._postponed.pop(name, None)
 
     def may_precede(self, name: str, step: Step) -> bool:
-        """Return whether a deadline that is due must wait. A duration of 0 never does."""
+        """Return whether a due deadline must wait for earlier posts. A timeout of 0 never waits."""
         return name in self._postponed or (
             bool(self._receivers)
             and name not in self._passed
@@ -94,7 +98,7 @@ class EarlierPosts:
             self._read_after(0)
 
     def next_read(self, name: str) -> int:
-        """Return the earliest time at which a postponed deadline passes; 0 for other verbs."""
+        """Return the earliest time at which a postponed deadline can expire; 0 if not postponed."""
         return self._next_read if name in self._postponed else 0
 
     def _read_after(self, pause: float) -> None:
@@ -133,7 +137,7 @@ class EarlierPosts:
         self._read_again(read)
 
     def _has_unchecked_condition(self) -> bool:
-        """Return whether a stored `until` has yet to see the state in this start."""
+        """Return whether a stored `until` has not yet checked its condition in this run."""
         steps = self._record.open_steps
         return any(
             name in steps and steps[name].verb == "until" and name not in self._waiting
@@ -141,7 +145,10 @@ class EarlierPosts:
         )
 
     def _read_again(self, read: Container[str]) -> None:
-        """Plan the next read, unless no deadline is left. The last was for those in `read`."""
+        """Schedule the next read, if any deadline is still postponed.
+
+        `read` has the names of the steps whose deadlines the previous read covered.
+        """
         activation = self._tasks.activation
         if ends := [end for name, (end, _) in self._postponed.items() if name in read]:
             activation.wake_for_posts()

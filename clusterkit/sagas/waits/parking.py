@@ -1,11 +1,13 @@
 """`Parking`: lets the tasks of one entity wait in the store, and wakes their conditions.
 
 A task that only waits is *parked* when its entity goes idle. Its method is cancelled, its
-record gets the state `PARKED`, and an alarm stands for its first deadline. It starts from its
-top again when the alarm is due, or when a turn changes what its conditions may read. That
-turn's own commit unparks it, so a host that dies cannot lose the wake-up.
+record gets the state `PARKED`, and an alarm is stored for its earliest deadline. The method
+starts again from its first line when the alarm is due, or when a turn changes something
+that the task's conditions may read. That turn's own commit unparks the task, so a host that
+dies cannot lose the wake-up.
 
-A task stays in memory while it has `volatile_state`.
+A task stays in memory while it has something that a new run would lose; see
+`volatile_state`.
 """
 
 from __future__ import annotations
@@ -29,12 +31,13 @@ if TYPE_CHECKING:
 
 
 LARGE_BATCH: Final = 250
-"""Steps above which a task stays in memory between its children's outcomes, or its slots. Each
-makes a parked task replay all its steps, so the cost would be quadratic."""
+"""A task with more steps than this stays in memory while its children's outcomes or its
+slots keep arriving. If it were parked, each arrival would replay all its steps, and the
+total cost would be quadratic."""
 
 DAY: Final = 86_400 * SECOND
-"""A parked task wakes within this time. So it notices a change of its conditions by a deploy,
-and a change of its state by an older host."""
+"""The longest time for which a task stays parked. Waking lets the task notice that a deploy
+has changed its conditions, or that a host of an older release has changed the state."""
 
 
 def may_park(runner: StepRunner) -> bool:
@@ -62,7 +65,7 @@ class Parking:
     """Parks and wakes the tasks of one activation.
 
     Attributes:
-        conditions: Those that wait in memory.
+        conditions: The conditions of `run.until` that wait in memory.
         selected: The tasks to park, each with the time when its first wait ends.
         rewriting: The turn that is about to end, if it writes the state without a change.
     """
@@ -90,7 +93,10 @@ class Parking:
         ]
 
     def keeps_entity(self) -> bool:
-        """Return whether there is a task that is neither parked nor queued, and cannot be parked."""
+        """Return whether a task keeps the entity in memory.
+
+        A task does so unless it is parked, can be parked, or is queued for capacity.
+        """
         tasks = tasks_of(self._activation)
         return bool(self.conditions.unchecked) or not all(
             may_park(runner)
@@ -113,7 +119,7 @@ class Parking:
         """Let a turn park a task that is selected."""
         activation, tasks = self._activation, tasks_of(self._activation)
         now, alarms = activation.durables.tables.now, tasks.recovery.alarms
-        # It is random, so that tasks which are parked together do not wake together.
+        # Randomize the latest wake-up, so that tasks parked together do not wake together.
         latest = now() + round(DAY * activation.runtime.kernel.rng.uniform(0.5, 1.0))
         record.alarm = min(self.selected[record], latest)
         tasks.apply(turn, record, TaskEvent.PARK)
@@ -135,7 +141,8 @@ class Parking:
             statement is MOVED for statement, _ in turn.rows
         ):
             return
-        self.selected = {}  # a last hook may end a wait while the entity stops
+        # Park nothing: a hook that runs while the entity stops may have ended a wait.
+        self.selected = {}
         self.conditions.note_change()
         parked, self._parked = self._parked, []
         for record in parked:
@@ -144,7 +151,7 @@ class Parking:
 
 
 def tasks_of(activation: DurableActivation) -> DurableTasks:
-    """Return the tasks of an entity. A reference from their parts would make a cycle."""
+    """Return an entity's `DurableTasks`. Its parts do not store it, to avoid a reference cycle."""
     tasks = activation.tasks
     assert tasks is not None  # noqa: S101 - only their parts call this
     return tasks

@@ -1,7 +1,7 @@
 """`TaskTimers`: the timers of durable tasks that wait in memory, for an attempt or in a step.
 
-They belong to the host, so a pause continues while its entity restarts. They follow a
-simulation that skips time.
+The timers belong to the host, so a pause continues while its entity restarts. When a
+simulation skips time, the timers are shortened to match.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 
 class TaskTimers:
-    """The timers of one kind, by key. Their callbacks leave all real work to wake-ups."""
+    """Timers by key, for the tasks of one kind. Their callbacks only wake other code."""
 
     def __init__(self, host: EntityHost) -> None:
         self._runtime = host.runtime
@@ -37,9 +37,11 @@ class TaskTimers:
         callback: Callable[[], None],
         recheck: float = inf,
     ) -> None:
-        """Call a function after a pause, or after `recheck` seconds that were not skipped.
+        """Call `callback` after `pause` seconds, or after `recheck` seconds if that is sooner.
 
-        A running pause with this key keeps its end.
+        Time that a simulation skips counts towards `pause`, but not towards `recheck`. If a
+        timer with this key is already running, it keeps its end, and only its callback is
+        replaced.
         """
         if key in self._pending:
             due, timer, _ = self._pending[key]

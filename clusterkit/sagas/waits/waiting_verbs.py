@@ -1,4 +1,4 @@
-"""`WaitingVerbs`: notices when all open verbs of a run only wait.
+"""`WaitingVerbs`: notices when all of a run's *verbs*, such as `run.sleep`, are only waiting.
 
 A host runs a limited number of tasks at once, and each has a *place* in its `TaskRoom`. A task
 that only waits gives its place up. After `SETTLED` seconds it may be parked, which unloads it
@@ -22,19 +22,20 @@ if TYPE_CHECKING:
     from clusterkit.sagas.waits.volatile_state import VolatileState
 
 SETTLED: Final = 1.0
-"""Seconds for which a task must only wait, until it can be parked. A branch that is between
-two steps needs a moment to begin the next one."""
+"""Seconds for which a task must have been only waiting before it can be parked. The delay
+is needed because a branch that is between two steps takes a moment to begin the next step."""
 
 
 class WaitingVerbs:
     """The verbs of one run that wait.
 
     Args:
-        verbs: All that are open.
+        verbs: All verbs that are in progress.
         slots: The steps that wait for a slot, or hold one.
 
     Attributes:
-        waiting: Those that pause, sleep or watch.
+        waiting: The verbs that are waiting, for example for a retry, a deadline or a
+            condition.
     """
 
     def __init__(
@@ -44,9 +45,11 @@ class WaitingVerbs:
         self._tasks, self._record = commits.tasks, commits.record
         self._order, self._open, self._slots = order, verbs, slots
         self.waiting: dict[str, None] = {}
-        self._has_no_place = False  # whether it has left the `TaskRoom`
+        # whether it has given up its place in the `TaskRoom`
+        self._has_no_place = False
         self._changed_at = 0
-        self._had_loss = False  # at the last check since that time
+        # Whether the run had volatile state at the last check since `_changed_at`.
+        self._had_loss = False
 
     @property
     def is_waiting(self) -> bool:
@@ -57,29 +60,35 @@ class WaitingVerbs:
 
     @property
     def is_settled(self) -> bool:
-        """Whether it has only waited for `SETTLED`."""
+        """Whether the task has been only waiting for at least `SETTLED` seconds."""
         waited = abs(self._now() - self._changed_at)
         return self.is_waiting and waited >= SETTLED * SECOND
 
     def are_all(self, names: Collection[str]) -> bool:
-        """Return whether no other verb is open, except behind an unreadable result."""
+        """Return whether `names` covers all verbs in progress.
+
+        Verbs do not count if they are queued behind a stored result that cannot be decoded.
+        """
         return len(names) + self._order.count_behind(names) == len(self._open)
 
     def resume(self, name: str) -> None:
-        """Note that a verb does not wait. If the task has given up its place, it takes one again."""
+        """Note that a verb is not waiting.
+
+        If the task has given up its place in the `TaskRoom`, it takes a place again.
+        """
         self.waiting.pop(name, None)
         if self._has_no_place and self._commits.is_alive and not self.is_waiting:
             self._has_no_place = False
             self._tasks.room.occupy(self._tasks.activation.name, self._record.id)
 
     def note_waiting(self) -> None:
-        """Give up the place, since the task only waits."""
+        """Give up the task's place in the `TaskRoom`, since the task only waits."""
         self._has_no_place = True
         self._tasks.room.release(self._tasks.activation.name, self._record.id)
         self._tasks.note_activity()
 
     def note_change(self) -> None:
-        """Note that a verb has begun to wait, or has ended beside others."""
+        """Note that a verb has begun to wait, or has ended while others are still in progress."""
         self._changed_at = changed_at = self._now()
         self._had_loss = False
         if self.is_waiting:
@@ -89,13 +98,18 @@ class WaitingVerbs:
                 self._commits.runtime.timers.call_after(SETTLED, forget)
 
     def would_lose(self, volatile: VolatileState) -> bool:
-        """Return whether the run has volatile state; warn once that has outlasted `idle`."""
+        """Return whether parking would lose volatile state.
+
+        Log a warning once that state has kept the task in memory for the entity's `idle`
+        time.
+        """
         if (loss := volatile.loss()) is not None:
             self._had_loss = True
             idle = self._tasks.activation.kind.idle * SECOND
             if self._now() - self._changed_at >= idle:
                 volatile.report(*loss)
-        elif self._had_loss:  # the code behind a timer needs a moment, too
+        elif self._had_loss:
+            # The state has just gone. Give the code that follows a timer a moment to run.
             self.note_change()
         else:
             return False
@@ -106,6 +120,6 @@ class WaitingVerbs:
             self._commits.queue(self._note_wait)
 
     def _note_wait(self, turn: Turn) -> None:
-        if self.is_waiting:  # or a try has begun since
+        if self.is_waiting:  # Otherwise a try has begun since this turn was queued.
             is_for_slot = bool(self._slots)
             attempts.note_wait(self._tasks, self._record, turn, is_for_slot=is_for_slot)
