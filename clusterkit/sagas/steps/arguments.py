@@ -1,8 +1,8 @@
 """Copies and compares the arguments of a step.
 
 A replay does not call a finished step, so it would miss any change that the step made to its
-arguments. Each try of a saga therefore gets copies. The step's row also keeps a digest of the
-arguments, by which a later run notices that it has computed other ones.
+arguments. Each try in a saga therefore gets copies. The step's row also keeps a digest of the
+arguments, so that a later run notices if it has computed different arguments.
 """
 
 from __future__ import annotations
@@ -21,16 +21,20 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
 MAX_VALUES: Final = 200
-"""A digest leaves out the levels of nested values from which there would be more."""
+"""The most nested values in a digest. A level of nesting that would exceed this is left out,
+and so are all deeper levels."""
 
 NUMBER: Final = re.compile("[0-9]{1,18}")
 
 _DICTS: Final = frozenset({dict, defaultdict, OrderedDict, Counter})
 _CONTAINERS: Final = _DICTS | {list, deque, set, frozenset, tuple}
-"""Subclasses of the application may be services or belong to an ORM, so they do not count."""
+"""Only these exact types count as containers. An application's subclass of one may be a
+service, or belong to an ORM."""
 
 _COMPARED: Final[dict[type, Any]] = {str: str, int: hex, Decimal: str, UUID: str}
-"""Times and floats often come from a clock without harm. Other objects have no stable text."""
+"""The types that a digest covers, each with its conversion to text. Times and floats are left
+out, because they often come from a clock and may differ without harm. Other objects have no
+stable text."""
 
 
 def copies_of(args: Sequence[Any]) -> Sequence[Any]:
@@ -39,7 +43,10 @@ def copies_of(args: Sequence[Any]) -> Sequence[Any]:
 
 
 def copied(value: Any, copies: dict[int, Any]) -> Any:
-    """Copy nested containers, and share all other objects. `copies` has those so far, by id."""
+    """Copy nested containers, and share all other objects.
+
+    `copies` maps the id of each container that is already copied to its copy.
+    """
     cls = type(value)
     if cls not in _CONTAINERS or id(value) in copies:
         return copies.get(id(value), value)
@@ -61,7 +68,8 @@ def digest(
 ) -> str:
     """Return a digest of the texts, integers, decimals and UUIDs; "" if there are none.
 
-    It ignores their order, which sets and branches do not keep.
+    The digest ignores the order of the values, because sets and concurrent branches may
+    produce them in another order in each run.
     """
     level, room = [function, *args] if type(function) is partial else args, MAX_VALUES
     texts: list[str] = []
@@ -84,7 +92,10 @@ def digest(
 
 
 def renumbered(function: Any, args: Sequence[Any], old: int, new: int) -> str:
-    """Return the digest of arguments in which a number is replaced, also inside texts."""
+    """Return the digest that the arguments would have with the number `old` replaced by `new`.
+
+    The number is also replaced inside strings.
+    """
 
     def in_text(text: str) -> str:
         return NUMBER.sub(lambda n: str(new) if n[0] == str(old) else n[0], text)
@@ -96,7 +107,8 @@ def renumbered(function: Any, args: Sequence[Any], old: int, new: int) -> str:
 def _fixed_parts(value: Any) -> Sequence[Any]:
     """Return the fields of a partial, named tuple or frozen dataclass; none for other values.
 
-    Containers in those are not copied, so a try may change them.
+    `copied` does not copy containers inside such values, so a try may change those
+    containers.
     """
     cls = type(value)
     if cls is partial:
@@ -109,18 +121,20 @@ def _fixed_parts(value: Any) -> Sequence[Any]:
 class ArgumentSnapshot:
     """The contents of one run's arguments, before a try could change them.
 
-    Unlike a digest, it can look into mutable dataclasses and pydantic models. Those may be
-    services, but then two runs share the same object.
+    Unlike a digest, a snapshot can look into mutable dataclasses and pydantic models. Such an
+    object may be a service rather than data. But then both runs have the same object, and the
+    comparison skips it.
     """
 
     def __init__(self) -> None:
-        self._parts: dict[int, tuple[object, list[Any]]] = {}  # the object keeps its id
+        # By id. Each entry keeps its object alive, so that Python does not reuse the id.
+        self._parts: dict[int, tuple[object, list[Any]]] = {}
 
     def __repr__(self) -> str:
         return f"<ArgumentSnapshot of {len(self._parts)} objects>"
 
     def add(self, root: object) -> None:
-        """Note all that an object contains, unless it is known."""
+        """Record the contents of an object, recursively. Skip objects that are already recorded."""
         waiting = [root]
         while waiting:
             value = waiting.pop()
@@ -129,7 +143,7 @@ class ArgumentSnapshot:
                 waiting += parts
 
     def texts(self, root: object, other: ArgumentSnapshot) -> set[str]:
-        """Return the compared values in an object, without what another run shares."""
+        """Return the comparable values in an object, skipping objects that `other` also has."""
         waiting, seen, texts = [root], set(), set()
         while waiting:
             key = id(value := waiting.pop())
@@ -150,6 +164,6 @@ def _parts(value: Any) -> list[Any] | None:
         names = [f.name for f in fields(cls) if f.compare]
     elif not (names := getattr(cls, "model_fields", [])):
         return [*_fixed_parts(value)] or None
-    # Not `getattr`: an ORM would load a relation.
+    # Avoid `getattr` where possible, because an ORM would then load a relation.
     known = getattr(value, "__dict__", None)
     return [known.get(name) if known else getattr(value, name, None) for name in names]

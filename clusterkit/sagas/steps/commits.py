@@ -1,8 +1,8 @@
 """`StepCommits`: connects one run of a task to its entity and the store.
 
 A task runs concurrently with its entity's handlers, but may change stored steps only in a
-*turn*, which is a transaction of that entity. This class queues such turns in the mailbox, and
-waits for their commits. Once the run is over, it refuses them.
+*turn*, which is a transaction of that entity. This class queues such turns in the mailbox,
+and waits for their commits. Once the run is over, the class refuses further turns.
 """
 
 from __future__ import annotations
@@ -31,30 +31,34 @@ if TYPE_CHECKING:
 Change: TypeAlias = "Callable[[Turn], None]"
 
 SLOW_CHECK: Final = 1.0
-"""Seconds after which the answer to a check of the revision may be outdated."""
+"""If a check of the entity's revision takes more seconds than this, its answer may be
+outdated."""
 
 AT_ONCE: Final = 0.005
-"""Seconds after a commit within which a step begins without a check of the revision."""
+"""A step that begins within this many seconds of a commit needs no check of the entity's
+revision."""
 
 
 class StepCommits:
-    """Queues the turns of a run, and knows whether its entity is still the current one.
+    """Queues the turns of a run, and knows whether this host's copy of the entity is current.
 
     Attributes:
-        tasks: The tasks of its entity.
-        record: The record of its task, which has the stored steps.
+        tasks: The tasks of the run's entity.
+        record: The record of the run's task, which has the stored steps.
         run: The run of that task.
-        activation: The object that runs its entity on this host.
-        runtime: The runtime of its node.
-        now: Returns the time of its node, in seconds.
-        clock: Has the time of its store.
+        activation: The object that runs the entity on this host.
+        runtime: The runtime of this node.
+        now: Returns the node's time, in seconds.
+        clock: Tells the store's time.
         is_saga: Whether the task is a saga.
         is_secret: Whether the task's values and errors stay out of logs.
         loop: Stands for trio or asyncio, whichever runs the task's code.
         new_event: Makes an event for `begin_turn`, which the task's own loop can await.
-        ask: Runs a function of trio for the task, whatever its loop.
-        ends_if_asked: Whether the run is that of the method of a saga with `undo=True`.
-        is_stopped: Whether such a method has ended or is cancelled, so that no verb goes on.
+        ask: Runs a trio function for the task, even if the task runs on asyncio.
+        ends_if_asked: Whether the saga has `undo=True`, and this run executes its method
+            rather than its undos.
+        is_stopped: Whether that method has ended or is cancelled, so that no verb may
+            continue.
     """
 
     def __init__(self, tasks: DurableTasks, record: TaskRecord, run: Run) -> None:
@@ -75,7 +79,8 @@ class StepCommits:
         self._commits: dict[Latch, None] = {}
         self._is_refused = False  # whether `begin_turn` has found the task ended
         self._confirmed_at = -inf  # when the last confirmed turn began
-        self._current_until = -inf  # until when that turn can stand for a check
+        # Until this time, that turn makes a `check` unnecessary.
+        self._current_until = -inf
 
     def __repr__(self) -> str:
         return f"<StepCommits of {self.record.label} awaited={len(self._commits)}>"
@@ -96,15 +101,17 @@ class StepCommits:
 
     def require_alive(self) -> None:
         """Raise `NoTurn` if the task is over."""
-        # Not `record.is_running`: the turn that has cancelled the task may yet be undone.
+        # Do not test `record.is_running`: the turn that has cancelled the task may still be
+        # rolled back.
         if not self.is_alive or self._is_refused or self.is_stopped:
             raise self.run.no_turn()
 
     def begin_turn(self, settled: Latch, *, outlasts_stop: bool = False) -> Turn | None:
-        """Begin a turn, and set an event after its commit; None if the task is over."""
+        """Begin a turn, and set `settled` after its commit. Return None if the task is over."""
 
         def settle(error: NotSaved | None) -> None:
-            if error is not None:  # the entity restarts
+            # The commit has failed, so the entity restarts.
+            if error is not None:
                 self.run.cut()
             self._confirmed_at = began
             settled.set()
@@ -124,7 +131,7 @@ class StepCommits:
     def queue(
         self, change: Change, event: Latch | None = None, *, outlasts_stop: bool = False
     ) -> None:
-        """Call a function in a turn, and set any event after its commit."""
+        """Queue a turn that calls `change`. Set `event`, if given, after the commit."""
         settled = trio.Event() if event is None else event
 
         async def run_turn() -> None:
@@ -136,7 +143,10 @@ class StepCommits:
         self.activation.queue_callback(run_turn, self.run.name)
 
     async def commit(self, change: Change, *, outlasts_stop: bool = False) -> None:
-        """Call a function in a turn, and wait for its commit. A cancellation leaves it queued."""
+        """Call `change` in a turn, and wait for the commit.
+
+        If the caller is cancelled, the turn stays queued.
+        """
         if not (outlasts_stop and self.is_alive):
             self.require_alive()
         self.queue(change, settled := self.new_event(), outlasts_stop=outlasts_stop)
@@ -145,16 +155,18 @@ class StepCommits:
 
     @property
     def is_current(self) -> bool:
-        """Whether the turn that the task has just waited for proves all that `check` would.
+        """Whether a try can skip `check`, because the task has just waited for a commit.
 
-        A commit compares the revision, too. But no later turn may be unconfirmed, since it
-        may have cancelled the task, or changed what the step sees.
+        A commit compares the entity's revision, as `check` does. That is enough only if no
+        later turn is still unconfirmed, since such a turn may have cancelled the task, or
+        changed what the step sees.
         """
         return (
             self.now() <= self._current_until
             and self.is_alive
             and not self.is_stopped
-            and not self.loop.is_cancelling()  # an ending loop does not tell the run
+            # A loop that shuts down cancels the task without telling the run.
+            and not self.loop.is_cancelling()
             and self.activation.state == "running"
             and self.activation.turn is None
             and self.activation.is_settled
@@ -164,7 +176,7 @@ class StepCommits:
     async def check(self) -> None:
         """Wait until the store confirms that no other host has changed the entity.
 
-        That host may have finished the step.
+        If another host has changed the entity, that host may already have finished the step.
         """
         for _ in range(2):
             began = self.now()
@@ -173,7 +185,7 @@ class StepCommits:
                 break
 
     async def wait_for(self, settled: Latch) -> None:
-        """Wait for the event of `begin_turn`; raise `NoTurn` if the task is over."""
+        """Wait for the event that was given to `begin_turn`; raise `NoTurn` if the task is over."""
         self._commits[settled] = None
         try:
             if self.is_alive:
@@ -188,11 +200,11 @@ class StepCommits:
         self._current_until = min(self.now() + AT_ONCE, outdated)
 
     def save(self, name: str, step: Step, turn: Turn) -> None:
-        """Let a turn store a step as it is. `StepOutcomes.save` adds the notes for a replay."""
+        """Store a step as it is, in a turn. `StepOutcomes.save` adds the notes for a replay."""
         self.tasks.steps.save(turn, self.record, name, step)
 
     def noting(self, notes: Notes, *names: str) -> Change:
-        """Return a change of the notes of stored steps; see `Step.noted`."""
+        """Return a function that updates the notes of stored steps in a turn; see `Step.noted`."""
         return partial(self.tasks.steps.note, self.record, names, notes=notes)
 
     def report(self, event: str, name: str, **fields: object) -> None:

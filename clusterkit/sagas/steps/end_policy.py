@@ -1,8 +1,8 @@
-"""`EndPolicy`: how a task ends when it fails or is cancelled, and what that asks of its verbs.
+"""`EndPolicy`: how a task and its steps behave when the task fails or is cancelled.
 
-`launch.py` chooses one policy for each run. This class is the interface, and the plain way to
-end: a cancel cuts the run where it is, and its steps stay. The others are `undo/forward.py`
-and `compensates/policy.py`.
+`launch.py` chooses one policy for each run. This class is both the interface and the default
+policy: a cancel interrupts the run where it is, and no step is undone. The other policies are
+in `undo/forward.py` and `compensates/policy.py`.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 class EndPolicy:
-    """The plain policy. Its methods are in the order in which a run comes to them.
+    """The default policy. Its methods are listed in the order in which a run calls them.
 
     Attributes:
         step_class: Carries out one `run.step`.
@@ -45,25 +45,28 @@ class EndPolicy:
         """Raise if no unfinished `sleep` or `until` may begin."""
 
     def interrupts(self, name: str) -> bool:
-        """Return whether an open verb, which is in no try, has to fail now."""
+        """Return whether a verb that is only waiting, and is not in a try, must fail now."""
         return False
 
     async def interrupt(self, name: str, verb: str) -> bool:
-        """Store the failure of a verb if `interrupts` is true for it; return that value."""
+        """Store a verb's failure if `interrupts` is true for it; return whether it was."""
         return False
 
     def expire(self, name: str, step: Step) -> Awaitable[None]:
-        """Store that the deadline of a `run.timeout` has passed, unless that has to wait."""
+        """Store that a `run.timeout` has expired. A subclass may delay the expiry."""
         return self._outcomes.end_sleep(name, step)
 
     def end_block(self, name: str) -> None:
-        """Raise an error if an expired `run.timeout` shall not end with a plain `TimeoutError`."""
+        """Let a subclass replace the `TimeoutError` of an expired `run.timeout`."""
 
     def note_outcome(self, name: str, *, has_failed: bool) -> None:
         """Note that the method gets an outcome. A timeout counts as a failure."""
 
     def leave(self, name: str, *, is_new: bool, is_cancelled: bool) -> None:
-        """Note that a verb has ended. It `is_new` unless an earlier run has decided its end."""
+        """Note that a verb has ended.
+
+        `is_new` is false if an earlier run has finished or cancelled its step.
+        """
 
     def refuse(self) -> None:
         """End the policy's own waits, since the run is over."""

@@ -1,7 +1,8 @@
 """Notes the name of a step's function, so that `entity check` finds the type of its result.
 
-The name is `self.charge` for a method of the entity, `charge` for a function in the module of
-its class, and else `billing:charge`. So it outlasts a rename of that class or module.
+The name is `self.charge` for a method of the entity, `charge` for a function in the same
+module as the entity's class, and `billing:charge` for a function elsewhere. So the name stays
+valid if the entity's class or module is renamed.
 """
 
 from __future__ import annotations
@@ -19,13 +20,14 @@ if TYPE_CHECKING:
     from clusterkit.store.tasks.step_rows import Step
 
 MAX_NAME: Final = 120
-"""The most bytes of a name. The header of a step has little room."""
+"""The longest name that is stored, in bytes. The header of a step's row has little room."""
 
 
 def with_function(step: Step, function: Any, entity: object) -> Step:
-    """Return a step with the name of its function; a local function has none.
+    """Return the step with its function's name as a note, unless the function is local.
 
-    Nor has an undo. A function of clusterkit runs it, and that one's module may move.
+    An undo gets no such note either, because its step runs an internal function of
+    clusterkit, whose module may move.
     """
     name = function_name(function, entity)
     is_named = "<" not in name and len(name.encode()) <= MAX_NAME
@@ -33,7 +35,7 @@ def with_function(step: Step, function: Any, entity: object) -> Step:
 
 
 def function_name(function: Any, entity: object) -> str:
-    """Return the name of a step's function. That of a local one contains `<locals>`."""
+    """Return the name of a step's function. The name of a local function contains `<locals>`."""
     while isinstance(function, partial):
         function = function.func
     if not hasattr(function, "__qualname__"):
@@ -48,8 +50,9 @@ def function_name(function: Any, entity: object) -> str:
 
 
 def find_function(name: str, cls: type) -> Callable[..., Any] | None:
-    """Return the function with a noted name. A stored name causes no import."""
-    if name == "lambda":  # none has an annotation, so any can stand for it
+    """Return the function that a stored name refers to, or None. This never imports a module."""
+    # No lambda has annotations, so any lambda can stand in for the original.
+    if name == "lambda":
         return lambda: None
     module, _, path = name.rpartition(":")
     is_method = path.startswith("self.")
@@ -61,7 +64,7 @@ def find_function(name: str, cls: type) -> Callable[..., Any] | None:
 
 def declared_function(member: Any) -> Any:
     """Return the function under the decorator of a task or handler; else `member`."""
-    cls = type(member)  # `isinstance` would wake a lazy proxy
+    cls = type(member)  # `isinstance` would make a lazy proxy load its target.
     if issubclass(cls, TaskMethod):
         return member.spec.function
     return member.handler.function if issubclass(cls, DecoratedMethod) else member

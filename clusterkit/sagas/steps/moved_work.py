@@ -1,11 +1,13 @@
-"""`MovedWork`: notices that the function and arguments of a finished step have gone to another.
+"""`MovedWork`: notices that a replay would repeat finished work under another step's name.
 
-That happens when a new process iterates over a set in another order. A deploy may change
-arguments in any other way.
+That happens when steps are numbered by position, and a new process iterates over a set in a
+different order. Any other change of arguments is allowed, because a deploy may have caused
+it.
 
-In `run.step(f"pay {n}", pay, n, payee)`, a payee that moves to another step gets another
-digest. So the arguments of an unfinished step are tried with the numbers of those finished
-steps whose own arguments have changed. Other steps cost nothing.
+The position may be an argument, too, as in `run.step(f"pay {n}", pay, n, payee)`. A payee
+that moves to another step then gets a different digest. To detect that, the digest of an
+unfinished step is recomputed with the number of each finished step whose arguments have
+changed. If no finished step's arguments have changed, no digest is recomputed.
 """
 
 from __future__ import annotations
@@ -23,25 +25,30 @@ if TYPE_CHECKING:
 _Digests: TypeAlias = dict[str, str]
 
 MAX_DIGESTS: Final = 50_000
-"""Comparisons in one run. A deploy that changes an argument of thousands of steps would need
-millions. A new order of so many items shows in the first few steps."""
+"""The most digests that one run recomputes. A deploy that changes an argument of thousands of
+steps would need millions. If so many items were reordered, the first few steps already show
+it."""
 
 
 class MovedWork:
     """Compares the steps of one run with those that other nodes have finished.
 
     Args:
-        foreign: The digest of each such step, until the run comes to that step.
+        foreign: The argument digest of each such step. It is removed when the run reaches the
+            step.
         own: The digests that this node has stored.
     """
 
     def __init__(self, commits: StepCommits, foreign: _Digests, own: _Digests) -> None:
         self._record, self._server = commits.record, commits.tasks.server
         self._foreign, self._own = foreign, own
-        # By function and digest: the step that no longer has that work, and that gets it.
+        # Both are keyed by function and digest. `_vacated` has the finished step that did
+        # that work and now has other arguments. `_claimed` has the step that gets that work
+        # in this run.
         self._vacated: dict[tuple[str, str], str] = {}
         self._claimed: dict[tuple[str, str], str] = {}
-        # By function and form of the name: the name, its number, and a digest or arguments.
+        # Both are keyed by function and name pattern (see `_split`). An entry has a step's
+        # name, its number, and either its stored digest or its function and arguments.
         self._changed: dict[object, list[tuple[str, int, str]]] = {}
         self._unfinished: dict[object, list[tuple[str, int, Any]]] = {}
         self._left = MAX_DIGESTS
@@ -52,9 +59,10 @@ class MovedWork:
     def find(
         self, name: str, function: Any, args: Sequence[Any], digest: str
     ) -> tuple[str, str] | None:
-        """Note a step; return a finished one and the one that gets its work, if there is one.
+        """Note a step that the run has reached, and look for finished work that has moved.
 
-        `digest` is that of the arguments which it has in this run.
+        Returns the names of the finished step and of the step that would repeat its work, or
+        None. `digest` is the digest of the step's arguments in this run.
         """
         former, own = self._foreign.pop(name, ""), self._own.get(name)
         if not (former or self._foreign or self._vacated) or digest == (former or own):
@@ -63,7 +71,8 @@ class MovedWork:
         works = [(called, digest)]
         self._claimed[called, digest] = name
         if former:
-            # A child's digest includes its task, and a local function has no note.
+            # A child's digest already includes the name of its task. For a local function,
+            # no name is stored.
             called = called and (self._record.notes_of(name).function or called)
             works.append((called, former))
             self._vacated[called, former] = name
@@ -78,7 +87,8 @@ class MovedWork:
             new = name, number, (function, args)
             self._unfinished.setdefault(group, []).append(new)
             moved = self._find_renumbered(self._changed.get(group, ()), [new])
-        if not self._foreign:  # no finished step is left to come
+        # The run has reached all steps that other nodes have finished.
+        if not self._foreign:
             self._unfinished.clear()
         return moved
 
@@ -89,7 +99,8 @@ class MovedWork:
     ) -> tuple[str, str] | None:
         for name, number, (function, args) in unfinished:
             for finished, its_number, former in changed:
-                for shift in 0, -1, 1:  # one of the two may count from 1
+                # The name may count from 1 and the argument from 0, or the other way round.
+                for shift in 0, -1, 1:
                     if (left := self._left) == 0:
                         return None
                     self._left = left - 1
@@ -101,7 +112,10 @@ class MovedWork:
 
 
 def _split(name: str, called: str) -> tuple[object, int | None]:
-    """Return the group of a step, and the last number in its name."""
+    """Return a step's group and the last number in its name.
+
+    The steps of a group have the same function, and their names differ only in that number.
+    """
     numbers = NUMBER.findall(name)
     group = called, NUMBER.sub("", name), *numbers[:-1]
     return group, int(numbers[-1]) if numbers else None

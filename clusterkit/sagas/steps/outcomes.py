@@ -1,7 +1,8 @@
 """`StepOutcomes`: stores the result or the error of a try, and reads it back.
 
-When a try ends, its step is finished, retried later, or held for an operator. This module writes
-the row that says which. The task gets its outcome only from that row, so all runs get the same.
+When a try ends, its step is finished, retried later, or held for an operator. This module
+writes the row that says which. The task gets its outcome only from that row, so every run
+gets the same outcome.
 """
 
 from __future__ import annotations
@@ -70,7 +71,7 @@ class StepOutcomes:
         self.codec_for = partial(codec_in, self._cls, is_secret=self._is_secret)
 
     def encode(self, name: str, codec: Codec, value: Any) -> bytes:
-        """Encode the result of a step. If that fails, a saga waits, since the step has acted."""
+        """Encode a step's result. If that fails in a saga, hold the step, since it has acted."""
         try:
             return codec.encode(value)
         except Exception as error:
@@ -100,7 +101,8 @@ class StepOutcomes:
         result = outcome if isinstance(outcome, bytes) and step.verb == "step" else b""
         refusal = refusal_of(self._record, result)
         hold = self.holds.pop(name, refusal if self._commits.is_saga else None)
-        if hold is not None:  # for an operator; the task does not see the error
+        # The step waits for an operator, and the task does not see the error.
+        if hold is not None:
             self.save(name, self.with_error(step, hold, Cause.UNSAFE), turn, hold)
             return
         if refusal:
@@ -143,7 +145,8 @@ class StepOutcomes:
         is_named: bool | None = None,
     ) -> Step:
         """Return a step after one more failed try, as `after_step` decides."""
-        # The note has differences, since release 0.4.0 only raises `tries`.
+        # The note `spared` stores its counts as differences from `tries`, because release
+        # 0.4.0 increments `tries` without updating the note.
         unused, quiet, losses = step.notes.spared or (0, 0, 0)
         tally = Tally(step.tries, step.tries - unused, step.tries - quiet, losses)
         now, rng = self._clock.now(), self._runtime.kernel.rng
@@ -173,8 +176,9 @@ class StepOutcomes:
         error: BaseException | None = None,
         **fields: Any,
     ) -> None:
-        """Let a turn store a step with new `fields`; `error` is that of the try before it."""
-        if not self._record.has_ended:  # or this turn has deleted the entity
+        """Store a step with new `fields` in a turn. `error` is the error of its latest try."""
+        # It has ended if this turn has deleted the entity.
+        if not self._record.has_ended:
             step = step._replace(took=max(self._clock.now() - step.began, 0), **fields)
             step = self._sequencer.noted(name, step)
             self._commits.save(name, step, turn)
@@ -183,14 +187,15 @@ class StepOutcomes:
     def decode(
         self, name: str, verb: str, function: Callable[..., Any], codec: Codec | None
     ) -> tuple[Any, Exception | None]:
-        """Return the result and the error of a finished step; `codec` is that of its try."""
+        """Return the result and the error of a finished step. `codec` is given if a try has run."""
         step = self._record.steps[name]
         if step.status == DONE and verb == "child" and not step.result:
             raise DecodeError(
                 "the child is done, but its result was too large or could not be stored"
             )
         if step.status == DONE:
-            if step.notes.secret:  # the class of its child has secrets
+            # The child's entity class has secrets.
+            if step.notes.secret:
                 codec = result_codec(function, is_secret=True)
             return (codec or self.codec_for(verb, function)).decode(step.result), None
         if step.status == FAILED:
@@ -209,7 +214,7 @@ class StepOutcomes:
             self.save(name, step._replace(status=CANCELLED), turn)
 
     def store_again(self, name: str, turn: Turn) -> None:
-        """Let a turn note that a finished step can be read again."""
+        """Store a finished step again, to record that its result is no longer unreadable."""
         self._commits.save(name, self._record.steps[name], turn)
 
 
@@ -225,5 +230,8 @@ def codec_in(
 
 
 def has_mistake(error: BaseException) -> bool:
-    """Return whether an error ends the tries of a step in a task that is no saga."""
+    """Return whether an error has a permanent `ConfigError`.
+
+    In a task that is not a saga, such an error ends the tries of its step.
+    """
     return any(isinstance(e, ConfigError) and not e.may_pass for e in leaves(error))

@@ -1,4 +1,4 @@
-"""`StepQuota`: how much a task may store, and the reserve with which a full one compensates."""
+"""`StepQuota`: how much a task may store, and the reserve that lets a full task compensate."""
 
 from __future__ import annotations
 
@@ -15,25 +15,28 @@ if TYPE_CHECKING:
     from clusterkit.sagas.task_record import TaskRecord
 
 MAX_STEPS: Final = 10_000
-"""The steps that make a task full; it may have as many children beside them. Each load
-of its entity reads them."""
+"""The number of steps at which a task is full. It may also have this many children. The
+number is bounded because each load of the entity reads all steps."""
 
 RESERVE: Final = 1000
-"""The steps that a full task may begin after its first refusal."""
+"""How many more steps a full task may begin after the first step that was refused."""
 
 SMALL_RESULT: Final = 1024
-"""The bytes of a result for which a task always has room."""
+"""A result of up to this many bytes is stored even if the task is full."""
 
 
 class StepQuota:
-    """Admits the steps of one run. Each run meets the refusal anew, so it takes the same path.
+    """Enforces the quota in one run.
+
+    Each run of a full task gets the same refusal again, so all runs take the same path.
 
     Args:
         ask: See `StepCommits`.
 
     Attributes:
-        was_refused: Whether the run has got a refusal, which opens the reserve.
-        reserved: The steps that it has come to since then.
+        was_refused: Whether a step of this run was refused. From then on, it may use the
+            reserve.
+        reserved: The steps that the run has reached since then.
     """
 
     def __init__(self, record: TaskRecord, ask: Callable[..., Any]) -> None:
@@ -49,11 +52,13 @@ class StepQuota:
         return f"<StepQuota of {self._record.label} steps={sum(self._counts)}>"
 
     async def admit(self, name: str, *, is_child: bool) -> None:
-        """Count a step that the run comes to; raise `ConfigError` if it has no room."""
+        """Count a step that the run has reached; raise `ConfigError` if it exceeds the quota."""
         record = self._record
         if name not in record.steps and name not in record.open_steps:
             if not self._has_room(self._counts[is_child]):
-                try:  # branches that begin beside this one must not use up the reserve
+                # Yield first, so that branches that begin at the same time are refused,
+                # too, and do not use up the reserve.
+                try:
                     await self._ask(trio.lowlevel.cancel_shielded_checkpoint)
                 finally:
                     self.was_refused = True
@@ -75,7 +80,7 @@ class StepQuota:
 
 
 def refusal_of(record: TaskRecord, result: bytes) -> EncodeError | None:
-    """Return the error for a result for which a task has no room."""
+    """Return an error if the task is too full to store this result; otherwise None."""
     if len(result) <= SMALL_RESULT or record.result_bytes < MAX_RESULT:
         return None
     return EncodeError(

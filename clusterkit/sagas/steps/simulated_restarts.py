@@ -1,7 +1,7 @@
 """`SimulatedRestarts`: starts a saga from its top after each step, in a simulation.
 
-So any test shows what a crash or parking would do to the saga. Such a restart stays within
-its attempt, and stores nothing.
+That way, any test shows what a crash or parking would do to the saga. Such a restart does not
+count as a new attempt, and stores nothing.
 """
 
 from __future__ import annotations
@@ -17,23 +17,27 @@ if TYPE_CHECKING:
     from clusterkit.store.tasks.step_rows import Step
 
 MAX_RESTARTS: Final = 100
-"""Each restart passes all steps so far, so their cost is quadratic."""
+"""The most restarts of one saga. Each restart replays all steps so far, so the total cost is
+quadratic."""
 
 MAX_REPEATED: Final = 0.1
-"""The most seconds that a restart may take to come back to where the saga is."""
+"""A saga is not restarted if its replay would need more than this many seconds to catch
+up."""
 
 MOMENT: Final = 1e-6
-"""Virtual time passes only when all tasks wait. So a cancellation arrives within this."""
+"""A sleep that is long enough for a cancellation to arrive, because virtual time advances
+only when all tasks wait."""
 
 
 class SimulatedRestarts:
     """The restarts of one saga on one node.
 
     Attributes:
-        left: How many may still come.
-        last: The step after which the latest one came, until a run comes to it again.
-        is_due: Whether the present run was cut for a restart.
-        timeouts: The names of its `run.timeout`s. A restart loses none that is stored.
+        left: How many more restarts may happen.
+        last: The step that the latest restart followed, until a run reaches that step again.
+        is_due: Whether the current run was interrupted for a restart.
+        timeouts: The names of the saga's `run.timeout` blocks. Once its deadline is stored,
+            such a timeout survives a restart.
     """
 
     def __init__(self) -> None:
@@ -41,7 +45,7 @@ class SimulatedRestarts:
         self.last: str | None = None
         self.is_due = False
         self.timeouts: set[str] = set()
-        # Each is kept until a run repeats it.
+        # The arguments of each step, kept until a later run has repeated the step.
         self._arguments: dict[str, tuple[ArgumentSnapshot, Any]] = {}
         self.begin()
 
@@ -52,8 +56,10 @@ class SimulatedRestarts:
         """Note that a run begins."""
         self._is_restart, self.is_due = self.is_due, False
         self._snapshot = ArgumentSnapshot()
-        self._saved = 0.0  # the seconds of the run that its stored steps save the next
-        self._saved_before: dict[str, float] = {}  # each unfinished step
+        # The seconds of this run that a replay will skip, because their steps are stored.
+        self._saved = 0.0
+        # The value of `_saved` when each unfinished step began.
+        self._saved_before: dict[str, float] = {}
 
     def enter(self, name: str, *, is_finished: bool) -> None:
         """Note that a verb begins."""
@@ -63,9 +69,9 @@ class SimulatedRestarts:
             self.last = None
 
     def repeats(self, name: str, step: Step | None, arguments: Any) -> bool:
-        """Return whether a step gets what it got before the restart, also in mutable objects.
+        """Return whether a step has the same arguments as before the restart, even inside objects.
 
-        `step` is None unless it is finished.
+        `step` is the stored step if that is finished, and otherwise None.
         """
         if not self.left:
             return True
@@ -92,7 +98,8 @@ class SimulatedRestarts:
             self.left > 0
             and waits.open.keys() - stored == {name}
             and now - run.began - self._saved <= MAX_REPEATED
-            and self.last not in runner.replay.unreached  # or it may never advance
+            # Otherwise the saga might restart for ever without advancing.
+            and self.last not in runner.replay.unreached
             and commits.is_alive
             and not (run.turns or commits.is_entity_leaving)
             and waits.volatile.loss() is None

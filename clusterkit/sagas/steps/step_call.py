@@ -18,7 +18,7 @@ MAX_PRIORITY: Final = 3
 
 
 def checked(call: StepCall) -> StepCall:
-    """Return a call as its tries need it; raise `ConfigError` if an option is not valid."""
+    """Validate and normalize the options of a step; raise `ConfigError` if one is not valid."""
     tries, fails_on = call.tries, call.fails_on
     if tries is not None and (type(tries) is not int or tries < 1):
         raise ConfigError(f"tries must be 1 or more, or None, not {tries!r:.100}")

@@ -34,18 +34,22 @@ _current: Final[ContextVar[StepTry | None]] = ContextVar("step", default=None)
 class StepTry:
     """The block in which the function of a step, an update or a condition runs.
 
-    `Tracing` sees each try but those of conditions. Its method `_clusterkit_begin_try` gets
-    this object, and returns a function that gets the try's error or None.
+    `Tracing` sees every try, except those of conditions. Its method `_clusterkit_begin_try`
+    gets this object, and returns a function that is called at the end with the try's error or
+    None.
 
     Attributes:
-        runner: The steps of its task. Code in the try finds its run, record and entity there.
+        runner: The task's `StepRunner`, through which code in the try finds its run, record
+            and entity.
         name: The name of the step.
         verb: The method of `TaskRun` that runs it.
         number: 1 at first. It rises with each failed try.
-        since: The earliest time of the store at which a try may have begun.
-        step_began: The store's time of its step's first try.
-        started: The node's time of this one.
-        is_open: Whether the block runs. A task that it has started may outlive it.
+        since: The earliest time at which any try of the step may have begun, on the store's
+            clock.
+        step_began: When the step's first try began, on the store's clock.
+        started: When this try began, on the node's clock.
+        is_open: Whether the block is running. A task that the block has started may outlive
+            it.
         once_ids: See `Turn`.
     """
 
@@ -63,7 +67,8 @@ class StepTry:
         self.is_open = False
         self.once_ids: set[str] | None = None
         self._open, self._holds = runner.tries.open, runner.outcomes.holds
-        self._gate = runner.tasks.activation.gate  # a restart replaces it
+        # Keep the current gate, because a restart of the entity replaces it.
+        self._gate = runner.tasks.activation.gate
         self._ends: list[Callable[[BaseException | None], None]] = []
 
     def __repr__(self) -> str:
@@ -112,23 +117,23 @@ class StepTry:
             )
 
     def hold(self, error: Exception) -> None:
-        """Let the step wait for an operator with this error, however the try ends."""
+        """Hold the step for an operator with this error, no matter how the try ends."""
         if self.is_open:
             self._holds[self.name] = error
 
     @property
     def is_cut_by_outage(self) -> bool:
-        """Whether its entity has ended because the store did not answer in time."""
+        """Whether the entity has stopped because the store did not answer in time."""
         return isinstance(self._gate.failure, StoreDown)
 
     def keep_late_error(self, key: str, error: Exception) -> None:
-        """Leave an error to the next attempt, since the entity can no longer count it."""
+        """Keep an error in memory for the next attempt, since the entity has stopped."""
         tasks = self.runner.tasks
         errors = tasks.recovery.late_errors.setdefault(tasks.activation.name, {})
         errors[self.message_id, key] = error
 
     def raise_late_error(self, key: str) -> None:
-        """Raise what an earlier attempt on this host has left for an id, but only once."""
+        """Raise the error that `keep_late_error` has kept for this key, if any, only once."""
         tasks = self.runner.tasks
         errors = tasks.recovery.late_errors.get(tasks.activation.name)
         if errors and (self.message_id, key) in errors:
@@ -148,7 +153,8 @@ def step_message_id(tasks: DurableTasks, record: TaskRecord, name: str) -> str:
 def current_try() -> StepTry | None:
     """Return the try that the calling code runs in.
 
-    A task that an update starts inherits its context, but does not run in it.
+    A task that an update starts inherits the try's context variable, but does not count as
+    running in the try.
     """
     found = _current.get()
     is_inside = found and found.is_open and found.runner.run is current_run.get()
@@ -156,12 +162,12 @@ def current_try() -> StepTry | None:
 
 
 def stems_from_try(runner: StepRunner) -> bool:
-    """Return whether the calling code runs in a try of a task, or such a try has started it."""
+    """Return whether the calling code runs in a try of this runner, or was started by one."""
     return (found := _current.get()) is not None and found.runner is runner
 
 
 def current_work(activation: DurableActivation) -> StepTry | Turn | None:
-    """Return the try or else the turn of an entity that gives the calling code its id."""
+    """Return the source of the calling code's `message_id`: its try, or else the entity's turn."""
     found = current_try()
     if found is not None and found.runner.tasks.activation is activation:
         return found

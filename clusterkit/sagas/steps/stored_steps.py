@@ -35,10 +35,10 @@ if TYPE_CHECKING:
 
 
 class StoredSteps:
-    """The steps of one activation that await their commit. Task records hold all steps.
+    """One activation's steps that are not committed yet. The task records hold all steps.
 
     Attributes:
-        arriving: Those of them that hold the outcome of a child.
+        arriving: The uncommitted steps that hold the outcome of a child.
     """
 
     def __init__(self) -> None:
@@ -68,17 +68,20 @@ class StoredSteps:
             record.trace = step.notes.trace or record.trace
 
     def save(self, turn: Turn, record: TaskRecord, name: str, step: Step) -> None:
-        """Let the commit of a turn write a step. The turn must end next, without an undo."""
+        """Write a step with a turn's commit. The turn must end next, without a rollback."""
         tasks = tasks_of(turn.activation)
         is_deleted = turn.activation.gate.is_deleted and turn.activation.is_missing()
         if is_deleted or record.notes_of(name).deleted:
-            step = step.noted(deleted=True)  # `_store_state` replaces the tombstone
+            # Remember the deletion here, because `_store_state` replaces the entity's
+            # tombstone.
+            step = step.noted(deleted=True)
         rows, is_open = self._unwritten.setdefault(record, {}), step.is_open
         rows[step_id(record.id, name, is_open=is_open)] = step
         turn.size += len(step.result)
         turn.add_source(tasks)
         if not record.has_steps:
-            tasks.rewrite(turn, record)  # its row gets another name
+            # A record with steps is stored under another name.
+            tasks.rewrite(turn, record)
             self._store_state(turn)
         if is_open:
             record.open_steps[name] = step
@@ -90,7 +93,8 @@ class StoredSteps:
             record.steps[name] = step
             if record.open_steps.pop(name, None) is not None:
                 rows[step_id(record.id, name, is_open=True)] = None
-            # An open step is no progress: each start may store it again.
+            # Only a finished step counts as progress, because each start may store an open
+            # step again.
             attempts.note_progress(tasks, turn, record)
 
     def note(
@@ -106,7 +110,10 @@ class StoredSteps:
         return len(self._unwritten.get(record, ()))
 
     def save_stuck(self, changes: Mapping[TaskRecord, TaskStatus]) -> None:
-        """Let the commit that begins write the errors of stuck tasks, or cancel them."""
+        """Write the errors of stuck tasks (their `STUCK` steps) with the next commit.
+
+        If a task is no longer stuck or paused, its `STUCK` step is stored as cancelled.
+        """
         for record, status in changes.items():
             if record.stuck is not None and record.stuck.is_failing:
                 stays = status.state is State.STUCK or status.is_paused
@@ -115,16 +122,17 @@ class StoredSteps:
                 self.save_history(record, step.noted(finished=finished))
 
     def save_history(self, record: TaskRecord, step: Step) -> None:
-        """Let the commit that changes the status of a task write its step `STUCK`."""
+        """Write a task's `STUCK` step with the commit that changes the task's status."""
         record.stuck = step
         rows = self._unwritten.setdefault(record, {})
         rows[step_id(record.id, STUCK, is_open=True)] = step
 
     def _store_state(self, turn: Turn) -> None:
-        """Let a turn write the state, with the version of this release.
+        """Write the entity's state in this turn, with this release's state version.
 
-        A raised version then keeps older hosts away. And a key without a state is a
-        tombstone, which the store sweeps.
+        If this release has raised the state's version, that keeps older hosts from loading
+        the entity. The write is also needed because an entity's row without a state is a
+        tombstone, which the store eventually deletes.
         """
         if not turn.changes_value:
             turn.changes_value, turn.value = True, turn.activation.kept.row
@@ -133,7 +141,7 @@ class StoredSteps:
     def take_rows(
         self, removed: Container[TaskRecord]
     ) -> dict[CommitStatement, list[Row]]:
-        """Return the rows for the commit that begins, which removes some task records."""
+        """Take the unwritten rows for the next commit, except those of the `removed` tasks."""
         unwritten, self._unwritten = self._unwritten, {}
         rows: dict[CommitStatement, list[Row]] = {ANSWERED: []}
         for record, steps in unwritten.items():
@@ -146,7 +154,10 @@ class StoredSteps:
 
 
 def remove_orphans(activation: DurableActivation, loaded: Loaded) -> None:
-    """Remove the loaded steps that have no task record. Release 0.2.0 deletes only that."""
+    """Remove the loaded steps that have no task record.
+
+    Release 0.2.0 deletes a task's record, but leaves its steps behind.
+    """
     tasks = {parse_id(row_id)[0] for row_id, _ in loaded.rows[STEPS]}
     if orphans := tasks.difference(row[0] for row in loaded.rows[TASK_RECORDS]):
         turn = Turn(activation)

@@ -1,6 +1,6 @@
 """What the log and the metrics say about steps.
 
-A failed try is expected, so it takes one short line.
+A failed try is expected, so it is logged in one short line.
 """
 
 from __future__ import annotations
@@ -22,13 +22,14 @@ if TYPE_CHECKING:
     from clusterkit.store.tasks.step_rows import Step
 
 STUCK_TRIES: Final = 10
-"""Failed tries from which `step_stuck_retries_total` counts. They take 4 to 9 minutes."""
+"""From this many failed tries on, a step counts in `step_stuck_retries_total`. That many
+tries take 4 to 9 minutes."""
 
 
 def report_step(
     commits: StepCommits, name: str, step: Step, error: BaseException | None
 ) -> None:
-    """Report that a step's row is committed; `error` is that of the try before it."""
+    """Count and log a step after its row is committed. `error` is the error of its latest try."""
     tasks, record = commits.tasks, commits.record
     counts, task = tasks.recovery.step_counts, record.spec.name
     if not step.is_open:
@@ -69,7 +70,7 @@ def _log_failure(
         step.error_type,
         level=level,
         step=name,
-        # Secrets may hide the error's text, which names this id.
+        # The error's text names this id, but that text is hidden if the task has secrets.
         message_id=step_message_id(tasks, record, name) if step.is_held else None,
         tries=step.tries,
         error=error_line(step.error_type, step.error_message),
@@ -81,7 +82,10 @@ def _log_failure(
 def report_changes(
     tasks: DurableTasks, record: TaskRecord, name: str, error: Rejected, copy: object
 ) -> None:
-    """Warn if the stored copy of a rejection, which the task gets, has other types."""
+    """Warn if storing a `Rejected` has changed the types of its attributes.
+
+    That matters because the task gets the stored copy.
+    """
     if isinstance(copy, Rejected) and (changed := changed_attributes(error, copy)):
         tasks.recovery.report(
             "rejection_changed",

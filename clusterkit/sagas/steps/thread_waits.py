@@ -1,14 +1,16 @@
-"""`ThreadWaits`: lets what follows a try wait for the threads that the try has left behind.
+"""`ThreadWaits`: makes retries and undos wait for threads that a try has left running.
 
-No timeout or cancellation ends a thread, or a job of an executor. It could act after the retry
-or the undo of its step. So such work is noted for a try with a `timeout` or a `limit`, and for
-one whose `EndPolicy` asks for that. `limits/thread_work.py` finds it.
+No timeout or cancellation can stop a thread, or a job in an executor. Such work could act
+after its step has been retried or undone. So it is tracked if the try has a `timeout` or a
+`limit`, or if the `EndPolicy` asks for tracking. `limits/thread_work.py` finds the work.
+While it runs:
 
-- The next try of the step waits for it.
-- The undos wait for it, if its step has an undo or is final (`undo/forward.py`).
-- Its slot stays taken (`limits/step_slot.py`).
+- The next try of the step waits.
+- The undos wait, if the step has an undo or is final (`undo/forward.py`).
+- The try's slot stays taken (`limits/step_slot.py`).
 
-A thread may hang. So the first two log `step_left_running` after `WARN_AFTER`, and go on.
+A thread may hang. So after `WARN_AFTER` seconds, the next try and the undos log
+`step_left_running` and stop waiting.
 """
 
 from __future__ import annotations
@@ -29,14 +31,15 @@ if TYPE_CHECKING:
 
 
 EXECUTOR_POLL: Final = 0.05
-"""Seconds between two looks at the work that a try has left in a thread or an executor."""
+"""Seconds between two checks of whether a try's threads and executor jobs have finished."""
 
 
 class ThreadWaits:
     """The threads of one run's tries.
 
     Attributes:
-        work: What the last try of each open step has started, if that is noted.
+        work: The threads and executor jobs of each open step's latest try, if they are
+            tracked.
     """
 
     def __init__(self, commits: StepCommits, tries: RunningTries) -> None:
@@ -44,8 +47,9 @@ class ThreadWaits:
         self.work: dict[str, set[Future[Any]]] = {}
 
     def watch(self, name: str) -> None:
-        """Note the threads of the try that begins."""
-        if name not in self.work:  # a slot has done this already
+        """Start tracking the threads of the try that is about to begin."""
+        # If the step has a limit, its `StepSlot` has already started the tracking.
+        if name not in self.work:
             self.work[name] = set()
             self._commits.loop.watch_executors(self._commits.tasks.server)
             patch(self._runtime, *THREAD_START, start_noted)
@@ -53,7 +57,8 @@ class ThreadWaits:
     async def wait(self, name: str) -> None:
         """Wait for the threads of a failed try.
 
-        The task counts as working, so its `grace` keeps the retry from the next host.
+        Meanwhile the task counts as working. So if the entity moves, the move waits for up to
+        the task's `grace`, and the next host does not retry the step before that.
         """
         deadline = self._runtime.now() + WARN_AFTER
         while self.must_wait(name, self.work[name], deadline):
@@ -75,8 +80,9 @@ class ThreadWaits:
         check()
 
     def must_wait(self, name: str, work: set[Future[Any]], deadline: float) -> bool:
-        """Return whether a wait for threads goes on; log it if they outlast its deadline."""
-        if all(future.done() for future in work.copy()):  # threads change it
+        """Return whether to keep waiting for threads. At the deadline, log them and stop."""
+        # Iterate over a copy, because other threads change the set.
+        if all(future.done() for future in work.copy()):
             return False
         if self._runtime.now() < deadline:
             return True

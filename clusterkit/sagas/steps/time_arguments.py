@@ -31,16 +31,17 @@ class WaitExpiry(NamedTuple):
 NO_EXPIRY: Final = WaitExpiry(NEVER)
 
 SHORTEST_PAUSE: Final = SECOND // 10
-"""The least pause after a `RetryAfter`, so that a time that has passed makes no busy loop."""
+"""The shortest pause after a `RetryAfter`, so that a time in the past causes no busy loop."""
 
 
 def checked_expiry(when: object, what: str) -> WaitExpiry:
-    """Return a duration or a datetime as a `WaitExpiry`. A duration below 0 has passed."""
+    """Return a duration or a datetime as a `WaitExpiry`. A negative duration counts as 0."""
     if isinstance(when, datetime):
         return WaitExpiry(checked_moment(when, what), is_absolute=True)
     seconds: Any = to_seconds(when)
     is_number = isinstance(seconds, int | float) and type(seconds) is not bool
-    if not is_number or not -inf <= seconds <= inf:  # NaN is not
+    # NaN fails this comparison.
+    if not is_number or not -inf <= seconds <= inf:
         raise ConfigError(
             f"{what} must be seconds or a timedelta, or a datetime with a time zone, "
             f"not {when!r:.100}"

@@ -31,10 +31,11 @@ if TYPE_CHECKING:
 
 
 class StepTurn(TaskTurn):
-    """One try. It keeps the function's changes only if that has a result.
+    """One try. Its changes to the state are kept only if the function produces a result.
 
     Args:
-        condition: Given for an `until`. If the try does not end it, it awaits a change.
+        condition: Given for an `until`. If this try does not finish the step, the condition
+            waits for the next change of the entity.
     """
 
     _turn: Turn
@@ -48,7 +49,7 @@ class StepTurn(TaskTurn):
         self._commits, self._volatile = runner.commits, runner.waits.volatile
         self._condition = condition
         self._conditions = runner.tasks.parking.conditions
-        # A new deadline is stored only if it comes from a steady time.
+        # A new deadline is stored only while the store's clock is steady.
         is_new = step.deadline and name not in runner.record.open_steps
         self._is_valid = runner.commits.clock.is_steady or not is_new
         self._outcome: bytes | BaseException | None = None
@@ -57,7 +58,7 @@ class StepTurn(TaskTurn):
         self._settled = self._commits.new_event()
 
     async def call(self, function: Callable[..., Any], args: Sequence[Any]) -> None:
-        """Run the function in the turn, and wait until the store confirms that."""
+        """Run the function in the turn, and wait until the store has confirmed the turn."""
         self._function = function
         await self.__aenter__()
         current_turn.set(self._turn)
@@ -77,7 +78,8 @@ class StepTurn(TaskTurn):
             self._commits.note_current()
 
     def _queue(self) -> None:
-        if self._condition and self._condition.reservation:  # its place in the mailbox
+        # The condition has reserved a place in the mailbox.
+        if self._condition and self._condition.reservation:
             self._condition.reservation.fill(self._take_turn)
         else:
             super()._queue()
@@ -99,7 +101,8 @@ class StepTurn(TaskTurn):
         if self._has_outcome:
             self._conclude(turn, self._outcome)
             self._is_gated = self._outcome is not None or turn.has_effects
-        self._outcome = None  # the traceback of an error holds this object
+        # Break a reference cycle: an error's traceback holds this object.
+        self._outcome = None
         if self._is_gated:
             turn.activation.end(turn)
         else:
@@ -109,7 +112,9 @@ class StepTurn(TaskTurn):
     async def _call(self, args: Sequence[Any]) -> bytes | None:
         """Return the encoded result.
 
-        That is None if a condition does not hold or is outrun, or if an update comes too late.
+        Returns None instead if a condition is false, or must let an earlier outcome return
+        first (see `TakingWaits`), or if the deadline of a surrounding `run.timeout` has
+        passed.
         """
         runner, name = self._runner, self._name
         if runner.passed.is_used and runner.passed.is_late(name):
@@ -130,7 +135,9 @@ class StepTurn(TaskTurn):
             if full:
                 raise full
         if not self._condition:
-            if len(runner.waits.open) == 1:  # on trio, it looks at each branch
+            # Only for a lone verb, because on trio `hold_timers` has to inspect every
+            # branch.
+            if len(runner.waits.open) == 1:
                 self._volatile.hold_timers(name)
             return result
         is_branch = not runner.divergence.is_in_method
@@ -138,7 +145,7 @@ class StepTurn(TaskTurn):
         return result if may_keep else None
 
     def _conclude(self, turn: Turn, outcome: bytes | BaseException | None) -> None:
-        """Let the turn store what `_call` has returned or raised, after any undo."""
+        """Store what `_call` has returned or raised. Call this after any rollback."""
         runner, name, step = self._runner, self._name, self._step
         condition, waiting = self._condition, step._replace(retry=0)
         is_over = isinstance(outcome, bytes) or (
@@ -150,7 +157,9 @@ class StepTurn(TaskTurn):
             self._conditions.discard(condition)
             return
         if not (self._is_valid or is_over) or (outcome is None and not condition):
-            pass  # the try is repeated when the time is steady, or the timer has ended
+            # Store nothing. The try is repeated once the clock is steady, or once the
+            # overdue `run.timeout` has expired.
+            pass
         elif outcome is not None:
             noted = with_function(step, self._function, runner.tasks.server)
             runner.outcomes.conclude(name, noted, outcome, turn)
