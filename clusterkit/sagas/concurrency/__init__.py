@@ -11,11 +11,12 @@ leaves a note in a step's row, and later runs wait until they can repeat it.
     expired     began it after a timeout had expired     begins no new step before it expires
     after       began it on a timer, beside a slow step  holds the slow step's outcome back
 
-A deploy may remove the step or the timer that a note refers to. So no run waits for one without
-a bound.
+A deploy may remove the step or the timer that a note refers to. So every such wait has a time
+limit.
 
 A compensation must not act before the step that it undoes. So after a failure, a new step waits
 for the tries that other branches have under way.
 
-`sequencer.py` applies these rules to each verb.
+`sequencer.py` applies these rules to each *verb*: `step`, `update`, `until`, `sleep` and
+`child`.
 """

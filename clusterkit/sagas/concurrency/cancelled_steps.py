@@ -1,12 +1,13 @@
 """`CancelledSteps`: keeps a step cancelled once its task has gone on without it.
 
 Say a timeout cancels the step `express`, and the task goes on to `post`. In a later run,
-`express` must not try again while that timeout counts anew. So its row gets the note
-`cancelled`, and the later run only waits there until the task cancels it again. If no
-cancellation comes, the task has diverged.
+`express` must not try again while that timeout counts down from the start. So its row gets
+the note `cancelled`, and the later run blocks at `express` until the task cancels it again.
+If no cancellation comes, the task has diverged.
 
-The note is stored before the next new step, or when the task only waits. Until then, the
-cancellation may stem from a bug or from the end of the loop, so a later run tries the step.
+The note is stored before the next new step, or as soon as the task is only waiting. It is not
+stored earlier, because a bug or the shutdown of the event loop may have caused the
+cancellation. In that case, a later run should try the step.
 """
 
 from __future__ import annotations
@@ -35,18 +36,19 @@ if TYPE_CHECKING:
     from clusterkit.sagas.waits.step_waits import StepWaits
 
 OVERDUE_AFTER: Final = 60.0
-"""Seconds without a pending timer after which a cancellation is overdue."""
+"""A replay's cancellation is overdue after this many seconds in which the task had no pending
+timer."""
 
 MAX_DELAY: Final = 3600.0
-"""The most seconds by which a cancellation may come later than in the first run, even while
-a timer is pending. That timer may have another purpose."""
+"""The most seconds by which a cancellation may come later than in the first run. This applies
+even while a timer is pending, because that timer may have nothing to do with the step."""
 
 
 class CancelledSteps:
     """The steps that a run cancels, and those that an earlier run has cancelled.
 
     Attributes:
-        children: The cancelled steps whose children clean up, and have not ended.
+        children: The cancelled steps whose child sagas are still reversing their own steps.
         unstored: How many cancellations of this run no turn has stored yet.
     """
 
@@ -57,7 +59,8 @@ class CancelledSteps:
         self.children = {n for n, step in steps if is_given_up(step)}
         self._has_failed = self._is_after_failure = False
         self._blocked: dict[str, None] = {}  # the verbs that wait for `children`
-        # Each unstored cancellation: a row in case its step has none, and its child's level.
+        # For each unstored cancellation: a row to store if the step has none yet, and the
+        # cancel level for its child.
         self._new: dict[str, tuple[Step, int]] = {}
         self._waiting: dict[str, None] = {}
         self._checked_at = self._timer_seen_at = -inf
@@ -66,18 +69,19 @@ class CancelledSteps:
         return f"<CancelledSteps unstored={self.unstored}>"
 
     def note_failure(self) -> None:
-        """Note that a verb raises its failure."""
+        """Note that a verb raises its step's error in the task."""
         self._has_failed = self._is_after_failure = True
 
     def note_wait(self) -> None:
-        """Note that a wait is over, so a cancellation that follows may stem from a deadline."""
+        """Note that a wait has ended, so a cancellation that follows may be due to a deadline."""
         self._is_after_failure = False
 
     def level(self, *, has_ended: bool) -> int:
-        """Return the level of the cancel for a child that the method gives up or leaves open.
+        """Return the cancel level for a child that the method cancels or leaves running.
 
-        After a failure, the child's failing step keeps its tries (`ASK`). Otherwise a
-        deadline may have passed, so that step gets no further try (`HURRY`).
+        If the cause is a failure in the parent, the level is `ASK`: a failing step of the
+        child keeps its remaining tries. Otherwise a deadline may have passed, so the level is
+        `HURRY`: such a step gets no further try.
         """
         is_patient = self._has_failed if has_ended else self._is_after_failure
         return max(ASK if is_patient else HURRY, self._record.asked)
@@ -106,7 +110,10 @@ class CancelledSteps:
             self._commits.runtime.timers.call_after(SETTLED / 2, check)
 
     def take(self) -> Callable[[Turn], None]:
-        """Return a change that stores the new cancellations, even of steps that have finished since."""
+        """Return a function that stores the new cancellations in a turn.
+
+        It stores a cancellation even if the step has finished since.
+        """
         taken, self._new = self._new, {}
 
         def store(turn: Turn) -> None:
@@ -121,7 +128,7 @@ class CancelledSteps:
         return store
 
     async def wait_for_children(self, name: str) -> None:
-        """Hold a verb back until the cancelled children that clean up have ended."""
+        """Delay a verb until the cancelled children have finished reversing their steps."""
         while self.children:
             self._blocked[name] = None
             await self._waits.wait_without_row(name)
@@ -136,8 +143,8 @@ class CancelledSteps:
     async def wait(self, name: str, order: StepOrder, check: DivergenceCheck) -> None:
         """Wait until the task cancels a step again, as an earlier run did.
 
-        It returns only if the step shall run after all: the cancellation is overdue in a task
-        that is no saga, or an operator has asked for a retry.
+        This returns only if the step should run after all. That is so if the cancellation is
+        overdue in a task that is not a saga, or if an operator has asked for a retry.
         """
         record, now = self._record, self._commits.now
         noting, began = self._commits.noting, now()
@@ -163,7 +170,7 @@ class CancelledSteps:
                 self._commits.queue(noting(Notes(overdue=None), name))
 
     def _last_timer(self) -> float:
-        """Return when the task last had a pending timer. It checks at most once a second."""
+        """Return when the task was last seen with a pending timer. Checks at most once a second."""
         if (now := self._commits.now()) >= self._checked_at + 1:
             self._checked_at = now
             if self._waits.has_timer():
@@ -172,7 +179,7 @@ class CancelledSteps:
 
 
 def reopen_overdue(tasks: DurableTasks, turn: Turn, record: TaskRecord) -> bool:
-    """Let the steps run whose cancellation has not come; return whether there is one."""
+    """Let the steps whose cancellation is overdue run after all; return whether there are any."""
     steps = record.all_steps() if record.is_running else {}
     names = [name for name, step in steps.items() if step.notes.overdue]
     tasks.steps.note(record, names, turn, Notes(cancelled=None, overdue=None))

@@ -38,7 +38,10 @@ class DeadlineOrder:
         self._queue[name] = None
 
     async def wait(self, name: str) -> None:
-        """Wait until a verb is first in the queue. The caller must then queue its turn at once."""
+        """Wait until a verb is first in the queue, and then remove it.
+
+        The caller must queue the verb's turn at once, to keep the order.
+        """
         if not self._queue:
             return
         try:
@@ -47,7 +50,7 @@ class DeadlineOrder:
             self.discard(name)
 
     async def lead(self, name: str) -> None:
-        """Wait until a verb is first in the queue. It holds the others back until `discard`."""
+        """Wait until a verb is first in the queue. It then blocks the others until `discard`."""
         self._queue[name] = is_first = self._new_event()
         if next(iter(self._queue)) != name:
             await is_first.wait()

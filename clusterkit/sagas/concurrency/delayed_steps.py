@@ -1,4 +1,4 @@
-"""`DelayedSteps`: lets a timer that cancels nothing win its race again.
+"""`DelayedSteps`: makes a timer win its race in a replay, even if it cancels no step.
 
     slow = asyncio.create_task(run.step("deliver", deliver))
     done, _ = await asyncio.wait([slow], timeout=2)
@@ -7,10 +7,11 @@
 
 If `deliver` takes 5 seconds, the first run apologizes. In a later run, the stored `deliver`
 would return before the timer fires. So `apologize` gets the note `after`, and the later run
-holds `deliver` back until it has reached `apologize`. A timeout around `shield` is alike.
+holds `deliver` back until the run has reached `apologize`. The same applies to a timeout
+around `shield`.
 
-A step is *delayed* if it begins beside an open verb, more than `DELAY` after any verb has begun
-or returned. Its cause is then probably a timer.
+A step is *delayed* if it begins while another verb is in progress, and no verb has begun or
+returned in the last `DELAY` seconds. Such a step was probably triggered by a timer.
 """
 
 from __future__ import annotations
@@ -29,10 +30,12 @@ if TYPE_CHECKING:
     from clusterkit.sagas.waits.step_waits import StepWaits
 
 DELAY: Final = 0.02
-"""Seconds after which a new step no longer counts as a reaction to another one."""
+"""A step that begins more than this many seconds after another verb has begun or returned
+does not count as a reaction to that verb."""
 
 LONGEST_WAIT: Final = 600.0
-"""The most seconds for which an outcome waits. A deploy may have removed the delayed step."""
+"""The most seconds for which an outcome is held back, since a deploy may have removed the
+delayed step."""
 
 
 class DelayedSteps:
@@ -54,11 +57,16 @@ class DelayedSteps:
         stored = ((s.notes.after, n) for n, s in steps if s.notes.after is not None)
         # The stored delayed steps that the run has not reached. The next one is last.
         self._expected = sorted(stored, reverse=True)
-        self._reached: trio.Event | None = None  # set when the run reaches the next one
-        # These three describe the last stored step that began with no other verb open.
-        self._timers: set[object] = set()  # the timers that were pending then
-        self._offset = 0.0  # this run's time minus stored time, at the newest timer
-        self._saved: dict[str, float] = {}  # the seconds that replay has saved since
+        # Set when the run reaches the next delayed step.
+        self._reached: trio.Event | None = None
+        # The next three fields describe the latest stored step that began while no other
+        # verb was in progress.
+        # The timers that were pending when that step began.
+        self._timers: set[object] = set()
+        # This run's time minus the stored time, taken when the newest timer was set.
+        self._offset = 0.0
+        # The seconds that the replay has skipped since that timer was set.
+        self._saved: dict[str, float] = {}
 
     def __repr__(self) -> str:
         return f"<DelayedSteps expected={len(self._expected)}>"
@@ -75,9 +83,10 @@ class DelayedSteps:
             self._count_saved(name)
 
     def _count_saved(self, name: str) -> None:
-        """Note how many seconds the replay has saved since the newest pending timer was set.
+        """Note how many seconds the replay has skipped since the newest pending timer was set.
 
-        That timer fires so much later, counted from this step, than it did in the first run.
+        Counted from this step, that timer will fire later than in the first run by those
+        seconds.
         """
         if (step := self._record.steps.get(name)) is not None:
             earlier = self._timers
@@ -90,8 +99,9 @@ class DelayedSteps:
     async def wait(self, name: str, order: int) -> None:
         """Hold an outcome back until the run reaches the delayed steps that began before it.
 
-        It waits only if a timer is pending. It waits no longer than its step once took, plus the
-        seconds of `_count_saved`. So a timeout that the step has once met does not expire now.
+        The outcome is held back only if a timer is pending. The wait lasts at most as long as
+        the step originally took, plus the seconds from `_count_saved`. So a step that beat a
+        timeout in the first run also beats it now.
         """
         took = self._record.steps[name].took / SECOND + self._saved.get(name, 0)
         while self._expected and self._expected[-1][0] <= order:

@@ -9,10 +9,10 @@
         await run.step("refund", refund)
 
 In the first run, the outer timeout expires during `express`, and the saga refunds. In a later
-run, `pack` returns at once. So the inner timeout expires first, and the saga would post an order
-that it has refunded. To prevent that, `refund` gets the note `expired`, with the number of steps
-that had returned. At that number, a later run holds the new step `post` back until the outer
-timeout has expired.
+run, `pack` returns at once. So the inner timeout expires first, and the saga would post an
+order that it has refunded. To prevent that, `refund` gets the note `expired`, with the number
+of steps that had returned. Once that many steps have returned in a later run, the new step
+`post` is held back until the outer timeout has expired.
 
 A timer *spans* a step if that step has returned while the timer was pending.
 """
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from clusterkit.sagas.waits.step_waits import StepWaits
 
 RECHECK: Final = 1.0
-"""Seconds after which a step that waits looks at the timers again."""
+"""Seconds between two checks of the timers, while a step is held back."""
 
 
 class ExpiredTimers:
@@ -39,8 +39,9 @@ class ExpiredTimers:
         is_used: Whether this run or an earlier one has had such a timer.
         returned: How many finished steps have returned in this run.
         has_expired: Whether such a timer has fired, and no step has the note for it yet.
-        notes: The note of each new step that follows such a timer: `returned`, and the run's age
-            in seconds. A later run waits no longer than that age.
+        notes: The note `expired` for each new step that follows such a timer. It has the
+            value of `returned`, and the run's age in seconds. A later run waits no longer
+            than that age.
     """
 
     def __init__(
@@ -50,9 +51,11 @@ class ExpiredTimers:
         self._record = record = commits.record
         self.returned = 0
         self.has_expired = False
-        self._fired_at = -1  # `returned` when any timer of asyncio last fired
+        # The value of `returned` when an asyncio timer last fired.
+        self._fired_at = -1
         self.notes: dict[str, list[int]] = {}
-        self._scopes: set[trio.CancelScope] = set()  # on trio, those that span a step
+        # On trio, the cancel scopes that span a step.
+        self._scopes: set[trio.CancelScope] = set()
         steps = record.all_steps().items()
         self._expected = {n: s.notes.expired for n, s in steps if s.notes.expired}
         self.is_used = bool(self._expected)
@@ -74,7 +77,7 @@ class ExpiredTimers:
             self.is_used = True
 
     async def admit(self, name: str) -> None:
-        """Hold a new step back where an earlier run had a timeout; or note one of this run."""
+        """Hold a new step back if an earlier run timed out here, or note a new timeout."""
         self._expected.pop(name, None)
         if self._scopes and not self._waits.open:
             fired = {scope for scope in self._scopes if scope.cancelled_caught}
@@ -93,7 +96,7 @@ class ExpiredTimers:
                 self.notes[name] = [self.returned, self._commits.age()]
 
     def _is_due(self, waited: float, *, is_own: bool) -> bool:
-        """Return whether a new step must wait for a timer; `is_own` if it is in no branch."""
+        """Return whether a new step must wait for a timer. `is_own` is false in a branch."""
         notes = self._expected.values()
         if not any(count == self.returned and waited <= age for count, age in notes):
             return False
@@ -102,10 +105,11 @@ class ExpiredTimers:
             for one in self._waits.volatile.pending_timers()
         )
         # The method waits for any timer that spans a step. So does a branch, if a timer has
-        # just fired and no other verb is open: that is `post` above, when `asyncio.wait_for`
-        # runs the outer block as a branch.
+        # just fired and no other verb is in progress. That is the case of `post` in the
+        # module's example, when `asyncio.wait_for` runs the outer block as a branch.
         if is_own or (self._fired_at == self.returned and not self._waits.open):
             return any(spans)
-        # Any other branch may be outside of the timeout. A timer that spans no step may be
-        # its own, and would fire during the wait. So it waits only if all timers span a step.
+        # Any other branch may be outside the timeout. A timer that spans no step may belong
+        # to that branch, and would fire during the wait. So the branch waits only if all
+        # timers span a step.
         return next(spans, False) and all(spans)

@@ -1,12 +1,14 @@
-"""`QueuedSteps`: lets a compensation wait for the steps that `gather` has left in the queue of a limit.
+"""`QueuedSteps`: makes a compensation wait for steps that `gather` has left in a limit's queue.
 
 Say `asyncio.gather` runs 100 steps under a limit of 5, and the third fails. `gather` raises,
-but most of the others still wait for a slot, and will act later. `RunningTries` does not cover
-them, since their tries have not begun. So the compensation waits here, until each has had its
-first try. It also waits for the children that clean up.
+but most of the others still wait for a slot, and will act later. `RunningTries` does not
+cover them, since their tries have not begun. So the compensation waits here, until each of
+them has had its first try. It also waits for children that *clean up*, which means that they
+reverse their own steps when cancelled.
 
-A queue can be long, so only a failure that ends its branch counts. The branches that were in a
-verb at that moment go on without this wait.
+A queue can be long, so a failure causes this wait only if it ends its branch. Other branches
+that were inside a verb at that moment are not compensating, so they continue without this
+wait.
 """
 
 from __future__ import annotations
@@ -22,10 +24,10 @@ if TYPE_CHECKING:
 
 
 class QueuedSteps:
-    """The limited steps whose first try has not ended, and the awaited children that clean up.
+    """Tracks steps with a limit until their first try ends, and awaited children that clean up.
 
     Attributes:
-        failures: How many branches the failure of a step has ended.
+        failures: How many branches have ended because a step failed.
         children: How many verbs await a child that cleans up.
     """
 
@@ -33,7 +35,8 @@ class QueuedSteps:
         self.failures = self.children = 0
         self._siblings: WeakSet[Any] | None = None
         self._waits = waits
-        self._steps: OrderedDict[str, int] = OrderedDict()  # each with `failures`
+        # Each step, with the value of `failures` when it was added.
+        self._steps: OrderedDict[str, int] = OrderedDict()
         self._blocked: dict[str, None] = {}
         self._watched: dict[Any, None] = {}
 
@@ -53,12 +56,14 @@ class QueuedSteps:
     def _count(self, branch: Any) -> None:
         if branch in self._watched and branch.done():
             del self._watched[branch]
-            # After `exception()`, asyncio would not log an error that nobody retrieves.
+            # Do not call `exception()`: asyncio would then no longer log an error that
+            # nobody retrieves.
             self.failures += getattr(branch, "_exception", True) is not None
 
     def count_failures(self) -> int:
-        """Return `failures`. It includes a branch that has ended before its callback has run."""
-        if self._watched:  # a task that awaits the branch runs before the callback
+        """Return `failures`, including a failed branch whose callback has not run yet."""
+        # A task that awaits the branch may run before the branch's callback does.
+        if self._watched:
             self._count(next(reversed(self._watched)))
         return self.failures
 
@@ -67,20 +72,23 @@ class QueuedSteps:
         self._steps[name] = self.failures
 
     def add_sibling(self, branch: object) -> None:
-        """Note a branch that was in a verb when another failed. Its steps are no compensation."""
+        """Note a branch that was in a verb when another failed, and so is not compensating."""
         if branch is not None:  # Python may be closing an abandoned coroutine
             self._siblings = self._siblings or WeakSet()
             self._siblings.add(branch)
 
     def blocks(self, branch: object, failures: int) -> bool:
-        """Return whether a verb must `wait`; `failures` is the count at which it began."""
+        """Return whether a verb must `wait`; `failures` is the count when it began."""
         return self._has_earlier(failures) and branch not in (self._siblings or ())
 
     def _has_earlier(self, failures: int) -> bool:
         return next(iter(self._steps.values()), failures) < failures
 
     async def wait(self, name: str, failures: int) -> None:
-        """Hold a verb back until no step is left that was queued at a lower count of `failures`."""
+        """Delay a verb until no step remains that was queued before the given failure.
+
+        `failures` is the count of failures when the verb began.
+        """
         while self._has_earlier(failures):
             self._blocked[name] = None
             if self.children:

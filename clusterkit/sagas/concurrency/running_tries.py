@@ -1,8 +1,9 @@
 """`RunningTries`: lets a compensation and the hook wait for the tries that are under way.
 
 `asyncio.gather` raises the first failure, and leaves its other branches running. Say `flight`
-fails while `hotel` is in a try. The step `cancel hotel` must not run before that try has ended.
-So each failure adds a *barrier*, and a step that begins later waits for the tries before it.
+fails while `hotel` is in a try. The step `cancel hotel` must not run before that try has
+ended. So each failure adds a *barrier*: a step that begins after the failure waits for all
+tries that began before it.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ WARN_AFTER: Final = 60.0
 """Seconds after which a wait for a try is logged."""
 
 PLAIN_LIMIT: Final = 300.0
-"""Seconds after which a task that is no saga goes on. It may leave a try that never ends."""
+"""Seconds after which a task that is not a saga stops waiting, since a try may never end."""
 
 
 class RunningTries:
@@ -31,7 +32,7 @@ class RunningTries:
         open: The tries whose functions run, the oldest first.
         branches: The task of trio or asyncio in which each try of a `step` runs.
         slots: The request of each step that waits for a slot or holds one.
-        unused_slots: How often slots were returned, since the entity was too busy.
+        unused_slots: How often a slot was returned unused, because the entity was too busy.
     """
 
     def __init__(self, commits: StepCommits) -> None:
@@ -40,7 +41,7 @@ class RunningTries:
         self.branches: dict[str, object] = {}
         self.slots: dict[str, StepSlot] = {}
         self.unused_slots = 0
-        self._latest: dict[str, None] = {}  # those that came after the last barrier
+        self._latest: dict[str, None] = {}  # the tries since the last barrier
         self._groups: dict[str, dict[str, None]] = {}
         self._barriers: list[tuple[dict[str, None], trio.Event]] = []
 
@@ -49,7 +50,7 @@ class RunningTries:
 
     @property
     def barrier(self) -> trio.Event | None:
-        """The event that is set when all tries before the last barrier have ended; None if they have."""
+        """The event for the end of all tries before the last barrier; None if they have ended."""
         return self._barriers[-1][1] if self._barriers else None
 
     def add_barrier(self) -> None:
@@ -77,11 +78,11 @@ class RunningTries:
                     self.discard(name)
 
     def add(self, name: str) -> None:
-        """Note that a try of a step is due."""
+        """Note that a step is about to begin a try."""
         self._groups.setdefault(name, self._latest)[name] = None
 
     def add_alone(self, name: str) -> None:
-        """Add a barrier for work that outlives its step."""
+        """Add a barrier just for work that outlives its step, such as a thread."""
         self._groups[name] = {name: None}
         self._barriers.append((self._groups[name], trio.Event()))
 

@@ -30,7 +30,8 @@ if TYPE_CHECKING:
 _ACTING: Final = "step", "update", "child"
 
 CANCEL_PASSES: Final = 4
-"""Passes of the loop in which a `task.cancel()` reaches the `run.child` of its branch."""
+"""How many event loop iterations a `task.cancel()` needs to reach the `run.child` in its
+branch."""
 
 
 class VerbSequencer:
@@ -56,13 +57,13 @@ class VerbSequencer:
         return self._queued.count_failures()
 
     def expect_child(self, name: str) -> None:
-        """Note that a verb has a child that cleans up. A compensation must wait for that child."""
+        """Note a child that undoes its own steps when cancelled. A compensation waits for it."""
         self._queued.add(name)
 
     async def wait_to_begin(
         self, name: str, verb: str, limit: Limit | None, outcomes: StepOutcomes
     ) -> bool:
-        """Wait for what must come before a step, and store what has led to it.
+        """Wait until a step may begin. First store any cancellation or timeout that has led to it.
 
         Returns False if an earlier run has finished the step, or has started its child.
         """
@@ -81,14 +82,19 @@ class VerbSequencer:
         await self._order.enter(name, is_delayed=name in self._delayed.after)
         await self._follow_events(name, verb)
         has_note = name in self._delayed.after or name in self._expired.notes
-        if has_note and verb == "step":  # the others act only by their commits
+        # Store the note before the step acts. Other verbs act only through their own
+        # commits, which include the note.
+        if has_note and verb == "step":
             await outcomes.commit(name, self._waits.current(name, verb))
         if (barrier is not None or failures) and verb in _ACTING:
             await self._wait_for_earlier(name, barrier, failures)
         return True
 
     async def _follow_events(self, name: str, verb: str) -> None:
-        """Keep an unfinished step behind deadlines, stored failures, cancellations and a move."""
+        """Make an unfinished step wait for passed deadlines, stored failures and cancellations.
+
+        If the entity is moving or shutting down, leave a new step to the next host.
+        """
         await self._waits.deadlines.wait(name)
         if self._replay.unreached:
             self._divergence.check_required()
@@ -108,7 +114,10 @@ class VerbSequencer:
             await self._leave_to_next_host(name, verb)
 
     async def _reach_failures(self, name: str) -> None:
-        """Hold a branch that has no row back until the failures that may have prevented it."""
+        """Delay a branch's new step until the replay has reached the stored failures.
+
+        In an earlier run, those failures may have kept the step from running.
+        """
         if self._divergence.is_in_method or name in self._record.open_steps:
             return
         began = self._commits.now()
@@ -117,12 +126,19 @@ class VerbSequencer:
             await self._order.settle(name)
 
     def _withdraw_skipped(self) -> None:
-        """At the first new step, take those that a deploy has removed out of their limits."""
+        """Take the stored steps that this run has skipped out of their limits' queues.
+
+        This happens at the run's first new step. A deploy has removed the skipped steps.
+        """
         self._has_new_step = True
         withdraw_all(self._commits.activation, self._record, self._replay.unreached)
 
     async def _leave_to_next_host(self, name: str, verb: str) -> None:
-        """Defer a new try; also a wait that could beat a deferred one, or one about to begin."""
+        """Defer a new try until the entity is on its next host.
+
+        Defer a wait, too, if it could win a race against a deferred try. The loop first runs
+        for some iterations, so that a try that is about to begin is noticed.
+        """
         self._tries.discard(name)
         is_try = verb in ("step", "update")
         for _ in range(0 if is_try else PASSES):
@@ -133,8 +149,10 @@ class VerbSequencer:
     async def _wait_for_earlier(
         self, name: str, barrier: trio.Event | None, failures: int
     ) -> None:
-        """Let a compensation wait for the steps that a failure has left behind."""
-        if name in self._record.finals:  # they may wait for a timer, which waits for it
+        """Make a compensation wait for the steps that were still running or queued at a failure."""
+        # Avoid a deadlock: those steps may wait for a timer, and timers wait for this final
+        # step.
+        if name in self._record.finals:
             return
         if barrier is not None:
             await self._commits.ask(self._tries.wait, barrier)
@@ -156,7 +174,7 @@ class VerbSequencer:
         self._waits.resume(name)
 
     def end_try(self, name: str) -> None:
-        """Note that a try is stored, so no compensation waits for its step to get a slot."""
+        """Note that a step's try is stored, so that compensations stop waiting for it."""
         self._queued.discard(name)
 
     def noted(self, name: str, step: Step) -> Step:
@@ -172,7 +190,8 @@ class VerbSequencer:
         """Wait until a finished step may return its outcome."""
         if (order := self._record.steps[name].notes.order) is not None:
             await self._order.wait(name)
-            self._waits.volatile.release_timers(name)  # a delayed step may need one
+            # A delayed step may need one of these timers to fire.
+            self._waits.volatile.release_timers(name)
             await self._delayed.wait(name, order)
             self._commits.require_alive()
         if not self._replay.unreached:
@@ -181,9 +200,9 @@ class VerbSequencer:
         self._delayed.last_event = self._commits.now()
 
     async def admit_code(self, name: str = "") -> None:
-        """Wait until the method may go on, up to its next verb.
+        """Wait until the host's admission control lets the method run on to its next verb.
 
-        It does not wait if that could let a timer win, or would hold up other outcomes.
+        There is no wait if it could let a timer win a race, or would hold up other outcomes.
         """
         admission = self._commits.activation.host.admission
         if admission.take(self._code):
@@ -194,7 +213,8 @@ class VerbSequencer:
             if is_admitted := await self._waits.wait_in_lane(name, self._code):
                 self._code.finish()
             self._commits.require_alive()
-            # Cheap and costly code share the lane, so a batch may be too large.
+            # Cheap and costly code share the lane, so the host may have admitted too much
+            # at once. In that case, wait again.
             must_wait = is_admitted and now() > admission.held_after
 
     def note_failure(self) -> None:

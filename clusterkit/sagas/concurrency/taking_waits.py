@@ -1,14 +1,15 @@
-"""`TakingWaits`: lets an `until` take a fact from the state only if it will return that fact.
+"""`TakingWaits`: lets an `until` take a value from the state only if it will return that value.
 
 Say two conditions race, and each pops a message. If both turns commit, the task cancels the
 second verb before it returns, and its message is lost. So a condition may change the state only
 when nothing can cancel it any more:
 
-- No other outcome of its run is stored and has yet to return. The turn waits for that, so that
-  no later message overtakes it. But an outcome may be slow, or need a turn itself. Then the turn
-  is undone, and the condition is *outrun*. It tries again before any later outcome.
+- Every other stored outcome of the run has been returned to the task. The condition's turn
+  stays open while it waits for that, so that no later message overtakes it. But an outcome
+  may be slow, or need a turn itself. Then the turn is rolled back, and the condition is
+  *outrun*: it tries again before any later outcome.
 - The task has reacted to the outcomes that have returned.
-- The task's timers of the loop wait until the verb has returned.
+- The task's event loop timers are held back until the verb has returned.
 
 A condition that only reads has nothing to lose, and needs none of this.
 """
@@ -31,7 +32,8 @@ class TakingWaits:
     """The conditions of one run that change the state.
 
     Attributes:
-        outrun: Those whose last turn was undone for an earlier outcome.
+        outrun: The conditions whose last turn was rolled back to let an earlier outcome
+            return.
     """
 
     def __init__(self, record: TaskRecord, waits: StepWaits, order: StepOrder) -> None:
@@ -43,7 +45,7 @@ class TakingWaits:
         return f"<TakingWaits of {self._record.label} outrun={len(self.outrun)}>"
 
     async def may_keep(self, name: str, turn: Turn, *, is_branch: bool) -> bool:
-        """Return whether a condition that holds may keep the changes of its open turn."""
+        """Return whether a condition that is true may keep the changes of its open turn."""
         state = turn.activation.kept
         if not turn.has_effects and state.encode() == state.row:
             return True
@@ -58,7 +60,7 @@ class TakingWaits:
 
     @asynccontextmanager
     async def next_try(self, name: str) -> AsyncIterator[None]:
-        """Surround the next turn of a condition that is outrun."""
+        """Surround the retry of an `outrun` condition, which keeps its rank among outcomes."""
         self.outrun.remove(name)
         try:
             await self._deadlines.lead(name)
