@@ -4,17 +4,21 @@
     declare ─ try ─ store ─ … ─► the end is stored ───► children ─ undos, newest first ─► hook
                                  running tries finish
 
-1. Before a step's first try, a commit *declares* its undo: it stores the row of that undo,
-   with the method and the arguments (`declaration`). So each step that may have acted has
-   such a row. For a final step, that commit marks the step's own row (`final_steps`).
-2. The *end* is a cancel, which `TaskStatus.asked` stores (`requests`), or the row `END` with
-   the method's failure or result (`forward`). Both wait for the marked steps. After the end
-   no verb begins, and the method never starts again.
-3. A try with an undo is shielded from the cancellation of its verb (`guard`). The run is cut
-   when the last such try and its threads have ended.
-4. The next run has `unwind` as its method. It runs the undos that are due (`effects`), each as
-   an ordinary step, which is retried, parked, moved and listed as any other. That run ends as
-   the row `END` says.
+1. Before a step's first try, a commit *declares* its undo: it stores a row for the undo, with
+   the function's name and the arguments (`declaration`). So the undo of each step that may
+   have acted is stored. A final step has no undo; that commit *marks* the step's own row
+   instead (`final_steps`).
+2. The method's *end* is stored in one of two ways. A cancel is stored in `TaskStatus.asked`
+   (`requests`). A failure or a result is stored in the row `END` (`forward`). Both take
+   effect only when the marked steps have finished. After the end, no step or wait begins, and
+   the method never starts again.
+3. A try of a step with an undo is shielded from cancellation (`guard`). The run is
+   interrupted once the last such try and its threads have ended.
+4. The next run calls `unwind` instead of the method. It runs the undos that are due
+   (`effects`). Each undo is an ordinary step, which is retried, parked, moved and listed like
+   any other. That run then ends with the outcome in the row `END`, or as cancelled if there
+   is no such row.
 
-A saga that returns with the results of all its steps skips 2 to 4.
+If the method returns after it has got the results of all its steps, the saga skips items 2 to
+4.
 """

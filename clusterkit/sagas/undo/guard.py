@@ -13,9 +13,9 @@ Before the first try, the guard *declares* the undo, which means that it stores 
 A final step has no undo, and is *marked* in its own row instead (`final_steps.py`). It has one
 shield around all of its tries, and once it is marked, a cancellation waits for all of them.
 
-A cancellation that has waited takes effect later than it would in a replay, where the step is
-already stored. So the step gets the notes `outlasts` and `left`, by which a replay repeats the
-order of events.
+A cancellation that has waited for a try takes effect later than it would in a replay, where
+the step is already stored. So the step gets the notes `outlasts` and `left`, which let a
+replay repeat the original order of events.
 """
 
 from __future__ import annotations
@@ -49,16 +49,16 @@ if TYPE_CHECKING:
 _Work: TypeAlias = "Callable[[], Awaitable[object]]"
 
 LAST_TRY: Final = 60.0
-"""Seconds that a try without a `timeout` has to end, once its verb is cancelled.
-After as long, an operator may skip an undo that hangs."""
+"""Seconds that a try without a `timeout` may keep running after its verb is cancelled. An
+operator may also skip an undo once its try has run for this long."""
 
 
 class StepGuard:
     """Declares the undo of one step, and shields its tries.
 
     Attributes:
-        is_final: Whether the step is marked, or will be. Changing `final=` does not affect a
-            child that has started.
+        is_final: Whether the step is marked as final, or will be. If a deploy changes
+            `final=`, a child that has already started is not affected.
     """
 
     def __init__(self, runner: StepRunner, policy: UndoPolicy, name: str) -> None:
@@ -66,11 +66,15 @@ class StepGuard:
         self._commits, self._record = runner.commits, runner.record
         self._finals, self._waits = policy.finals, runner.waits
         self._runtime, self._order = runner.commits.runtime, runner.order
-        self._undeclared: Step | None = None  # the row of its undo, until it is stored
+        # The row of the step's undo, until that row is stored.
+        self._undeclared: Step | None = None
         self._shield: Shield | None = None
         self.is_final = self._has_begun = False
-        self._is_untried = False  # whether this run has just declared or marked it
-        self._outlasts = False  # whether a cancellation has waited for it in this run
+        # Whether this run has just declared the undo or marked the step, so no try has run
+        # yet.
+        self._is_untried = False
+        # Whether a cancellation has had to wait for the step in this run.
+        self._outlasts = False
 
     def is_wanted(self) -> bool:
         """Return whether the step is in a shield that no cancellation has reached."""
@@ -94,7 +98,11 @@ class StepGuard:
         self.is_final = will_mark or self._is_marked()
 
     async def _check_undo(self, verb: StepCall | UndoChild, number: int) -> None:
-        """Build the row of the undo. Declare it now if a deploy has added or renamed the undo."""
+        """Build the undo's row.
+
+        If the step has already begun, and a deploy has since added or renamed its undo, store
+        the row now.
+        """
         name, record = self._name, self._record
         check_text(UNDO + name, "the name of a step with its undo", MAX_NAME)
         if isinstance(verb, ChildStep):
@@ -107,11 +115,12 @@ class StepGuard:
                 row = with_stored_values(self._runner, row, stored)
             self._undeclared = row
             if stored or record.acted(name) or record.notes_of(name).failed:
-                # The step has begun, and may get no further try.
+                # The step has begun, and may get no further try that would store the row.
                 self._undeclared = row.noted(number=number)
                 await self._commits.commit(self.declare)
         elif stored.arguments != row.arguments and not record.acted(name):
-            self._undeclared = row.noted(number=number)  # for its next try
+            # Store the new arguments before the step's next try.
+            self._undeclared = row.noted(number=number)
             old, new = ({*one.arguments.split(b"\n")} - {b""} for one in (stored, row))
             remedy = "an earlier try may have acted with other values; check its effect"
             if old - new and new - old:
@@ -119,7 +128,7 @@ class StepGuard:
                 log_all([leftover("undo_changed", entity, record, name, remedy)])
 
     def declare(self, turn: Turn) -> None:
-        """Let a turn store the undo, unless it is stored."""
+        """Store the undo's row in a turn, unless it is already stored."""
         row, self._undeclared = self._undeclared, None
         if row is not None:
             if (number := row.notes.number) is None:
@@ -136,18 +145,23 @@ class StepGuard:
             await self._finals.admit(self._name)
 
     async def prepare_try(self) -> None:
-        """Before the first try, commit the undo or the mark."""
+        """Before the first try, commit the undo's row, or mark the step as final."""
         if self._undeclared is not None:
             is_first = self._record.step(UNDO + self._name) is None
             await self._commits.commit(self.declare)
             self._is_untried |= is_first
         elif self.is_final and not self._is_marked() and self.is_wanted():
-            self._has_begun = True  # a cancellation would leave the turn queued
+            # Set this before the commit, because a cancellation would not stop the queued
+            # turn from marking the step.
+            self._has_begun = True
             await self._commits.commit(partial(self._finals.mark, self._name))
             self._is_untried = True
 
     def begin_try(self, step: Step) -> Step | None:
-        """Return the step for a try that begins now; None if it is unmarked or cancelled."""
+        """Return the step for a try that begins now, or None if the try must not begin.
+
+        A final step must be marked first. Any other step must not be cancelled.
+        """
         if not (self._is_marked() if self.is_final else self.is_wanted()):
             return None
         step = step.noted(first=self._is_untried or None)
@@ -175,7 +189,10 @@ class StepGuard:
             raise
 
     async def shield(self, seconds: float, work: _Work) -> None:
-        """Run some work of the step. Once that has begun, a cancellation waits for `seconds`."""
+        """Run `work` in a shield.
+
+        Once a try has begun, a cancellation waits for the work, for up to `seconds`.
+        """
         ended = trio.Event()
         self._shield = Shield(partial(self._hurry, seconds, ended))
         self._policy.add_shield(self._name, self._shield)
@@ -190,7 +207,9 @@ class StepGuard:
     def _hurry(self, seconds: float, ended: trio.Event, shield: Shield) -> None:
         """Handle a cancellation: interrupt the work, or limit its time if it has begun."""
 
-        async def limit() -> None:  # a task, since the node's end must cancel the work
+        # This is a task rather than a timer, so that the node's shutdown cancels the work,
+        # too.
+        async def limit() -> None:
             try:
                 with trio.move_on_after(seconds):
                     await ended.wait()
@@ -199,7 +218,7 @@ class StepGuard:
 
         if (self._has_begun or self._is_marked()) and self._runtime.nursery:
             if self._commits.is_alive and not self._has_waited():
-                # The wait must be stored before other branches get further.
+                # Store the note `outlasts` now, before other branches get further.
                 self._commits.queue(partial(self._store_notes, outlasts=True))
             self._outlasts = True
             self._finals.add_loser(self._name)
@@ -217,7 +236,10 @@ class StepGuard:
         return step.noted(outlasts=True) if self._outlasts else step
 
     async def _leave(self) -> None:
-        """Store where the cancellation took effect, or wait for that place in a replay."""
+        """Store how many steps had finished when the cancellation took effect.
+
+        A replay waits here until the same steps have returned.
+        """
 
         def note(turn: Turn) -> None:
             left, rank = len(self._record.steps), next(self._policy.ranks)

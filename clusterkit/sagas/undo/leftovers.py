@@ -1,7 +1,7 @@
 """Logs what an operator has to finish by hand, one event for each step.
 
-The store keeps no trace of these steps, so no event is throttled. They are errors, since a
-program that has not configured logging shows no warning.
+The store keeps no trace of these steps, so no event is throttled. The events have the level
+`ERROR`, because a program that has not configured logging shows no warnings.
 """
 
 from __future__ import annotations
@@ -30,17 +30,18 @@ logger = logging.getLogger("clusterkit.entities")
 def leftover(
     event: str, entity: str, record: TaskRecord, name: str | None, remedy: str = ""
 ) -> Leftover:
-    """Return an event about a step or an undo, with the id by which a service knows the effect."""
+    """Return a log event about a step or an undo, with the `message_id` that the step has used."""
     fields = {"entity": entity, "task": record.label, "step": name}
     if name is not None:
         acted = name if (of := record.notes_of(name).undoes) is None else of
-        if not record.notes_of(acted).child:  # its steps have their own ids
+        # A child's steps have their own ids.
+        if not record.notes_of(acted).child:
             fields["message_id"] = message_id("step", entity, record.id_source, acted)
     return event, fields | {"remedy": remedy or None}
 
 
 def unknown_finals(entity: str, record: TaskRecord) -> list[Leftover]:
-    """Return an event for each final step that may have acted, and is not done."""
+    """Return an event for each final step that may have acted, but has not succeeded."""
     remedy = "the steps before it stay; ask its service, and finish or reverse the rest"
     return [
         leftover("final_step_unknown", entity, record, name, remedy)
@@ -51,7 +52,11 @@ def unknown_finals(entity: str, record: TaskRecord) -> list[Leftover]:
 
 
 def dropped(entity: str, record: TaskRecord, advice: str) -> list[Leftover]:
-    """Return the events about a saga that is cut. If no undo is due, one event has no step."""
+    """Return the log events for a saga that is removed without running its undos.
+
+    There is one event for each undo that is due. If none is due, a single event names no
+    step.
+    """
     if not (record.undoes and record.has_steps):
         return []
     names: Sequence[str | None] = due_undos(record)

@@ -1,7 +1,8 @@
 """`run.step` and `run.child` in a saga with `undo=True`.
 
-There, both verbs accept `undo=` and `final=`. Each call gets a `StepGuard`, which implements
-those options. The two classes here call that guard at the right points of a try or a start.
+In such a saga, both verbs accept `undo=` and `final=`. Each call gets a `StepGuard`, which
+implements those options. The two classes here call that guard at the right points of a step's
+try, or of a child's start.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ class UndoTries(StepTries):
     _watches_threads = True
 
     async def outcome(self) -> Any:
-        """Finish the step. One that neither has an undo nor is final gets plain tries."""
+        """Finish the step. If it has no undo and is not final, its tries get no shield."""
         runner, name, call = self._runner, self.name, self.call
         self._guard = StepGuard(runner, cast("UndoPolicy", runner.policy), name)
         await self._guard.check(call, call.final)
@@ -53,7 +54,7 @@ class UndoTries(StepTries):
 
     async def _store(self, step: Step, tried: Tried, **options: bool) -> None:
         await super()._store(self._guard.noted(step), tried, outlasts_stop=True)
-        # Later outcomes must not overtake it while it leaves its shield.
+        # Later outcomes must not overtake this step while it leaves its shield.
         self._runner.order.reserve(self.name)
 
 
@@ -78,11 +79,11 @@ class UndoChild(ChildStep):
     async def _finish(self, name: str) -> None:
         await self._runner.finish_child(name, self)
         if self._guard.is_final:
-            # Later outcomes must not overtake it while it leaves its shield.
+            # Later outcomes must not overtake this step while it leaves its shield.
             self._runner.order.reserve(name)
 
     async def start(self, name: str) -> None:
-        """Start the child; a final one only when it may be marked."""
+        """Start the child. A final child first waits until it may be marked."""
         await self._guard.admit_final()
         await super().start(name)
 
