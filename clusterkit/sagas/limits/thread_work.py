@@ -1,7 +1,8 @@
-"""Notes the threads that a try with a slot or a timeout starts, since they may outlive it.
+"""Tracks the threads that a try with a slot or a timeout starts, since they may outlive the try.
 
-trio waits for a thread, unless it is started with `abandon_on_cancel`. For those, the first
-such step wraps the function that starts them. `aio/executor_work.py` serves asyncio.
+trio waits for a thread, unless the thread is started with `abandon_on_cancel`. To track those
+threads, the first step with a slot or a timeout wraps trio's function that starts threads.
+`aio/executor_work.py` does the same job for asyncio.
 """
 
 from __future__ import annotations
@@ -19,13 +20,13 @@ if TYPE_CHECKING:
 
 
 def try_futures(default: set[Future[Any]] | None = None) -> set[Future[Any]] | None:
-    """Return the work that the current try has begun, if that is noted."""
+    """Return the futures of the current try's threads and executor jobs, if they are tracked."""
     found = current_try()
     return found.runner.threads.work.get(found.name, default) if found else default
 
 
 def run_as(future: Future[Any], function: Callable[..., Any], *args: Any) -> Any:
-    """Call a function unless a future is cancelled, and end that future afterwards."""
+    """Call a function unless `future` is cancelled, and complete that future afterwards."""
     if not future.set_running_or_notify_cancel():
         return None
     try:
@@ -47,7 +48,10 @@ def start_noted(
 
 
 def _runs_below_try() -> bool:
-    """Leave out the node's own tasks, which inherit the context of a try that starts them."""
+    """Return whether the current trio task is the try's task, or a descendant of it.
+
+    The context variable is not enough: the node's own tasks inherit it if a try starts them.
+    """
     found, task = current_try(), current_task()
     top = found and found.runner.tries.branches.get(found.name)
     while task is not top and task.parent_nursery is not None:
