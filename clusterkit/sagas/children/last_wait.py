@@ -1,4 +1,4 @@
-"""Holds the hook of a task back until its children that clean up have ended."""
+"""Delays a task's hook until its cancelled children have finished reversing their own steps."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 def level_at_end(record: TaskRecord) -> int:
-    """Return the level for the children that a task leaves open."""
+    """Return the cancel level for the children that are unfinished when their parent ends."""
     if record.status.asked and not record.is_running:
         return record.status.asked
     runner = runner_of(record.run)
@@ -33,18 +33,22 @@ def begin(tasks: DurableTasks, run: Run) -> bool:
         for name, step in record.open_steps.items()
         if step.notes.compensates and outbox.sent_level(record, step) < CUT
     }
-    if not awaited or tasks.gets_stuck(run):  # a bug cancels no child
+    # A parent that becomes stuck on a bug cancels no child.
+    if not awaited or tasks.gets_stuck(run):
         return False
     turn, level = tasks.begin_turn(run.name), level_at_end(record)
     if record.is_running and (runner := runner_of(run)):
-        # With its cancellations stored, a later start ends in the same way.
+        # Store the cancellations, so that a later start of the task ends in the same way.
         runner.cancelled.take()(turn)
     for name in [*record.open_steps]:
         outbox.cancel_child(turn, record, name, level)
-    if record.status.is_open:  # as a suspect, it would bar the tries of its children
+    # Count the wait as progress. Otherwise the task could stay a suspect in the quarantine,
+    # and keep its children from running.
+    if record.status.is_open:
         attempts.note_wait(tasks, record, turn, is_for_slot=False)
     tasks.activation.end(turn)
-    tasks.room.release(tasks.activation.name, record.id)  # a hook needs no place
+    # A hook does not count against the host's capacity for tasks.
+    tasks.room.release(tasks.activation.name, record.id)
     run.awaited_children = awaited
     tasks.note_activity()
     return True
@@ -58,14 +62,17 @@ def note_outcome(run: Run, name: str) -> None:
 
 
 def interrupt(run: Run) -> None:
-    """End the wait, if a run is in it. Unless the run is cut, `begin` then decides anew."""
+    """End a run's wait for its children, if any.
+
+    Unless the run was interrupted, `begin` then decides again whether the hook must wait.
+    """
     if run.awaited_children:
         run.awaited_children = set()
         run.tasks.stopped(run)
 
 
 def wake_asked(record: TaskRecord) -> None:
-    """Let the waits of a run see the new level of its cancel."""
+    """Wake the waits of a run, so that they see that its cancel level has changed."""
     if record.run is not None:
         interrupt(record.run)
     if (runner := runner_of(record.run)) and runner.commits.is_alive:
