@@ -1,12 +1,14 @@
 """`Committer`: commits or checks the waiting turns of all entities of a host, in batches.
 
 A check confirms turns that have changed nothing: it only compares the entity's revision
-with the store's. Commits and checks have a task each, so a read does not wait for the
-writes of other keys. A batch takes the turns of an entity only when it begins. So a check
-is never older than the turns that it confirms.
+with the store's. Commits and checks run in separate trio tasks, so a read does not wait for
+the writes of other keys. A batch collects each entity's waiting turns at the moment when
+the batch begins. So a check always reads the revision after the turns that it confirms have
+ended.
 
-Turns that pause or resume a limit need its lock, which a frozen host may hold for half of
-`store_timeout`. So their commits have a third task, and no other entity waits with them.
+Turns that pause or resume a limit need the limit's lock in the store, which a frozen host
+may hold for half of `store_timeout`. So a third task commits those turns, and other
+entities do not have to wait for that lock.
 """
 
 from __future__ import annotations
@@ -32,9 +34,10 @@ class _GateQueue:
     """The output gates that wait for a commit, or for a check, in order of arrival."""
 
     def __init__(self) -> None:
-        self.gates: dict[OutputGate, int] = {}  # with the places that each takes
+        # The value is how much of a batch's capacity the gate uses.
+        self.gates: dict[OutputGate, int] = {}
         self.places = 0
-        self.taken = 0  # by the batch that is under way
+        self.taken = 0  # the number of gates in the batch in flight
         self._task: trio.lowlevel.Task | None = None
 
     def add(self, gate: OutputGate, places: int = 1) -> None:
@@ -47,7 +50,7 @@ class _GateQueue:
         self.places -= self.gates.pop(gate, 0)
 
     async def next_gates(self, most: int) -> list[OutputGate]:
-        """Wait for gates, and return those that fit into a batch; they stay queued."""
+        """Wait for gates, and return the first `most` of them, without dequeuing them."""
         self.taken = 0
         while not self.gates:
             self._task = trio.lowlevel.current_task()
@@ -61,10 +64,10 @@ class Committer:
 
     Attributes:
         counts: The commits that have taken effect, by kind.
-        seconds: The sum of the times that the store took for them.
+        seconds: The total time that the store took for those commits, by kind.
         began: When the commit that is under way began; `inf` without one.
         failed_at: When an outage made the last commit fail; `-inf` after a success.
-        size: The size of its commits.
+        size: Decides how large a batch of commits may be.
     """
 
     def __init__(self, tables: Tables) -> None:
@@ -75,7 +78,8 @@ class Committer:
         self._tables = tables
         self._commits, self._checks = _GateQueue(), _GateQueue()
         self._pausing = _GateQueue()
-        self._expected = _GateQueue()  # they are enlisted after their present commit
+        # Gates that will be queued once their present commit or check ends.
+        self._expected = _GateQueue()
 
     def __repr__(self) -> str:
         return f"<Committer {len(self._commits.gates)} + {len(self._checks.gates)}>"
@@ -87,7 +91,10 @@ class Committer:
 
     @property
     def places(self) -> int:
-        """How many more entities, or turns with rows of their own, fit into the next commit."""
+        """The capacity that is left in the next batch of commits.
+
+        An entity uses one unit, or one for each of its turns that adds rows, such as posts.
+        """
         return self.size.most_waiting - self._commits.places - self._expected.places
 
     def enlist(self, gate: OutputGate, waiting: CommitGroup) -> None:
@@ -106,7 +113,7 @@ class Committer:
             self._checks.add(gate)
 
     def expect(self, gate: OutputGate, waiting: CommitGroup) -> None:
-        """Count the rows of turns that wait behind a commit or check of their entity."""
+        """Reserve batch capacity for turns that wait behind their entity's commit or check."""
         if waiting.needs_commit and not (gate.sent and gate.sent.pauses):
             self._expected.add(gate, waiting.own_rows)
 
@@ -116,7 +123,7 @@ class Committer:
             queue.remove(gate)
 
     async def run_commits(self) -> None:
-        """Commit until cancelled."""
+        """Commit batches of waiting turns, until cancelled."""
         while True:
             gates = await self._commits.next_gates(self.size.most)
             self.began = trio.current_time()
@@ -124,34 +131,36 @@ class Committer:
             seconds = await self._commit(batch, self.began)
             self.size.note(size, seconds, has_failed=self.failed_at > -inf)
             self.began = inf
-            del gates, batch  # or the last entities would stay in memory
+            del gates, batch  # otherwise the last batch's entities would stay in memory
 
     async def run_pauses(self) -> None:
         """Commit the turns that pause or resume a limit, until cancelled."""
         while True:
             await self._pausing.next_gates(1)
             async with self._tables.database.contended:
-                # Gates may have come or failed meanwhile.
+                # While this task waited for the lock, gates may have been added or have
+                # failed.
                 batch, _ = self._take_commits(self._pausing, [*self._pausing.gates])
                 if batch:
                     await self._commit(batch, trio.current_time())
             del batch
 
     async def run_checks(self) -> None:
-        """Check until cancelled."""
+        """Run batches of version checks, until cancelled."""
         while True:
             await self._check(await self._checks.next_gates(BATCH))
 
     def _take_commits(
         self, queue: _GateQueue, gates: list[OutputGate]
     ) -> tuple[dict[OutputGate, Commit], int | None]:
-        """Return the next batch and its places; None if it has as many bytes as it may."""
+        """Return the next batch, and the capacity it uses (None if it hit the byte limit)."""
         batch, places, room = {}, 0, self.size.of(BATCH_BYTES)
         queued, most = queue.gates, self.size.most
         for gate in gates:
             places += queued.pop(gate)
             group = gate.seal()
-            # A deleted key is deleted again, so that its tombstone still says so.
+            # For a deleted key, write the deletion again instead of `KEEP`. Otherwise its
+            # row would lose the mark that makes it the tombstone of a deletion.
             value = group.value if group.changes_value or gate.is_deleted else KEEP
             commit = Commit(*_row_of(gate), value, group.rows(), group.pauses)
             batch[gate] = commit
@@ -161,7 +170,7 @@ class Committer:
         return batch, places if room > 0 else None
 
     async def _commit(self, batch: dict[OutputGate, Commit], began: float) -> float:
-        """Commit a batch and settle its gates; return the seconds that the store took."""
+        """Commit a batch and give each gate its result; return the seconds that this took."""
         results: list[int | StoreError]
         try:
             results = await self._tables.commit(list(batch.values()))
@@ -170,7 +179,8 @@ class Committer:
             if isinstance(error, (StoreDown, StoreReadOnly)):
                 self.failed_at = trio.current_time()
             elif len(batch) > 1:
-                for gate, commit in batch.items():  # so that only the faulty one fails
+                # Commit each entity separately, so that only the faulty one fails.
+                for gate, commit in batch.items():
                     await self._commit({gate: commit}, began)
                 return trio.current_time() - began
             results = [error.with_traceback(None)] * len(batch)

@@ -1,10 +1,12 @@
 """Delays the creation of a key's row, so that merely watching an entity stores nothing.
 
-The first turn of a key without a value would write what `init` has done, and any random
-default. So that turn is withheld from the output gate. For a key that was never deleted,
-it joins the commit of the first message that is not read-only; a watcher of a feed sends
-none. For a deleted key, it joins only a turn that changes the state, a reminder or a
-durable task. Until then, snapshots find the logs empty; see `logs`.
+When a key has no stored state, its first turn would write what `init` has done, and any
+random default. So that turn is *withheld*: it is not passed to the output gate yet.
+
+If the key was never deleted, the withheld turn commits together with the first message that
+is not read-only. A watcher of a feed sends no such message. If the key was deleted, the
+withheld turn commits only with a turn that changes the state, a reminder or a durable task.
+Until that commit, a feed's snapshot sees empty `Log`s; see `logs`.
 """
 
 from __future__ import annotations
@@ -18,9 +20,11 @@ if TYPE_CHECKING:
 
 
 def withhold(activation: DurableActivation, first: Turn) -> None:
-    """Keep the first turn from the gate. Its tasks that are not durable still begin."""
+    """Hold the `init` turn back from the gate, but still start its non-durable tasks."""
     activation.withheld, volatile = first, Turn(activation)
-    activation.deleting = None  # or posts would wait for a commit that waits for them
+    # If `init` has deleted the key, posts would wait for that commit, which in turn waits
+    # for a post.
+    activation.deleting = None
     if activation.tasks is not None:
         activation.tasks.withhold(first, volatile)
     if volatile.has_effects:
@@ -29,16 +33,17 @@ def withhold(activation: DurableActivation, first: Turn) -> None:
 
 def release_for_change(activation: DurableActivation, turn: Turn) -> None:
     """Commit the first turn together with `turn`, if `turn` has changed the entity."""
-    if turn.deleted is not None:  # its posts would outlast the deletion
+    if turn.deleted is not None:  # the posts of `init` must not survive the deletion
         discard(activation)
     elif turn.changes_value or activation.tasks in turn.sources or _reminds(turn):
         release(activation)
     elif turn.pauses and activation.withheld and activation.withheld.pauses:
-        release(activation)  # or the pause of `init` would come after this resume
+        # Otherwise a pause by `init` would commit later, and override this turn's resume.
+        release(activation)
 
 
 def _reminds(turn: Turn) -> bool:
-    """Return whether a turn sets a reminder, or cancels one of the first turn."""
+    """Return whether a turn sets a reminder, or cancels a reminder that `init` has set."""
     first = turn.activation.withheld
     planned = first.reminders.schedules if first and first.reminders else {}
     changed = turn.reminders.schedules if turn.reminders else {}
@@ -46,14 +51,14 @@ def _reminds(turn: Turn) -> bool:
 
 
 def discard(activation: DurableActivation) -> None:
-    """Forget the first turn, as the run ends or the key is deleted."""
+    """Drop the withheld `init` turn, because the run ends or the key is deleted."""
     first, activation.withheld = activation.withheld, None
     if first is not None and activation.tasks is not None:
         activation.tasks.forget(first)
 
 
 def release(activation: DurableActivation) -> None:
-    """Pass the first turn to the gate."""
+    """Pass the withheld `init` turn to the gate, to be committed."""
     first, activation.withheld = activation.withheld, None
     if first is not None:
         if activation.tasks is not None:

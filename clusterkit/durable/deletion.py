@@ -1,10 +1,10 @@
 """What `self.delete()` does to the posts, logs, tasks and watchers of its entity.
 
-The commit of a deletion removes the posts that the entity has sent to itself, and those
-that were set aside after they had failed. That statement must see all earlier turns, so
-the deleting turn waits for their commit before it ends. The entity reads no posts until
-the deletion is committed. The commit also hides all stored logs of the key, and removes its
-tasks, whether or not its class declares them.
+The commit of a deletion removes the posts that the entity has sent to itself, and the posts
+to it that have failed for good (are *set aside*). That statement must see all earlier
+turns, so the deleting turn waits for their commit before it ends. The entity reads no posts
+until the deletion is committed. The commit also hides all stored `Log`s of the key and
+removes its tasks, even those that the entity's class does not declare.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 logger = logging.getLogger("clusterkit.entities")
 
 MAX_LOGGED: Final = 20
-"""Most removed posts that the warning about one deletion lists."""
+"""The warning about the posts that a deletion has removed lists at most this many."""
 
 
 async def finish_deletion(turn: Turn) -> None:
@@ -41,7 +41,7 @@ async def finish_deletion(turn: Turn) -> None:
         rows = await tables.read(SET_ASIDE_POSTS, activation.kind.name, activation.key)
         has_logs = await tables.may_write(LOGS)
         await activation.durables.end_unknown_tasks(turn)
-    except StoreError as error:  # as if the commit had failed: the turn runs again
+    except StoreError as error:  # treat it as a failed commit
         gate.fail(error)
         return
     if activation.inbox is not None:

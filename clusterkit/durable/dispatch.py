@@ -1,10 +1,11 @@
 """Runs the handler of a turn, and then keeps or undoes what it has done.
 
-The value and the answer are encoded before middleware learns the outcome. So a result or
-a state that cannot be written is an error of the handler, like any other.
+The value and the answer are encoded before middleware learns the outcome. So a result or a
+state that cannot be encoded counts as an error of the handler.
 
 A read-only turn does not encode the state, so its cost does not depend on the state's size.
-A simulation checks that the handler has left the state unchanged, and a real node samples.
+A simulation checks that the handler has left the state unchanged, and a real node checks
+only a sample of the turns.
 """
 
 from __future__ import annotations
@@ -46,8 +47,8 @@ if TYPE_CHECKING:
     from clusterkit.wire.messages import Record
 
 SAMPLE: Final = 1024
-"""A real node checks the state after turn number 1, 2, 4, ... of a handler, and
-after each multiple of this number."""
+"""The sampling interval for the costly checks of the state. A real node checks after a
+handler's turn number 1, 2, 4, 8, ..., and after each multiple of this number."""
 
 
 class Refusal(Exception):
@@ -62,7 +63,7 @@ class Refusal(Exception):
         self.error = error
 
 
-async def run_turn(  # noqa: C901 - every message passes it, and each frame costs
+async def run_turn(  # noqa: C901 - splitting it would add a function call to every message
     turn: Turn,
     instead: Callable[[Handler | None], Awaitable[bool]] | None = None,
 ) -> None:
@@ -80,7 +81,7 @@ async def run_turn(  # noqa: C901 - every message passes it, and each frame cost
     try:
         handler = handler_for(activation, record)
     except CallError:
-        handler = None  # it is refused below, so that middleware sees it first
+        handler = None  # the error is raised again below, where middleware sees it
     around = middleware_for(activation, handler, record, origin)
     try:
         if around is not None:
@@ -98,7 +99,8 @@ async def run_turn(  # noqa: C901 - every message passes it, and each frame cost
             raise
         show(activation, handler, record, origin, error, around)
         _fail(turn, error, is_answer=error is not raised or is_an_answer(error))
-        del error  # its traceback holds this frame, and so the message
+        # Break a cycle: the traceback holds this frame, which holds the message.
+        del error
     else:
         turn.has_ended = True
         if around is not None:
@@ -114,7 +116,7 @@ def _show_if_failed(
     origin: Any,
     error: NotSaved | None,
 ) -> None:
-    """Report a failed commit to middleware whose sampling has skipped the message."""
+    """Report a failed commit to middleware, even though sampling had skipped the message."""
     if error is not None:
         show(activation, handler, record, origin, error, None)
 
@@ -146,7 +148,8 @@ def _call(turn: Turn, handler: Handler | None, record: Record) -> Awaitable[Any]
     if handler is not None:
         work = handler.run(activation.server, record[m.ARGS], record[m.KWARGS] or {})
         return _run_read_only(turn, work) if turn.is_read_only else work
-    if not turn.is_cast:  # a post that no handler takes has to fail
+    if not turn.is_cast:
+        # A post without a handler must fail, so let `handler_for` raise.
         handler_for(activation, record)
     return result_of(without_handler(activation, record, turn.origin))
 
@@ -158,9 +161,10 @@ async def _run_read_only(turn: Turn, work: Awaitable[Any]) -> Any:
 
 @contextmanager
 def expect_no_change(turn: Turn) -> Iterator[None]:
-    """Surround the application's code in a read-only turn, which `undo` trusts.
+    """Wrap the application's code in a read-only turn, and check that it changes no state.
 
-    Code that crashes is not trusted: it may have been refused halfway through a change.
+    `undo` does not restore the state after a read-only turn. So if the code crashes,
+    restore the state here: the crash may have interrupted a change halfway.
     """
     activation = turn.activation
     try:
@@ -175,7 +179,11 @@ def expect_no_change(turn: Turn) -> Iterator[None]:
 
 
 def _check_unchanged(turn: Turn) -> None:
-    """Notice a change of the state. A simulation undoes it, and raises a `RuntimeError`."""
+    """Detect a state change in a read-only turn.
+
+    A simulation undoes the change, and raises a `RuntimeError`. A real node checks a sample
+    of the turns, and logs a warning.
+    """
     activation = turn.activation
     if activation.runtime.copies:
         state, value = activation.kept, activation.kept.value
@@ -205,7 +213,7 @@ def _has_changed(activation: DurableActivation) -> bool:
     state = activation.kept
     try:
         return call_method(activation.server, state.encode) != state.row
-    except Exception:  # noqa: BLE001 - it could be encoded before
+    except Exception:  # noqa: BLE001 - it was encodable before, so it has changed
         return True
 
 
@@ -226,7 +234,7 @@ def keep_answer(turn: Turn, value: Any) -> None:
     """Encode the answer of a turn.
 
     Raises:
-        Refusal: It cannot be sent.
+        Refusal: The answer cannot be encoded, or is too large.
     """
     activation, origin = turn.activation, turn.origin
     try:
@@ -237,7 +245,7 @@ def keep_answer(turn: Turn, value: Any) -> None:
 
 
 def keep_value(turn: Turn, event: str | None = None) -> None:
-    """Encode the state at the end of a turn; the next undo goes back to it.
+    """Encode the state at the end of a turn, as the point to which a later turn rolls back.
 
     Raises:
         EncodeError: The state cannot be written.
@@ -263,7 +271,8 @@ def keep_value(turn: Turn, event: str | None = None) -> None:
         _warn(activation, "unknown_fields_dropped", remedy=remedy)
     if row == turn.deleted:
         activation.kept = activation.state_of(None)
-        activation.kept.is_unsaved = False  # a random default must not revive the key
+        # A random default must not recreate the deleted key.
+        activation.kept.is_unsaved = False
         turn.changes_value = True
         return
     if turn.deleted is not None or state.is_change(row):
@@ -285,7 +294,7 @@ def renew_state(turn: Turn) -> None:
 
 
 def undo(turn: Turn) -> None:
-    """Take back the changes of the state, the rows and the callbacks of a turn."""
+    """Roll back a turn: restore the state, and drop the turn's rows and callbacks."""
     activation = turn.activation
     turn.changes_value, turn.value = False, None
     turn.drop_effects()
@@ -302,7 +311,7 @@ def answer_with(turn: Turn, error: BaseException) -> None:
 
 
 def _fail(turn: Turn, error: BaseException, *, is_answer: bool) -> None:
-    """Undo a turn. Its error is encoded first, as it may hold parts of the state."""
+    """Roll back a failed turn. Encode its error first, as that may refer to the state."""
     activation, record, origin = turn.activation, turn.record or [], turn.origin
     turn.error, turn.answer = error, None
     if not is_answer and not activation.survives(error, record, origin):

@@ -18,7 +18,8 @@ class EditTurn:
 
     The entity takes no message until the commit. Then its run ends, since `init` may have
     derived attributes from the old state. Messages and durable tasks wait for the next run.
-    The run goes on if only the encoding of the row changes, as with `entity rewrite`.
+    The entity keeps running if only the encoding of the row changes, as with
+    `entity rewrite`.
     """
 
     def __init__(self, activation: DurableActivation, edit: RowEdit) -> None:
@@ -29,7 +30,7 @@ class EditTurn:
         self._error: Exception | None = None
 
     async def run(self) -> tuple[int, int] | None:
-        """Let the entity's task make the edit, and wait for it in the request's task."""
+        """Queue the edit for the entity's own trio task, and wait until it is done."""
         activation, callback = self._activation, [CALLBACK, self._run_in_entity]
         activation.mailbox.put_first(callback)
         try:
@@ -75,4 +76,4 @@ class EditTurn:
         self._revisions = revision, gate.version
         if activation.kept.row != before:
             activation.close("shutdown")
-        activation.outdate_feeds()  # before the events of the next turn
+        activation.outdate_feeds()  # do this before the next turn publishes events

@@ -1,8 +1,8 @@
-"""Encodes the answer of a turn, as the wire's Reply or Fault with the call number 0.
+"""Encodes the answer of a turn, as a wire Reply or Fault with the placeholder call number 0.
 
-A turn encodes its answer when it ends, so the answer shows nothing of later turns. The
-same bytes are stored, and answer each attempt of the call. The real number of the call is
-filled in when they are sent.
+A turn encodes its answer as soon as it ends, so later turns cannot change the answer. The
+same bytes are stored, and are sent in reply to each attempt of the call. The real call
+number is filled in when they are sent.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ _NUMBER_BYTES: Final = 8
 
 
 def encode_value(runtime: Runtime, origin: Any, value: Any) -> bytes:
-    """Return the answer with a value.
+    """Encode an answer that carries a result.
 
     Raises:
         EncodeError, MessageTooLarge: It cannot be sent to `origin`.
@@ -40,7 +40,7 @@ def encode_value(runtime: Runtime, origin: Any, value: Any) -> bytes:
 
 
 def encode_error(runtime: Runtime, origin: Any, error: BaseException) -> bytes:
-    """Return the answer with an error, shortened as far as it takes to fit."""
+    """Encode an answer that carries an error, shortening the error until it fits."""
     encode = partial(_encode, runtime, origin)
     *forms, shortest = fault_forms(error, encode)
     for fields in forms:
@@ -64,7 +64,7 @@ def error_in(runtime: Runtime, answer: bytes) -> BaseException | None:
 def unless_renamed(
     runtime: Runtime, origin: Any, answer: bytes, retired: Retired
 ) -> bytes:
-    """Return a stored answer, or an error if a renamed field would lose its value."""
+    """Return a stored answer, or an error if decoding it would lose a renamed field."""
     renames = RenameDetector(retired)
     decode_stored(runtime.kernel.codec, answer, renames)
     if not renames.found:

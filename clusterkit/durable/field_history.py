@@ -1,11 +1,12 @@
 """`FieldHistory`: remembers a kind's fields, to tell a removed field from a renamed one.
 
 A stored value may have a field that its class lacks. If the field was removed, a load may
-drop it. If it was renamed, that would lose data.
+drop it. If it was renamed, dropping it would lose data.
 
 A field is *retired* if a release has removed it from a class and has added none to that
-class. It stays so until a release declares it again. The history is one row of the store:
-for each class, the fields that the last host has declared, and the retired ones.
+class. The field stays retired until a release declares it again. The history is one row of
+the store: for each class, the fields that the host that wrote the row last has declared,
+and the retired ones.
 """
 
 from __future__ import annotations
@@ -40,16 +41,18 @@ class FieldHistory:
     def __init__(self, host: EntityHost) -> None:
         self._host = host
         self._kinds = {n: kind for n, kind in host.kinds.items() if kind.is_durable}
-        # For each recorded kind, when one of its hosts had last left before that.
+        # By kind: the `last_departure` of its hosts, as it was when the kind was last
+        # recorded.
         self._departures: dict[str, float] = {}
 
     def __repr__(self) -> str:
         return f"<FieldHistory of {[*self._kinds]}>"
 
     async def record(self) -> None:
-        """Record each kind once, and again after another of its hosts has left.
+        """Record each kind's fields once, and again whenever another of its hosts has left.
 
-        That host may have recorded another release, as in a rolling deploy.
+        The host that left may have recorded the fields of another release, as in a rolling
+        deploy.
 
         Raises:
             StoreError: The store does not answer, or refuses.
@@ -83,7 +86,7 @@ def read_history(kind: str, transaction: Transaction) -> bytes | None:
 
 
 def retired_of(cls: Any, history: bytes | None) -> Retired:
-    """Return the retired fields, as they are once a history records this entity class."""
+    """Return the fields that would be retired after recording `cls` in this history."""
     if history is None:
         return {}
     entries = _next(cls, history)
@@ -107,7 +110,8 @@ def _next(cls: Any, history: bytes | None) -> dict[str, dict[str, list[str]]]:
     blank: dict[str, list[str]] = {"fields": [], "retired": []}
     new = {}
     for name, fields in declared.items():
-        # A class that was renamed or moved is the one that has most fields in common.
+        # If the history lacks this class name, the class may have been renamed or moved.
+        # Match it with the vanished class that shares the most fields with it.
         last = old.get(name) or max(
             [blank, *gone],
             key=lambda e: (len(fields & {*e["fields"]}), -len(e["fields"])),

@@ -1,4 +1,4 @@
-"""`Indexes`: builds the indexes of a host's kinds in the background, and reads by them."""
+"""`Indexes`: builds the indexes of a host's kinds in the background, and queries them."""
 
 from __future__ import annotations
 
@@ -26,7 +26,8 @@ if TYPE_CHECKING:
 logger = logging.getLogger("clusterkit.store")
 
 PATIENCE: Final = 3.0
-"""Seconds that a query waits for the build of its index. A call has five by default."""
+"""Seconds that a query waits for the build of its index. A call's default timeout is five
+seconds."""
 
 LOOK_AGAIN: Final = 0.1
 """Seconds between two checks whether that index is built."""
@@ -54,7 +55,7 @@ class Indexes:
         return f"<Indexes {len(self._stored)}, building {len(self._building)}>"
 
     def start(self) -> None:
-        """Begin to build those that the store lacks."""
+        """Start building the indexes that the store lacks."""
         for stored in self._stored.values():
             self._begin(stored)
 
@@ -80,7 +81,7 @@ class Indexes:
         work = partial(read, descending=descending, after=after, limit=limit)
         deadline = trio.current_time() + PATIENCE
         while (page := (await self._database.request(work, "read"))[0]) is None:
-            self._begin(stored)  # a restore may have removed it
+            self._begin(stored)  # restoring a backup may have removed the index
             if stored in self._refusals:
                 raise StoreError(self._refusals[stored])
             if trio.current_time() >= deadline:

@@ -1,15 +1,20 @@
-"""Counts the deaths of hosts in an entity's `init`, and pauses the starts for its stored work.
+"""Counts the host crashes during an entity's `init`, and delays further starts after them.
 
-A post or a task is counted by a commit of its entity, which follows `init`. So the start has a
-count of its own, which is written before `init` and removed after it. It is no commit, so it
-cannot fence a rival. Any commit makes it void, since the entity must have started for that.
+The try of a post or a task is counted by a commit of its entity, and that commit comes only
+after `init`. So a crash in `init` needs a count of its own, which is written before `init`
+and removed after it. This write is not a commit of the entity, so it cannot fence out
+another host that runs the entity. Any later commit makes the count void, since it proves
+that the entity has started.
 
-A start is counted only if a dead host may have made the same one: the work is older than a
-recent start of this host, or loss of another. A start for a caller is never counted or paused.
-Neither is one for a reminder, whose own count includes `init`.
+Only a start for stored work (posts and tasks) is counted, and only if a crashed host may
+have tried the same start. That is possible if this host has recently started or lost
+another host, and the work is older than that event. A start for a caller is never counted
+or delayed. Neither is a start for a reminder, because the reminder's own count covers
+`init`.
 
-A host must itself live through a pause. If it dies of something else meanwhile, the count
-stays as it is, so a slow `init` is not held for the crash loop in which it has run.
+A host must stay alive for the whole delay before it tries again. If it dies of something
+else meanwhile, the count does not rise. So a slow `init` is not suspended merely because it
+ran on a host that kept crashing for another reason.
 """
 
 from __future__ import annotations
@@ -55,10 +60,12 @@ if TYPE_CHECKING:
     from clusterkit.store.engine import Row
 
 RECENT: Final = 2 * LONGEST_PAUSE
-"""Seconds after a death within which the same start comes again; an alarm takes the longest."""
+"""Seconds after a host's crash within which the start that it was running is tried again. A
+start by an alarm is the slowest to come again."""
 
 _ID: Final = step_id(0, "init", is_open=True)
-"""The count is a step of no task, so earlier releases ignore and erase it."""
+"""The row id of the count. The count is stored as a step that belongs to no task, so
+earlier releases ignore and erase it."""
 
 _STORED: Final = LoadSubquery(
     {"posted": int, "data": bytes},
@@ -67,7 +74,7 @@ _STORED: Final = LoadSubquery(
     union all select * from (select posted, substr(data, 1, 0) from ck_post where kind = wanted.kind
     and key = wanted.key and due < {SET_ASIDE} order by due, id limit 1) as head""",  # noqa: S608
 )
-"""The count, and the time of the first post."""
+"""Reads the count of crashes, and the time when the entity's first post was written."""
 
 _UPSERT: Final = f"""insert into ck_answer (kind, key, data, id, expires)
 select {{}}, '{_ID}', {NEVER} from {{}} where true
@@ -92,7 +99,7 @@ _REMOVE: Final = {
 
 
 class InitDeaths:
-    """Keeps these counts for one host."""
+    """Keeps the counts of crashes in `init` for one host."""
 
     def __init__(self, host: EntityHost) -> None:
         self._host = host
@@ -109,7 +116,7 @@ class InitDeaths:
     async def counted(
         self, activation: DurableActivation, loaded: Loaded
     ) -> AsyncIterator[None]:
-        """Count a death in the block, which runs `init`.
+        """Wrap `init`, so that a crash of the host during it leaves a count in the store.
 
         Raises:
             HostDied: The start has to wait.
@@ -131,10 +138,10 @@ class InitDeaths:
             await self._removals.submit(entity)
 
     def release(self) -> None:
-        """Remove the counts of the starts that run, since a shutdown is no death."""
+        """Remove the counts of the starts in progress, since a shutdown is not a crash."""
 
         async def remove(entity: Row) -> None:
-            with suppress(StoreError):  # the count then stays, as after a death
+            with suppress(StoreError):  # the count then stays, as after a crash
                 await self._removals.submit(entity)
 
         for entity in sorted(self._running):
@@ -143,7 +150,7 @@ class InitDeaths:
     async def _next_count(
         self, activation: DurableActivation, loaded: Loaded
     ) -> Step | None:
-        """Return the count that stays if this start kills its host; None if it needs none."""
+        """Return the count to store before `init`; None if this start is not counted."""
         kind, runtime, now = activation.kind, activation.runtime, loaded.now
         if kind.cls.init is GenServer.init or not _is_for_stored_work(activation):
             return None
@@ -160,7 +167,7 @@ class InitDeaths:
         last = next((one for one in stored if one.notes.version == version), first)
         left = self._began + full_pause(last.tries, LONGEST_PAUSE) - runtime.now()
         is_early = last.tries > 1 and left > 0
-        # A call may have come meanwhile.
+        # Check the mailbox again, since a call may have arrived during the read.
         if (is_early or last.retry > now) and _is_for_stored_work(activation):
             for record, *_ in activation.mailbox.queue if is_early else ():
                 runtime.spawn(self._wake_after, left, activation.name, record[m.ARGS])
@@ -172,7 +179,10 @@ class InitDeaths:
         return last._replace(tries=last.tries + 1, retry=time_after(now, pause))
 
     async def _wake_after(self, seconds: float, name: str, args: list[object]) -> None:
-        """Repeat a refused wake-up. Its sender does so too, but an alarm only after minutes."""
+        """Repeat a refused wake-up after a delay.
+
+        The sender repeats the wake-up too, but an alarm would do so only after minutes.
+        """
         await trio.sleep(seconds)
         with suppress(ClusterError):
             await self._host.runtime.call(
@@ -190,7 +200,7 @@ class InitDeaths:
 
 
 def _is_for_stored_work(activation: DurableActivation) -> bool:
-    """Return whether only wake-ups wait for an entity, and none is an operator's."""
+    """Return whether the mailbox has only wake-ups, and none of them from an operator."""
     return all(
         record[m.KIND] == m.CALL
         and record[m.EVENT] == WAKE

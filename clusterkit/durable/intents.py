@@ -2,8 +2,9 @@
 
     commit of the intent ──► the application's SQL ──► the turn's commit, which removes it
 
-So an intent that is left over means that SQL may stand without its turn, and says since
-when. The next run of the entity repeats such a reminder or post before any other message.
+So a leftover intent means that the application's SQL may have committed although the turn
+has not. The intent also records when it was first stored. The next run of the entity
+repeats such a reminder or post before any other message.
 """
 
 from __future__ import annotations
@@ -25,7 +26,8 @@ if TYPE_CHECKING:
 OF_REMINDER: Final = "reminder/"
 OF_POST: Final = "post/"
 OF_HOOK: Final = "hook/"
-"""The id of an intent's row is one of these, and a reminder's name, or a post's or task's id."""
+"""The id of an intent's row is one of these prefixes, followed by the reminder's name, the
+post's id or the task's id."""
 
 STORED_INTENTS: Final = LoadSubquery(
     {"id": str, "message_id": str, "since": int},
@@ -47,7 +49,11 @@ _REMOVED: Final = CommitStatement(
 
 
 class StoredIntent(NamedTuple):
-    """A row of `ck_intent`, and what `init` makes of its reminder once that has succeeded."""
+    """A row of `ck_intent`.
+
+    `deferred` has the changes that `init` has made to the intent's reminder. They are
+    applied once the reminder's handler has succeeded.
+    """
 
     message_id: str
     since: int
@@ -58,9 +64,10 @@ class Intent:
     """The intent of one turn. It is stored only if the turn uses `ExactlyOnce`.
 
     Attributes:
-        since: The store's time when a try of this message first stored it; None before.
+        since: The store's time when a try of this message first stored the intent; None
+            until then.
         may_stand: Whether SQL of this or an earlier try may have been committed.
-        refusal: The error of `hold`.
+        refusal: An error that fails the turn even if the handler catches it; see `hold`.
     """
 
     def __init__(self, row_id: str) -> None:
@@ -74,16 +81,16 @@ class Intent:
 
     @property
     def is_of_hook(self) -> bool:
-        """Whether it belongs to the hook of a task."""
+        """Whether the intent belongs to a task's completion hook."""
         return self._id.startswith(OF_HOOK)
 
     @property
     def is_of_post(self) -> bool:
-        """Whether it belongs to a post."""
+        """Whether the intent belongs to a post."""
         return self._id.startswith(OF_POST)
 
     def attach(self, turn: Turn) -> None:
-        """Become the intent of a turn, and take over what an earlier try has stored."""
+        """Attach this intent to a turn, and adopt what an earlier try has stored."""
         turn.intent = self
         if turn.activation.intents:
             self.since = stored_since(turn.activation, self._id, turn.message_id)
@@ -110,7 +117,8 @@ class Intent:
         """Queue the commit of the intent, ahead of its turn.
 
         Raises:
-            ConfigError: It is that of a reminder, and the host cannot use the table.
+            ConfigError: The intent belongs to a reminder, and the host cannot use
+                `ck_intent`.
         """
         activation, ahead = turn.activation, Turn(turn.activation)
         if reason := activation.durables.tables.missing.get(INTENTS):
@@ -121,7 +129,8 @@ class Intent:
                     f"{reason}; then restart the hosts", may_pass=True
                 )
                 raise self.refusal
-            self.since = int(self._id.removeprefix(OF_HOOK))  # the start of its task
+            # A task's id is its start time.
+            self.since = int(self._id.removeprefix(OF_HOOK))
         elif self.since is None:
             self.since = activation.durables.tables.clock.at_most()
             stored = StoredIntent(turn.message_id, self.since, {})
@@ -130,26 +139,26 @@ class Intent:
             activation.gate.add(ahead)
 
     def hold(self, error: Exception) -> None:
-        """Let the turn fail, even if its handler catches this error."""
+        """Make the turn fail with this error, even if its handler catches the error."""
         self.refusal = error
 
 
 def stored_since(
     activation: DurableActivation, row_id: str, message: str
 ) -> int | None:
-    """Return the time of a stored intent, if it is that of this message."""
+    """Return when an intent was stored, if it belongs to this message; otherwise None."""
     stored = (activation.intents or {}).get(row_id)
     return stored.since if stored and stored.message_id == message else None
 
 
 def forget(turn: Turn, row_id: str) -> None:
-    """Let the commit of a turn remove an intent, if there is one."""
+    """Make a turn's commit remove an intent, if that intent is stored."""
     if (stored := turn.activation.intents) and row_id in stored:
         turn.after_undo(partial(stored.__setitem__, row_id, stored.pop(row_id)))
         turn.add(_REMOVED, (row_id,))
 
 
 def discard(activation: DurableActivation, row_id: str) -> None:
-    """Remove an intent, whatever becomes of the present turn."""
+    """Remove an intent in a separate turn, so that a rollback of the open turn cannot undo it."""
     forget(turn := Turn(activation), row_id)
     activation.gate.add(turn)

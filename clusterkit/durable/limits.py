@@ -1,4 +1,7 @@
-"""Commits the pause or resume of a limit, with a turn or alone. `action` names the node's method."""
+"""Commits the pause or resume of a limit, either with a turn or in its own transaction.
+
+`action` is the name of the node's method that was called, such as `pause_limit`.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +33,7 @@ logger = logging.getLogger("clusterkit.entities")
 
 
 def calling_turn(runtime: Runtime, action: str) -> Turn | None:
-    """Return the turn that a change has to join."""
+    """Return the open turn with which a pause or resume must commit; None without one."""
     turn: Turn | None = current_turn.get()
     if turn is None:
         return None
@@ -45,7 +48,7 @@ def calling_turn(runtime: Runtime, action: str) -> Turn | None:
 
 
 async def add_to_turn(turn: Turn, action: str, limit: Limit) -> None:
-    """Let a change commit with a turn."""
+    """Make a pause or resume commit together with a turn."""
     activation, durables = turn.activation, turn.activation.durables
     database = durables.tables.database
     change = _change_of(activation.runtime, action, limit)
@@ -66,20 +69,26 @@ async def commit_alone(
     limit: Limit,
     who: Mapping[str, Any],
 ) -> bool:
-    """Commit a change; return whether a pause has begun or ended. `who` is for the log."""
+    """Commit a pause or resume by itself, and return whether it has changed anything.
+
+    `who` has extra fields for the log line.
+    """
     change = _change_of(runtime, action, limit)
     if not await _is_migrated(database):
         if not change.is_paused:
             return False
         await _migrate(database)
-    attempts: list[bool] = []  # one may commit although its answer is lost
+    # One result for each try of the transaction, since a try may commit although its reply
+    # is lost.
+    attempts: list[bool] = []
 
     def work(transaction: Transaction) -> None:
         attempts.append(pauses.change([change], transaction))
         transaction.notify(PAUSES_CHANGED, limit.name)
 
     async with database.contended:
-        with trio.CancelScope(shield=True):  # a cancel would not free its connection
+        # Cancelling the wait would not free the transaction's connection.
+        with trio.CancelScope(shield=True):
             await database.transact(work)
     if any(attempts):
         _log(change, who)

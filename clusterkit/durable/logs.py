@@ -1,11 +1,14 @@
-"""The logs of a running entity: what a turn appends or trims joins its commit.
+"""The `Log`s of a running entity. A turn's appends and trims commit with that turn.
 
-The entity loads only the heads of its logs, and numbers new entries itself. The check of its
-revision covers those numbers, and what a turn has read. A read does not wait for earlier
-turns. It takes their entries from memory, and only older ones from the store.
+The entity loads only the *head* of each log, which has its first and last entry number, and
+numbers new entries itself. If another host changes a log, the entity's revision changes, so
+a turn that has used stale numbers or entries cannot commit. A read does not wait for
+earlier turns to commit. It takes their entries from memory, and only older entries from the
+store.
 
-The entries of a withheld `init` may never be stored; see `creation`. So a snapshot
-does not see them, and watchers get a new snapshot after their commit.
+For a new key, the `init` turn is withheld from the commit, so its entries may never be
+stored; see `creation`. Therefore a feed's snapshot does not see those entries, and watchers
+get a new snapshot once they are committed.
 """
 
 from __future__ import annotations
@@ -76,7 +79,7 @@ def load_logs(activation: DurableActivation, loaded: Loaded) -> Logs | None:
 
 
 class Logs:
-    """The logs of one run of an entity, as its turns have left them so far.
+    """The logs of one run of an entity, including the changes that are not committed yet.
 
     Args:
         heads: The stored heads by name.
@@ -100,7 +103,8 @@ class Logs:
         self._declared = declared
         self._at = 0
         self._renews_snapshots = False
-        self._unconfirmed: dict[Turn, list[Row]] = {}  # with the entries of each
+        # The entries that each uncommitted turn has appended.
+        self._unconfirmed: dict[Turn, list[Row]] = {}
 
     def __repr__(self) -> str:
         return f"<Logs of {self._activation.name}>"
@@ -113,7 +117,8 @@ class Logs:
         """Add an entry, and return its number."""
         activation = self._activation
         turn = activation.writing_turn(activation.entity, f"self.{name}.append()")
-        if turn.is_snapshot:  # it is undone, so it must not show a new number
+        if turn.is_snapshot:
+            # A snapshot's turn is always rolled back, so it must not see a new number.
             return self.last_number(name)
         entries, tables = self._join(turn), activation.durables.tables
         require_room(activation.name, len(entries), turn.size + len(data))
@@ -121,7 +126,8 @@ class Logs:
             head = _EMPTY._replace(generation=tables.database.rng.getrandbits(62))
             turn.add(ANCHORED, (head.generation,))
             self._store_state(turn)
-        self._at = max(self._at, tables.now())  # that estimate may step back
+        # The estimate of the store's time may go backwards.
+        self._at = max(self._at, tables.now())
         entries.append((name, head.generation, head.last + 1, self._at, data))
         turn.add(APPENDED, entries[-1])
         self._move(turn, name, Head(head.generation, head.first, head.last + 1))
@@ -138,7 +144,7 @@ class Logs:
             self._move(turn, name, head._replace(first=first))
 
     def clear(self, turn: Turn) -> None:
-        """Let all logs begin again. `deletion` hides what earlier turns have stored."""
+        """Empty all logs. The module `deletion` hides the entries that are already stored."""
         self._join(turn).clear()
         self._heads = {}
         turn.rows = [row for row in turn.rows if row[0] not in _STATEMENTS]
@@ -156,7 +162,8 @@ class Logs:
         low, high = request.bounds()
         numbers = range(max(low, head.first), min(high, head.last) + 1)
         numbers = numbers[-limit:] if after is None else numbers[:limit]
-        # Before the query, since a commit may be confirmed during it.
+        # Collect the uncommitted entries before the query, because a commit that is
+        # confirmed during the query removes its entries from memory.
         rows = [
             row[2:]
             for entries in self._unconfirmed.values()
@@ -164,7 +171,7 @@ class Logs:
             if row[1] == head.generation and row[2] in numbers
         ]
         if missing := len(numbers) - len(rows):
-            # Both ends are given, since the store may not have the last trim yet.
+            # Give the query both bounds, since the latest trim may not be committed yet.
             request = request._replace(
                 after=None if after is None else numbers[0] - 1,
                 before=numbers[0] + missing,
@@ -190,7 +197,7 @@ class Logs:
         self._activation.outdate_feeds()
 
     def _join(self, turn: Turn) -> list[Row]:
-        """Prepare the undo of a turn that changes a log, and return its entries."""
+        """Register a turn that changes a log, for commit and rollback; return its entries."""
         if turn not in self._unconfirmed:
             self._unconfirmed[turn] = []
             turn.after_commit(partial(self._unconfirmed.pop, turn))
@@ -204,11 +211,12 @@ class Logs:
     def _move(self, turn: Turn, name: str, head: Head) -> None:
         self._heads[name] = head
         turn.add(MOVED, (name, *head, self._declared))
-        if self._activation.withheld is not None:  # it may have begun this log
+        if self._activation.withheld is not None:
+            # The withheld `init` may have created this log.
             self._store_state(turn)
 
     def _store_state(self, turn: Turn) -> None:
-        """Let a turn write the state. A key without one is a tombstone, which is swept."""
+        """Make a turn write the state, since a row without state is swept as a tombstone."""
         state = self._activation.kept
         if turn.deleted is not None:
             turn.deleted = b""  # no state equals this, so the key exists again
@@ -218,7 +226,11 @@ class Logs:
 
 
 def require_room(entity: str, entries: int, size: int) -> None:
-    """Refuse an append that follows so many `entries`, and takes its turn to `size` bytes."""
+    """Raise if another append would exceed the limits of one turn.
+
+    `entries` is how many entries the turn has appended so far. `size` is the turn's bytes,
+    including the new entry.
+    """
     if entries >= MAX_APPENDS or size > MAX_BYTES:
         raise past_limit(
             EncodeError(
@@ -230,7 +242,7 @@ def require_room(entity: str, entries: int, size: int) -> None:
 
 
 def _fitting(rows: list[Row]) -> list[Row]:
-    """Return the rows up to the one that fills a page."""
+    """Return the first rows, up to and including the row that reaches `PAGE_BYTES`."""
     size = 0
     for n, row in enumerate(rows, 1):
         if (size := size + len(row[2])) >= PAGE_BYTES:

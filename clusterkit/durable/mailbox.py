@@ -1,8 +1,8 @@
 """`DurableMailbox`: a mailbox that notices calls which matter to the running turn.
 
-There are two kinds. A post from outside is stored without waiting for that turn
-(`outside_posts`). A repeat of the running call will need its answer, so the turn has to
-store that answer (`answers`).
+Two kinds of call matter. A call that carries a post from outside a turn is stored at once,
+without waiting for the running turn (`outside_posts`). A repeat of the running call will
+need its answer, so the turn has to store that answer (`answers`).
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ class DurableMailbox(Mailbox):
 
     Attributes:
         posts: The posts from outside that may still be queued, by the `id` of the record.
-        on_post: Called when another one arrives.
+        on_post: Called when such a post arrives.
     """
 
     __slots__ = ("_repeats", "on_post", "posts")

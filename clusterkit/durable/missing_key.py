@@ -1,8 +1,8 @@
 """Decides whether a key with `must_exist=True` is missing, or may be about to get its state.
 
-A request may overtake the post that creates its entity. In place of `NoSuchEntity`, it
-then gets an error after which its sender tries again. Only a request that has found no
-state pays for these reads.
+A request may overtake the post that creates its entity. Such a request does not get
+`NoSuchEntity`, but an error that makes its sender retry. The extra reads for this decision
+happen only when a request has found no state.
 """
 
 from __future__ import annotations
@@ -31,10 +31,12 @@ if TYPE_CHECKING:
     from clusterkit.durable.tables import Loaded
 
 NEW_TASK: Final = 3 * SECOND
-"""How long requests wait for any durable task, since it may assign the state."""
+"""Any durable task that is younger than this may still assign the state, so requests are
+told to retry."""
 
 LONG_WAIT: Final = 60 * SECOND
-"""Requests wait for no sleep that has this long to go, nor for a child of this age."""
+"""A task is not expected to assign the state soon if its sleep has more than this time
+left, or if it has waited this long for a child."""
 
 _POSTS: Final = "from ck_post where kind = wanted.kind and key = wanted.key"
 UNTRIED: Final = LoadSubquery(
@@ -43,7 +45,8 @@ UNTRIED: Final = LoadSubquery(
     union all select id from (select id, sender {_POSTS} and due = 0 order by id desc limit 50) newest
     where sender not in (select sender {_POSTS} and {HAS_FAILED})""",  # noqa: S608
 )
-"""Some posts whose first try has not ended, and which no failed post holds back."""
+"""Reads some of the posts whose first try has not ended, leaving out those that wait behind
+a failed post."""
 
 
 async def absence_of(durables: DurableHost, name: str) -> Exception | None:
@@ -53,7 +56,8 @@ async def absence_of(durables: DurableHost, name: str) -> Exception | None:
         StoreError: The store does not answer, or refuses.
     """
     kind, _, key = name.partition("/")
-    # The posts come first, since a commit turns a post into a task or a state.
+    # Read the posts before the row. A commit turns a post into a task or a state, so the
+    # other order could miss both.
     if posts := await durables.tables.read(UNTRIED, kind, key):
         durables.posts.wake(name)
     row, cls = await durables.tables.load(kind, key), durables.host.kinds[kind].cls
@@ -68,9 +72,9 @@ async def absence_of(durables: DurableHost, name: str) -> Exception | None:
 def _may_create(cls: Any, row: Loaded, waiting: set[int]) -> bool:
     """Return whether a task may soon assign the state.
 
-    A saga that cleans up after a deletion does not count, nor one that only has long waits.
-    Nor does one that waits for the state itself: its creator may first ask whether the
-    entity exists.
+    Three cases do not count: a saga that cleans up after a deletion, a task that is only in
+    long waits, and a task that itself waits for the state. In the last case, the code that
+    will create the state may first ask whether the entity exists, and needs an answer.
     """
     steps = {row_id: parse_step(data) for row_id, data in row.rows.get(STEPS, ())}
     is_deleted = row.is_deleted or any(s.notes.deleted for s in steps.values())
@@ -99,7 +103,7 @@ def _is_long_wait(step: Step, now: int) -> bool:
 
 
 async def checked(durables: DurableHost, name: str, error: Exception) -> Exception:
-    """Return the `NoSuchEntity` of a turn if the store confirms it; else `NoSuchActor`."""
+    """Return a turn's `NoSuchEntity` if the store confirms it; otherwise `NoSuchActor`."""
     try:
         if isinstance(await absence_of(durables, name), NoSuchEntity):
             return error

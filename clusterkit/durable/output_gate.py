@@ -1,9 +1,9 @@
 """The output gate: holds back the answers of an entity until the store confirms their turns.
 
 So nobody sees a change that is not stored. An entity has at most one commit in flight. The
-turns that end meanwhile form a group, which shares the next commit. If none of them has
-changed anything, a *version check* replaces the commit: a read which confirms that no other
-node has changed the row.
+turns that end meanwhile form a group, which shares the next commit. If no turn of the group
+has changed anything, a *version check* replaces the commit. That is a read which confirms
+that no other node has changed the row.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ their answers and rows have this many bytes."""
 
 
 MAX_CASTS: Final = 100_000
-"""The most casts that may be queued behind one commit while their sender goes on."""
+"""The most casts that an entity may have waiting for one commit, if it does not await them."""
 
 
 class CommitGroup:
@@ -41,12 +41,13 @@ class CommitGroup:
     Attributes:
         turns: The turns, in their order.
         needs_commit: Whether they need a commit, and not only a version check.
-        has_changes: Whether one has changed something that a later turn can see.
+        has_changes: Whether a turn has changed something that a later turn can see.
         is_refused: Whether their commit has certainly not taken effect.
-        changes_value: Whether one has changed the value.
-        value: The value after the last of those.
+        changes_value: Whether a turn has changed the stored state.
+        value: The encoded state after the last such turn.
         size: Bytes of their answers and rows.
-        own_rows: About how many rows they add of their own, such as posts or steps.
+        own_rows: An estimate of the rows that the turns add besides the state, such as
+            posts or steps.
         pauses: Their pauses and resumes of limits.
         casts: Functions that send the casts of later turns, once this group is committed.
     """
@@ -76,7 +77,8 @@ class CommitGroup:
     def add(self, turn: Turn) -> None:
         """Add a turn that has ended."""
         self.turns.append(turn)
-        # Each call has one source, for its answer; those of a caller share a row.
+        # Do not count the one `RowSource` that a call has for its answer, since all answers
+        # to one caller share a row.
         if len(turn.sources) > turn.is_call:
             self.own_rows += 1
         if turn.rows:
@@ -112,7 +114,7 @@ class OutputGate:
     Attributes:
         version: The version of the row that the entity has loaded or committed last.
         has_committed: Whether this run has committed anything.
-        is_deleted: Whether the key is deleted, counting the commit in flight.
+        is_deleted: Whether the key is deleted, or will be by the commit in flight.
         waiting: The turns for the next commit or version check.
         sent: The turns of the commit or version check in flight.
         failure: Why a commit or check has failed. All later turns of this run fail, too.
@@ -146,18 +148,18 @@ class OutputGate:
 
     @property
     def is_busy(self) -> bool:
-        """Whether it holds turns."""
+        """Whether the gate holds any turn."""
         return self.waiting is not None or self.sent is not None
 
     @property
     def holds_messages(self) -> bool:
-        """Whether it holds the turn of a call or a cast."""
+        """Whether the gate holds the turn of a call or a cast."""
         groups = filter(None, (self.sent, self.waiting))
         return any(t.is_call or t.is_cast for group in groups for t in group.turns)
 
     @property
     def holds_changes(self) -> bool:
-        """Whether it holds turns that have changed something."""
+        """Whether the gate holds turns that have changed something."""
         return self._last_change() is not None
 
     def _last_change(self) -> CommitGroup | None:
@@ -168,7 +170,7 @@ class OutputGate:
 
     @property
     def is_full(self) -> bool:
-        """Whether the next commit takes no further turn."""
+        """Whether the group for the next commit has reached `MAX_TURNS` or `MAX_BYTES`."""
         group = self.waiting
         return group is not None and (
             len(group.turns) >= MAX_TURNS or group.size >= MAX_BYTES
@@ -191,7 +193,7 @@ class OutputGate:
         """Send a cast once the changes that are held now are committed.
 
         Raises:
-            OutboxFull: Too many casts wait for that.
+            OutboxFull: Too many casts already wait for that commit.
         """
         group = self._last_change()
         assert group is not None  # noqa: S101 - or the cast would not be held
@@ -205,7 +207,7 @@ class OutputGate:
     def seal(self) -> CommitGroup:
         """Close the waiting group and return it, since its commit or check begins now."""
         group, self.waiting = self.waiting, None
-        assert group is not None  # noqa: S101 - only then is the gate due
+        assert group is not None  # noqa: S101 - a gate is queued only with waiting turns
         self.sent = group
         if group.changes_value:
             self.is_deleted = group.value is None
@@ -213,7 +215,7 @@ class OutputGate:
         return group
 
     def confirm(self, version: int) -> None:
-        """Release the turns in flight, unless they have failed meanwhile."""
+        """Send the answers of the turns in flight, unless the gate has failed meanwhile."""
         if self.failure is not None:
             return
         self.has_committed = self.has_committed or version != self.version
@@ -238,8 +240,9 @@ class OutputGate:
     def fail(self, error: StoreError) -> None:
         """Fail the turns in flight and all later ones, and end the entity.
 
-        It may be called at any time. The callers of a commit in flight are told that its outcome
-        is unknown, unless `settle` has learned that it did not take effect.
+        This method may be called at any time. The callers of a commit in flight are told
+        that its outcome is unknown, unless `settle` has learned that it did not take
+        effect.
         """
         if self.failure is not None:
             return
@@ -256,7 +259,7 @@ class OutputGate:
         self._wake()
 
     def settle(self, result: int | StoreError) -> None:
-        """Take the result of the commit that was sent: the new version, or an error."""
+        """Handle the result of the commit in flight: the new version, or an error."""
         if not isinstance(result, StoreError):
             self.confirm(result)
         elif self.sent is not None:
@@ -264,7 +267,7 @@ class OutputGate:
             self.fail(result)
 
     def fail_as_stale(self) -> None:
-        """Fail, since the row no longer has this version."""
+        """Fail all turns, because another node has changed the row."""
         self.fail(Stale(f"another node has changed {self.activation.name}"))
 
     def raise_if_failed(self) -> None:
@@ -273,7 +276,7 @@ class OutputGate:
             raise self.not_saved()
 
     def not_saved(self, *, in_doubt: bool = False) -> NotSaved:
-        """Return the error for a turn, after a failure."""
+        """Return the `NotSaved` error for a turn that this gate cannot confirm."""
         outcome = "unknown" if in_doubt else "stale"
         if self.failure is None:
             return NotSaved("this entity has ended", outcome=outcome)
@@ -302,7 +305,7 @@ class OutputGate:
             await self.changed()
 
     async def wait_until_empty(self) -> None:
-        """Wait until it holds no turn.
+        """Wait until the gate holds no turn.
 
         Inside a turn use `wait_for_ended`, since arriving posts may keep the gate busy for ever.
         """
@@ -310,7 +313,7 @@ class OutputGate:
             await self.changed()
 
     async def wait_for_room(self) -> None:
-        """Wait until the next commit takes a further turn."""
+        """Wait until the group for the next commit can take another turn."""
         while self.is_full:
             await self.changed()
 

@@ -1,12 +1,12 @@
 """Stores the posts that come from outside a turn, even while a handler runs.
 
-A sender that is not in a turn has no commit that could write its post. So it sends the
-post as a call, and the receiver stores it. The turn of that call only writes rows, and
-never touches the state. So it can join a commit beside the turn that is running, under
-the same revision.
+A sender that is not in a turn has no commit that could write its post. So it sends the post
+as a call, and the receiver stores it. The turn of that call only writes rows, and never
+touches the state. So it can be committed while another turn is still running, with the same
+check of the entity's revision.
 
 An idle entity takes such a call from its mailbox like any other. While a turn runs, a
-second task takes it.
+second trio task takes the call instead.
 """
 
 from __future__ import annotations
@@ -38,8 +38,8 @@ async def store_post(
 ) -> Turn:
     """Add a turn to the output gate that stores a post, or that answers with an error.
 
-    Middleware does not see this turn, but only the later delivery of the post. For the
-    exception, see `_protect_result`.
+    Middleware does not see this turn; it sees the post later, at its delivery. The one
+    exception is described in `_protect_result`.
     """
     answers, gate, event = activation.answers, activation.gate, attempt.header.event
     turn = Turn(activation, record, origin)
@@ -66,7 +66,11 @@ async def store_post(
 async def _protect_result(
     activation: DurableActivation, event: str, record: Record, origin: object
 ) -> None:
-    """Ask the guards now if a refusal at the delivery would replace the result of a task."""
+    """Run the middleware's guards now, if the post starts a task that has a stored result.
+
+    Normally the guards run only when the post is delivered. But a refusal at that point
+    would be stored as the task's outcome, and replace the existing result.
+    """
     chain, kind = activation.runtime.middleware, activation.kind
     is_task = event in kind.cls._clusterkit_tasks  # noqa: SLF001
     task = kind.name, activation.key, event, ""
@@ -75,13 +79,15 @@ async def _protect_result(
             call = chain.around_handler(activation, record, origin).message
             post = replace(call, kind="cast", metadata={**call.metadata})
             with suppress(MiddlewareFailed), chain.around_guards(post):
-                pass  # a crash is logged, and the delivery tries again
+                # If a guard crashes, that is logged, and the guards run again at the
+                # delivery.
+                pass
     except (Rejected, StoreError) as error:
         raise Refusal(error) from None
 
 
 def store_beside_turn(activation: DurableActivation) -> None:
-    """Start the task that stores the queued posts, unless it runs."""
+    """Start the trio task that stores the queued posts, unless it is already running."""
     if activation.storing is None and not activation.is_in_init:
         activation.storing = done = trio.Event()
         activation.runtime.spawn(_store_queued, activation, done)

@@ -1,9 +1,10 @@
 """Finds mutable objects that a state shares with other places.
 
-The other place may be the same state, another entity's state, or a global. A node keeps
-the very objects that a handler has put into the state, but a load makes new ones. So a
-change of a shared object shows at its other places only until the next load. The search
-is slow, so a real node samples its turns, and does not compare entities.
+The other place may be the same state, another entity's state, or a global. While an entity
+runs, its state holds the very objects that a handler has put there, but a load creates
+separate copies. So a change of a shared object is visible in the other places only until
+the next load. The search is slow, so a real node checks only a sample of its turns, and
+does not compare the states of different entities.
 """
 
 from __future__ import annotations
@@ -36,8 +37,9 @@ if TYPE_CHECKING:
     """Where objects are, by `id`. Each is kept, so that no other gets its `id`."""
 
 MOST_CONSTANTS: Final = 10_000
-"""The references that a real node follows from a class, the nearest first. One object
-gets at most a quarter of what is left, so that a large table does not hide the rest."""
+"""The most references that a real node follows from an entity's class when it looks for
+constants, nearest first. One object may use at most a quarter of the remaining budget, so
+that a large table does not hide the other objects."""
 
 _CONTAINERS: Final = (dict, list, set, deque, bytearray, tuple, frozenset)
 _PLAIN: Final = frozenset((str, int, float, bool, bytes, type(None)))
@@ -45,7 +47,8 @@ _LIBRARIES: Final = tuple(map(get_path, ("stdlib", "purelib", "platlib")))
 _hosts: Final[WeakKeyDictionary[object, tuple[dict[str, Places], dict[int, str]]]] = (
     WeakKeyDictionary()
 )
-"""The mutable parts of each state after its last turn, and the entity of each part."""
+"""For each host: the mutable parts of each entity's state after its last turn, and the
+entity that owns each part."""
 
 
 def refuse_shared(activation: DurableActivation) -> None:
@@ -59,12 +62,14 @@ def refuse_shared(activation: DurableActivation) -> None:
         if other is None and (owner := owners.get(id(part), name)) != name:
             other = states[owner][id(part)]
         if other is not None:
-            # An undo would keep a shared object that is equal to the one before.
+            # Replace the state by a copy now. A rollback alone would keep the shared
+            # object, if it equals the object that was there before.
             call_method(activation.server, activation.kept.renew)
             place = _text(other[0]) + ("" if owner == name else f" of {owner}")
             raise EncodeError(_problem(path, part, place))
         own[id(part)] = path, part
-    attributes = map(id, vars(activation.entity).values())  # `renew` keeps them
+    # `renew` does not replace attributes, so they may hold parts of the old state.
+    attributes = map(id, vars(activation.entity).values())
     states[name] = {each: before[each] for each in attributes if each in before} | own
     for each in before:
         del owners[each]
@@ -72,9 +77,13 @@ def refuse_shared(activation: DurableActivation) -> None:
 
 
 def sharing(activation: DurableActivation) -> str:
-    """Describe an object that the state shares with itself, a constant or an attribute."""
+    """Describe an object that the state shares, or return "" if there is none.
+
+    The object may occur twice in the state, or also be a constant or an entity's attribute.
+    """
     own: Places = {id(v): (f"self.{n}", v) for n, v in vars(activation.entity).items()}
-    # A key may be a secret. No constant may fail a turn, even if a thread changes it now.
+    # The dict keys in a path may be secrets, so hide them. Ignore all errors, because
+    # inspecting a constant must not fail a turn, even if another thread is changing it.
     with errors_without_values(), suppress(Exception):
         constants = constants_of(activation.kind.cls, MOST_CONSTANTS)
         for path, part in _mutables(activation.kept.value, "state"):
@@ -138,8 +147,9 @@ def _shape(cls: Any) -> tuple[tuple[str, ...] | None, bool]:
 def constants_of(cls: Any, most: int = sys.maxsize) -> Places:
     """Return the objects that an entity's class and its modules refer to, up to `most`.
 
-    The result is cached. In a simulation the first call must precede the first turn,
-    because later the modules may hold parts of states that a test has collected.
+    The result is cached. In a simulation, the first call of this function must precede the
+    first turn, because later the modules may hold parts of states that a test has
+    collected.
     """
     return _constants_of(cls, most)
 
@@ -159,7 +169,7 @@ def _constants_of(cls: Any, most: int) -> Places:
 
 
 def _held_by(value: Any, path: str, entity_module: str) -> Iterable[tuple[str, Any]]:
-    """Return what an object refers to. Skip libraries, except the entity's own."""
+    """Return what an object refers to. Skip libraries, except the entity's own package."""
     if issubclass(type(value), DecoratedMethod):
         value = value.handler.function
     cls: Any = type(value)

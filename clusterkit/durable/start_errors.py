@@ -1,6 +1,7 @@
 """`StartErrors`: remembers why entities have failed to start, for the command `tasks`.
 
-A failed start commits nothing, so in the store the entity's tasks only seem to wait.
+A failed start commits nothing, so the store alone would show the entity's tasks as merely
+waiting.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ class StartErrors:
         return f"<StartErrors entities={len(self._errors)}>"
 
     def note(self, name: str, cls: type[Entity], error: BaseException) -> None:
-        """Remember an error, but not its text if the class has secrets."""
+        """Remember an error. If the class has secrets, keep only the error's type name."""
         if isinstance(error, StoreDown):  # an outage says nothing about the entity
             return
         self.forget(name)
@@ -44,6 +45,6 @@ class StartErrors:
         self._errors.pop(name, None)
 
     def get(self, name: str) -> str | None:
-        """Return an entity's error, unless it has moved to a host where it may start."""
+        """Return an entity's start error, unless the entity now belongs to another host."""
         error, runtime = self._errors.get(name), self._runtime
         return error if error and runtime.router.owner(name) == runtime.name else None

@@ -56,7 +56,7 @@ if TYPE_CHECKING:
 logger = logging.getLogger("clusterkit.entities")
 
 _ENTRY_SIZE: Final = 1_000
-"""The bytes that a batch of reads expects of each entry of a log."""
+"""The assumed bytes of a log entry, for estimating the size of a batch of reads."""
 
 _OUTCOMES_REMEDY: Final = (
     f"run the {OUTCOMES.part} part of `cluster-cli store sql`, let this user read and "
@@ -70,7 +70,7 @@ _SUBQUERIES: Final = {
     INTENTS: (STORED_INTENTS,),
     OUTCOMES: (),
 }
-"""What a load reads beside the value, for each addition that the host uses."""
+"""What a load reads besides the state, for each `Addition` (a group of tables) in use."""
 
 _ANSWERS: Final = {
     "postgresql": """
@@ -90,7 +90,7 @@ class _Keep(Enum):
 
 
 KEEP: Final = _Keep.KEEP
-"""In place of a value: the commit leaves the column `value` alone."""
+"""Passed instead of a value, so that the commit leaves the column `value` unchanged."""
 
 
 class Commit(NamedTuple):
@@ -102,7 +102,8 @@ class Commit(NamedTuple):
         version: The revision that its load or its last commit returned.
         value: The new value, None to delete it, or `KEEP`.
         rows: The rows for each `CommitStatement`.
-        pauses: Its pauses and resumes of limits. All commits of a batch have some, or none.
+        pauses: Its pauses and resumes of limits. In one batch, either every commit has
+            pauses or no commit has.
     """
 
     kind: str
@@ -114,7 +115,7 @@ class Commit(NamedTuple):
 
     @property
     def size(self) -> int:
-        """About how many bytes it writes."""
+        """About how many bytes the commit writes."""
         size = len(self.value) if isinstance(self.value, bytes) else 0
         for statement, rows in (self.rows or {}).items():
             size += statement.size(rows)
@@ -142,17 +143,21 @@ class Loaded(NamedTuple):
 class Tables:
     """One host's access to the stored rows of its durable entities.
 
-    With `has_tasks`, it also creates and loads durable tasks and their steps. With `has_logs`,
-    it creates the tables of logs, and loads their heads. With tasks or reminders, it loads
-    intents. Otherwise a post on any host may create their table later. So the first load after
-    each change of the hosts, which `host_changes` counts, also looks for that table.
-    With `has_public_tasks`, the table of outcomes is not optional.
+    With `has_tasks`, it also creates and loads durable tasks and their steps. With
+    `has_logs`, it creates the tables of logs, and loads their heads. With
+    `has_public_tasks`, the table of task outcomes is required instead of optional.
+
+    With tasks or reminders, it always loads intents. Without them, the table of intents may
+    not exist yet, and any host may create it later for a post. So the first load after each
+    change in the set of hosts also looks for that table. `host_changes` counts those
+    changes.
 
     Attributes:
         loads: The queue of loads.
-        lines: The queue of reads for the first runs of lines.
-        missing: The optional additions that `prepare` has found unusable, each with the
-            reason and the remedy. The host does without them until it stops.
+        lines: The queue of reads for the first runs in the queues of sagas with
+            `queue=True`.
+        missing: The optional groups of tables that `prepare` has found unusable, each with
+            the reason and the remedy. The host does without them until it stops.
     """
 
     def __init__(
@@ -279,7 +284,7 @@ class Tables:
         return await self._pages.submit(request, request.limit * _ENTRY_SIZE)
 
     async def may_write(self, addition: Addition) -> bool:
-        """Return whether this host can write some tables, which another may have created.
+        """Return whether this host can write a group of tables, whichever host created it.
 
         Raises:
             StoreError: As for `load`.
@@ -291,15 +296,17 @@ class Tables:
         """Run commits as one transaction, each at most once.
 
         Returns:
-            For each its new version, or `Stale` if it has not taken effect because the row
-            has another version, or `StoreDown` if it may have taken effect before that.
+            One result for each commit, normally its new version. If the row has another
+            version, the result is `Stale` when the commit has not taken effect, or
+            `StoreDown` when it may have taken effect before the row changed.
 
         Raises:
-            StoreDown: The store does not answer; `outcome` says whether they may count.
-            StoreError: The store refuses the batch, perhaps for one of them.
+            StoreDown: The store does not answer; `outcome` says whether the commits may
+                have taken effect.
+            StoreError: The store refuses the batch, perhaps because of a single commit.
 
         Cancellation:
-            They may still take effect.
+            The commits may still take effect.
         """
         stamps = _stamps(self.database.rng, len(commits))
         saves = [
@@ -321,7 +328,8 @@ class Tables:
         """
         asked_at = trio.current_time()
         work = OneStatement(read_versions, [one[:2] for one in expected])
-        # The standby has each version that a load or a commit has returned.
+        # There is no need to wait for the standby: it already has every version that a load
+        # or a commit has returned.
         found, _ = await self.database.request(work, "read", needs_standby=False)
         self.clock.see(found[0][0], asked_at)
         return [
@@ -409,5 +417,5 @@ def _change_pauses(
 
 
 def _stamps(rng: Random, n: int) -> list[int]:
-    """Return random ids for saves. They are drawn at once, as a draw is a system call."""
+    """Return `n` random ids for saves, drawn together since each draw is a system call."""
     return [bits >> 2 for bits in unpack(f"<{n}Q", rng.randbytes(8 * n))]

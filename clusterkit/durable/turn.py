@@ -2,8 +2,8 @@
 
     DurableActivation.begin ──► run_turn ──► end ──► output gate ──► answer, `after_commit`
 
-`run_turn` undoes a turn whose handler raises. Rows that are added after the undo, such as
-the stored answer with the error, are still committed.
+`run_turn` rolls back a turn whose handler raises. Rows that are added after the rollback,
+such as the stored answer with the error, are still committed.
 """
 
 from __future__ import annotations
@@ -28,12 +28,12 @@ T = TypeVar("T")
 
 
 class RowSource(Protocol):
-    """Makes rows when a commit begins, once for all of its turns; see `add_source`."""
+    """Supplies rows when a commit begins, once for all of its turns; see `Turn.add_source`."""
 
     def take_rows(
         self, turns: Sequence[Turn]
     ) -> Mapping[CommitStatement, Sequence[Row]]:
-        """Return the rows for a commit of these turns. No ended turn is left out."""
+        """Return the rows for a commit. `turns` has every ended turn that is not yet committed."""
 
 
 class Turn:
@@ -47,13 +47,14 @@ class Turn:
     Attributes:
         is_call: Whether `origin` waits for an answer.
         is_cast: Whether the message is lost if the turn is not committed.
-        is_repeatable: Whether the caller may repeat the call; see `wire.durable_call`. An error
-            then travels as `Answered`, which ends the repeats.
+        is_repeatable: Whether the caller may repeat the call; see `wire.durable_call`. An
+            error is then wrapped in `Answered`, which tells the caller to stop repeating.
         is_outside_post: Whether it only stores a post, which later turns cannot see.
         is_read_only: Whether its handler or feed has `read_only=True`. The turn may still
             write rows of its own, such as the answer for an idempotency key.
         is_snapshot: Whether it takes the snapshot of a feed.
-        needs_commit: Whether it needs a commit even without changes, and not a check.
+        needs_commit: Whether the turn needs a commit even if it has no changes, because a
+            version check is not enough.
         answer: The encoded answer, after `run_turn`; see `encoded_answer`.
         error: What the handler or middleware has raised; the turn is undone then.
         crash: The name of that error, if the entity has to start anew.
@@ -61,14 +62,15 @@ class Turn:
         value: The column `value` after this turn; None if it has deleted the state.
         deleted: The encoded state right after `self.delete()`; None without a deletion.
         rows: The rows that join the commit, each with its statement.
-        sources: What makes further rows for the commit.
+        sources: The `RowSource`s that supply further rows when the commit begins.
         pauses: Its pauses and resumes of limits.
         size: Bytes of the rows.
         reminders: The reminders that it has set or cancelled; None if there are none.
         run_key: In the turn of a post that starts a queued task, the key of that run.
         shares_state: Whether a task may have got parts of the state as arguments.
         has_stable_id: Whether `message_id` is the same if its work runs again.
-        once_ids: The ids that `ExactlyOnce` has got in it; None before the first.
+        once_ids: The ids that `ExactlyOnce` has been given in this turn; None before the
+            first.
         intent: In the turn of a reminder, a post or a durable task's hook, its `Intent`.
         has_ended: Whether its handler has returned or raised.
     """
@@ -159,23 +161,27 @@ class Turn:
         self._message_id, self.has_stable_id = value, True
 
     def has_random_id_in(self, text: str) -> bool:
-        """Return whether a text contains `message_id`, and that is random. It draws none."""
+        """Return whether `text` contains this turn's random `message_id`, without creating one."""
         drawn = self._message_id
         return not self.has_stable_id and isinstance(drawn, str) and drawn in text
 
     @property
     def has_changes(self) -> bool:
-        """Whether it has something to write."""
+        """Whether the turn has something to write."""
         return self.changes_value or bool(self.rows or self.sources or self.pauses)
 
     @property
     def has_effects(self) -> bool:
-        """Whether it has changes, or something to do after its commit."""
+        """Whether the turn has changes, or a callback to run after its commit."""
         return self.has_changes or self._after_commit is not None
 
     @property
     def is_held(self) -> bool:
-        """Whether its messages must wait for earlier turns, or fail; see `actors.turn`."""
+        """Whether this turn's outgoing messages must wait or fail; see `actors.turn`.
+
+        They wait while earlier turns have uncommitted changes, and fail after a failed
+        commit.
+        """
         gate = self.activation.gate
         return not self.has_ended and (gate.holds_changes or gate.failure is not None)
 
@@ -193,7 +199,7 @@ class Turn:
         self.activation.gate.defer(send)
 
     def require_open(self, what: str) -> None:
-        """Raise a `RuntimeError` if the handler is over; `what` has tried to use it."""
+        """Raise a `RuntimeError` if the handler has ended. `what` names the feature used."""
         if self.has_ended:
             raise RuntimeError(
                 f"{what} is used by a task that has outlived its turn of "
@@ -202,7 +208,7 @@ class Turn:
             )
 
     def require_writable(self, what: str) -> None:
-        """Raise a `RuntimeError` if the turn is read-only; `what` would change something."""
+        """Raise a `RuntimeError` if the turn is read-only. `what` names the attempted change."""
         if self.is_read_only:
             raise RuntimeError(
                 f"{what} is not allowed in a read-only call or feed of "
@@ -218,7 +224,7 @@ class Turn:
         poller.report("post_outside_turn", logging.WARNING, kind, **fields)
 
     async def ask_store(self, what: str, request: Callable[[], Awaitable[T]]) -> T:
-        """Ask the store. If that fails, the turn fails as if its commit had: it is repeated.
+        """Run a request to the store. If it fails, fail the turn as a failed commit would.
 
         Raises:
             NotSaved: The store has failed.
@@ -228,19 +234,20 @@ class Turn:
             answer = await request()
         except StoreError as error:
             self.require_open(what)
-            await activation.committed()  # or `fail` would leave earlier turns in doubt
+            # Wait first, or `fail` would report the outcome of earlier turns as unknown.
+            await activation.committed()
             activation.gate.fail(error)
             raise activation.gate.not_saved() from error
         self.require_open(what)
         return answer
 
     def add(self, statement: CommitStatement, row: Row) -> None:
-        """Let the commit run a statement for a row."""
+        """Add a row to this turn's commit, with the statement that writes the row."""
         self.rows.append((statement, row))
         self.size += statement.size((row,))
 
     def add_source(self, source: RowSource) -> None:
-        """Ask a source for rows when the commit begins; once for all its turns."""
+        """Register a source that the commit asks for rows, once for all turns of the commit."""
         if source not in self.sources:
             self.sources += (source,)
 
@@ -251,13 +258,17 @@ class Turn:
         self._after_commit.append(callback)
 
     def after_undo(self, callback: Callable[[], object]) -> None:
-        """Call a function if the turn is undone. A failed commit ends the run instead."""
+        """Call a function if the turn is rolled back.
+
+        The function is not called after a failed commit, which ends the entity's run
+        instead.
+        """
         if self._after_undo is None:
             self._after_undo = []
         self._after_undo.append(callback)
 
     def observe(self, observer: Callable[[NotSaved | None], object]) -> None:
-        """Call a function when the turn leaves the gate; with None if it is confirmed."""
+        """Call a function when the turn leaves the gate: with its error, or None if confirmed."""
         self._observers += (observer,)
 
     def tell_observers(self, error: NotSaved | None) -> None:
@@ -279,5 +290,6 @@ class Turn:
         self.tell_observers(None)
         for callback in self._after_commit or ():
             callback()
-        # They hold this turn, and the context of a task may hold it for long.
+        # Drop the sources and callbacks, to free their memory. They refer to this turn, and
+        # a task's context may keep the turn alive for a long time.
         self.sources, self._after_commit, self._after_undo = (), None, None

@@ -1,14 +1,15 @@
 """`Versions`: notices rows that a newer release has written, without a scan.
 
-It also notices older rows that an index has under a value which `migrate` changes.
+It also notices older rows that `find` would miss, because `migrate` changes a field by
+which they are indexed.
 
-The *version* here is that of the entity's class, with which each stored state begins. It
-is not the revision of the row.
+*Version* here means the schema version of the entity's class, which is stored at the start
+of each state. It is not the revision of the row.
 
 Hosts keep a *hint* in the store for each kind and each version above 1: the key of a row
-that was lately seen with that version. A host reports only what it has read in a row itself,
-so an outdated hint raises no alarm. A hint may be missing, or its row may be deleted.
-So a host also reads the first rows of a kind, and it learns from each load.
+that was lately seen with that version. A host reports a newer version only after it has
+read that row itself, so an outdated hint raises no alarm. A hint may be missing, or its row
+may be deleted. So a host also reads the first rows of a kind, and it learns from each load.
 """
 
 from __future__ import annotations
@@ -33,14 +34,16 @@ if TYPE_CHECKING:
 logger = logging.getLogger("clusterkit.entities")
 
 INTERVAL: Final = 10.0
-"""Least seconds between two writes of a hint, and between two polls of the store. It is
-less than `host_directory.RESTART`, so a poll follows the end of each newer host."""
+"""The minimum seconds between two writes of a hint, and between two polls of the store. It
+is less than `host_directory.RESTART`, so at least one poll happens after each host of a
+newer release has stopped."""
 
 SAMPLE: Final = 100
-"""Rows of a kind that a poll reads beside those of the hints."""
+"""How many rows of a kind a poll reads, in addition to the rows that the hints name."""
 
 OLDER_SAMPLE: Final = 10
-"""The older ones of these that it migrates, if the kind has an index."""
+"""If the kind has an index, a poll migrates up to this many older rows in memory, to see
+whether an indexed field changes."""
 
 _PREFIXES: Final = "select key, substr(value, 1, 24) from ck_state where kind = :kind"
 _HINTS: Final = "select value from ck_state where kind = '_version:' || :kind"
@@ -123,7 +126,7 @@ class Versions:
         fields = {"kind": kind, "version": str(version), "key": key.encode()}
         try:
             await self._database.transact(lambda t: t.execute(_WRITE_HINT, **fields))
-        except StoreError as error:  # a later row tries again
+        except StoreError as error:  # a later row of this version tries again
             log(logger, logging.INFO, "version_not_noted", kind=kind, error=error)
 
     async def run(self) -> None:
@@ -138,7 +141,7 @@ class Versions:
                 await self.poll()
 
     async def poll(self) -> None:
-        """Read the store for the kinds that are due.
+        """Sample the stored rows of each kind that is due for a poll.
 
         Raises:
             StoreError: The store does not answer, or refuses.

@@ -28,10 +28,11 @@ class CallAttempt:
 
     Attributes:
         digests: Hashes of the handler and the arguments, if the call has an idempotency key.
-        found: The stored answer that it gets in place of a run of its handler.
-        is_duplicate: Whether that is the answer of an earlier attempt of this call.
+        found: The stored answer that the attempt gets instead of running its handler.
+        is_duplicate: Whether `found` is the answer of an earlier attempt of this call.
         takes_key: Whether it is the first call with its idempotency key.
-        renewed: The data of its key, if a task repeats that key.
+        renewed: The stored data of its idempotency key, if a task repeats that key. It is
+            written again, to extend the key's life.
     """
 
     __slots__ = ("digests", "found", "header", "is_duplicate", "renewed", "takes_key")
@@ -47,7 +48,7 @@ class CallAttempt:
         return f"<CallAttempt {self.header.caller.hex()} number={self.header.number}>"
 
     def message_id(self, entity: str) -> str:
-        """Return an id that is the same for all attempts, and all calls with its key."""
+        """Return an id shared by all attempts, and all calls with the same idempotency key."""
         header = self.header
         if header.key is None:
             return message_id("call", entity, header.caller.hex(), header.number)
@@ -55,7 +56,9 @@ class CallAttempt:
 
 
 def unwrap(record: Record) -> CallAttempt | None:
-    """Turn a `_turn` into the call of its handler, in place; None for any other record.
+    """Rewrite a `_turn` record in place as an ordinary call, and return its attempt.
+
+    Return None for any other record.
 
     Raises:
         BadArguments: It has no valid header.
@@ -71,7 +74,7 @@ def header_of(record: Record) -> durable_call.CallHeader | None:
     """Return the header of a `_turn` in the mailbox; None without a valid one."""
     try:
         return durable_call.unwrap(record[m.ARGS])[0] if _is_turn(record) else None
-    except BadArguments:  # it is refused when it is taken
+    except BadArguments:  # `dispatch` refuses it later
         return None
 
 

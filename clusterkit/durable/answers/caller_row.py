@@ -2,11 +2,11 @@
 
 A caller numbers its calls. Its *low-water mark* is the lowest number that it still awaits.
 
-The row is written anew by each commit that adds an answer, so it has to stay small.
-Answers that would make it large move to a *page*, a row that is written once and read
-only for a duplicate. That bounds the cost of a commit and of a load, and the memory of an
-entity. The bound holds however large the answers are, and however long one slow call
-keeps the low-water mark from rising.
+The row is rewritten by each commit that adds an answer, so it has to stay small. Answers
+that would make it large move to a *page*, a row that is written once and read only when a
+call is repeated. That bounds the cost of a commit and of a load, and the memory of an
+entity. The bound holds however large the answers are, and however long one slow call keeps
+the low-water mark from rising.
 """
 
 from __future__ import annotations
@@ -23,18 +23,20 @@ if TYPE_CHECKING:
     from clusterkit.store.engine import Row
 
 ROW_BYTES: Final = 1024
-"""Bytes of answers that a caller's row holds. PostgreSQL keeps 2 kB of a row in place."""
+"""The most bytes of answers that a caller's row holds. PostgreSQL stores a row inline only
+up to about 2 kB."""
 
 EXPIRY_GRAIN: Final = 300_000_000
-"""Microseconds to which a caller's row rounds its `expires` up. That column has an index,
-and PostgreSQL updates a row in place only while its indexed columns stay the same."""
+"""A caller's row rounds its `expires` up to a multiple of this many microseconds, so that
+the value seldom changes. That column has an index, and PostgreSQL updates a row in place
+only while its indexed columns stay the same."""
 
 _ENTRY_BYTES: Final = 8
-"""About what an answer takes beside its own bytes."""
+"""The approximate overhead of each answer in a row, in bytes."""
 
 
 class AnswerPage(NamedTuple):
-    """A row with answers of one caller. Pages sort by the number at which they end."""
+    """A row with answers to one caller. Pages sort by their last call number."""
 
     last: int
     first: int
@@ -49,7 +51,11 @@ class AnswerPage(NamedTuple):
 
 
 class AnswerPages:
-    """The pages of one caller, with the call numbers in those that were written or read."""
+    """The pages of one caller.
+
+    For a page that this run has written or read, the exact call numbers are known. For any
+    other page, only their range is known.
+    """
 
     __slots__ = ("_heap", "_last_unread", "_numbers", "_page_of", "_unread")
 
@@ -61,7 +67,7 @@ class AnswerPages:
         self._page_of: dict[int, AnswerPage] = {}
 
     def add(self, page: AnswerPage, numbers: Iterable[int] | None) -> None:
-        """Note a page with its numbers; None for a loaded one, which has only a range."""
+        """Register a page. `numbers` is None if only the page's id was loaded."""
         heappush(self._heap, page)
         if numbers is None:
             self._unread[page.id] = page
@@ -105,7 +111,7 @@ class CallerRow:
         low_water_mark: The caller awaits no call with a lower number.
         expires: When all of its recorded calls have ended, in the store's microseconds.
         answers: The answers that are in no page, by number.
-        pages: Its pages; None if it has had none.
+        pages: Its pages; None if it has never had any.
     """
 
     __slots__ = ("answers", "expires", "low_water_mark", "pages")
@@ -132,7 +138,11 @@ class CallerRow:
         self.expires = max(self.expires, page.expires)
 
     def rows(self, caller: bytes) -> tuple[list[Row], list[Row]]:
-        """Return what a commit writes for it, and the ids of the pages that it removes."""
+        """Return the rows to write for this caller, and the ids of the pages to remove.
+
+        Answers below the low-water mark are dropped. If the rest is large, it moves to a
+        page.
+        """
         written: list[Row] = []
         answers = {
             n: answer for n, answer in self.answers.items() if n >= self.low_water_mark

@@ -3,8 +3,8 @@
     unwrap ──► middleware ──► recall ──► handler ──► record ──► output gate
 
 So middleware sees each attempt, also one that gets a stored answer. An attempt that
-middleware or `recall` refuses is recorded nowhere. Its error does not tell the caller
-whether an earlier attempt has taken effect.
+middleware or `recall` refuses is recorded nowhere. The error of such an attempt does not
+tell the caller whether an earlier attempt has taken effect.
 
 A caller numbers its calls, and repeats one whose answer it has not received; each
 sending is an *attempt*. Its *low-water mark* is the lowest number that it still awaits.
@@ -66,9 +66,9 @@ if TYPE_CHECKING:
 
 
 FURTHEST_END: Final = int(LONGEST_CALL + 2 * LINGER) * SECOND
-"""How far ahead the end of a call may be, in microseconds. `LINGER` is the time for
-which an answer is kept after its call's deadline. A later end comes from a clock that
-is ahead, and would keep its row for too long."""
+"""How far ahead the end of a call may be, in microseconds. `LINGER` is the time for which an
+answer is kept after its call's deadline. A later end means that the caller's clock is
+ahead, and would keep the caller's row for too long."""
 
 PRUNE_INTERVAL: Final = 300 * SECOND
 """Microseconds between two searches of an entity's memory for expired callers."""
@@ -90,12 +90,14 @@ class DeduplicationCache:
 
     def __init__(self, activation: DurableActivation, loaded: Loaded) -> None:
         self._activation = activation
-        self._rows: dict[bytes, CallerRow] | bytes = {}  # see `compact`
+        # Bytes while packed by `compact`.
+        self._rows: dict[bytes, CallerRow] | bytes = {}
         self._changed: dict[bytes, CallerRow] | None = None
         self._last_page: tuple[AnswerPage, dict[int, bytes]] | None = None
         self._is_recalling = False
         self._next_recall: trio.lowlevel.ParkingLot | None = None
-        self._pruned_at = loaded.now  # what had expired by then may be gone
+        # Answers that had expired by this time may have been deleted.
+        self._pruned_at = loaded.now
         keys = [row_id for (row_id,) in loaded.rows[KEYS]]
         self._keys = IdempotencyKeys(activation, keys) if keys else None
         self._load_callers(loaded)
@@ -110,7 +112,7 @@ class DeduplicationCache:
         return self._rows
 
     def compact(self) -> None:
-        """Pack the callers' rows into bytes to save memory; not during a turn."""
+        """Pack the callers' rows into bytes, to save memory. Do not call this in a turn."""
         rows = self._rows
         if self._changed or isinstance(rows, bytes):
             return
@@ -143,12 +145,14 @@ class DeduplicationCache:
     ) -> bool:
         """Give a turn its stored answer; return False if its handler has to run.
 
-        `check` runs first, and no later attempt overtakes this one meanwhile.
+        If `check` is given, it runs first. Later attempts wait meanwhile, so that none
+        overtakes this attempt.
 
         Raises:
             Refusal: The attempt may not run, or the stored answer is an error.
         """
-        if self._is_recalling:  # a post may be stored while another turn runs
+        if self._is_recalling:
+            # Two recalls can overlap, since a post may be stored while another turn runs.
             self._next_recall = self._next_recall or trio.lowlevel.ParkingLot()
             await self._next_recall.park()
         self._is_recalling = True
@@ -156,7 +160,9 @@ class DeduplicationCache:
             if check is not None:
                 await check()
             return await self._recall(turn, attempt, handler)
-        finally:  # hand over directly, or the next message of this task would overtake
+        finally:
+            # Pass the lock directly to the next waiter. Otherwise this trio task could take
+            # it again for its next message, and overtake that waiter.
             self._is_recalling = bool(self._next_recall and self._next_recall.unpark())
 
     async def _recall(
@@ -170,7 +176,9 @@ class DeduplicationCache:
                 self._refuse_unawaited(row, header)
                 attempt.found = await self._earlier_answer(row, header.number)
                 attempt.is_duplicate = attempt.found is not None
-                if row.pages is not None:  # a read takes time, and may miss its page
+                if row.pages is not None:
+                    # Reading a page takes time, and may have found that the page has
+                    # expired.
                     now = self._now()
             if attempt.found is None:
                 end = _end_of(header)
@@ -190,12 +198,15 @@ class DeduplicationCache:
         return True
 
     def _refuse_unawaited(self, row: CallerRow, header: CallHeader) -> None:
-        """Refuse a late attempt of a call whose answer may be forgotten."""
+        """Refuse a late attempt of a call below the caller's low-water mark.
+
+        The answer to such a call may already have been dropped.
+        """
         if header.number < row.low_water_mark:
             raise Refusal(ActorDown("the caller no longer awaits this call"))
 
     def _refuse_past_end(self, end: int, now: int) -> None:
-        """Refuse a late attempt of a call whose row may have expired."""
+        """Refuse an attempt that arrives after its call's end: its answer may have expired."""
         if end <= now:
             raise Refusal(WrongTime(now // 1000))
 
@@ -205,7 +216,7 @@ class DeduplicationCache:
             raise Refusal(WrongTime(now // 1000))
 
     def _now(self) -> int:
-        """Return the store's time, but none before the expiry of a deleted answer."""
+        """Return the store's time, but never a time before the expiry of a deleted answer."""
         return max(self._activation.durables.tables.now(), self._pruned_at)
 
     async def _earlier_answer(self, row: CallerRow, number: int) -> bytes | None:
@@ -224,10 +235,13 @@ class DeduplicationCache:
         return None
 
     async def _read_page(self, page: AnswerPage) -> dict[int, bytes] | None:
-        """Return the answers in a page. Repeats come together, so they share a read."""
+        """Return the answers in a page; None if the store no longer has the page.
+
+        Repeated calls tend to arrive together, so the last page that was read is cached.
+        """
         activation, last = self._activation, self._last_page
         if last is None or last[0] is not page:
-            await activation.committed()  # the page may be on its way
+            await activation.committed()  # the page may not be committed yet
             tables = activation.durables.tables
             rows = await tables.read_keys(
                 activation.kind.name, activation.key, [page.id]
@@ -240,8 +254,9 @@ class DeduplicationCache:
     def _note_missing(self, page: AnswerPage) -> None:
         """Refuse the calls whose answer may have been in a page that has expired.
 
-        If another host's commit has removed the page instead, the revision has changed,
-        and no turn of this run is confirmed any more.
+        The page may also be missing because another host's commit has removed it. That is
+        safe too: the revision has changed then, so no further turn of this run can be
+        confirmed.
         """
         self._pruned_at = max(self._pruned_at, page.expires)
 
@@ -267,9 +282,10 @@ class DeduplicationCache:
         digests, first_call, answer = read_key_row(data)
         if (
             header.is_from_task and answer
-        ):  # even if it is refused, as it may come again
+        ):  # renew the key even if this call is refused, since the task may repeat it
             attempt.renewed = data
-        # Another release may read the same arguments differently.
+        # Compare digests only for a different call. A repeat of the first call is always
+        # accepted, since another release may compute another digest from its arguments.
         if first_call != (header.caller, header.number):
             self._refuse_other_call(attempt, digests, digests_as)
         # The stored answer, or an error if a renamed field would lose its value.
@@ -300,7 +316,7 @@ class DeduplicationCache:
     # After the handler.
 
     def record(self, turn: Turn, attempt: CallAttempt) -> None:
-        """Let the answer of a turn join its commit, if a later attempt needs it."""
+        """Store a turn's answer with its commit, if a later attempt may need that answer."""
         header, keys, mailbox = attempt.header, self._keys, self._activation.mailbox
         # Whether a further attempt of this call has arrived meanwhile.
         is_repeated = mailbox.forget_repeat(header)
@@ -335,26 +351,30 @@ class DeduplicationCache:
             self._keys.add(turn, header.key, end + life, data)
 
     def _may_be_unreplicated(self) -> bool:
-        """Return whether a failover could take back an answer that the store has shown.
+        """Return whether a failover could still lose a stored answer that was read.
 
-        PostgreSQL shows a commit whose wait for the standby was cut short. A further
-        commit waits for the standby, and so for all before it.
+        If a commit's wait for the standby is interrupted, PostgreSQL shows the commit
+        although the standby may lack it. Any further commit waits for the standby, which
+        then has all earlier commits too. So the risk ends with this run's first commit.
         """
         return not self._activation.gate.has_committed
 
     def _is_awaited_by_repeat(self, turn: Turn, *, is_repeated: bool) -> bool:
-        """Return whether the caller has given up this attempt, and so repeats the call."""
+        """Return whether the caller has given up on this attempt, and so repeats the call."""
         return is_repeated or abandoned(turn.record or [], turn.origin)
 
     def _is_kept_by_key(self, turn: Turn) -> bool:
-        """Return whether a key stores this outcome: a result or a final rejection."""
+        """Return whether the outcome is stored for its idempotency key.
+
+        Only a result or a final rejection is stored.
+        """
         return turn.error is None or is_final_rejection(turn.error)
 
     def _may_have_rival(self, header: CallHeader) -> bool:
-        """Return whether a rival, which is another attempt or its commit, may be under way.
+        """Return whether another attempt of this call may be running or committing.
 
-        Even an error is stored then. This commit raises the revision, so the other commit
-        fails, and the other attempt gets the stored answer.
+        If so, even an error is stored. Storing it raises the entity's revision. So the
+        other attempt's commit fails, and the next attempt gets the stored answer.
         """
         return header.is_repeat
 
@@ -369,7 +389,8 @@ class DeduplicationCache:
             own, obsolete = row.rows(caller)
             written += own
             removed += obsolete
-        if self._activation.task is None:  # it has hibernated before this commit
+        if self._activation.task is None:
+            # The entity has hibernated before this commit.
             self.compact()
         return (
             {ANSWERED: written, FORGOTTEN: removed} if removed else {ANSWERED: written}
@@ -378,8 +399,9 @@ class DeduplicationCache:
     def _prune(self, now: int) -> None:
         """Forget the callers whose calls have all ended, every few minutes.
 
-        A clock that has jumped may come back. A caller's next commit would then have
-        replaced a row with answers that it still awaits.
+        Do this only while the store's clock is steady. A clock that has jumped ahead may
+        jump back. If a caller had been forgotten meanwhile, its next commit would overwrite
+        its row, and lose answers that the caller still awaits.
         """
         is_due = now >= self._pruned_at + PRUNE_INTERVAL
         if is_due and (clock := self._activation.durables.tables.clock).is_steady:

@@ -1,14 +1,16 @@
-"""The digest by which an idempotency key tells its own call from another one.
+"""The digest of a call, which shows whether a reused idempotency key names the same call.
 
 Two ways to write one call have the same digest: by position or by keyword, with or without
 a default, in any order of a set or a dict. A value that equals its default is left out, so
-the digest also outlasts a release that adds a parameter or a field with a default.
+the digest also stays the same when a release adds a parameter or a field with a default.
 
-A pydantic model may *draw* a default, such as a random id or the current time. So a call
-has a second digest, without the fields that its caller has left unset. A call is a repeat
-if it shares a digest with the first one.
+A pydantic model may *draw* a default, that is, generate it anew for each instance, such as
+a random id or the current time. So a call has a second digest, without the fields that its
+caller has left unset. A call is a repeat if it shares a digest with the first call that had
+its key.
 
-Digests are stored. Any change of this form makes repeated calls raise `KeyReused`.
+Digests are stored. So any change in how they are computed makes repeated calls raise
+`KeyReused`.
 
 The *canonical form* of a value is the bytes that are hashed. A letter tags each part:
 `v` a plain value, `l` a list, `s` a set, `d` a dict, and `i` an instance.
@@ -45,7 +47,8 @@ if TYPE_CHECKING:
     from clusterkit.wire.durable_call import CallHeader
 
 _LEVELS: Final = 2 * MAX_DEPTH + 4
-"""The deepest nesting. An instance and its content take a level each."""
+"""The maximum depth of the canonical form. An instance and its content count as one level
+each."""
 
 _ERRORS: Final = (EncodeError, MessageTooLarge, ValueError, OverflowError, BufferError)
 """What is raised for a value that cannot be encoded."""
@@ -63,8 +66,8 @@ class Digests(NamedTuple):
     """The digests of a call. They are equal unless a model has drawn a default.
 
     Attributes:
-        whole: That of all values. It is the only one that older releases compare.
-        given: That of the values without drawn defaults.
+        whole: The digest of all values. Older releases compare only this digest.
+        given: The digest without generated defaults, such as random ids.
     """
 
     whole: bytes
@@ -106,7 +109,7 @@ def _hash(form: bytes) -> bytes:
 def _bound(
     handler: Handler | None, args: Sequence[Any], kwargs: Mapping[str, Any]
 ) -> dict[int | str, Any]:
-    """Return the arguments by position, or by name if their parameter has none."""
+    """Return the arguments, keyed by position, or by name for those without a position."""
     positions = {} if handler is None else _parameters(handler)[0]
     passed: dict[int | str, Any] = dict(enumerate(args))
     for name, value in kwargs.items():
@@ -117,7 +120,7 @@ def _bound(
 
 @lru_cache(maxsize=1024)
 def _parameters(handler: Handler) -> tuple[dict[str, int], dict[int | str, Any]]:
-    """Return the positions of the parameters that may be named, and the defaults."""
+    """Return the positions of parameters that can be passed by name, and all defaults."""
     positions: dict[str, int] = {}
     defaults: dict[int | str, Any] = {}
     for n, one in enumerate(handler.parameters):
@@ -144,7 +147,7 @@ class _Canonical:
     """Writes values as bytes that are the same for equal values, in every process.
 
     Attributes:
-        has_unset: Whether it has written a field of a model that was left unset.
+        has_unset: Whether the bytes include a model's field that the caller left unset.
     """
 
     def __init__(self, codec: Codec) -> None:
@@ -168,7 +171,8 @@ class _Canonical:
             return self._instance(value, *parts, level=level)
         plain = as_base(value)
         if self._in_default and (plain is not value or arrays.is_numpy(value)):
-            # In stored digests, no argument equals such a default.
+            # The digests that are already stored never treat an argument as equal to such a
+            # default, and new digests must agree with them.
             raise ValueError("this default has no canonical form")
         return b"v" + encode_value(self._codec, _normal(arrays.canonical(plain)))
 
@@ -206,7 +210,7 @@ class _Canonical:
         return b"i" + self.of(name, level) + form
 
     def _own(self, instance: Any, content: dict[Any, Any]) -> dict[Any, Any]:
-        """Leave out what the class sets by itself, such as private attributes."""
+        """Return an instance's fields, without what its class sets, like private attributes."""
         cls: type = type(instance)
         defaults = _field_defaults(cls)
         return {
@@ -217,7 +221,7 @@ class _Canonical:
 
 
 class _WithoutDrawn(_Canonical):
-    """Also leaves out the defaults that models have drawn."""
+    """A canonical form that also leaves out generated defaults, such as random ids."""
 
     def _own(self, instance: Any, content: dict[Any, Any]) -> dict[Any, Any]:
         own, unset = super()._own(instance, content), _unset(instance, content)
@@ -230,8 +234,9 @@ class _WithoutDrawn(_Canonical):
     def _is_drawn(self, model: Any, name: str, value: Any) -> bool:
         """Return whether an unset field still has its default.
 
-        A change in place leaves a field unset. So a mutable value is compared with two
-        other results of its factory: the first that this process saw, and a new one.
+        pydantic still reports a field as unset after its value was changed in place. So a
+        mutable value is compared with two other results of the field's default factory: the
+        first that this process saw, and a new one.
         """
         if value is None or isinstance(value, _IMMUTABLE):
             return True
@@ -247,11 +252,11 @@ class _WithoutDrawn(_Canonical):
             if name not in first:
                 first[name] = draw()
             return self._is_like(value, first[name], draw())
-        except Exception:  # noqa: BLE001 - a factory may raise anything; the value then counts
+        except Exception:  # noqa: BLE001 - a factory may raise anything; hash the value then
             return False
 
     def _is_like(self, value: Any, one: Any, other: Any) -> bool:
-        """Return whether a value differs from two draws only where these differ."""
+        """Return whether `value` matches two generated defaults wherever those two agree."""
         ours, first, second = map(self._items, (value, one, other))
         if ours is None or first is None or second is None:
             form = self.of(other, 0)

@@ -1,7 +1,7 @@
 """Deletes expired answers from the store, in a background task of each host.
 
-An index finds them, so a host pays only for the rows that it deletes. A store of 0.2.0
-lacks that index. Until it is built, `store.sweep` reads the table in batches.
+An index finds them, so a host pays only for the rows that it deletes. A store created by
+release 0.2.0 lacks that index. Until it is built, `store.sweep` reads the table in batches.
 """
 
 from __future__ import annotations
@@ -48,7 +48,10 @@ async def prune_regularly(database: Database, clock: ClockGuard) -> None:
 
 
 async def prune(database: Database, past: int) -> bool:
-    """Remove the unlocked answers that have expired by `past`; return whether they are indexed."""
+    """Remove the answers that have expired by `past`, skipping locked rows.
+
+    Return whether the store has the index on their expiry time.
+    """
     expired = _EXPIRED._replace(values={"past": past})
     if not await database.read_in_background(EXPIRES_INDEX.is_valid):
         await sweep_table(expired, database)

@@ -27,16 +27,18 @@ if TYPE_CHECKING:
     from clusterkit.durable.turn import Turn
 
 MAX_KNOWN: Final = 1024
-"""With so many keys an entity drops their hashes, and asks the store for each key."""
+"""Once an entity has this many keys, it drops their hashes and asks the store for each key."""
 
 HASH_BYTES: Final = 3
-"""Among `MAX_KNOWN` hashes, about 1 new key in 5,000 finds its own, and needs a read."""
+"""The length of a key's hash. With `MAX_KNOWN` hashes in memory, about 1 new key in 5,000
+matches by chance, and needs a read."""
 
 LOOK_AHEAD: Final = 1000
-"""Messages in the mailbox whose keys one read looks up."""
+"""How many messages in the mailbox are searched for keys that can share one read."""
 
 _FIELDS: Final = {m.REPLY: 3, m.FAULT: 5}
-"""The fields of an answer before the second digest. A fault's last are its attributes."""
+"""How many fields an encoded answer has before the optional second digest. The last of a
+fault's fields holds the error's attributes."""
 
 _PACKED_DIGEST: Final = len(pack(bytes(DIGEST_BYTES)))
 
@@ -48,7 +50,8 @@ class IdempotencyKeys:
 
     def __init__(self, activation: DurableActivation, loaded: Sequence[str]) -> None:
         self._activation = activation
-        self._known: bytes | None = None  # the hashes, if it has those of all ids
+        # The hashes of all ids; None if there are too many.
+        self._known: bytes | None = None
         if len(loaded) < KNOWN_KEYS:  # the load has returned all ids
             self._known = b"".join(map(_hash, loaded))
         self._read: dict[str, bytes | None] = {}  # the result of the last read
@@ -74,11 +77,11 @@ class IdempotencyKeys:
         return data
 
     def reserve(self, key: str, data: bytes) -> None:
-        """Let `find` return data for a new key while its handler runs."""
+        """Reserve a new idempotency key, so that `find` sees it while its handler runs."""
         self._unconfirmed[_id(key)] = data
 
     def release(self, key: str) -> None:
-        """Take back `reserve`."""
+        """Remove the reservation that `reserve` has made."""
         del self._unconfirmed[_id(key)]
 
     def add(self, turn: Turn, key: str, expires: int, data: bytes) -> None:
@@ -93,7 +96,10 @@ class IdempotencyKeys:
             self._known = known if len(known) < MAX_KNOWN * HASH_BYTES else None
 
     def _needs_read(self, row_id: str) -> bool:
-        """Return whether to ask the store. It would miss a key whose commit is under way."""
+        """Return whether to ask the store for a key.
+
+        An uncommitted key is never looked up, because the store would report it as missing.
+        """
         may_exist = self._known is None or _hash(row_id) in self._known
         return may_exist and row_id not in self._unconfirmed
 
@@ -115,16 +121,18 @@ class IdempotencyKeys:
 
 
 def key_row(attempt: CallAttempt, answer: bytes = b"") -> bytes:
-    """Return the data of a key, for its first call.
+    """Encode the row of an idempotency key, from the first call with that key.
 
-    A second digest becomes a further field of the answer, which older releases ignore.
+    If the call has a second digest, that is appended to the answer as an extra field, which
+    older releases ignore.
     """
     (whole, given), header = attempt.digests, attempt.header
     if answer and given != whole:
         count = _FIELDS[answer[1]]
         attributes = b"" if answer.startswith(array_header(count)) else pack({})
         answer = array_header(count + 1) + answer[1:] + attributes + pack(given)
-    first = whole if answer else given  # without an answer it is never stored
+    # Data without an answer only reserves the key in memory, and is never stored.
+    first = whole if answer else given
     return FIRST_CALL.pack(first, header.caller, header.number) + answer
 
 

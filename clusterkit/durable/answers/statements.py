@@ -15,7 +15,7 @@ from typing import Final
 from clusterkit.store.statements import CommitStatement, LoadSubquery, given_ctids
 
 KNOWN_KEYS: Final = 256
-"""Most idempotency keys that a load returns."""
+"""The most idempotency keys that a load returns."""
 
 CALLERS: Final = LoadSubquery(
     {"id": str, "expires": int, "data": bytes},

@@ -1,6 +1,6 @@
 """The events of the posts between a parent task and its child; see `sagas/children/`.
 
-The first argument of each is the child's task key, which names the parent's step.
+The first argument of each event is the child's task key, which names the parent's step.
 """
 
 from __future__ import annotations
@@ -8,12 +8,13 @@ from __future__ import annotations
 from typing import Final
 
 START: Final = "_child_start"
-"""Its second argument is an encoded post to the task. So a host that cannot decode that can
-still tell the parent."""
+"""Starts a child. The second argument is a post to the task, encoded separately. So a host
+that cannot decode that inner post can still report the failure to the parent."""
 
 CANCEL: Final = "_child_cancel"
-"""Its second argument is the name of the task. A third is the level, and a fourth says
-whether the parent awaits the outcome. Release 0.4.0 ignores these, and cuts the child."""
+"""Cancels a child. The second argument is the name of the task. The third is the level of
+the cancellation (see `sagas/lifecycle.py`), and the fourth says whether the parent awaits
+the outcome. Release 0.4.0 ignores the last two, and simply interrupts the child."""
 
 OUTCOME: Final = "_child_outcome"
-"""Its second argument is an encoded `Step`."""
+"""Reports a child's outcome to its parent. The second argument is an encoded `Step`."""

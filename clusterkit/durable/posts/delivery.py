@@ -1,12 +1,13 @@
 """`PostDelivery`: one try of a post, as a turn of its receiver.
 
-The turn deletes the post. If the handler raises, the turn is undone and records the
-failure instead. `entities/failures.py` decides what that costs the post.
+The turn deletes the post. If the handler raises, the turn is undone and records the failure
+instead. `entities/failures.py` decides whether and when the post is tried again.
 
 A try that may kill the process is counted as failed before it runs. If the try is
-interrupted for another reason, the host releases it: it restores the earlier count. A
-host that shuts down does that at once. A host that has lost a commit to another host,
-or cannot reach the store, cannot write. It restores the count with its next try.
+interrupted for another reason, the host *releases* the try, that is, restores the earlier
+count of tries. A host that shuts down does that at once. A host cannot write the count if
+its commit has conflicted with another host's, or if the store is unreachable. It then
+restores the count with its next try of the post.
 """
 
 from __future__ import annotations
@@ -71,7 +72,7 @@ if TYPE_CHECKING:
 logger = logging.getLogger("clusterkit.entities")
 
 MAX_ERROR: Final = 1000
-"""Characters of an error that are stored."""
+"""The most characters of an error's text that are stored."""
 
 _NO_CONTEXT: Final = nullcontext()
 
@@ -107,9 +108,9 @@ class PostDelivery:
         self._activation = activation
         self._poller = activation.durables.posts
         self._post = post
-        self._due = post.due  # as it is in the row
+        self._due = post.due  # the `due` that the stored row has now
         self._now = now
-        # When this try began, and which hosts there were then.
+        # When this try began, and how often the set of hosts had changed by then.
         self._began = activation.runtime.now(), activation.host.directory.changes
         self._release_turn: Turn | None = None
 
@@ -125,7 +126,7 @@ class PostDelivery:
     ) -> Turn | None:
         """Run the handler, and return its turn for the caller to end.
 
-        Returns None if the post is not admitted; or if the commit that counts the try has
+        Returns None if the post is not admitted, or if the commit that counts the try has
         failed, which ends the activation.
 
         Args:
@@ -163,9 +164,12 @@ class PostDelivery:
         with self._poller.releasable(self) if count_in_advance else _NO_CONTEXT:
             await run_turn(turn, instead)
         if activation.intents and row_id in activation.intents:
-            await activation.gate.wait_for_ended()  # the intent may still be queued
+            # The intent's own commit may not have finished yet.
+            await activation.gate.wait_for_ended()
             forget(turn, row_id)
-        if self._release_turn is not None:  # one commit cannot change a row twice
+        if self._release_turn is not None:
+            # Drop the release if it is still queued, since one commit cannot change a row
+            # twice.
             self._release_turn.drop_effects()
         if turn.error is None:
             turn.add(TAKEN, (self._due, post.id))  # deletes the post
@@ -174,7 +178,11 @@ class PostDelivery:
         return turn
 
     def _without_try(self) -> Turn | None:
-        """Return the turn that removes or holds the post; None if a held one gets its try."""
+        """Return a turn that removes or holds the post without running its handler.
+
+        A post is held, or suspended, after it has crashed hosts. Return None if a held post
+        may have a try now.
+        """
         activation, tries = self._activation, self._post.tries
         if activation.tasks and self._post.id in activation.tasks.withdrawn:
             turn = activation.begin()
@@ -183,7 +191,9 @@ class PostDelivery:
         if tries == DROPPED:
             text = "an operator has dropped it"
             self._give_up(turn := activation.begin(), tries, ClusterError(text), text)
-            # `posts drop` logs a failing post itself. Only the host knows of a cancelled one.
+            # `posts drop` itself logs the drop of a post that has failed. A post that was
+            # cancelled before its first try is logged here, since only its host knows that
+            # the post has not run.
             if self._due == AT_ONCE:
                 turn.after_commit(self._report_dropped)
             return turn
@@ -198,13 +208,14 @@ class PostDelivery:
         return turn
 
     def _read(self) -> tuple[Content, Parent | None]:
-        """Return the message of the post, and the parent if it starts a child."""
+        """Return the post's message, and the parent task if the post starts a child task."""
         content = self._decode(self._post.data)
         if content.event == START:
             parent, data = inbox.parts_of(content)
             return self._decode(data), parent
         spec = self._activation.kind.cls._clusterkit_tasks.get(content.event)  # noqa: SLF001
-        if spec and spec.has_queue and not content.run:  # its sender knew of no queue
+        if spec and spec.has_queue and not content.run:
+            # The sender did not know that the task has `queue=True`, so it made no run key.
             content = content._replace(run=derived_key(self._post.message_id))
         return content, None
 
@@ -216,7 +227,7 @@ class PostDelivery:
         )
 
     async def _run_for_task(self, content: Content) -> Turn:
-        """Take the cancel or the outcome of a child. No code of the application runs."""
+        """Handle a post that cancels a child or reports its outcome. No user code runs."""
         turn = self._activation.begin()
         turn.observe(self._on_commit_end)
         try:
@@ -228,7 +239,7 @@ class PostDelivery:
         return turn
 
     def release_try(self) -> None:
-        """Release this try: commit the earlier count, while the handler still runs."""
+        """Take back the advance count of this try, even though its handler may still run."""
         if self._release_turn is None:
             turn = self._release_turn = Turn(self._activation)
             self._postpone(turn, self._due, self._post.tries, UNFINISHED)
@@ -250,7 +261,10 @@ class PostDelivery:
             # A conflict with another host, or an outage: remember the earlier count.
             poller.note_loss(name, self._post)
         if isinstance(failure, Stale):
-            # Another host may have just begun this post, unless the partition has ended.
+            # Another host has committed first, and may have just begun this post. So back
+            # off, and add the duration of this try to the pause. Do not add it if the set
+            # of hosts has changed meanwhile, since the conflict may come from a partition
+            # that has ended.
             is_racing = changes == activation.host.directory.changes
             poller.contention.lose(name, runtime.now() - began if is_racing else 0.0)
 
@@ -282,7 +296,8 @@ class PostDelivery:
     def _fail(self, turn: Turn, error: BaseException) -> None:
         activation, post, text = self._activation, self._post, self._text_of(error)
         cls, age = activation.kind.cls, (self._now() - post.posted) / SECOND
-        # A post between a parent and its child must outlast a bad deploy.
+        # A post between a parent task and its child must survive a bad deploy. So it is
+        # retried until it is explicitly refused, however often it fails.
         is_of_child = event_of(post.data) in (START, CANCEL, OUTCOME)
         tries, pause = after_post(
             cause := cause_of_post(error, cls),
@@ -301,10 +316,16 @@ class PostDelivery:
         turn.after_commit(partial(self._report_failure, tries, text))
 
     def _give_up(self, turn: Turn, tries: int, error: BaseException, text: str) -> None:
-        """Set a post aside; but remove a dropped one, and a child's start, whose parent goes on."""
+        """Stop retrying a post. Normally it is set aside, as a dead letter.
+
+        A post that an operator has dropped is deleted instead. So is a post that starts a
+        child task; the parent is then told of the failure.
+        """
         activation, post = self._activation, self._post
         if event_of(post.data) == START:
-            with suppress(DecodeError):  # it names no parent, so it is set aside
+            # A post that cannot be decoded names no parent, so it is handled like any
+            # other.
+            with suppress(DecodeError):
                 parent, data = inbox.parts_of(self._decode(post.data))
                 hides = is_secret(activation.kind.cls, event_of(data))
                 tell_parent(turn, parent, failure(activation, error, hides=hides))
@@ -336,7 +357,8 @@ class PostDelivery:
 
     def _text_of(self, error: BaseException) -> str:
         hides = is_secret(self._activation.kind.cls, event_of(self._post.data))
-        if hides and not isinstance(error, RenamedField):  # its text has no values
+        if hides and not isinstance(error, RenamedField):
+            # The text of a `RenamedField` contains no values, so it is safe to store.
             return type(error).__name__
         return text_of(describe(error), MAX_ERROR).replace("\0", "\\x00")
 

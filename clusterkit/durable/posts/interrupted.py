@@ -1,7 +1,8 @@
-"""Repeats a post whose try has stored an intent, and has not reached its commit.
+"""Repeats a post whose try was interrupted after it had stored an intent.
 
-The commit of a try removes the intent, also if the handler has failed. So a post that
-waits for its next try, or is set aside, has no intent and holds up no call.
+An intent notes that the handler has begun to run SQL under `ExactlyOnce`. The commit of a
+try removes the intent, even if the handler has failed. So a post that waits for its next
+try, or has failed for good, has no intent and does not delay any call.
 """
 
 from __future__ import annotations
@@ -29,11 +30,15 @@ INTERRUPTED: Final = LoadSubquery(
       select max(cast(substr(id, 6) as bigint)) from ck_intent
       where kind = wanted.kind and key = wanted.key and substr(id, 1, 5) = '{intents.OF_POST}')""",  # noqa: S608
 )
-"""The posts whose try was counted and has not ended, and a new one that has an intent."""
+"""Reads the posts that may have been interrupted: those whose try was counted in advance
+and has not ended, and a post that has an intent but has never failed."""
 
 
 def repeat_first(activation: DurableActivation, row_id: str) -> None:
-    """Deliver a post before all messages, which could overturn what it has decided."""
+    """Repeat an interrupted post before any other message.
+
+    Another message could change the state on which the post's handler has based its SQL.
+    """
     activation.mailbox.put_first([CALLBACK, partial(_repeat, activation, row_id)])
 
 
@@ -49,16 +54,18 @@ async def _repeat(activation: DurableActivation, row_id: str) -> None:
     for post in (Post._make((*row, True)) for row in rows):
         if intents.stored_since(activation, row_id, post.message_id) is not None:
             restored = activation.durables.posts.with_prior_tries(activation.name, post)
-            # A host that has lost a try has survived it. If it counted again, two hosts
-            # could make each other's tries stale for ever.
+            # If this host's earlier try failed only at its commit, the post did not crash
+            # the host, so do not count it in advance again. Otherwise two hosts could keep
+            # invalidating each other's tries with those commits.
             turn = await PostDelivery(activation, restored, tables.now).run(
                 count_in_advance=restored is post, with_count=lambda _: None
             )
             if turn is None:
                 return
             activation.end(turn)
-    intents.discard(activation, row_id)  # if no handler has run
+    # The intent is still there if no handler has run.
+    intents.discard(activation, row_id)
     await gate.wait_for_ended()
     if activation.inbox is not None:
-        activation.inbox.end()  # it may have read the same post
+        activation.inbox.end()  # the inbox may have read the same post
     activation.wake_for_posts()

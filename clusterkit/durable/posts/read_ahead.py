@@ -1,11 +1,12 @@
-"""`ReadAhead`: lets an inbox begin a page behind the posts that it has delivered.
+"""`ReadAhead`: lets an inbox start its next read after the posts that it has delivered.
 
-Beside an open transaction PostgreSQL keeps deleted posts, and a read from the start passes
-them all. A plain cursor would skip a post that commits late with a low id, and deliver the
-next post of its sender first. So a read from the start also lists the ids that follow, and
-the next pages deliver only those. Together they are like one large page of one moment.
+While any old transaction is open, PostgreSQL keeps deleted posts, and a read from the start
+has to skip over all of them. But a simple cursor would be wrong: it would miss a post that
+commits late with a low id, and deliver the next post of that sender first.
 
-Each list is longer than the one before, so reads from the start become rare.
+So a read from the start also lists the ids of the posts that follow, and the next pages
+deliver only the listed posts. Together, those pages act like one large page that was read
+at one moment. Each list is longer than the one before, so reads from the start become rare.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from typing import Final
 from clusterkit.durable.posts.reads import PostPage, PostPageRequest
 
 GROWTH: Final = 8
-"""Ids that a list may have for each post that the inbox has read in full pages."""
+"""The next list may have this many ids for each post that the inbox has read in full pages."""
 
 MAX_IDS: Final = 50_000
 
@@ -35,7 +36,7 @@ class ReadAhead:
         return PostPageRequest(kind, key, ahead=min(GROWTH * self._count, MAX_IDS))
 
     def accept(self, page: PostPage) -> PostPage:
-        """Return a page up to its first post that is not the next in the list."""
+        """Return a page, cut off at the first post that is not the next one in the list."""
         ids, posts = self._ids, page.posts
         ids.extend(page.ahead)
         self._count = self._count + len(posts) if page.is_full else 0
@@ -47,10 +48,11 @@ class ReadAhead:
             listed += 1
         if ids and (listed < len(posts) or not posts):
             self.reset()
-        # Only a read from the start shows that no post is left.
+        # Mark the page as full, so that the inbox reads again. Only a read from the start
+        # can show that no post is left.
         return page._replace(posts=posts[:listed], is_full=True)
 
     def reset(self) -> None:
-        """Read from the start again, since a post stays behind or has come between."""
+        """Read from the start again, since a post was left undelivered or is not in the list."""
         self._ids.clear()
         self._count = 0

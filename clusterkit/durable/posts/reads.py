@@ -25,17 +25,19 @@ if TYPE_CHECKING:
     from clusterkit.store.engine import Row, Transaction
 
 PAGE: Final = 200
-"""Maximum number of new posts, and of failed ones, in one read for a receiver."""
+"""The most posts in one read for a receiver. New and failed posts each have this limit."""
 
 PAGE_BYTES: Final = 256 * 1024
-"""Bytes after which a read takes no further post for a receiver."""
+"""A read stops adding posts for a receiver once it has this many bytes."""
 
 POST_OVERHEAD_BYTES: Final = 512
-"""Bytes that each post counts beside its data, so that tiny posts fill a query, too."""
+"""Bytes that are counted for each post in addition to its data, so that tiny posts also
+fill a query."""
 
 MAX_DELAY: Final = 2 * LONGEST_PAUSE * SECOND
-"""Microseconds until the latest possible try, unless a post is held. A try that is further in
-the future was scheduled before the store's clock was set back."""
+"""The furthest that a post's next try can be in the future, in microseconds, unless the
+post is held. A later time means that the store's clock was set back after the try was
+scheduled."""
 
 _IS_DUE: Final = f"(due <= {{wall}} or due > {{wall}} + {MAX_DELAY} and tries < {HELD})"
 _OF_KEY: Final = "from ck_post where kind = <kind> and key = <key>"
@@ -90,8 +92,8 @@ class PostPageRequest(NamedTuple):
     Attributes:
         kind: The receiver's kind.
         key: Its key.
-        first: The lowest id of a post that has not failed.
-        ahead: How many ids of such posts to list.
+        first: Among the posts that have not failed, read only those from this id on.
+        ahead: How many ids of such posts to list for later reads.
     """
 
     kind: str
@@ -154,6 +156,6 @@ def pages(
 
 
 def next_tries(transaction: Transaction) -> list[tuple[str, float]]:
-    """Return for each sender and receiver: the receiver, and the seconds until a try."""
+    """Return (receiver, seconds until the next try) for each pair of sender and receiver."""
     rows = transaction.execute(_NEXT_TRIES)
     return [(f"{kind}/{key}", wait / SECOND) for kind, key, wait in rows]

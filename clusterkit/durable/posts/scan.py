@@ -1,9 +1,9 @@
 """The queries that find the receivers of posts. Each reads a bounded number of rows.
 
-A post is blocked while an earlier post of its sender waits for a retry. No index tells
-it from a post that can be delivered, since both have `due = 0`. So the query `due`
-finds all receivers only while there are few such posts. Otherwise a `PostScan` pages
-through the table.
+A post is blocked while an earlier post of its sender waits for a retry. No index
+distinguishes a blocked post from a post that can be delivered, since both have `due = 0`.
+So the query `due` finds all receivers only while few posts have `due = 0`. Otherwise a
+`PostScan` pages through the table.
 
 A receiver's *backlog* is the posts that wait for it. In the SQL, `{wall}` is the store's time
 in microseconds, and `due + 0` selects the index on that expression.
@@ -28,10 +28,12 @@ PAGE_SIZE: Final = 1000
 """Maximum number of posts that one query reads."""
 
 NEWEST: Final = 200
-"""Minimum number of posts of a long backlog that a scan reads before it skips the rest."""
+"""A scan with `newest_only` reads at least this many posts of a long backlog before it
+skips the rest."""
 
 LATE: Final = 300
-"""Seconds after which a post that waits is late. The alert `ClusterkitPostsLate` agrees."""
+"""Seconds after which a waiting post counts as late. The alert `ClusterkitPostsLate` uses
+the same threshold."""
 
 _DUE: Final = f"""
 select kind, key, posts, {{wall}} - oldest, latest > 0 or not exists (
@@ -49,7 +51,8 @@ _ANY_FAILED: Final = (
     "select 1 from ck_post where due + 0 > 0 order by due + 0 desc limit 1"
 )
 
-# Backward, so that a failed post comes before those that it blocks, and new before old.
+# The scan runs backward, so that a failed post comes before the posts that it blocks, and
+# new posts before old ones.
 _ROWS: Final = f"""
 select kind, key, due, id, sender, posted, tries, (select {{wall}}) from ck_post <where>
 order by kind desc, key desc, due desc, id desc limit {PAGE_SIZE}"""  # noqa: S608
@@ -57,7 +60,8 @@ _FIRST_ROWS: Final = _ROWS.replace("<where>", "")
 _NEXT_ROWS: Final = _ROWS.replace(
     "<where>", "where (kind, key, due, id) < (:kind, :key, :due, :id)"
 )
-# SQLite does not seek by a rowid within a row value, and reads all equal rows for `<`.
+# SQLite needs two queries. In a row-value comparison it cannot seek by the rowid (`id`),
+# and for `<` it reads all rows whose other columns are equal.
 _NEXT_ROWS_IN_SQLITE: Final = f"""
 select * from ({_ROWS.replace("<where>", "where kind = :kind and key = :key and due = :due and id < :id")})
 union all
@@ -94,8 +98,8 @@ class Backlog:
     Attributes:
         name: The receiver, as `kind/key`.
         waiting: Posts that are not set aside.
-        set_aside: The others.
-        held: Posts that wait since they have killed hosts.
+        set_aside: Posts that have failed for good.
+        held: Posts that wait because they have crashed hosts.
         late: Posts that have waited for more than `LATE` seconds.
         age: Seconds since the oldest one that waits was posted.
         is_due: Whether the receiver can take one now.
@@ -117,7 +121,7 @@ class PostScan:
 
     Args:
         newest_only: Whether it reads only the newest posts of a long backlog.
-        kinds: If given, it skips the rest of any other kind after one page.
+        kinds: If given, the kinds to scan fully. Any other kind is skipped after one page.
 
     Attributes:
         is_done: Whether it has reached the end.
@@ -130,7 +134,7 @@ class PostScan:
         self._newest_only = newest_only
         self._kinds = kinds
         self._after: Row | None = None
-        self._open: list[Backlog] = []  # the one that the next page may continue
+        self._open: list[Backlog] = []  # the backlog that may continue on the next page
 
     def __repr__(self) -> str:
         return f"<PostScan after {self._after}>"
@@ -172,13 +176,17 @@ class PostScan:
             is_long = self._newest_only and rows[-NEWEST][:3] == last[:3]
             self._after = *last[:3], -(1 << 63) if is_long else last[3]
             if self._kinds is not None and last[0] not in self._kinds:
-                self._after = last[0], "", AT_ONCE, 0  # no key is empty
+                # Jump to the next kind; "" sorts before every key.
+                self._after = last[0], "", AT_ONCE, 0
             self._open = [found.pop()]
         return found
 
 
 def due(transaction: Transaction) -> tuple[dict[str, float], bool]:
-    """Return the receivers of due posts with the oldest's age, and whether that is all."""
+    """Return the receivers of due posts, and whether that list is complete.
+
+    Each receiver maps to the age of its oldest due post, in seconds.
+    """
     rows = transaction.execute_by_index(_DUE)
     ages: dict[str, float] = {}
     for kind, key, _, age, is_due in rows:
@@ -194,7 +202,10 @@ def has_failed(transaction: Transaction) -> bool:
 
 
 def receivers(kind: str, transaction: Transaction) -> tuple[list[dict[str, Any]], bool]:
-    """Return the backlogs in a page of a kind's posts, oldest first, and whether it is full."""
+    """Return the backlogs in one page of a kind's posts, and whether that page is full.
+
+    The backlog with the oldest post comes first.
+    """
     rows = transaction.execute_by_index(_RECEIVERS, kind=kind)
     return [
         {"key": key, "count": n, "age": age / SECOND, "is_late": age > LATE * SECOND}

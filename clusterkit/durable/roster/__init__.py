@@ -1,21 +1,26 @@
 """The roster: hosts of durable tasks find each other in their store, and agree there who works.
 
-A host that reaches the store but no other host owns every key. If it acted on that, it would
-start all tasks again that the others are running. Alone, it cannot tell whether they are dead
-or only out of its sight. But all hosts share the store, so they settle that there.
+Suppose that a host can reach the store, but no other host. It then believes that it owns
+every key, and would restart all the tasks that the other hosts are running. By itself, it
+cannot tell whether those hosts are dead or only unreachable. But all hosts share the store,
+so they settle the question there.
 
-**The model.** Each run of a host has one *row* (`store/host_rows.py`), which names its address
-and the kinds that it *works* on. For any other kind with durable tasks, the host *waits*.
+**The model.** Each run of a host has one *row* (`store/host_rows.py`), which names its
+address and the kinds that it *works* on, that is, whose interrupted tasks it may resume.
+For any other kind with durable tasks, the host *waits*.
 
 - A row does not expire. A new or waiting host *asks*: it changes its row each second. Each
-  living host *answers* by changing its own. A row is deleted if it stays silent, or if its
-  process has ended (`others.py`). So idle hosts write nothing, and no clocks are compared.
-- A host *sees* the live members of its ring that host entities. It *misses* a working host
-  that it does not see, and dials it, but only after that row has changed (`meetings.py`). No
-  row changes in a copy of the store, so staging never dials production.
-- A host begins to work only if it misses nobody. If a host that it has seen disappears, that
-  is a *loss*. It then waits too, dials the lost host again (`losses.py`), and *votes*. If half
-  of the working hosts are on its side, it deletes the rows of the lost, and goes on.
+  living host *answers* by changing its own row. A row is deleted if its host does not
+  answer, or if its process has ended (`others.py`). So idle hosts write nothing, and no
+  clocks are compared.
+- A host *sees* the live members of its ring that host entities. It *misses* any working
+  host that it does not see. It dials a missed host, but only after that host's row has
+  changed (`meetings.py`). In a copy of the store the copied rows never change, so a staging
+  host with a copy of production's store never dials production.
+- A host begins to work only if it misses nobody. If a host that it has seen disappears,
+  that is a *loss*. The remaining host then waits, dials the lost host again (`losses.py`),
+  and *votes*. If half of the working hosts are on its side, it deletes the rows of the lost
+  hosts, and goes on working.
 - `decision.py` has those rules as a pure function. `view.py` gathers its input, and
   `roster.py` runs it under a lock in the store.
 - A waiting host stays ready, takes keys and serves callers, because the other host may be
@@ -44,17 +49,21 @@ Then c would have deleted them, and taken over.
 
 **The invariants.**
 
-1. A host resumes interrupted tasks only while its row says that it works. That changes only
-   under the lock, so of two hosts that do not see each other, one is first.
-2. A host waits before it gets the keys of a lost host, since `HostDirectory` reports the loss
-   before it changes the placement.
-3. A host waits only for a row that keeps answering, and that host's side covers all keys.
-   Where that is untrue, the host is *excused* from its wait: if the other host lacks one of
-   its tasks, or if a working host in its sight leaves it keys.
-4. A host counts another for its side only on evidence: a link, or the same losses in that
-   host's row. In a large ring, a host that is cut off goes on seeing most members for long.
+1. A host resumes interrupted tasks only while its row says that it works. That part of the
+   row changes only under the lock. So if two hosts do not see each other, one of them
+   decides first, and the other finds that decision.
+2. A host begins to wait before it is given the keys of a lost host, since `HostDirectory`
+   reports the loss before it changes the placement.
+3. A host waits only for a host that keeps answering, and whose side of the partition does
+   the work for all keys. If some work would be left to nobody, the waiting host is
+   *excused*, and works. That happens if the other host lacks one of the waiting host's
+   tasks. It also happens if the waiting host sees a working host, because the working host
+   expects the waiting host to serve its own share of the keys.
+4. A host counts another for its side only on evidence: a connection to that host, or the
+   same losses in that host's row. Seeing the host is not enough, because in a large ring a
+   host that is cut off goes on seeing most members for a long time.
 5. The roster only avoids needless restarts. If it errs, two hosts run a task as they would
    without it, and the entity's revision still lets only one of them commit.
 
-docs/reference/hosts.md has the rules for operators, and their prices.
+docs/reference/hosts.md has the rules for operators, and what each costs.
 """

@@ -8,7 +8,8 @@
     yes                     and over half are not         it waits
     yes                     and cannot tell yet           its vote stays open
 
-A host that is excused works instead of waiting; see `seconds_to_wait`.
+A host is *excused* if its wait would leave some work to nobody. It then works instead of
+waiting; see `seconds_to_wait`.
 """
 
 from __future__ import annotations
@@ -23,24 +24,29 @@ if TYPE_CHECKING:
     from clusterkit.store.host_rows import HostRow, ListedHost
 
 BESIDE_WORKER: Final = 10.0
-"""The most seconds for which a host waits in sight of a working one, which leaves it keys.
-Until then, that host may only be late in noticing the same loss."""
+"""The most seconds for which a host waits while it sees a working host. The working host
+assumes that the waiting host does the work for its own keys, so a longer wait would leave
+that work to nobody. The short wait allows for a working host that is merely late in
+noticing the same loss."""
 
 
 class Sight(NamedTuple):
-    """What a host knows of the others. Hosts are given by their names, and rows by their keys.
+    """What a host knows of the others. Hosts are identified by name, and rows by key.
 
     Attributes:
         name: Its own name.
         ring: The name of its ring; "" while it has none.
         fellows: The hosts that are in its ring, or were. Any other is a *stranger*.
         seen: The fellows that are alive, with their kinds.
-        listed: Those of the seen that have had a row. Any other may never wait, as on 0.8.0.
-        linked: Those of the seen to which it has a connection. In a large ring they are few.
-        suspects: Those of the seen that it may be about to lose.
+        listed: The seen hosts that have had a row. A host without a row, such as one of
+            release 0.8.0, is assumed to work.
+        linked: The seen hosts to which this host has a connection. In a large ring they are
+            few.
+        suspects: The seen hosts that this host may be about to lose.
         lost: The fellows that it has just lost, and has dialled again in vain.
-        ended: Those of the lost that have said goodbye, or whose port is closed.
-        dead: The rows that it takes for dead, as long as they have these versions.
+        ended: The lost hosts that have announced their shutdown, or whose port is closed.
+        dead: The version of each row whose host it considers dead. A row that has changed
+            since then is not dead.
         new: The kinds on which it has never worked.
         excused: The kinds for which it waits no longer.
     """
@@ -65,8 +71,8 @@ class Sight(NamedTuple):
     def sees(self, row: HostRow) -> bool:
         """Return whether a fellow is in sight, and has not lost this host.
 
-        A host that is cut off needs long to lose the members to which it has no link. Their
-        rows tell it sooner.
+        A host that is cut off takes a long time to notice the loss of members to which it
+        has no connection. It learns that sooner from their rows, which list it as lost.
         """
         return row.name in self.seen and self.name not in row.lost
 
@@ -78,10 +84,11 @@ class Sight(NamedTuple):
         return any(kind in self.seen[name] for name in self.seen.keys() - waiting)
 
     def missed(self, kind: str, others: Mapping[str, HostRow]) -> set[str]:
-        """Return the keys of the hosts that work on a kind out of sight.
+        """Return the row keys of the hosts that work on a kind, and that this host cannot see.
 
-        A stranger counts only for a host that has neither worked, nor joined one that does.
-        Otherwise a host with a wrong cookie could displace a proper one.
+        A host from outside the ring counts only if this host has never worked on the kind,
+        and sees no host that does. Otherwise a host with a wrong cookie could make a
+        legitimate host stop working.
         """
         heeds_strangers = kind in self.new and not self.sees_worker(kind, others)
         return {
@@ -121,7 +128,7 @@ def decide(
 
     Args:
         key: The key of its row.
-        wish: Its row if it waited for no kind.
+        wish: The row that it would write if it did not have to wait for any kind.
         rows: All rows in the store.
         sight: What it knows of the others.
     """
@@ -161,9 +168,10 @@ def _vote(
 ) -> _Vote:
     """Return whether at least half of the working hosts are on this host's side.
 
-    A suspect counts against it, because a host that is cut off loses the others one by one.
-    A host without a link counts for it only once its row names the same losses.
-    Two halves could both win, but the first to vote deletes the rows of the other.
+    A host that is suspected to be dead counts against this host, because a host that is cut
+    off loses the others one by one. A host to which there is no connection counts in favour
+    only once its row names the same losses. In an even split both halves could win, but the
+    half that votes first deletes the rows of the other half.
     """
     voters = [r for r in others.values() if sight.is_fellow(r) and kind in r.works]
     near = [r for r in voters if sight.sees(r) and r.name not in sight.suspects]
@@ -182,7 +190,9 @@ def seconds_to_wait(
     sight: Sight,
     unmet: Collection[str],
 ) -> float:
-    """Return after how long a waiting host is excused, since work would be left to nobody.
+    """Return the seconds after which a waiting host works anyway; `inf` for never.
+
+    A host is excused from waiting if some work would otherwise be left to nobody.
 
     Args:
         kind: The kind for which it waits.

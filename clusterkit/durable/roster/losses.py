@@ -1,7 +1,8 @@
 """`Losses`: the hosts that this host has lost sight of, until it has voted on them.
 
 A host that has lost its whole network takes all others for dead. When the network returns,
-the store often answers before the members do. So the host first dials them again.
+the store often answers before the members do. So the host dials the lost members again
+before it votes.
 """
 
 from __future__ import annotations
@@ -20,18 +21,20 @@ if TYPE_CHECKING:
     from clusterkit.net.link import Link
 
 LONGEST_REDIAL: Final = 0.5
-"""Callers wait during a redial, so a raised `probe_timeout` does not prolong it."""
+"""The most seconds to wait for a lost host to answer a redial. Callers are blocked
+meanwhile, so this caps the wait even if `probe_timeout` is raised."""
 
 MAX_REDIALS: Final = 2
-"""If so many votes have failed, the next comes as soon as the store answers. Otherwise a store
-that is up only for moments would never get one."""
+"""After this many redials whose vote has failed, the host skips the redial, and votes as
+soon as the store answers. Otherwise it could never vote on a store that is up only for
+moments."""
 
 PAUSE: Final = 0.05
 """Seconds between two checks whether the store or a lost host answers."""
 
 
 class Loss(NamedTuple):
-    """When a host was lost, and the kinds that wait for the vote on it."""
+    """When a host was lost, and the kinds that wait for the vote on that loss."""
 
     time: float
     kinds: set[str]
@@ -42,7 +45,8 @@ class Losses:
 
     Attributes:
         open: The losses on which it has not voted yet, by the lost host's name.
-        ready: Those of them whose hosts it has dialled in vain.
+        ready: The open losses whose hosts it has redialled without success. They are ready
+            for the vote.
     """
 
     def __init__(self, host: EntityHost) -> None:
@@ -62,7 +66,11 @@ class Losses:
         return {kind for loss in self.open.values() for kind in loss.kinds}
 
     def add(self, node: str, kinds: set[str]) -> None:
-        """Let some kinds wait, unless their host has ended. That keeps stops and kills fast."""
+        """Record the loss of a host, and make `kinds` wait for the vote.
+
+        No kind waits if the lost host is known to have stopped. That keeps the takeover
+        fast after a shutdown or a killed process.
+        """
         loss = Loss(trio.current_time(), set() if self.has_ended(node) else kinds)
         self.open[node], self._redials = loss, 0
         self.ready.pop(node, None)
@@ -71,14 +79,15 @@ class Losses:
             self._kind_waits.begin_redial()
 
     def close(self, voted: Mapping[str, Loss]) -> None:
-        """Forget the losses of a vote. A host may have returned and been lost again since."""
+        """Forget the losses that were voted on, but keep any newer loss of the same host."""
         self.open = {n: loss for n, loss in self.open.items() if voted.get(n) != loss}
         self.ready = {n: loss for n, loss in self.ready.items() if n in self.open}
 
     def away(self) -> list[str]:
-        """Return the members that it has dialled in vain, and has not seen since.
+        """Return the members that this host has redialled in vain, and has not seen since.
 
-        One that an operator has removed stays until the vote ends, which may need this host's word.
+        A member that an operator has removed stays in the list until the vote ends, because
+        other hosts may need to find the loss in this host's row.
         """
         removed = {
             node for node in self.ready if self._directory.state_of(node) is None
@@ -87,7 +96,7 @@ class Losses:
         return sorted(self._away)
 
     def has_ended(self, node: str) -> bool:
-        """Return whether a host has said goodbye, or its port is closed."""
+        """Return whether a host has announced its shutdown, or its port is closed."""
         link = self._runtime.kernel.peers.get(node)
         is_closed = link is not None and link.port_closed_at is not None
         return self._directory.state_of(node) == "left" or (
@@ -95,7 +104,7 @@ class Losses:
         )
 
     async def redial(self) -> None:
-        """Give the lost hosts a chance to return; then their losses are `ready`."""
+        """Dial the lost hosts again; afterwards their losses are `ready` for the vote."""
         losses = dict(self.open)
         if any(map(self._may_return, losses)):
             while not await self._database.probe():
@@ -110,7 +119,10 @@ class Losses:
         self._away.update(self.ready)
 
     async def _dial(self, losses: Mapping[str, Loss]) -> None:
-        """Wait briefly; longer for a host that answers, until it has refuted its death."""
+        """Dial the lost hosts, and wait briefly for them.
+
+        If a host answers, wait longer, until it has refuted the report of its death.
+        """
         config, peers = self._runtime.config, self._runtime.kernel.peers
         links = [link for node in losses if (link := peers.get(node))]
         for link in links:
@@ -123,12 +135,13 @@ class Losses:
                 return False
             session = link.connection and link.connection.session
             has_answered = session and session.last_received > losses[link.name].time
-            # One that is alive, but still not seen, has come back without entities.
+            # A node that is alive but still not seen as a host has come back without
+            # entities, so do not wait for it.
             is_alive = self._directory.state_of(link.name) == "alive"
             return trio.current_time() < until or bool(has_answered and not is_alive)
 
         with AwakeTimeout(config.dead_after):
-            while any(map(is_awaited, links)):  # noqa: ASYNC110 - no event
+            while any(map(is_awaited, links)):  # noqa: ASYNC110 - there is no event to wait for
                 await trio.sleep(PAUSE)
 
     def _may_return(self, node: str) -> bool:

@@ -1,4 +1,4 @@
-"""`HostMeetings`: dials the working hosts that the store lists, and knows why that fails."""
+"""`HostMeetings`: dials the working hosts listed in the store, and records any failure."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from clusterkit.store.host_rows import HostRow
 
 MEET_TIMEOUT: Final = 5.0
-"""Seconds for meeting a host, and between two tries at the same one."""
+"""The timeout for meeting a host, and the pause between two tries at one host, in seconds."""
 
 
 class Obstacle(NamedTuple):
@@ -55,7 +55,7 @@ def obstacle_between(own: HostRow, other: HostRow) -> Obstacle | None:
 
 
 class HostMeetings:
-    """Meets one host at a time. A meeting unites two whole rings, so one is usually enough.
+    """Meets one host at a time. A meeting merges two rings, so one is usually enough.
 
     Args:
         on_failure: Runs after a meeting has failed.
@@ -83,7 +83,7 @@ class HostMeetings:
     def meet_next(
         self, own: HostRow, workers: Mapping[str, OtherHost], nursery: trio.Nursery
     ) -> None:
-        """Begin to meet the host out of sight that was tried longest ago."""
+        """Start meeting the unseen working host whose last try is the oldest."""
         unmet = {
             key: other.row
             for key, other in workers.items()
@@ -108,7 +108,8 @@ class HostMeetings:
                 peer.id
             ).up()  # it may be a member already
         except ClusterError as error:
-            # Each new text would be a change of the row, which needs the lock.
+            # Keep the first text for each cause. Each new text would change this host's
+            # row, and that needs the roster's lock.
             if key not in self.failures or self.failures[key].cause != error.code:
                 self.failures[key] = Obstacle(error.code, str(error))
             self._on_failure()

@@ -17,11 +17,13 @@ if TYPE_CHECKING:
     from clusterkit.store.host_rows import HostRow
 
 POLL: Final = 1.0
-"""Seconds between two reads of the rows, and between two questions."""
+"""Seconds between two reads of the rows, and between two questions. A host asks a question
+by changing its own row."""
 
 QUESTIONS_PER_SECOND: Final = 3
-"""A row is also dead if it has ignored this many questions for each second of its patience.
-A host asks at most twice a second, so that decides only if the store keeps failing."""
+"""A row's host also counts as dead if it has ignored this many questions for each second of
+the row's `patience`. A host asks at most twice a second, so this rule matters only if
+outages of the store keep resetting the measured silence."""
 
 
 @dataclass(slots=True)
@@ -29,9 +31,10 @@ class OtherHost:
     """Another host's row, and what this host has observed of it.
 
     Attributes:
-        is_inherited: Whether it is as this host found it at its start.
-        answered_at: When the row has last changed; `-inf` if this host has not seen that.
-            To appear is no change, since a restore may have brought the row.
+        is_inherited: Whether the row is unchanged since this host's first read.
+        answered_at: When the row has last changed; `-inf` if this host has not seen that. A
+            row that newly appears does not count as changed, since it may come from a
+            restored backup.
         silence: Seconds for which this host has asked since then, without an outage.
         questions: How often it has asked since then.
     """
@@ -45,12 +48,15 @@ class OtherHost:
 
     @property
     def has_answered(self) -> bool:
-        """Whether its host has used this very store, and not only the original of a copy."""
+        """Whether the row has been seen to change, which proves that its host uses this store.
+
+        A row that was copied from another store never changes.
+        """
         return self.answered_at > -inf
 
 
 class OtherHosts:
-    """Follows the rows of all hosts but one.
+    """Tracks the rows of all other hosts.
 
     Attributes:
         by_key: The rows.
@@ -84,9 +90,10 @@ class OtherHosts:
     def note_read(
         self, rows: Mapping[str, ListedHost], now: float, *, has_asked: bool
     ) -> None:
-        """Take the rows that a read has found."""
+        """Update the rows and their silences from a read."""
         is_first = self._read_at == -inf
-        # Time in which this host was frozen, or its request slow, is no silence of the others.
+        # Count at most `POLL` for each read. A longer gap means that this host was frozen
+        # or its request was slow, which says nothing about the other hosts.
         silence = min(now - self._read_at, POLL) if has_asked else 0.0
         known, self.by_key, self._read_at = self.by_key, {}, now
         for key, (version, row) in rows.items():
@@ -104,15 +111,16 @@ class OtherHosts:
             other.questions += has_asked
 
     def note_outage(self) -> None:
-        """Begin each silence anew, since the other hosts may have lost the store, too."""
+        """Reset the measured silences, since the other hosts may have lost the store, too."""
         for other in self.by_key.values():
             other.silence = 0.0
 
     def with_less_patience(self) -> dict[str, ListedHost]:
-        """Return the silent rows, each with the patience that is left.
+        """Return the silent rows, each with its `patience` reduced by the silence so far.
 
-        A host stores those when it stops. Otherwise hosts that run only for a few seconds
-        would never find a row dead. A living host needs up to `POLL` to see a question.
+        A host stores these rows when it stops, so that the next host continues the count.
+        Otherwise hosts that run for only a few seconds would never find a row dead. `POLL`
+        is added back, since a living host needs up to that long to see a question.
         """
         return {
             key: ListedHost(
@@ -124,7 +132,7 @@ class OtherHosts:
         }
 
     def dead(self) -> dict[str, int]:
-        """Return the versions of the rows whose hosts are dead, by their keys."""
+        """Return the version of each row whose host is dead, by the row's key."""
         return {
             key: other.version
             for key, other in self.by_key.items()

@@ -61,7 +61,8 @@ class Roster:
         _running.add(self._key)
         self._database.add_clock_user(self)
         self._database.spawn(self._run, has_started := trio.Event())
-        with suppress(StoreError):  # the host waits; stored work needs writes, too
+        # The host waits; it cannot work without writes anyway.
+        with suppress(StoreError):
             await self._decide()
             if self._others.dead():
                 await self._decide()
@@ -69,7 +70,7 @@ class Roster:
         has_started.set()
 
     async def leave(self, seconds: float) -> None:
-        """Delete the row. If that fails, the next host that asks does it."""
+        """Delete this host's row. If that fails, the next host that asks deletes it."""
         self._scope.cancel()
         if not self._database.is_down:
             with trio.move_on_after(seconds), suppress(StoreError):
@@ -86,12 +87,13 @@ class Roster:
         return waits
 
     def waits_of_others(self) -> list[HostWait]:
-        """Return what the other living hosts wait for. An operator may not reach those hosts."""
+        """Return what the other living hosts wait for, since an operator may not reach them."""
         now = trio.current_time()
         return [
             wait
             for other in self._others.by_key.values()
-            if now - other.answered_at <= other.row.patience  # one that waits, asks
+            if now - other.answered_at <= other.row.patience
+            # A living host that waits keeps changing its row.
             for wait in other.row.waits
         ]
 
@@ -130,7 +132,7 @@ class Roster:
             view.meetings.meet_next(view.identity(), workers, nursery)
 
     async def _follow_hosts(self) -> None:
-        """Decide without waiting for a poll if this host, or one that returns, may work now."""
+        """Decide without waiting for a poll, when a lost host returns or none is missed."""
         view = self._view
         while True:
             await self._host.directory.changed()
@@ -164,9 +166,9 @@ class Roster:
         query = partial(host_rows.read_changed_hosts, self._digest)
         written_at = self._written_at
         digest, rows = await self._host.poll.read(query, 1)
-        if (
-            written_at == self._written_at
-        ):  # or a decision has read later rows meanwhile
+        if written_at == self._written_at:
+            # Skip the result if this host has written meanwhile, since a decision may have
+            # read newer rows.
             self._digest = digest
             self._note_rows(self._rows if rows is None else rows)
 
@@ -179,7 +181,10 @@ class Roster:
         self._view.note_rows()
 
     async def _write_if_due(self) -> None:
-        """Take the lock only for news. A question or an answer holds up no other host."""
+        """Write a decision, a question or an answer, if one is due.
+
+        Only a new decision takes the lock, so questions and answers block no other host.
+        """
         own = self._rows.get(self._key)
         if own is None or self._has_news(own.row):
             await self._decide()
@@ -196,7 +201,7 @@ class Roster:
         return decide(self._key, view.wish(), self._rows, view.sight()) != last
 
     async def _decide(self) -> None:
-        """Decide under the lock. If losses are ready, that is the vote on them."""
+        """Decide under the lock. This is also the vote on any losses that are `ready`."""
         view = self._view
         async with self._deciding:
             losses = dict(view.losses.ready)
@@ -221,7 +226,8 @@ class Roster:
         self._others.note_write(has_asked=row.asks)
 
     def _has_ended(self, key: str, row: HostRow) -> bool:
-        if row.process == self._process:  # a node that was cancelled leaves its row
+        if row.process == self._process:
+            # A cancelled node in this process leaves its row behind.
             return key not in _running
         return self._platform.has_ended(row.process)
 
@@ -243,7 +249,9 @@ def _store_decision(
 def _store_end(
     key: str, silent: Mapping[str, ListedHost], transaction: Transaction
 ) -> None:
-    if silent:  # or this could deadlock with a decision, which changes several rows
+    if silent:
+        # Without the lock, this could deadlock with a decision, which also changes several
+        # rows.
         host_rows.lock_hosts(transaction)
     for other, listed in silent.items():
         host_rows.amend_host(other, listed, transaction)

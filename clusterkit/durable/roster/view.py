@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 logger = logging.getLogger("clusterkit.cluster")
 
 MAX_SHOWN: Final = 3
-"""How many of the hosts that it waits for a host names to operators."""
+"""A host shows operators at most this many of the hosts that it waits for."""
 
 _NO_ANSWER: Final = Obstacle("no_answer", "it has not answered in the store yet")
 _MEETING: Final = Obstacle("meeting", "the two are about to meet")
@@ -69,12 +69,12 @@ class HostView:
         return f"<HostView waiting={sorted(self.waiting_kinds)}>"
 
     def note_rows(self) -> None:
-        """Remember which hosts in sight have a row, since a vote may delete it."""
+        """Remember which of the seen hosts have had a row, since a vote may delete their rows."""
         self._listed.update(row.name for row in self._others.rows.values())
         self._listed &= self._directory.seen
 
     def note_decision(self, waiting_kinds: set[str]) -> None:
-        """Take the outcome of a stored decision."""
+        """Record the outcome of a decision that has been stored."""
         self.waiting_kinds = waiting_kinds
         self._new_kinds &= waiting_kinds
 
@@ -126,15 +126,15 @@ class HostView:
         )
 
     def _taken_kinds(self) -> list[str]:
-        """Return the kinds whose keys this host takes; none while it is offline, for example."""
+        """Return the kinds for which this host owns keys; none if it is offline, for example."""
         router, me = self._runtime.router, self._runtime.name
         taken = next((h.kinds for h in router.placement.hosts if h.node.id == me), ())
         return [kind for kind in self.tasks if router.is_starting or kind in taken]
 
-    # Whom it waits for.
+    # The hosts that this host waits for.
 
     def missed(self) -> dict[str, list[str]]:
-        """Return the kinds for which this host waits for each other one, by its key."""
+        """Map the row key of each missed host to the kinds for which this host waits for it."""
         missed: dict[str, list[str]] = {}
         if kinds := sorted(self.waiting_kinds.intersection(self._taken_kinds())):
             sight, rows = self.sight(), self._others.rows
@@ -144,7 +144,11 @@ class HostView:
         return missed
 
     def expects_news(self) -> bool:
-        """Return whether a vote is open, or a missed host has not answered or is back in sight."""
+        """Return whether a wait may end soon, so that the rows should be read more often.
+
+        That is so if a vote is open, or a missed host has not answered yet or is back in
+        sight.
+        """
         ring, seen = self._gossip.announced_name, self._directory.seen
         return bool(self.losses.ready) or any(
             not other.has_answered
@@ -153,17 +157,17 @@ class HostView:
         )
 
     def is_settled(self) -> bool:
-        """Return whether this host works, or knows why it has not met those that it misses."""
+        """Return whether this host works, or knows why it cannot meet each missed host."""
         return not self.losses.open and all(map(self._obstacle, self.missed()))
 
     def waits(self) -> list[HostWait]:
-        """Return some of the hosts that this one waits for; first those with a known obstacle."""
+        """Return some of the hosts that this host waits for, those with known obstacles first."""
         missed = self.missed()
         keys = sorted(missed, key=lambda key: self._obstacle(key) is None)
         return [self._wait_for(key, missed[key]) for key in keys[:MAX_SHOWN]]
 
     def _obstacle(self, key: str) -> Obstacle | None:
-        """Return why a living host was not met; None while that is open."""
+        """Return why this host could not meet a living host; None if that is not known yet."""
         other = self._others.by_key[key]
         if not other.has_answered:
             return None
@@ -179,7 +183,11 @@ class HostView:
     # What follows from a decision.
 
     def apply(self) -> None:
-        """Limit the waits, say why they last, and tell the rest of the host."""
+        """Act on the last decision.
+
+        Set when each wait ends at the latest, log why a wait lasts, and tell the rest of
+        the host which kinds wait.
+        """
         missed, kind_waits = self.missed(), self._host.kind_waits
         self._limit_waits(missed)
         self._follow_meetings(missed)
@@ -198,7 +206,11 @@ class HostView:
                 self._excused_at[kind] = min(earlier.get(kind, inf), end)
 
     def _follow_meetings(self, missed: Mapping[str, list[str]]) -> None:
-        """Warn once if the hosts cannot meet. Until then, a new host lets its callers wait."""
+        """Warn once if this host cannot meet a missed host.
+
+        Until a meeting has failed, a newly started host makes its callers wait for the
+        meeting.
+        """
         own, rows = self.identity(), self._others.rows
         can_meet = not all(obstacle_between(own, rows[key]) for key in missed)
         has_failed = not can_meet or any(
