@@ -1,6 +1,6 @@
 """Jobs a second through a limit beside DBOS's queue, and what a limit costs and keeps.
 
-    python -m tests.bench.limits [--rows jobs cpu rate tenant faults] [--scale 1] [--paused 2000]
+    python -m tests.bench.limits [--rows jobs small cpu rate tenant faults] [--scale 1] [--paused 2000]
     python -m tests.bench.limits --rows backlog [--tasks 100000] [--tenants 10000]
 
 Each figure has two new host processes and a new PostgreSQL database, with fsync. A job is a
@@ -233,6 +233,17 @@ def jobs_rows(server, options):
             yield "as a multiple of DBOS's best", f"{ours / max(theirs):.1f}"
 
 
+def small_rows(server, options):
+    """A small limit lets fewer jobs share a commit, so each costs more."""
+    jobs, plain = round(600 * options.scale), None
+    for slots in None, 10, 4, 2:
+        with two_hosts(server, **({"concurrency": slots} if slots else {})) as hosts:
+            speed, cpu, _ = hosts.run(jobs)
+        plain = plain or cpu
+        figures = f"{cpu:.2f} ms, {cpu / plain:.2f} times; {speed:,.0f} a second"
+        yield f"CPU of a job, with {slots or 'unlimited'} slots", figures
+
+
 def cpu_rows(server, options):
     """64 tasks loop through 10 slots. The backlog is another key's, which is at its cap."""
     steps, waiting = round(40 * options.scale), round(100_000 * options.scale)
@@ -318,6 +329,7 @@ def backlog_rows(server, options):
 
 ROWS = {
     "jobs": jobs_rows,
+    "small": small_rows,
     "cpu": cpu_rows,
     "rate": rate_rows,
     "tenant": tenant_rows,

@@ -200,8 +200,12 @@ class Summary:
         columns = *COLUMNS, "ratio", "to"
         tables = [table(title, rows, columns) for title, rows in self.sections.items()]
         tables.append(footer(self.runs, self.versions, PACKAGES))
-        self.message_tables = "\n\n".join(tables)
-        print(self.message_tables, flush=True)
+        print("\n\n".join(tables), flush=True)
+        # The page has only the first table of the service.
+        left_out = tuple(f"| Service, µs of CPU: {row[0]}" for row in SERVICES[1:])
+        self.message_tables = "\n\n".join(
+            t for t in tables if not t.startswith(left_out)
+        )
 
     def route(self):
         progress("the route")
