@@ -1,8 +1,9 @@
 """The store's side of limits: which steps wait for a slot, and which hold one.
 
 Steps on many hosts share a limit, and no host owns it. So each host runs transactions that
-lock the limit's row, apply the host's requests, and hand out the free slots. `rule.py` makes
-those decisions without I/O, on the few rows that `searches.py` asks for.
+lock the limit's row, apply the host's requests, and hand out the free slots. A *slot* is a
+permit for one try of a step. `rule.py` makes the decisions without I/O, on the few rows
+that `searches.py` asks for.
 
 A *line* is the queue of one key, such as a tenant. With `per_host`, a key has a line for each
 host. A step's *ticket* is its position in its line. The lines are served round-robin, and a
@@ -19,5 +20,6 @@ A backlog may be large, so searches must not scan rows that cannot be served:
 - A search by ticket or turn begins at a stored position, the *head*, to skip deleted rows.
 
 If a step waits in a host's memory, it gets a *grant*: it holds the slot at once. Any other
-step gets an *offer*, and has to ask again to take the slot. Both are leases, which expire.
+step, such as one whose task is *parked* (unloaded from memory), gets an *offer*, and has to
+ask again to take the slot. Grants and offers are both leases, which expire.
 """

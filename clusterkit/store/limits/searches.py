@@ -1,16 +1,21 @@
-"""Reads the rows that `rule.py` needs into a `Ledger`. Like the rule, it only yields searches.
+"""Reads the rows that `rule.py` needs into a `Ledger`.
 
-A limit may have a large backlog, so a search for its next lines or steps reads only one page.
-If that page is full, more rows may follow. The rank of its last row is then its *horizon*.
-The rule serves nothing beyond a horizon, because an unread row might come first.
+Like `rule.py`, this module does no I/O. Its functions yield searches, and are sent the
+rows.
+
+A limit may have a large backlog, so a search for its next lines or steps reads only one
+page. If that page is full, more rows may follow. The rank of the page's last row is then
+the page's *horizon*. `rule.py` serves nothing that ranks after a horizon, because an unread
+row might come first.
 
 A step or line with a priority above 0 is *urgent*. The usual indexes ignore priorities, so
-urgent rows need a second search, on an index of their own. This module merges both pages and
-keeps the lower horizon. The rule gets one `Shortlist`.
+urgent rows need a second search, on an index of their own. This module merges both pages,
+keeps the lower horizon, and gives `rule.py` a single `Shortlist`.
 
-Pauses are read together with the other rows, so they cost no statement. They must not be read
-by the statement that locks the limit. On PostgreSQL, that statement takes its snapshot before
-it waits for the lock, so it would miss a pause that the lock's previous holder has committed.
+Pauses are read together with the other rows, so they need no statement of their own. They
+must not be read by the statement that locks the limit. On PostgreSQL, that statement takes
+its snapshot before it waits for the lock, so it would miss a pause that the lock's previous
+holder has committed.
 """
 
 from __future__ import annotations
@@ -46,7 +51,7 @@ Fronts: TypeAlias = "dict[LineRow, list[WaitRow]]"
 """The first steps of each line, in reverse order: the next step is the last of its list."""
 
 NO_HORIZON: Final[Rank] = 0, inf
-"""The horizon of a page that has all rows."""
+"""The horizon of a page that was not full, so that no rows follow it."""
 
 
 class Shortlist(NamedTuple):
@@ -76,12 +81,13 @@ def read_steps(ledger: Ledger, waiters: Collection[Row], keys: list[str]) -> Sea
 def read_shortlist(ledger: Ledger, hosts: list[str], room: int) -> Reads[Shortlist]:
     """Read the next lines of some hosts, and then about `room` of their first steps.
 
-    If the limit turns out to be paused or miscounted, the shortlist has nothing to serve.
-    A transaction without requests may learn of a pause only here.
+    If the limit turns out to be paused or miscounted, the shortlist is empty. A transaction
+    without requests has read no pauses so far, so it may first learn of a pause here.
     """
     size, horizons, heads = room + 1, {}, {}
     pages = yield from _read(ledger, _searches_for_lines(ledger, hosts, size), [])
-    for host in hosts:  # a page also has the lines of its keys on other hosts
+    # A page also has the lines that its keys have on other hosts, so filter by host.
+    for host in hosts:
         turns = [line.turn for line in pages["turns", host] if line.host == host]
         ranks = [line.rank for line in pages["urgent_turns", host] if line.host == host]
         heads[host] = max(turns) if len(turns) >= size else inf
@@ -108,8 +114,9 @@ def _searches_for_lines(ledger: Ledger, hosts: list[str], size: int) -> Wanted:
 def _read_fronts(ledger: Ledger, hosts: list[str], room: int) -> Reads[Fronts]:
     """Return the first steps of the lines that may be served, up to their horizons.
 
-    Keys take turns, so each reads its share of `room`. An urgent line shares `room` only with
-    the other lines of its priority.
+    Keys are served round-robin, so each line reads only its key's share of the `room`
+    steps. For urgent steps, `room` is divided only among the lines that have the same
+    priority.
     """
     lines = [line for line in ledger.lines() if line.turn and line.host in hosts]
     keys = [line.limit_key for line in lines]
@@ -128,7 +135,8 @@ def _read_fronts(ledger: Ledger, hosts: list[str], room: int) -> Reads[Fronts]:
     fronts = _known(ledger, lines) if unread else known
     for line in unread:
         front, page = fronts[line], pages["line", line]
-        if line.priority and page:  # serving an urgent step has not moved the head
+        # The head does not advance when an urgent step is served, so update it here.
+        if line.priority and page:
             line.head = min(wait.ticket for wait in page + front)
         ledger.is_miscounted |= len(page) < size and len(front) != line.waiting
         last = max(wait.ticket for wait in page) if len(page) >= size else inf
@@ -140,7 +148,9 @@ def _read_fronts(ledger: Ledger, hosts: list[str], room: int) -> Reads[Fronts]:
 
 
 def _horizon(last: float, urgent: list[Rank], size: int) -> Rank:
-    """Return the horizon of two merged pages. If the urgent page is full, it ends first.
+    """Return the horizon of the merged usual and urgent pages.
+
+    If the urgent page is full, its last row is the horizon, since urgent rows rank first.
 
     Args:
         last: The ticket or turn up to which the usual page has all rows.

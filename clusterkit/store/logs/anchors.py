@@ -1,13 +1,19 @@
-"""Anchors: the rows of `ck_reminder` that reveal a deletion which has left `ck_log` alone.
+"""Anchors: rows of `ck_reminder` that reveal when a key was deleted without its logs.
 
-Release 0.2.0 has deleted keys in that way, and a user without rights on the logs still does.
-Each deletion removes the key's extra rows in `ck_reminder`. So every log has such a row, its
-*anchor*. It also has a *control row*, which stays. If both are missing, the reminders were
-dropped or not restored. The control row sorts first, for a drop in steps.
+Release 0.2.0 deletes a key without touching `ck_log`, and so does a database user who lacks
+privileges on the log tables. But every deletion removes the key's extra rows in
+`ck_reminder`. So every log gets one such extra row, its *anchor*, and a missing anchor is a
+sign of a deletion.
 
-An edit of a dump can damage or lose an anchor, too. So a log without one is deleted only if
-its key has no state, or if the deletion has marked its control row. Otherwise the `cleaner`
-writes the anchor again, since release 0.3.0 and the view `ck_entity_log` go by it alone.
+Each log also has a *control row* in `ck_reminder`, which such a deletion leaves in place.
+If both rows are missing, the key was not deleted; rather, the reminders were dropped, or
+not restored from a backup. The control row sorts before the anchor, so it goes first if the
+reminders are dropped in several steps.
+
+Editing a dump can also damage or lose an anchor. So a log without an anchor counts as
+deleted only if its key has no state, or if the deletion has marked the log's control row.
+Otherwise the `cleaner` writes the anchor again, because release 0.3.0 and the view
+`ck_entity_log` look only at the anchor.
 """
 
 # ruff: noqa: S608 - statements are put together from constants
@@ -15,15 +21,18 @@ writes the anchor again, since release 0.3.0 and the view `ck_entity_log` go by 
 from typing import Final
 
 ANCHOR: Final = -1
-"""The column `every` of both rows, which no reminder has."""
+"""The value of the column `every` in anchors and control rows. No real reminder has this
+value."""
 
 ANCHOR_KIND: Final = "/next"
-"""Follows the entity's kind in the kind of both rows."""
+"""The `kind` of an anchor or a control row is the entity's kind plus this suffix."""
 
 ANCHOR_KEY: Final = "{newline} || {newline}"
-"""Follows the entity's key in the key of an anchor. No reminder has such a name."""
+"""The `key` of an anchor is the entity's key plus this suffix. The extra row of a reminder
+cannot have that key, because no reminder has such a name."""
 
-# With `exists`, PostgreSQL may read all reminders.
+# This is used as a scalar subquery, because with `exists` PostgreSQL may read all
+# reminders.
 _ROW: Final = f"""select 1 from ck_reminder anchor where anchor.kind = ck_log.kind || '{ANCHOR_KIND}'
       and anchor.name = cast(ck_log.generation as text) and anchor.key"""
 _NO_CONTROL: Final = f"({_ROW} = ck_log.key) is null"
@@ -32,18 +41,21 @@ INTACT: Final = f"""(({_ROW} = ck_log.key || {ANCHOR_KEY}) is not null
     or {_NO_CONTROL})"""
 """The condition for the rows of `ck_log` whose anchor is neither deleted nor edited."""
 
-# No key of an entity has a character below a space.
+# The range below matches only this entity's extra rows, because no entity's key has a
+# character that sorts before a space.
 HAS_ANCHOR: Final = f"""(({_ROW} > ck_log.key
       and anchor.key < ck_log.key || ' ' order by anchor.key limit 1) is not null
     or {_NO_CONTROL})"""
-"""As `INTACT`, but the anchor may have any line breaks."""
+"""Like `INTACT`, but it also accepts an anchor whose line breaks were changed."""
 
 KEY_LIVES: Final = f"""(({_ROW} = ck_log.key and anchor.stamp = 0) is not null
     and (select 1 from ck_state living where living.kind = ck_log.kind
       and living.key = ck_log.key and living.value is not null) is not null)"""
-"""The condition for the rows of `ck_log` with a state, and a control row without a mark."""
+"""The condition for the rows of `ck_log` whose key has a state, and whose control row no
+deletion has marked."""
 
-# Release 0.3.0 begins a log anew if its anchor is missing. The new head then counts.
+# Release 0.3.0 starts a log anew if its anchor is missing. The log then has two heads, and
+# only the new one is live.
 LIVE: Final = f"""({HAS_ANCHOR} or ({KEY_LIVES} and (select count(*) from ck_log twin
     where twin.kind = ck_log.kind and twin.key = ck_log.key and twin.name = ck_log.name) = 1))"""
 """The condition for the rows of `ck_log` that can be read."""

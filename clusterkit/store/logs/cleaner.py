@@ -1,8 +1,9 @@
 """`LogCleaner`: removes the entries that a deletion or a trim has hidden.
 
-`ck_log_removal` lists them, so any node can go on after a crash. The cleaner works in small
-transactions with pauses, and locks no row that the commit of an entity needs. Long
-ranges take turns with the others, so no erasure waits for the log of another key.
+`ck_log_removal` lists the ranges of hidden entries, so any node can continue after a crash.
+The cleaner works in small transactions with pauses between them, and locks no row that an
+entity's commit needs. It works on a long range in parts, alternating with the other ranges.
+So the erasure of one key does not wait until another key's long log is gone.
 """
 
 # ruff: noqa: S608 - statements are put together from constants
@@ -29,13 +30,14 @@ if TYPE_CHECKING:
 logger = logging.getLogger("clusterkit.store")
 
 INTERVAL: Final = 240.0
-"""Seconds between two looks for work that other nodes have left."""
+"""Seconds between two checks for removals that other nodes have left unfinished."""
 
 DELAY: Final = 1.0
-"""Seconds from a `wake` to the work, so that many deletions share a transaction."""
+"""Seconds between a `wake` and the start of the work, so that many deletions share a
+transaction."""
 
 PAUSE: Final = 4.0
-"""How many times as long as a transaction took the cleaner pauses after it."""
+"""After a transaction, the cleaner pauses for this many times the transaction's duration."""
 
 OVERDUE: Final = 600_000_000
 """Microseconds after which a removal is so late that the cleaner no longer pauses."""
@@ -43,22 +45,25 @@ OVERDUE: Final = 600_000_000
 MAX_RANGES: Final = 250
 MAX_ENTRIES: Final = 250
 MAX_BYTES: Final = 256 * 1024
-"""One transaction ends after so many ranges, entries or bytes."""
+"""One transaction removes at most about this many ranges, entries or bytes."""
 
 ERASE_INTERVAL: Final = 10.0
-"""Seconds of work after which the copies of erased entries go, although work is left."""
+"""While a long cleaning goes on after an erasure, SQLite's write-ahead log is emptied at
+this interval in seconds, so that it keeps no copies of erased entries."""
 
 _START: Final = -(1 << 63)
 _COLUMNS: Final = ("id", "kind", "key", "name", "generation", "first", "last")
 _IN_RANGE: Final = "found.number between given.first and given.last"
 _IS_HIDDEN: Final = f"""found.kind = given.kind and found.key = given.key
   and found.name = given.name and found.generation = given.generation and {_IN_RANGE}"""
-# Only the rows of an import wait; their ids are negative. A wrong clock delays no other.
+# Only the rows that an import has added wait until they are `due`; their ids are negative.
+# All other rows are due at once, so that a wrong clock cannot delay them.
 _DUE: Final = f"""
 select * from ck_log_removal where id > :after and (id + 0 > 0 or due <= (select {{wall}}))
 order by id limit {MAX_RANGES}"""
 
-# A range has a size only if it and those before it have few enough entries.
+# The size in bytes of a range is computed only if that range and the ranges before it have
+# at most `MAX_ENTRIES` entries together. Otherwise the size is null.
 _SIZED: Final = {
     engine: f"""
 select {{wall}} - due, case when reach <= {MAX_ENTRIES} then (
@@ -94,7 +99,7 @@ class _Unanchored(Garbage):
     """The heads whose anchor is missing or damaged."""
 
     def remove(self, rows: str, transaction: Transaction, **parameters: Any) -> int:
-        """Repair their anchors, or else hand their entries to the cleaner."""
+        """Repair the anchors of these heads, or hand a deleted log's entries to the cleaner."""
         key = ", ".join(self.first)
         found = transaction.execute_by_index(
             f"select {key} from (select {key}, {self.unused} as is_unused {rows} "
@@ -113,7 +118,7 @@ _UNANCHORED: Final = _Unanchored(
 
 
 class LogCleaner:
-    """One node's task that removes hidden entries. It starts with this object."""
+    """One node's task that removes hidden entries. Creating this object starts the task."""
 
     def __init__(self, database: Database) -> None:
         self._database = database
@@ -125,7 +130,7 @@ class LogCleaner:
         return f"<LogCleaner of {self._database.location}>"
 
     def wake(self, *, erases: bool = False) -> None:
-        """Begin soon, since entries were hidden. For `erases` see `Transaction`."""
+        """Start cleaning soon, because entries were hidden. For `erases` see `Transaction`."""
         self._erases = self._erases or erases
         self._woken.set()
 
@@ -171,10 +176,11 @@ def _leave_no_copy(transaction: Transaction) -> None:
 
 
 def _remove_some(after: int, transaction: Transaction) -> tuple[int, int] | None:
-    """Remove entries of the ranges after an id.
+    """Remove some entries of the ranges whose ids come after `after`.
 
     Returns:
-        How late that is, and after which id to go on; None if no range is left.
+        How many microseconds overdue the first range was, and the `after` for the next
+        call. None if no range is left.
     """
     execute, engine = transaction.execute_by_index, transaction.dialect.engine
     ranges = execute(_SIZED[engine], after=after)
@@ -205,7 +211,7 @@ def _remove_part(row: Row, transaction: Transaction) -> None:
     [(last,)] = execute(_FITTING, **hidden)
     if last is not None:
         execute(f"delete {_ENTRIES}", **hidden | {"last": last})
-    # The rest, even if it is empty, goes like any other range.
+    # The rest of the range is removed later like any other range, even if it is empty.
     first = hidden["last"] if last is None else last + 1
     update = "update ck_log_removal set first = :first where id = :id"
     execute(update, id=hidden["id"], first=first)

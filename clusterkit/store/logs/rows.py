@@ -1,10 +1,11 @@
 """The SQL for the logs of durable entities: their heads, their entries and their removal.
 
 A *head* is a row of `ck_log`. It names the first and the last entry that can be read. A
-deletion or a trim changes only heads, and notes the hidden entries in `ck_log_removal`
-for the `cleaner`. A log that begins again after a deletion has a new *generation*, so
-its entries do not collide with those that wait for their removal.
-Some deletions leave a head behind; see `anchors`.
+deletion or a trim changes only heads, and records the hidden entries in `ck_log_removal`
+for the `cleaner`. A log that begins again after a deletion has a new *generation*, so its
+entries do not collide with the old entries that wait for their removal.
+
+Some deletions cannot remove the head; `anchors` explains how those are detected.
 """
 
 # ruff: noqa: S608 - statements are put together from constants
@@ -41,7 +42,7 @@ PAGE_BYTES: Final = 4 * MIB
 """Bytes after which a page takes no further entry."""
 
 _NO_BOUND: Final = 1 << 61
-"""Above the number of any entry. Twice as much still fits into 64 bits."""
+"""A number above that of any entry. Twice this number still fits into 64 bits."""
 
 
 class Head(NamedTuple):
@@ -58,7 +59,7 @@ class Head(NamedTuple):
 
 
 class PageRequest(NamedTuple):
-    """The first `limit` entries after a number; without `after`, the last `limit` ones."""
+    """Asks for the first `limit` entries after `after`, or else for the last `limit`."""
 
     kind: str
     key: str
@@ -102,10 +103,11 @@ HEADS: Final = LoadSubquery(
     f"""select {", ".join(_HEAD)}, cast({LIVE} as integer) as is_live from ck_log
     where kind = wanted.kind and key = wanted.key""",
 )
-"""The heads of an entity; see `live_heads`. `declared` lists the logs that its class had at
-the last write."""
+"""The heads of an entity's logs; see `live_heads`. The column `declared` lists the logs
+that the entity's class had when the head was last written."""
 
-# SQLite runs the statements in the order of their names, so those of a deletion are first.
+# SQLite runs the statements in the order of their names. The names are chosen so that the
+# statements of a deletion run first.
 ABANDONED: Final = CommitStatement(
     "log_abandoned",
     {"unused": int},
@@ -125,7 +127,8 @@ UNANCHORED: Final = CommitStatement(
     sqlite=f"delete from ck_reminder where {_CONTROLS_IN_SQLITE}",
 )
 DELETION: Final = (ABANDONED, CLEARED, UNANCHORED)
-"""They hide all logs that an entity had before this commit. Anchors go with its reminders."""
+"""These statements hide all logs that an entity had before this commit. The anchors are
+deleted together with the entity's reminders."""
 
 _MARK: Final = "update ck_reminder set stamp = 1 where"
 MARKED: Final = CommitStatement(
@@ -134,7 +137,8 @@ MARKED: Final = CommitStatement(
     f"{_MARK} {matching_ctids('ck_reminder', _IS_CONTROL)}",
     sqlite=f"{_MARK} {_CONTROLS_IN_SQLITE}",
 )
-"""Takes the place of `DELETION` for a user without rights on the logs; see `anchors`."""
+"""Used instead of `DELETION` if the database user lacks privileges on the log tables. It
+marks the control rows; see `anchors`."""
 
 APPENDED: Final = CommitStatement(
     "log_entries",
@@ -162,7 +166,7 @@ ANCHORED: Final = CommitStatement(
 TRIMMED: Final = CommitStatement("log_trimmed", _RANGE, f"{_QUEUE} from given")
 """Notes a range of entries for removal."""
 
-# Numbers have no gaps, so a page is a range of them, and needs no `limit`.
+# The entries' numbers have no gaps, so a page is a range of numbers, and needs no `limit`.
 _LOW: Final = "{most}(wanted.low, first)"
 _HIGH: Final = "{least}(wanted.high, last)"
 _IS_HEAD: Final = f"""ck_log.kind = wanted.kind and ck_log.key = wanted.key
@@ -175,7 +179,8 @@ _USED: Final = """sum(length(data)) over
 _WANTED: Final = ("kind", "key", "name", "low", "high", "ahead", "behind", "n")
 _FROM_JSON: Final = ", ".join(f"json_extract(value, '$[{n}]')" for n in range(8))
 
-# `offset 0` keeps a look-up for each request. SQLite returns one row; see `compare_and_set`.
+# `offset 0` forces PostgreSQL to look each request up by index. SQLite returns everything
+# as one row of JSON; `compare_and_set` says why.
 _PAGES: Final = {
     "postgresql": f"""
 select n, number, at, data from (select n, number, at, data, {_USED} as used
@@ -201,8 +206,8 @@ def read_pages(
 ) -> list[list[Row]]:
     """Return the `number`, `at` and `data` of the entries of each page, in their order.
 
-    All pages share `PAGE_BYTES`. The first is cut if it has more. Later ones that do not fit
-    are left out.
+    All pages together are limited to `PAGE_BYTES`. If the first page alone is larger, it is
+    truncated. Later pages that do not fit are left out of the result.
     """
     wanted = []
     for n, request in enumerate(requests):
@@ -297,6 +302,7 @@ def repair_or_discard(log: Row, transaction: Transaction) -> None:
 def is_usable(transaction: Transaction) -> bool:
     """Return whether the store has logs, and this user has the rights for them.
 
-    A node without logs may lack those. Its deletions still count; see `anchors`.
+    A node that uses no logs may lack those privileges. If such a node deletes a key, the
+    key's logs still count as deleted; see `anchors`.
     """
     return may_write(LOGS, transaction)

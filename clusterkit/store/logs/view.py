@@ -6,8 +6,9 @@ from typing import Final
 
 from clusterkit.store.logs.anchors import HAS_ANCHOR
 
-# With a join, the planner reads and sorts a whole log for its last entries.
-# Readers of this view may have no rights on `ck_state`, so it goes by the anchor alone.
+# This uses a subquery, because with a join the planner reads and sorts a whole log to find
+# its last entries. The query checks only the anchor, and not the key's state, because
+# readers of the view may have no privileges on `ck_state`.
 _ENTRIES: Final = f"""\
 select kind, key, name as log, number, at, data from ck_log_entry entry
   where (select 1 from ck_log where kind = entry.kind and key = entry.key
@@ -44,4 +45,5 @@ LOG_REPLACEMENT: Final = {
     "sqlite": ("drop view ck_entity_log", _SQLITE_LOG_VIEW),
     "postgresql": (_LOG_ROWS.replace("create", "create or replace", 1),),
 }
-"""Replaces an older `ck_entity_log`. Grants and the views that read it stay."""
+"""The statements that replace an older `ck_entity_log`. Grants on the view, and other views
+that read it, stay in place."""

@@ -1,7 +1,7 @@
-"""Gives a store of 0.3.0 the present `ck_entity_log`, which reads a log in its order.
+"""Upgrades the view `ck_entity_log` of release 0.3.0 to one that reads a log by index.
 
-The index comes first, since the present view is slower than the old one without it. Both
-views have the same rows, and a node of 0.3.0 leaves either alone.
+The index is built first, because without it the new view is slower than the old one. Both
+views return the same rows, and a node of release 0.3.0 does not change either view.
 """
 
 from __future__ import annotations
@@ -22,7 +22,8 @@ if TYPE_CHECKING:
 logger = logging.getLogger("clusterkit.store")
 
 _OLD: Final = "like '%using (kind, key, name, generation)%'"
-# The schema of an old definition, and whether this user may replace it.
+# If the store has the old definition, this query returns its schema, and whether this user
+# may replace it.
 _FOUND: Final = {
     "sqlite": f"select '', true from sqlite_schema where name = 'ck_entity_log' and sql {_OLD}",  # noqa: S608
     "postgresql": f"""
@@ -60,6 +61,7 @@ def _replace(transaction: Transaction) -> None:
         for statement in view.LOG_REPLACEMENT[within.dialect.engine]:
             if not may_replace:
                 sql = within.dialect.render(" ".join(statement.split()))
-                sql = sql.replace("'", "$q$")  # a log would escape the quotes
+                # The log line would escape plain quotes, so use dollar quotes.
+                sql = sql.replace("'", "$q$")
                 raise StoreError(f"let the owner of its function run `{sql}`")
             within.execute(statement)

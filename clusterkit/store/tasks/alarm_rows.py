@@ -1,7 +1,7 @@
-"""The alarms of parked tasks.
+"""The alarms that wake parked tasks, which are unloaded from memory while they wait.
 
-An alarm is a row of `ck_reminder`, under a kind that no scheduler of reminders reads. Its
-name is the id of its task.
+An alarm is a row of `ck_reminder`, under a kind that the scheduler of reminders does not
+read. The alarm's name is the id of its task.
 """
 
 from __future__ import annotations
@@ -13,11 +13,11 @@ if TYPE_CHECKING:
 
 
 ALARMS: Final = "/tasks"
-"""Follows an entity's kind in the rows of its alarms."""
+"""The `kind` of an alarm's row is the entity's kind plus this suffix."""
 
 
 def make_alarms_due(kind: str, key: str, transaction: Transaction) -> None:
-    """Wake the parked tasks of an entity soon, since its state was changed in the store."""
+    """Wake an entity's parked tasks soon, because the entity's stored state was changed."""
     transaction.execute(
         "update ck_reminder set due = {wall}, retry = {wall} "
         "where kind = :kind and key = :key",

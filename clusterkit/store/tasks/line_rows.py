@@ -1,9 +1,10 @@
-"""The rows of waiting runs in `ck_task`.
+"""The rows in `ck_task` of runs that wait in a *line*: an entity's FIFO queue for a task.
 
-A waiting run has the state `PARKED` and a negative id, so neither a sweep nor a load reads
-it. The low bits of that id are the id that its record will have. The high bits stem from the
-task's name and key. So the primary key holds the runs of a line together, in their order.
-Lines that share the high bits are told apart by the columns `name` and `task_key`.
+A waiting run has the state `PARKED` and a negative id, so neither the search for lost tasks
+nor an entity's load reads it. The low bits of that id are the id that the run's record will
+have when it starts. The high bits are a hash of the task's name and key. So the primary key
+keeps the runs of one line together, in their order. If two lines have the same hash, the
+columns `name` and `task_key` tell them apart.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ SPAN: Final = 1 << 53
 """The ids of records are microseconds since 1970, and stay below this until the year 2255."""
 
 RECORD_ID: Final = f"(id & {SPAN - 1})"
-"""In SQL, the id that a waiting run has for operators."""
+"""An SQL expression for the id under which operators see a waiting run."""
 
 WAITING_RUNS: Final = LoadSubquery(
     {"id": int, "name": str, "task_key": str},
@@ -45,7 +46,8 @@ NEXT_RUNS: Final = {
     "sqlite": f"""{_LINES} select ck_task.* from line cross join ck_task
     where low < 0 and kind = :kind and key = :key and id in ({_NEXT_IDS})""",  # noqa: S608
 }
-"""Of each line of an entity, `limit` + 1 runs from the `RECORD_ID` `id` on. It skips the rest."""
+"""For each line of an entity, this query returns up to `limit` + 1 runs, beginning at the
+run whose `RECORD_ID` is `id`. It does not read the other runs."""
 
 _FIRST: Final = """select id, name, task_key, data from ck_task
   where kind = {0}kind and key = {0}key and id >= {0}low and id < {0}high
@@ -69,19 +71,27 @@ class LineRequest(NamedTuple):
 
 
 def lowest_id(name: str, key: str) -> int:
-    """Return what the rows of a line add to their ids. Only lines with a key get odd parts."""
+    """Return the offset that is added to the ids of a line's runs.
+
+    The offset is an odd multiple of `SPAN` if the line has a key, and an even multiple
+    otherwise.
+    """
     part = crc32(f"{name}/{key}".encode()) % 512 * 2 + bool(key)
     return (part - 1024) * SPAN
 
 
 def line_of(row: Row) -> tuple[str, str]:
-    """Return the task's name and key. Without a key, the column holds that of the run."""
+    """Return the task's name and the key of a waiting run's line.
+
+    If the line has no key, the key is "", and the column `task_key` holds the run's own key
+    instead.
+    """
     id_, name, task_key, *_ = row
     return task_name(name), task_key if id_ // SPAN % 2 else ""
 
 
 def run_key_in(row: Row) -> str:
-    """Return the key that the post of a waiting run has returned; or ""."""
+    """Return the waiting run's own key, which its post has returned; "" if it has none."""
     return "" if line_of(row)[1] else str(row[2])
 
 

@@ -16,7 +16,7 @@ TASK_RECORDS: Final = LoadSubquery(
     f"""select {NAMES} from ck_task
     where kind = wanted.kind and key = wanted.key and id >= 0""",  # noqa: S608
 )
-"""All records of an entity, but not the runs that wait behind them."""
+"""All task records of an entity, without the runs that wait in its queues."""
 
 STEPS: Final = LoadSubquery(
     {"id": str, "data": bytes},

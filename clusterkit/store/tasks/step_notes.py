@@ -1,8 +1,9 @@
 """`Notes`: the further facts of a stored step, which are one JSON object in its row.
 
-That object is the `vars` of the instance, and a note that it lacks reads as the default of the
-class. So a row has only the notes that were given, in that order, and keeps those of a later
-release. The names are stored, so none may change. Most flags are true or absent.
+The JSON object is the `vars` of the `Notes` instance. A note that the object lacks reads as
+the default in the class. So a row has only the notes that were set, in the order in which
+they were set, and it keeps notes that only a later release knows. The names of the notes
+are stored, so none may be renamed. Most flags are either true or absent.
 """
 
 from __future__ import annotations
@@ -14,83 +15,136 @@ if TYPE_CHECKING:
 
     @dataclass_transform(kw_only_default=True, frozen_default=True)
     class _Namespace:
-        """To a type checker, a `SimpleNamespace` would have every attribute."""
+        """Stands in for `SimpleNamespace`, on which a type checker would allow any attribute."""
 
 else:
     from types import SimpleNamespace as _Namespace
 
 
 class Notes(_Namespace):
-    """The notes of one step. Only `Step.noted` changes them, in a copy."""
+    """The notes of one step. They are never changed in place; `Step.noted` makes a copy."""
 
-    # Of any step.
-    function: str | None = None  # its name; see `sagas/steps/function.py`
-    origin: Sequence[Any] | None = None  # node, 1 unless in a branch, argument digest
-    diverged: bool | str | None = None  # all nodes compare it; "bug" if a bug led here
-    absolute: bool | None = None  # its deadline was given as a time
-    full: bool | None = None  # its task had no room for its result
-    deleted: bool | None = None  # it was stored while its entity was deleted
-    waits_for: str | None = None  # a limit or a child, as operators see it
-    numbers: Sequence[int] | None = None  # when it first asked, and those of its limit
-    unbegun: bool | None = None  # it waits for a slot, and no try can have been cut
-    asked: int | None = None  # the level of the cancel that it or its child has got
+    # Notes of any step.
 
-    # Of its failed tries.
+    # The name of the step's function; see `sagas/steps/function.py`.
+    function: str | None = None
+    # The id of the node that ran the step, 1 if the saga's method ran it or 0 if a
+    # concurrent branch did, and a digest of its arguments.
+    origin: Sequence[Any] | None = None
+    # Set when a replay has diverged, so that all nodes compare their replays with this
+    # step, and not only the node that ran it. It is "bug" if the step ran under `except` or
+    # `finally` because of a bug.
+    diverged: bool | str | None = None
+    # The step's deadline was given as a point in time, and not as a duration.
+    absolute: bool | None = None
+    # The step's result did not fit into the task's quota.
+    full: bool | None = None
+    # The step was stored while its entity was deleted.
+    deleted: bool | None = None
+    # The limit or the child that the step waits for, as operators see it.
+    waits_for: str | None = None
+    # When the step first asked for a slot, followed by the caps of its limit.
+    numbers: Sequence[int] | None = None
+    # The step waits for a slot, and none of its tries can have been interrupted.
+    unbegun: bool | None = None
+    # The level of the cancellation that the step or its child has received.
+    asked: int | None = None
+
+    # Notes about a step's failed tries.
+
     at: str | None = None  # the file and line of the last error
-    failed: Sequence[int] = ()  # the latest, in milliseconds after `began`
-    spared: Sequence[int] | None = None  # the differences of its `Tally` from `tries`
-    no_try: bool | None = None  # the last one has used up none of `tries=`
+    # The times of the latest failed tries, in milliseconds after `began`.
+    failed: Sequence[int] = ()
+    # How many failed tries do not count against `tries=`, how many do not lengthen the
+    # pause, and how many have lost their slot; see `Tally`.
+    spared: Sequence[int] | None = None
+    # The last failed try did not count against `tries=`.
+    no_try: bool | None = None
 
-    # Of concurrent steps; see `sagas/concurrency/`.
-    order: int | None = None  # how many steps had finished before it
-    follows: bool | None = None  # it returns right after the one before it
-    after: int | None = None  # how many had finished when a timer began it
-    expired: Sequence[int] | None = None  # the returned steps and the age at a timeout
-    cancelled: int | None = None  # the run's age in seconds when it gave the step up
-    overdue: bool | None = None  # a later run has not cancelled it again
+    # Notes of concurrent steps; see `sagas/concurrency/`.
 
-    # Of a child.
-    child: Sequence[str] | None = None  # its entity and its task
-    compensates: bool | None = None  # `TaskSpec.cleans_up`, when it was started
-    trace: str | None = None  # the `traceparent` of its parent
-    secret: bool | None = None  # its class has secrets
+    # How many steps had finished before this one.
+    order: int | None = None
+    # In a replay, the step returns right after the step that finished before it.
+    follows: bool | None = None
+    # How many steps had finished when a timer made the saga begin this step.
+    after: int | None = None
+    # A timeout expired before this step. The note has the number of steps that had returned
+    # by then, and the run's age in seconds.
+    expired: Sequence[int] | None = None
+    # The run's age in seconds when it cancelled the step.
+    cancelled: int | None = None
+    # The step was cancelled, but a replay has not cancelled it again in time.
+    overdue: bool | None = None
+
+    # Notes of a step that starts a child task.
+
+    child: Sequence[str] | None = None  # the child's entity and task
+    # The child's `TaskSpec.cleans_up` at the time when the child was started.
+    compensates: bool | None = None
+    trace: str | None = None  # the parent's `traceparent`
+    secret: bool | None = None  # the child's class has secrets
     has_timeout: bool | None = (
-        None  # it was started in a `run.timeout`; None from 0.6.0
+        # The child was started inside a `run.timeout`. Release 0.6.0 did not write this
+        # note.
+        None
     )
-    not_final: bool | None = None  # it has `final=False`
-    has_final: bool | None = None  # a final step of it may have acted
-    after_final: str | None = None  # its step right after a final one, for the log
+    not_final: bool | None = None  # the child was started with `final=False`
+    has_final: bool | None = None  # a final step of the child may have acted
+    # The child's step that came right after a final step, for a warning in the log.
+    after_final: str | None = None
 
-    # Of a step that has an undo or is final.
-    first: bool | None = None  # no earlier try can have acted
-    final: Sequence[int] = ()  # its place as in `number`, and how many had finished
-    outlasts: bool | None = None  # a cancellation waits for its try
-    left: int | None = None  # how many steps had finished when that wait ended
-    rank: int | None = None  # how many such waits had ended before
-    skipped: bool | None = None  # it is final or an undo, and was given up
+    # Notes of a step that has an undo or is final.
 
-    # Of an undo.
-    undoes: str | None = None  # the name of its step
-    undo: str = ""  # the name of its function
-    names: Sequence[str] | None = None  # the parameters of its stored arguments
-    number: int | None = None  # its place in the order of undos and final steps
-    limit: Sequence[Any] = ()  # the name, key and numbers of its step's limit
-    timeout: float | None = None  # that of its step
-    priority: int | None = None  # likewise
-    dropped: bool | None = None  # it is due although the saga has returned
+    # Before this try, no try of the step can have had a side effect.
+    first: bool | None = None
+    # Set for a final step: its position, counted as for `number`, and how many steps had
+    # finished when it began.
+    final: Sequence[int] = ()
+    # A cancellation waits until the step's running try has ended.
+    outlasts: bool | None = None
+    # How many steps had finished when that wait of a cancellation ended.
+    left: int | None = None
+    # How many such waits of other steps had ended before this one.
+    rank: int | None = None
+    # The step is a final step or an undo, and was given up.
+    skipped: bool | None = None
 
-    # Of the step `END`.
-    step: str | None = None  # the one whose failure has ended the saga
+    # Notes of an undo.
 
-    # Of the step `STUCK`.
-    node: int | None = None  # where the task has got stuck
-    finished: int | None = None  # how many steps had finished when it started again
-    next_try: int | None = None  # the time of its next attempt, if held for its deaths
-    steps: int | None = None  # how many had finished when it was held
-    deaths: Sequence[int] | None = None  # its deaths and steps when it awaited a slot
+    undoes: str | None = None  # the name of the step that it undoes
+    undo: str = ""  # the name of the undo's function
+    # The names of the parameters that the stored arguments belong to.
+    names: Sequence[str] | None = None
+    # The undo's position in the saga's sequence of undos and final steps.
+    number: int | None = None
+    # The name, key and caps of the limit of the step that it undoes.
+    limit: Sequence[Any] = ()
+    timeout: float | None = None  # the timeout of the step that it undoes
+    priority: int | None = None  # the priority of the step that it undoes
+    # The undo has to run although the saga has returned successfully.
+    dropped: bool | None = None
 
-    # Of the row that counts the deaths in an entity's `init`.
-    version: int | None = None  # that of the loaded state
+    # Notes of the step `END`.
+
+    step: str | None = None  # the step whose failure has ended the saga
+
+    # Notes of the step `STUCK`.
+
+    node: int | None = None  # the id of the node on which the task got stuck
+    # How many steps had finished when the task started again.
+    finished: int | None = None
+    # The time of the task's next attempt, if the task is held because its hosts have died.
+    next_try: int | None = None
+    # How many steps had finished when the task was held.
+    steps: int | None = None
+    # The task's count of host deaths, and its number of finished steps, when it waited for
+    # a slot.
+    deaths: Sequence[int] | None = None
+
+    # Notes of the row that counts how often a host has died during an entity's `init`.
+
+    version: int | None = None  # the version of the state that was loaded
 
 
 NO_NOTES: Final = Notes()
