@@ -3,18 +3,21 @@
 Loads and saves are collected in batches. Each request runs with a time limit and retries,
 on an `Engine`: SQLite, PostgreSQL or the simulator.
 
-Each value is a row of `ck_state`, with a version. A *save* replaces the row if it still
-has the expected version. It also writes a random *stamp*, by which a retry recognises
-that its first attempt has taken effect. A deleted value leaves a *tombstone*: a row with
-a version and no value.
+Each value is a row of `ck_state`, with a version. A *save* replaces the row if the row
+still has the expected version. A save also writes a random *stamp*. If the save is retried,
+the stamp shows whether an earlier attempt has already taken effect. A deleted value leaves
+a *tombstone*: a row with a version and no value.
 
-A durable entity uses the same rows. Its commit is a save that also changes other tables,
-each by a `CommitStatement`, in the same transaction. Its load is one query that also
-reads other tables, each by a `LoadSubquery`.
+A durable entity keeps its state in the same rows. An entity's commit is a save that also
+changes other tables in the same transaction, each with a `CommitStatement`. An entity's
+load is one query that also reads other tables, each with a `LoadSubquery`.
 
-A commit does not know of indexes. Each is the database's own index on one expression,
-which gives a row its *position*: bytes that sort as its fields do. So a page of `find` is
-one range of positions. The database parses the whole state at each change, on PostgreSQL
-once for each index. There any index also ends the updates in place for all kinds, which
-gives the vacuum more work.
+A commit has no code for the indexes that `find` uses, because each is an ordinary
+expression index, which the database maintains. The expression gives a row its *position*: a
+byte string that sorts in the same order as the row's indexed fields. So a page of `find` is
+one range of positions.
+
+These indexes have a cost. The database parses the whole state at each change, and
+PostgreSQL does so once for each index. On PostgreSQL, a single such index also prevents
+in-place (HOT) updates for all kinds of entities, which gives the vacuum more work.
 """

@@ -1,13 +1,13 @@
-"""The format of the rows of `ck_answer`, and what an erasure leaves of them.
+"""The format of the rows of `ck_answer`, and which of them stay when an entity is erased.
 
 The first letter of a row's `id` says what it holds: `c` the recent answers of one caller,
 `p` a page of further answers of one caller, and `k` the answer for an idempotency key.
 The letter `s` stands for a step of a task; see `tasks`.
 
-A caller that has not received its answer repeats its call. If the entity had forgotten
-the call, the handler would run a second time. So an erasure keeps the numbers of the
-calls that may still be repeated, and replaces their answers by an error. These rows
-expire as usual.
+A caller that has not received its answer repeats its call. If the entity had forgotten the
+call, the handler would run a second time. So erasing an entity keeps the sequence numbers
+of the calls that may still be repeated, and replaces their answers with an error. The rows
+that are kept expire as usual.
 """
 
 from __future__ import annotations
@@ -30,20 +30,22 @@ if TYPE_CHECKING:
 DIGEST_BYTES: Final = 16
 
 FIRST_CALL: Final = Struct(f">{DIGEST_BYTES}s{CALLER_BYTES}sQ")
-"""What the row of a key has before its answer: a digest, a caller and a number."""
+"""The fields that precede the answer in the row of an idempotency key: a digest, the
+caller, and the call's number."""
 
 _DAY: Final = 86_400_000_000
 
 KEY_LIFE: Final = _DAY
-"""Microseconds for which an idempotency key stays after the end of its first call."""
+"""Microseconds for which an idempotency key is kept after its first call has ended."""
 
 TASK_KEY_LIFE: Final = 30 * _DAY
-"""The same for a key that a durable task sends, counted from its last call. It must be
-well over twice `KEY_LIFE`, because `_KEY_END` tells the two apart by their expiry."""
+"""Microseconds for which an idempotency key that a durable task sends is kept after its
+last call. This must be well over twice `KEY_LIFE`, because `_KEY_END` tells the two kinds
+of keys apart by their expiry time."""
 
 MARGIN: Final = 10_000_000
-"""Microseconds for which a caller's row stays after the end of its last call. A load
-reads the clock a moment before the rows."""
+"""Microseconds for which a caller's row is kept after its last call has ended. The margin
+is needed because a load reads the clock a moment before it reads the rows."""
 
 _ERASED: Final = pack(
     [m.FAULT, 0, RemoteFault.code, [UNDECODABLE, "it was deleted with its entity"]]
@@ -51,12 +53,13 @@ _ERASED: Final = pack(
 
 _KEY_END: Final = f"""expires - case when expires > <now> + {2 * KEY_LIFE}
   then {TASK_KEY_LIFE} else {KEY_LIFE} end + {MARGIN}"""
-"""A time after the end of the call that has written the row of a key."""
+"""In SQL, a time by which the call that wrote an idempotency key's row has ended."""
 
 _BY_STORE: Final = _KEY_END.replace("<now>", "{wall}")
 _BY_HOST: Final = _KEY_END.replace("<now>", "cast(:now as bigint)")
 
-# It returns data only for the calls that may be open, by either clock.
+# This statement returns `data` only for the calls that may still be repeated, according to
+# either the store's clock or the host's.
 _REMOVE: Final = f"""
 delete from ck_answer where kind = :kind and key = :key returning id, case
   when id < 'k' or id >= 'l' then expires
@@ -73,15 +76,18 @@ select :kind, :key, * from unnest(:ids::text[], :ends::bigint[], :data::bytea[])
 
 
 def page_id(caller: bytes, numbers: Iterable[int]) -> str:
-    """Return the id of the page that has a caller's answers for these numbers."""
+    """Return the id of the page that has a caller's answers to the calls with these numbers."""
     listed = list(numbers)
     return f"p{caller.hex()}.{min(listed)}.{max(listed)}"
 
 
 def erase_answers(kind: str, key: str, now: int, transaction: Transaction) -> int:
-    """Remove an entity's steps and the content of its answers; count the latter's rows.
+    """Delete an entity's steps and the content of its answers.
 
-    `now` is the host's time. A call counts as ended only if that and the store's agree.
+    Return the number of answer rows that were deleted or changed.
+
+    `now` is the host's time. A call counts as ended only if it has ended by both the host's
+    clock and the store's clock.
     """
     removed = transaction.execute(_REMOVE, kind=kind, key=key, now=now)
     kept = _without_content([row for row in removed if row[2] is not None])
@@ -96,9 +102,12 @@ def erase_answers(kind: str, key: str, now: int, transaction: Transaction) -> in
 
 
 def _without_content(rows: list[Row]) -> list[Row]:
-    """Return the rows that replace these. The calls of keys move to a page per caller."""
+    """Return replacements for these rows, with an error in place of each answer.
+
+    Calls that were stored under idempotency keys move to one page for each caller.
+    """
     kept: list[Row] = []
-    known: set[tuple[str, int]] = set()  # a number may stand in only one row
+    known: set[tuple[str, int]] = set()  # each call may appear in only one row
     for id_, expires, data in rows:
         if id_[0] != "k":
             lowest, answers, *_ = unpack(data) if id_[0] == "c" else (0, unpack(data))

@@ -1,4 +1,4 @@
-"""Tries what a node does with its store at the start, without creating anything."""
+"""`store check`: tries out a node's start on a store, without creating anything."""
 
 from __future__ import annotations
 
@@ -19,8 +19,9 @@ if TYPE_CHECKING:
     from clusterkit.store.engine import Engine, Transaction
     from clusterkit.store.location import StoreLocation
 
-# `reserved_connections` came with PostgreSQL 16. A limit of -1 is none, `least` skips
-# null, and the limits of roles and databases do not bind a superuser.
+# `reserved_connections` exists only since PostgreSQL 16. A limit of -1 means no limit, so
+# it becomes null, which `least` ignores. The limits of roles and databases do not apply to
+# a superuser.
 _CONNECTION_LIMIT: Final = """
 select least(
     current_setting('max_connections')::int
@@ -32,11 +33,11 @@ select least(
 
 
 class _RollBack(Exception):
-    """Ends the transaction that has created the tables on trial."""
+    """Rolls back a transaction that has created tables only to see whether it can."""
 
 
 def check_offline(location: StoreLocation) -> None:
-    """Check the driver, the URL, and the rights to a file; open no connection.
+    """Check the driver, the URL and a SQLite file's permissions, without connecting.
 
     Raises:
         ConfigError: The driver is missing, or refuses the URL.
@@ -63,8 +64,9 @@ def check_offline(location: StoreLocation) -> None:
 async def check(location: StoreLocation, timeout: float) -> dict[str, Any]:
     """Return `store`, `format`, `id`, `durable`, `migration`, `warnings` and `connections`.
 
-    A store without tables has no format, id and migration, and SQLite has no connections.
-    `durable` is the format of the tables of durable entities, if the store has them.
+    `format`, `id` and `migration` are None if the store has no tables yet. `connections` is
+    None on SQLite. `durable` is the format version of the tables of durable entities, if
+    the store has those tables.
 
     Raises:
         ConfigError, StoreError: A node could not start with this store.
@@ -110,7 +112,10 @@ async def check(location: StoreLocation, timeout: float) -> dict[str, Any]:
 
 
 async def _durable_warnings(database: Database) -> list[str]:
-    """Return why a host of durable entities, tasks or logs could not start; other nodes can."""
+    """Return warnings if a host of durable entities, tasks or logs could not start.
+
+    They are only warnings, because nodes without those features can still use the store.
+    """
 
     def examine(addition: schema.Addition, transaction: Transaction) -> None:
         schema.prepare_addition(
@@ -132,7 +137,11 @@ async def _durable_warnings(database: Database) -> list[str]:
 
 
 async def _connections(database: Database, engine: Engine) -> dict[str, Any]:
-    """Return how many nodes fit; a pooler does not tell its clients its own limit."""
+    """Return the server's connection limit, and how many nodes fit within it.
+
+    Behind a pooler the number of nodes is None, because a pooler does not tell its clients
+    its own limit.
+    """
     from clusterkit.store.postgres import MOST_CONNECTIONS, PostgresEngine  # noqa: PLC0415
 
     [(limit,)] = await database.read(_CONNECTION_LIMIT)

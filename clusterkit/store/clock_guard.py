@@ -1,9 +1,12 @@
 """`ClockGuard`: tells whether the store's time can be trusted.
 
-The store's clock may be wrong for a while, and an answer may reach a frozen host late. So the
-guard compares each reading with the host's clocks. After a jump, the time is not *steady*
-until the clock is back, or has kept its new time for `PROBATION`. Only a steady time sets
-or ends a deadline. A row from after the `horizon` was written while the clock was ahead.
+The store's clock may be wrong for a while, and a frozen host may receive a reading of that
+clock late. So the guard compares each reading with the host's own clocks.
+
+After the store's clock has jumped, its time does not count as *steady* until the clock has
+jumped back, or has kept its new time for `PROBATION`. Only a steady time may be used to set
+a deadline, or to decide that a deadline has passed. A row with a time later than the
+`horizon` was written while the store's clock was ahead.
 """
 
 from __future__ import annotations
@@ -24,30 +27,35 @@ JUMP: Final = 1_000_000
 """Microseconds by which a reading may correct the estimate, without counting as a jump."""
 
 TOLERANCE: Final = 5_000_000
-"""Microseconds by which a stored time may be ahead. It only delays work by that much."""
+"""Microseconds by which a stored time may lie in the future and still be trusted. Such an
+error only delays work by that much."""
 
 PROBATION: Final = 20.0
-"""Seconds for which the store's clock must keep a new time."""
+"""Seconds for which the store's clock must keep a new time before that time counts as
+steady."""
 
 DOUBT: Final = 86_400.0
-"""Seconds for which `surely_past` ignores a jump ahead, even if the host's clock agrees. No
-call or idempotency key from before the jump lasts much longer."""
+"""Seconds for which `surely_past` ignores a forward jump of the store's clock, even if the
+host's clock agrees with the new time. After that long, hardly any call or idempotency key
+from before the jump is still valid."""
 
 RECHECK: Final = 1.0
 """Seconds between two readings, while the time is not steady."""
 
 
 def horizon(database: Database, now: int) -> int:
-    """Return the latest time at which a right clock can have written a row.
+    """Return the latest time that a row can have if a correct clock has written it.
 
-    A store's clock that went back was ahead, or is behind now. In the second case a
-    correction would make work early. So the host's own clock has to agree.
+    If the store's clock has jumped back, either it was ahead before, or it is behind now.
+    In the second case the stored times are right, and correcting them would make work run
+    early. So a stored time counts as wrong only if it is also ahead of the host's own
+    clock.
     """
     return max(now, int(database.wall_clock() * 1e6)) + TOLERANCE
 
 
 class ClockGuard(StoreClock):
-    """An estimate that begins at the host's time, and notices jumps."""
+    """An estimate of the store's time that starts at the host's time, and detects jumps."""
 
     def __init__(self, database: Database) -> None:
         super().__init__()
@@ -55,25 +63,32 @@ class ClockGuard(StoreClock):
         self._jumped_at = self._local_time()
         self._offset = (database.wall_clock() - self._jumped_at) * 1e6
         self._jump = 0.0  # the estimate minus the last steady time
-        self._doubted = 0.0  # the sum of the recent jumps that have become steady
+        # The sum of the recent jumps whose new time has since been accepted as steady.
+        self._doubted = 0.0
         self._is_watching = self._was_steady = self._has_jumped = False
         database.add_clock_user(self)
 
     @property
     def is_steady(self) -> bool:
-        """Whether `now` may set or end a deadline."""
+        """Whether `now` may be used to set a deadline, or to decide that one has passed."""
         return not self._jump
 
     def at_least(self) -> int:
-        """Return the earlier of `now` and the last steady time, to tell what has expired."""
+        """Return the earlier of `now` and the estimate from before an unconfirmed jump.
+
+        Use this time to decide what has expired.
+        """
         return self.now() - round(max(self._jump, 0))
 
     def at_most(self) -> int:
-        """Return the later of `now` and the last steady time, to count an age from."""
+        """Return the later of `now` and the estimate from before an unconfirmed jump.
+
+        Use this time as the start from which an age is counted.
+        """
         return self.now() - round(min(self._jump, 0))
 
     def earliest(self) -> int:
-        """Return the earlier of the last steady time and the host's time.
+        """Return the earlier of the host's time and the estimate without an unconfirmed jump.
 
         It returns 0 if the time has never been steady.
         """
@@ -81,13 +96,16 @@ class ClockGuard(StoreClock):
         return round(min(self.now() - self._jump, wall)) if self._was_steady else 0
 
     def surely_past(self) -> int:
-        """Return a time that has passed even if clocks are ahead, to forget answers by."""
+        """Return a time that has surely passed, even if the clocks are ahead.
+
+        Use this time to decide which stored answers may be forgotten.
+        """
         is_doubted = self._local_time() < self._jumped_at + DOUBT
         wall = self._database.wall_clock() * 1e6
         return round(min(self.at_least() - self._doubted * is_doubted, wall))
 
     def see(self, reading: int, asked_at: float) -> None:
-        """Take the store's time from the answer to a request, which began at `asked_at`."""
+        """Update the estimate with a reading from a request that began at `asked_at`."""
         change = self._correction(reading, asked_at)
         self._offset += change
         self._jump += change
@@ -104,13 +122,20 @@ class ClockGuard(StoreClock):
             self._database.spawn(self._watch)
 
     def steady_for(self, reading: int, asked_at: float) -> float:
-        """Return the seconds since the last jump; 0 if a reading is one. Any thread may ask."""
+        """Return the seconds since the last jump, or 0 if this reading is itself a jump.
+
+        Any thread may call this method.
+        """
         if abs(self._correction(reading, asked_at)) > JUMP:
             return 0.0
         return max(0.0, asked_at - self._jumped_at) if self._has_jumped else inf
 
     def _correction(self, reading: int, asked_at: float) -> float:
-        """Return the least change that fits a reading. A slow answer fits many times."""
+        """Return the smallest change of the estimate that makes it agree with a reading.
+
+        The store has read its clock at some moment between the request and the answer. So
+        the slower the answer, the wider the range of estimates that agree with the reading.
+        """
         lag = reading - self.now()
         return min(max(0, lag), lag + (self._local_time() - asked_at) * 1e6)
 

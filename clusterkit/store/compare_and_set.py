@@ -1,14 +1,16 @@
 """The statements that save a batch of rows of `ck_state`.
 
-A save takes effect if the row has the expected version, where 0 means that there is no
-row. If the row has the save's stamp, an earlier attempt has written it, together with
-the rows of its `CommitStatement`s.
+A save takes effect if the row has the expected version. An expected version of 0 means that
+no row must exist. If the row already has the save's stamp, an earlier attempt of the same
+save has written the row, together with the rows of the save's `CommitStatement`s.
 
-A version below 0 means that there has been no row since minus that time. The sweep may
-remove a tombstone after `KEPT_US`, so such a version holds only for that long.
+An expected version of `-t` means that no row has existed since the time `t`. Such a version
+is accepted only until `KEPT_US` after `t`. Later, the row could have been created and
+deleted, and the sweep could have removed its tombstone.
 
-SQLite gets and returns a whole batch as one JSON value. Its driver gives up the
-interpreter lock for each row, and beside a busy event loop waits 5 ms to get it back.
+SQLite receives and returns a whole batch as one JSON value. The reason is that the
+`sqlite3` driver releases the GIL for each row. While the event loop is busy, the driver
+then waits 5 ms to get the GIL back.
 """
 
 from __future__ import annotations
@@ -28,15 +30,18 @@ if TYPE_CHECKING:
     from clusterkit.store.statements import CommitStatement
 
 KEPT_US: Final = 86_400_000_000
-"""Microseconds for which an unused row stays."""
+"""Microseconds for which a tombstone or an unused lock is kept before the sweep may remove
+it."""
 
 DELETED: Final = 1 << 62
-"""Set in the stamp of a deletion, which tells it from a row that has never had a value."""
+"""This bit is set in the stamp of a deletion. It distinguishes the row of a deleted value
+from a row that has never had a value."""
 
 Versioned: TypeAlias = "tuple[int, bytes | None]"
 
 AfterSaves: TypeAlias = "Callable[[list[int], Transaction], object]"
-"""Runs in the transaction of some saves, and gets the stamps of those that take effect."""
+"""A function that runs in the transaction of some saves. It receives the stamps of the
+saves that have taken effect."""
 
 
 class Save(NamedTuple):
@@ -48,8 +53,8 @@ class Save(NamedTuple):
         version: The version that the row must have.
         stamp: A random number that tells this save from all others.
         data: The new value; None to delete.
-        keeps: Whether the value stays as it is; `data` is None then.
-        rows: The rows that are written with it, by their statement.
+        keeps: Whether the save leaves the stored value unchanged. `data` is None then.
+        rows: The rows of other tables that are written with the save, by their statement.
     """
 
     kind: str
@@ -71,8 +76,9 @@ _COLUMNS: Final = (
     ":keeps::boolean[]",
 )
 
-# The texts for the placeholders of `_POSTGRES_SAVE`. A batch searches a table of its saves
-# for each row. A lone save does not, which spares a fifth of the server's time.
+# The texts for the placeholders of `_POSTGRES_SAVE`. In a batch, the server looks each row
+# up in a table of the saves. A single save needs no such look-up, which saves a fifth of
+# the server's time.
 _IN_BATCH: Final = {
     "<saves>": f"materialized (select * from unnest({', '.join(_COLUMNS)}))",  # noqa: S608
     "<keeps>": "excluded.stamp in (select stamp from saves where keeps)",
@@ -84,9 +90,11 @@ _ALONE: Final = {
     "<is_expected>": "kept.version = (:versions::bigint[])[1]",
 }
 
-# One pass locks the rows in the order of their keys, so two batches do not deadlock. It
-# also locks the row of a retry: only a commit that has written waits for the standby.
-# The planner would compute `version + 1` even for a stale save, and that can overflow.
+# A single pass locks the rows in the order of their keys, so two batches cannot deadlock.
+# The pass also locks a row that an earlier attempt of the same save has written. That
+# counts as a write, and only a commit that has written something waits for the standby. The
+# new version is not written as `version + 1`, because the planner would compute that even
+# for a stale save, where it can overflow.
 _POSTGRES_SAVE: Final = f"""
 with saves (kind, key, version, stamp, data, is_null, keeps) as <saves>,
 won as (
@@ -147,8 +155,8 @@ def holds(expected: int, found: int | None, now: int) -> bool:
 class SaveBatch(Query[dict[int, int]]):
     """Saves that share a statement.
 
-    Of the saves with one kind and key, no two may have the same version, and only one a
-    version below 1.
+    Saves with the same kind and key must all have different versions, and at most one of
+    them may have a version below 1.
     """
 
     __slots__ = ("_saves",)
@@ -159,7 +167,8 @@ class SaveBatch(Query[dict[int, int]]):
     def __call__(self, transaction: Transaction) -> dict[int, int]:
         """Return the new versions of the saves that took effect now, by their stamps.
 
-        `find_saved` finds those that an earlier attempt has written.
+        On PostgreSQL, use `find_saved` to find the saves that an earlier attempt has
+        written.
         """
         if transaction.dialect.engine == "sqlite":
             return _save_in_sqlite(self._saves, transaction)
@@ -196,7 +205,7 @@ class SaveBatch(Query[dict[int, int]]):
 def find_saved(saves: Sequence[Save], transaction: Transaction) -> dict[int, int]:
     """Return the versions of the rows that have the stamps of these saves, by stamp."""
     if transaction.dialect.engine == "sqlite":
-        return {}  # `SaveBatch` has read the stamps, and counts these saves as its own
+        return {}  # on SQLite, `SaveBatch` has already returned these saves
     kinds, keys, _, stamps, *_ = zip(*saves, strict=True)
     found = transaction.execute(_POSTGRES_STAMPS, kinds=kinds, keys=keys, stamps=stamps)
     return dict(found)
@@ -205,9 +214,13 @@ def find_saved(saves: Sequence[Save], transaction: Transaction) -> dict[int, int
 def save_with(
     saves: Sequence[Save], also: AfterSaves, transaction: Transaction
 ) -> dict[int, int]:
-    """Save rows and run `also`, both once or not at all; return as `SaveBatch` does."""
+    """Save rows and run `also`, so that both take effect once or not at all.
+
+    Return the same as `SaveBatch`.
+    """
     earlier = set()
-    if transaction.dialect.engine == "sqlite":  # there `SaveBatch` returns those, too
+    # On SQLite, `SaveBatch` also returns the saves that an earlier attempt has written.
+    if transaction.dialect.engine == "sqlite":
         earlier = {
             stamp for _, stamp in _kept_in_sqlite(saves, transaction)[1].values()
         }
@@ -220,7 +233,10 @@ def save_with(
 def _rows_by_statement(
     saves: Iterable[tuple[Save, Row]],
 ) -> dict[CommitStatement, list[Row]]:
-    """Group the saves' rows by statement; put the columns given with a save before each."""
+    """Group the saves' rows by statement.
+
+    Each save comes paired with some columns, which are put in front of each of its rows.
+    """
     found: dict[CommitStatement, list[Row]] = {}
     for save, owner in saves:
         for statement, rows in (save.rows or {}).items():
@@ -235,7 +251,10 @@ def _rows_by_statement(
 
 @lru_cache(maxsize=256)
 def _postgres_save(statements: tuple[CommitStatement, ...], *, is_alone: bool) -> str:
-    """Return the SQL. The server runs its final query first, and then the statements."""
+    """Return the SQL of a save with these statements.
+
+    The server runs the final query first, and the `CommitStatement`s after it.
+    """
     save = _POSTGRES_SAVE
     for placeholder, text in (_ALONE if is_alone else _IN_BATCH).items():
         save = save.replace(placeholder, text)
@@ -255,14 +274,14 @@ def _postgres_save(statements: tuple[CommitStatement, ...], *, is_alone: bool) -
 def _kept_in_sqlite(
     saves: Sequence[Save], transaction: Transaction
 ) -> tuple[int, dict[int, Any]]:
-    """Return the wall time, and the version and stamp of each row by the place of its save."""
+    """Return the store's time, and each existing row's version and stamp by its save's index."""
     keys = to_json([save[:2] for save in saves])
     [(wall, found)] = transaction.execute(_SQLITE_VERSIONS, keys=keys)
     return wall, {n: (version, stamp) for n, version, stamp in json.loads(found)}
 
 
 def _save_in_sqlite(saves: Sequence[Save], transaction: Transaction) -> dict[int, int]:
-    """Compare and then write: no other writer runs during a transaction."""
+    """Compare the versions, and then write. That is safe because SQLite has a single writer."""
     wall, kept = _kept_in_sqlite(saves, transaction)
     saved, won = {}, []
     for n, save in enumerate(saves):

@@ -1,6 +1,6 @@
 """`Database`: transactions with a time limit and retries, on any engine.
 
-Rows, locks and reminders run their SQL through it:
+The code for rows, locks and reminders runs its SQL through this class:
 
     def release(transaction):
         transaction.execute("delete from ck_claim where owner = :owner", owner=owner)
@@ -8,12 +8,14 @@ Rows, locks and reminders run their SQL through it:
 
     await database.transact(release)
 
-PostgreSQL shows a commit too early if its wait for the synchronous standby was cut short, as
-by a restart. Each sign of that begins a new *epoch*. A request returns only after a write of
-its epoch has reached the standby, so a failover takes back nothing that it has shown.
+PostgreSQL normally shows a commit only after the synchronous standby has confirmed it. But
+if that wait is interrupted, for example by a restart, the commit becomes visible although
+the standby may lack it. Each sign of such an interruption begins a new *epoch*. A request
+returns only after some write of the current epoch has reached the standby, which then has
+all earlier commits, too. So a failover loses nothing that a request has returned.
 
-It also owns the store's background tasks. A node calls `open`, starts `run`, and at its
-end calls `drain`, `cut` and `aclose`.
+`Database` also owns the store's background tasks. A node calls `open`, and starts `run`.
+When the node shuts down, it calls `drain`, `cut` and `aclose`.
 """
 
 from __future__ import annotations
@@ -55,15 +57,15 @@ logger = logging.getLogger("clusterkit.store")
 R = TypeVar("R")
 
 BUILD_LOOK: Final = 0.25
-"""Seconds to find out whether the build of an index has held up a write."""
+"""Seconds allowed for finding out whether an index build has caused a write to time out."""
 
 CLOSE_WAIT: Final = 1.0
 """Seconds that a node waits for its connections to close."""
 
 FULL_FOR: Final = 300.0
-"""Seconds for which the disk counts as full after it has refused a request. A success says
-nothing, since a full disk still takes the writes that need no new page. The alert on
-crashing entities looks back as far."""
+"""Seconds for which the disk counts as full after a request has failed for lack of space. A
+later success does not end that state, since a full disk still accepts the writes that need
+no new page. The alert on crashing entities looks back over the same period."""
 
 LISTEN_AGAIN: Final = 1.0
 """Seconds between two attempts to listen for notices."""
@@ -87,16 +89,18 @@ class Database:
         rng: The node's random numbers.
         wall_clock: Returns the seconds since 1970 on the node's clock, not the store's.
         id: The random id that the store got with its tables; "" before `open`.
-        retries: Number of attempts that failed for a reason that may pass.
+        retries: Number of attempts that have failed for a reason that may be temporary.
         durations: How long requests took with all their attempts, by mode.
-        is_down: Whether the last request that ended had found no answer in time. The
-            node then probes the store until it answers.
+        is_down: Whether the most recently finished request has timed out. The node then
+            probes the store until it answers.
         full_until: Until when `store_up` reports a full disk, in trio's time.
         answered_at: When a request has last succeeded, in trio's time.
-        latency: The seconds of the last batch of one request, or of a quicker batch since.
+        latency: The duration in seconds of the last batch that had one request, or of a
+            quicker batch since then.
         is_closed: Whether `cut` was called.
-        contended: Held around a transaction that may wait for the lock of a frozen host.
-            So such transactions take one connection together, and leave the others free.
+        contended: A lock to hold around any transaction that may wait for a database lock
+            of a frozen host. Such transactions then occupy only one connection between
+            them, and leave the other connections free.
         before_up: Runs at the end of an outage, before `store_up` is logged.
     """
 
@@ -133,7 +137,9 @@ class Database:
         self._listen_until = -inf
         self._listening: trio.CancelScope | None = None
         self._throttle = LogThrottle(trio.current_time)
-        self._outage: set[TimeLimit] | None = None  # the requests that outlast it
+        # During an outage this is a set, which holds the requests from the outage that
+        # still run.
+        self._outage: set[TimeLimit] | None = None
         self._outage_logged = False
         self._is_probing = False
         self._replicated_epoch = object()
@@ -144,7 +150,10 @@ class Database:
 
     @cached_property
     def sweep_clock(self) -> ClockGuard:
-        """The clock by which the sweep removes outcomes. Operators see them until then."""
+        """The clock by which the sweep removes the expired outcomes of tasks.
+
+        Operators see an outcome until it has expired by this clock.
+        """
         return ClockGuard(self)
 
     async def transact(
@@ -153,15 +162,15 @@ class Database:
         """Run a function as one transaction, and return its result after the commit.
 
         Args:
-            work: Runs statements. It runs in another thread, so it must not touch the
-                node. It is repeated after a failure, even after a commit whose answer
-                was lost. If it raises, nothing is committed. On PostgreSQL the isolation
-                is read committed.
-            timeout: Seconds for all attempts; None for `Config.store_timeout`, which
-                begins anew while SQLite builds an index.
+            work: Runs statements. It runs in another thread, so it must not touch the node.
+                It is repeated after a failure, even after a commit whose answer was lost.
+                If it raises, nothing is committed. On PostgreSQL the isolation level is
+                read committed.
+            timeout: Seconds for all attempts together. None means `Config.store_timeout`,
+                and that limit starts over while SQLite is building an index.
 
         Raises:
-            StoreDown: No attempt succeeded in time, or the node has ended.
+            StoreDown: No attempt succeeded in time, or the node has shut down.
             StoreError: The database refuses the work; nothing was committed.
 
         Cancellation:
@@ -175,7 +184,7 @@ class Database:
         return result
 
     async def read(self, template: str, /, **parameters: Any) -> list[Row]:
-        """Return the rows of a query, which waits for no writer; see `transact`."""
+        """Return the rows of a query, without waiting for writers; see `transact`."""
         rows, _ = await self.request(
             lambda t: t.execute(template, **parameters), "read"
         )
@@ -184,9 +193,10 @@ class Database:
     async def read_in_background(
         self, work: Callable[[Transaction], R], timeout: float | None = None
     ) -> R:
-        """Return the result of a read, on a connection that no call waits for.
+        """Return the result of a read, on a connection that no actor call is waiting for.
 
-        If only this read is too slow, the store does not count as down. See `transact`.
+        If this read times out while the store answers other requests, the store does not
+        count as down. See `transact`.
         """
         result, _ = await self.request(work, "background", timeout)
         return result
@@ -201,7 +211,7 @@ class Database:
     ) -> tuple[R, bool]:
         """Repeat work until it succeeds; see `transact`.
 
-        Without `needs_standby`, the result may show a commit that the standby lacks.
+        If `needs_standby` is false, the result may reflect a commit that the standby lacks.
 
         Returns:
             Its result, and whether an earlier attempt may have been committed, too.
@@ -291,13 +301,13 @@ class Database:
     ) -> None:
         """Call a function with the payload of each `Transaction.notify` of a topic.
 
-        Notices only shorten a wait. They may come twice or not at all. On SQLite and
-        behind a pooler only those of this node come.
+        Notices are only hints that shorten a wait: they may arrive twice, or not at all. On
+        SQLite and behind a pooler, a node receives only its own notices.
 
         Args:
             topic: One word.
             callback: Runs in the node's thread; it must not wait or raise.
-            seconds: For how long the notices of other nodes are needed, which takes a
+            seconds: For how long to listen for the notices of other nodes, which occupies a
                 connection. Call again with the same callback to extend the time.
         """
         callbacks = self._listeners.setdefault(topic, [])
@@ -311,9 +321,9 @@ class Database:
             self.spawn(self._listen_while_needed)
 
     def spawn(self, function: Callable[..., Awaitable[object]], *args: object) -> None:
-        """Start a task that is cancelled when the store closes; none after that.
+        """Start a task that is cancelled when the store closes. Do nothing if it has closed.
 
-        An exception of the task ends the node.
+        If the task raises an exception, the node stops.
         """
         if self._nursery is None:
             self._early.append(partial(function, *args))
@@ -323,12 +333,12 @@ class Database:
     def spawn_awaited(
         self, function: Callable[..., Awaitable[object]], *args: object
     ) -> None:
-        """Start a task as `spawn` does; a node that ends waits for it for a while."""
+        """Start a task as `spawn` does, but let the node's shutdown wait a while for it."""
         self._awaited += 1
         self.spawn(self._run_awaited, partial(function, *args))
 
     def closed_error(self, *, in_doubt: bool) -> StoreDown:
-        """Return the error for a request that the end of the node has stopped."""
+        """Return the error for a request that has failed because the node has shut down."""
         text = f"the store {self.location} is closed, because this node has ended"
         return StoreDown(text, "unknown" if in_doubt else "not done")
 
@@ -356,7 +366,10 @@ class Database:
             log(logger, logging.WARNING, "store_not_drained", tasks=self._awaited)
 
     def add_clock_user(self, user: ClockUser) -> None:
-        """Tell `user` when the clock of a simulated store skips; a real one never does."""
+        """Register `user` to be told when a simulated store's clock skips ahead.
+
+        With a real store this does nothing.
+        """
         if (users := getattr(self._engine, "clock_users", None)) is not None:
             users.append(user)
 
@@ -390,7 +403,7 @@ class Database:
     async def _run_replicated(
         self, work: Callable[[Transaction], R], mode: Mode, attempt: Attempt
     ) -> R:
-        """Make one attempt, and return once the standby has what it has seen."""
+        """Make one attempt, and return once the standby has all that the attempt has seen."""
         epoch, attempt.replicated_epoch = self._epoch, self._replicated_epoch
         result = await self._engine.run(work, mode, attempt)
         if mode in READS and epoch is self._epoch is not self._replicated_epoch:
@@ -400,7 +413,8 @@ class Database:
         if epoch is not self._epoch:
             if mode in READS:  # the rows may be those of a former primary
                 raise Unavailable("a session has ended during the read")
-        elif mode != "save" or result:  # a refused save has waited for nothing
+        # A save that was refused has written nothing, so it has not waited for the standby.
+        elif mode != "save" or result:
             self._replicated_epoch = epoch
         return result
 
@@ -445,7 +459,9 @@ class Database:
         while trio.current_time() < self._listen_until:
             with trio.CancelScope(deadline=self._listen_until) as self._listening:
                 await self._listen()
-                return  # the engine has no notices; `_listening` stays, so none asks again
+                # The engine has no notices. `_listening` stays set, so that `listen` does
+                # not start this task again.
+                return
         self._listening = None
 
     async def _listen(self) -> None:
@@ -469,7 +485,11 @@ class Database:
             self.full_until = trio.current_time() + FULL_FOR
 
     def _note_answer(self, answered: TimeLimit) -> None:
-        """Log `store_up` once no request from the outage is left, since one may still fail."""
+        """Record a successful request, and end an outage if there is one.
+
+        `store_up` is logged only when no request from the outage is still running, since
+        such a request may yet fail.
+        """
         self.answered_at = trio.current_time()
         if self._outage is None:
             return
@@ -492,7 +512,8 @@ class Database:
         self.is_down, store, reason = True, str(self.location), str(failure)
         self._outage = set()
         more = self._throttle.due("down") if self.id else None
-        # Each new outage is logged. The throttle is for requests that fail amid answers.
+        # A new outage is always logged. The throttle applies only to requests that fail
+        # while other requests succeed.
         is_silent = trio.current_time() - self.answered_at >= self.timeout / 2
         if more is None and self.id and is_silent and not self._outage_logged:
             more = {}

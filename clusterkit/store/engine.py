@@ -1,4 +1,4 @@
-"""`Engine`: the seam between the store and SQLite, PostgreSQL or the simulator.
+"""`Engine`: the interface between the store and SQLite, PostgreSQL or the simulator.
 
 An engine makes one attempt at a piece of work. Time limits and retries are in
 `database`. This module imports no driver.
@@ -34,13 +34,16 @@ Row: TypeAlias = "tuple[Any, ...]"
 _Execute: TypeAlias = "Callable[[str, dict[str, Any]], list[Row]]"
 
 Mode: TypeAlias = Literal["read", "background", "poll", "save", "transaction"]
-"""How work runs. Each mode has its own connections, so that none holds up another.
+"""How a piece of work runs. Each mode has its own connections, so no mode delays another.
 
-`read` only reads, and each statement sees the latest commit. `background` is a read that
-no call waits for, and `poll` is such a read that finds work, so it must not wait for a metric
-or a listing. `transaction` is one transaction. `save` is one too, but on PostgreSQL it
-must be a single statement: without a pooler that takes one round trip, and holds no lock
-while the server waits for this node. Its result is true only if it has written.
+`read` only reads, and each statement sees the latest commit. `background` is a read that no
+actor call waits for. `poll` is a background read that looks for work to do. It has its own
+mode so that it does not queue behind the query for a metric or a listing.
+
+`transaction` is one transaction. `save` is also one transaction, but on PostgreSQL it must
+be a single statement. Without a pooler, that statement takes one round trip, and the server
+holds no lock while it waits for this node. The result of a `save` must be truthy only if
+the save has written something.
 """
 
 BACKGROUND: Final = ("background", "poll")
@@ -56,14 +59,14 @@ class ReadOnly(Unavailable):
 
 
 class LoginFailed(Unavailable):
-    """The server refuses a login, or there is no password; the text has the remedy."""
+    """The server refuses a login, or no password is available. The message has the remedy."""
 
 
 class Query(Generic[R]):
     """A read or a save that is one statement on PostgreSQL, and has no other effect.
 
-    The engine may use `statement` and `result` in place of a call. They run in the node's
-    thread, so they must not block.
+    The engine may call `statement` and `result` instead of calling the query itself. Both
+    methods run in the node's thread, so they must not block.
     """
 
     __slots__ = ()
@@ -86,13 +89,17 @@ class Query(Generic[R]):
 
 
 class OneStatement(partial[R], Query[R]):
-    """A function as a `Query`. It may run twice: up to its `execute`, and with the rows."""
+    """Turns a function that calls `execute` once into a `Query`.
+
+    The function may run twice. The first run stops at `execute`, to obtain the statement.
+    In the second run, `execute` returns the statement's rows.
+    """
 
     __slots__ = ()
 
 
 class _Held(Exception):
-    """Stops work at its statement; the arguments are the text and the parameters."""
+    """Stops a function at its `execute`. The arguments are the SQL and its parameters."""
 
 
 def _hold(text: str, parameters: dict[str, Any]) -> list[Row]:
@@ -100,20 +107,23 @@ def _hold(text: str, parameters: dict[str, Any]) -> list[Row]:
 
 
 class GivenUp(Unavailable):
-    """The task no longer waits for an attempt. That says nothing about the database."""
+    """The task has stopped waiting for the attempt. The database may be perfectly well."""
 
 
 class Attempt:
-    """What a task and the thread that works for it know of one attempt.
+    """The state of one attempt, shared by the waiting task and the thread that does the work.
 
     Attributes:
         given_up: Whether the task no longer waits.
         in_doubt: Whether the work may have been committed.
         follows_doubt: Whether an earlier attempt may have been committed. A transaction
             then waits for the standby, even if it writes nothing.
-        replicated_epoch: If it is not None, a transaction also does so in any other epoch.
+        replicated_epoch: The last epoch in which a write is known to have reached the
+            standby, or None; see `database`. If the current epoch is another one, a
+            transaction waits for the standby as with `follows_doubt`.
         delay: What the attempt waits for, if that is known.
-        limit: The time limit of its request, if that may not be armed yet.
+        limit: The `TimeLimit` of the attempt's request, if that limit may still need to be
+            armed.
     """
 
     __slots__ = (
@@ -134,7 +144,11 @@ class Attempt:
         self.limit: TimeLimit | None = None
 
     def before_wait(self) -> None:
-        """Arm the time limit. An engine with exchanges calls it before any other wait."""
+        """Arm the time limit, so that it can interrupt the next wait.
+
+        An engine that uses `pool.Exchange` must call this before every wait, except for the
+        first wait of an exchange.
+        """
         if self.limit is not None:
             self.limit.arm()
 
@@ -144,8 +158,9 @@ class Attempt:
             raise GivenUp("the attempt was given up")
 
     def before_commit(self) -> None:
-        """Note that the commit follows; raise `Unavailable` if it must not."""
-        # In this order: the task sets `given_up`, and then reads `in_doubt`.
+        """Record that the commit comes next. Raise `Unavailable` if the attempt was given up."""
+        # The order matters, because the task sets `given_up` first and then reads
+        # `in_doubt`. So either this thread sees `given_up`, or the task sees `in_doubt`.
         self.in_doubt = True
         self.check()
 
@@ -156,9 +171,9 @@ class Transaction:
     Attributes:
         dialect: The SQL of the engine.
         notices: What `notify` was given, each as "topic payload".
-        erases: Whether no copy of what it deletes shall stay. SQLite then empties its
-            write-ahead log.
-        is_log_kept: Whether a reader has prevented that.
+        erases: Whether the deleted data must leave no copy behind. SQLite then empties its
+            write-ahead log after the commit.
+        is_log_kept: Whether a reader has kept SQLite from emptying its write-ahead log.
     """
 
     def __init__(
@@ -177,8 +192,9 @@ class Transaction:
     def execute_by_index(self, template: str, /, **parameters: Any) -> list[Row]:
         """Run a statement like `execute`, with plain index scans where they are possible.
 
-        That is for a table whose rows live briefly. PostgreSQL's other scans visit dead
-        rows until the next vacuum; an index scan marks them, and then skips them.
+        Use this for a table whose rows are short-lived. PostgreSQL's sequential and bitmap
+        scans visit dead rows until the next vacuum. A plain index scan marks the dead rows
+        that it meets, and later scans skip them.
         """
         return self._by_index(self.dialect.render(template), parameters)
 
@@ -229,9 +245,9 @@ class Engine(Protocol):
 
 
 class ClockUser(Protocol):
-    """A part of a node that waits for the store's clock, or counts on from a reading.
+    """A part of a node that waits for a time on the store's clock, or estimates that time.
 
-    Only a simulation asks it, for `sim.skip`; see `Database.add_clock_user`.
+    Only a simulation calls these methods, for `sim.skip`; see `Database.add_clock_user`.
     """
 
     def until_due(self, transaction: Transaction) -> float:

@@ -1,4 +1,4 @@
-"""`Erasure`: removes what the other tables have of a key whose value is deleted."""
+"""`Erasure`: when a key's value is deleted, removes the key's rows from the other tables."""
 
 from __future__ import annotations
 
@@ -34,15 +34,17 @@ delete from ck_task_outcome where kind = :kind and key = :key returning id"""
 
 
 class Erasure:
-    """The removal of one key. The posts that it has sent stay for their receivers.
+    """The removal of one key. Posts that its entity has sent stay, and are still delivered.
 
     Attributes:
         kind: Its kind.
         key: The key.
-        counts: The rows that were removed from each table. If it had logs, `entries` counts
-            their entries, which are only hidden so far. `outcomes` is left out if it is 0.
+        counts: How many rows were removed from each table. If the key had logs, `entries`
+            counts their entries, which so far are only hidden. `outcomes` is left out if it
+            is 0.
         now: The host's time, in microseconds since 1970.
-        skipped: The tables that it has left alone, because the user lacks rights.
+        skipped: The tables that were left unchanged, because the database user lacks
+            privileges on them.
     """
 
     def __init__(self, kind: str, key: str) -> None:
@@ -58,7 +60,7 @@ class Erasure:
 
     @property
     def is_in_log(self) -> bool:
-        """Whether a reader has kept SQLite from emptying its log."""
+        """Whether a reader has kept SQLite from emptying its write-ahead log."""
         return self._transaction is not None and self._transaction.is_log_kept
 
     def run(self, transaction: Transaction) -> None:
@@ -98,7 +100,7 @@ class Erasure:
     def remove(
         self, transaction: Transaction, table: str, columns: str = "1", **values: object
     ) -> list[Row]:
-        """Remove and count the rows in a table, if that exists; return their columns."""
+        """Delete and count the key's rows in a table, if it exists; return their `columns`."""
         if not exists(transaction, table):
             return []
         sql = f"delete from ck_{table} where kind = :kind and key = :key returning {columns}"  # noqa: S608

@@ -1,7 +1,8 @@
 """Finds members that use another store, such as an `app.db` on each of two machines.
 
-Each node with a store announces the random id that the store got with its tables. A copy
-of an SQLite file keeps that id, so a second announcement tells which file it is.
+Each node with a store announces the random id that the store got when its tables were
+created. A copy of a SQLite file has the same id as the original, so a second announcement
+identifies the file itself.
 """
 
 from __future__ import annotations
@@ -21,10 +22,10 @@ if TYPE_CHECKING:
 logger = logging.getLogger("clusterkit.store")
 
 FILE: Final = "_file"
-"""Follows `STORE` in the second announcement."""
+"""The suffix that follows `STORE` in the name of the second announcement."""
 
 MAX_REPORTED: Final = 100
-"""Number of other stores that a node reports."""
+"""Most other stores that a node logs an error for."""
 
 
 def announce_store(announcements: Announcements, database: Database) -> None:
@@ -56,10 +57,11 @@ def announce_store(announcements: Announcements, database: Database) -> None:
 
 
 def _file_id(database: Database) -> str:
-    """Return the store's id with that of its SQLite file; "" if it has no file.
+    """Return the store's id combined with an id of its SQLite file; "" if it has no file.
 
-    Paths differ among containers that share a file. Machines from one image have the same
-    inodes, but another boot id.
+    The file is identified by its device and inode, because containers that share a file may
+    see it under different paths. The boot id is added, because machines that were made from
+    one image have the same inodes.
     """
     parts: list[object] = []
     with suppress(OSError):  # only Linux has a boot id

@@ -1,8 +1,9 @@
 """Builds an index while nodes use the store.
 
-SQLite builds in one transaction. PostgreSQL builds concurrently: saves go on, but an
-interrupted build leaves an invalid index, and two builds on one table can deadlock. So
-only one host builds at a time, and it first drops what an earlier build has left.
+SQLite builds an index in one transaction. PostgreSQL builds it concurrently, so that saves
+go on. But an interrupted concurrent build leaves an invalid index, and two builds on one
+table can deadlock. So only one host builds at a time, and that host first drops any invalid
+index that an earlier build has left.
 """
 
 from __future__ import annotations
@@ -29,18 +30,22 @@ logger = logging.getLogger("clusterkit.store")
 
 PAUSE: Final = 0.5
 LONGEST_PAUSE: Final = 30.0
-"""Seconds before the second try. They double up to the longest pause."""
+"""The pause before the second try of a build is `PAUSE` seconds. It doubles with each
+further try, up to `LONGEST_PAUSE`."""
 
 SQLITE_BUILD_ROWS: Final = 100_000
-"""Most rows for `build_unless_blocking` on SQLite, where commits wait for a build."""
+"""On SQLite, commits wait while an index is built. So `build_unless_blocking` does not
+build an index there on a table with more rows than this."""
 
 _MAY_BUILD: Final = """
 select pg_has_role(relowner, 'usage') and has_schema_privilege(relnamespace, 'create')
 from pg_class where oid = :table::regclass"""
 
-# A build shows as its lock, also if its host has died; autovacuum has no user, and gives
-# way. The row covers two seconds, until the lock is taken. Behind a pooler no session
-# could hold an advisory lock instead.
+# A running build is recognised by its lock on the table, even if its host has died.
+# Autovacuum takes the same lock, but it yields to a build, so it is ignored; it has no
+# user. The inserted row reserves the build for two seconds, which gives the build time to
+# take its lock. An advisory lock cannot do that, because no session could hold one behind a
+# pooler.
 _CLAIM_BUILD: Final = """
 insert into ck_state (kind, key, version, stamp) select '_index', '', {wall}, :stamp
 where not exists (select from pg_locks join pg_stat_activity using (pid)
@@ -54,7 +59,7 @@ _RELEASE_BUILD: Final = "delete from ck_state where kind = '_index' and stamp = 
 
 
 async def build(index: TableIndex, database: Database) -> None:
-    """Return when the store has a valid index; outlast outages and other builders.
+    """Return once the store has a valid index. Wait through outages and other hosts' builds.
 
     Raises:
         StoreReadOnly: This user may not create it.
@@ -85,7 +90,10 @@ async def build(index: TableIndex, database: Database) -> None:
 
 
 async def build_or_warn(index: TableIndex, database: Database, cost: str) -> bool:
-    """Return whether `build` has succeeded; if not, log the `cost` and the remedy."""
+    """Return whether `build` has succeeded. If not, log the remedy and the `cost`.
+
+    `cost` says what happens without the index.
+    """
     try:
         await build(index, database)
     except StoreError as error:
@@ -97,7 +105,7 @@ async def build_or_warn(index: TableIndex, database: Database, cost: str) -> boo
 async def build_unless_blocking(
     index: TableIndex, database: Database, cost: str
 ) -> bool:
-    """Like `build_or_warn`, but leave a build that would hold up commits for long."""
+    """Like `build_or_warn`, but only warn if the build would block commits for a long time."""
     try:
         if not await database.read_in_background(partial(_would_block, index)):
             return await build_or_warn(index, database, cost)

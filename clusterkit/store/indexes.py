@@ -1,7 +1,8 @@
 """`StoredIndex`: an `Index` as the database's own index on an expression.
 
-A save does not know of it. The expression never fails, because one bad row would fail the
-saves of a whole batch. It gives the positions that `wire.state.index` describes.
+The database maintains the index, so saves need no code for it. The expression must never
+raise an error, because one bad row would then fail the saves of a whole batch. The
+expression computes the positions that `wire.state.index` describes.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ if TYPE_CHECKING:
 
 _TEXT: Final = "cast(value as text)"
 
-# An integer of more than 64 bits is a real here.
+# SQLite's `json_extract` returns an integer of more than 64 bits as a real.
 _SQLITE_CODE: Final = """\
 case json_type({text}, {path})
       when 'text' then substr(cast('t' || {item} as blob), 1, {width} + 1)
@@ -40,7 +41,7 @@ where relname = :name and indrelid = :table::regclass""",
 
 
 class TableIndex:
-    """An index that can be added to a table in use. All its SQL is templates.
+    """An index that can be added to a table in use. Its SQL is in templates; see `dialect`.
 
     Args:
         table: The table's name without the prefix.
@@ -57,13 +58,16 @@ class TableIndex:
         return self.name
 
     def create(self, engine: str, *, concurrently: bool = True) -> str:
-        """Return the statement that builds it; a concurrent one runs in no transaction."""
+        """Return the statement that builds the index.
+
+        A concurrent build must run outside of a transaction.
+        """
         how = "concurrently " * (concurrently and engine == "postgresql")
         on = f"ck_{self.table}{self._columns[engine]}"
         return f"create index {how}if not exists ck_{self.name} on {on}"
 
     def is_valid(self, transaction: Transaction) -> bool | None:
-        """Return whether its build has ended well; None if the store lacks it."""
+        """Return whether the index was built completely; None if the store has no such index."""
         dialect = transaction.dialect
         found = transaction.execute(
             _IS_VALID[dialect.engine],
@@ -74,18 +78,19 @@ class TableIndex:
 
 
 def partial_index(table: str, name: str, columns: str, condition: str) -> TableIndex:
-    """Return an index on the rows that meet a condition; both engines spell it alike."""
+    """Return an index on the rows that meet a condition, with the same SQL on both engines."""
     definition = f" ({columns}) where {condition}"
     return TableIndex(table, name, dict.fromkeys(("sqlite", "postgresql"), definition))
 
 
 class StoredIndex(TableIndex):
-    """An index of one kind. All its SQL is templates; see `dialect`.
+    """An index of one kind of entity. Its SQL is in templates; see `dialect`.
 
     Attributes:
         kind: The kind.
         index: Its fields.
-        name: Its name without the prefix. It changes with anything that changes a position.
+        name: Its name without the prefix. The name is a hash of everything that determines
+            the rows' positions, so a changed definition gets a new name.
         rows: The condition for its rows.
         position: The expression, by engine.
     """
@@ -95,8 +100,9 @@ class StoredIndex(TableIndex):
         self.index = index
         words = [kind, *(f"{field.name}:{field.width}" for field in index.fields)]
         name = f"find_{hashlib.sha256(' '.join(words).encode()).hexdigest()[:16]}"
-        # Not `kind = …`: SQLite would then plan each statement anew for each kind, and
-        # PostgreSQL could mistake this index and the primary key for each other.
+        # The condition is not a plain `kind = …`. With that, SQLite would plan each
+        # statement anew for each kind, and PostgreSQL could choose this index where it
+        # should use the primary key, or the reverse.
         self.rows = f"kind || '' = {_literal(kind)} and value is not null"
         self.position = {"sqlite": _in_sqlite(index), "postgresql": _in_postgres(index)}
         columns = {
@@ -148,6 +154,10 @@ def _in_postgres(index: Index) -> str:
 
 
 def _literal(name: str) -> str:
-    """Return a kind or an identifier as SQL, in which no prefix replaces its `ck_`."""
+    """Return a kind or a field's name as a string literal of SQL.
+
+    Any `ck_` in the name is split, so that `Dialect` does not replace it with the store's
+    prefix.
+    """
     text = "'{}'".format(name.replace("'", "''"))
     return text.replace("ck_", "c' || 'k_")

@@ -1,7 +1,7 @@
 """The query of a load: rows of `ck_state` with their subqueries, as of one moment.
 
-A batch returns only as many keys as fit into a number of bytes, its *room*, but at least
-the first key. The others are loaded by the next batch.
+A batch has a budget of bytes, its *room*. It returns only as many keys as fit into that
+budget, but always at least the first key. The next batch loads the remaining keys.
 """
 
 from __future__ import annotations
@@ -32,10 +32,11 @@ _WITHIN_ROOM: Final = """select * from (select *, sum(coalesce(
   {sizes}) over (order by n) as total from ({wanted}) wanted) sized
 where total <= {room} or n = 0"""
 
-# A statement keeps its plan only if all its parameters are arrays; see `dialect`.
+# The server keeps a statement's plan only if all parameters are arrays; see `dialect`.
 _ROOM: Final = {"postgresql": "(:room::bigint[])[1]", "sqlite": ":room"}
 
-# `offset 0` keeps a look-up for each key; a join may scan a table that has grown.
+# `offset 0` forces PostgreSQL to look each key up by index. With an ordinary join, a plan
+# that was made for a small table may go on scanning the table after it has grown.
 _QUERY: Final = {
     "postgresql": """
 with clock as materialized (select {{wall}} as now)
@@ -49,8 +50,9 @@ select json_group_array(json_array(n, now, version{columns})){first} from ({want
 left join ck_state found on found.kind = wanted.kind and found.key = wanted.key""",
 }
 
-# SQLite returns one row; `compare_and_set` says why. Only the first value of a load can
-# exceed its room, so that one stands beside the JSON, as bytes.
+# SQLite returns the whole batch as one row of JSON; `compare_and_set` says why. Only the
+# first value of a load can exceed the byte budget. So that value is returned as bytes in a
+# column of its own, and not as hex in the JSON.
 _VALUE: Final = {
     "postgresql": "value",
     "sqlite": "case when n > 0 and value is not null then hex(value) end",
@@ -59,7 +61,7 @@ _FIRST_VALUE: Final = ", (select value from ck_state where kind = :kind and key 
 
 
 class KeySnapshot(NamedTuple):
-    """A key at one moment.
+    """What the store has for one key at one moment.
 
     Attributes:
         now: The store's time.
@@ -82,7 +84,7 @@ def read_snapshots(
     room: int,
     transaction: Transaction,
 ) -> list[KeySnapshot]:
-    """Return a snapshot for the first kind and key, and those that fit into `room` bytes."""
+    """Return a snapshot of the first key, and of the further keys that fit into `room` bytes."""
     engine = transaction.dialect.engine
     columns = ("stamp", _VALUE[engine], *(one.as_json[engine] for one in subqueries))
     sizes = "".join(one.size for one in subqueries) if len(keys) > 1 else None
@@ -110,7 +112,7 @@ def read_subquery(
 
 
 def _rows(subquery: LoadSubquery, found: str | list[list[Any]] | None) -> list[Row]:
-    """PostgreSQL returns the JSON of a subquery as text, and null without rows."""
+    """Decode a subquery's JSON. PostgreSQL returns it as text, or as null if it has no rows."""
     if not found:
         return []
     return subquery.rows(json.loads(found) if isinstance(found, str) else found)
@@ -126,7 +128,10 @@ def read_versions(
 def _select(
     query: str, keys: Sequence[tuple[str, str]], transaction: Transaction, **more: int
 ) -> tuple[bytes | None, list[Row]]:
-    """Return SQLite's first value if the query has it, and a row for each key."""
+    """Run a query; return the first key's value and a row for each key.
+
+    The value is None unless the query returns it separately, as a load on SQLite does.
+    """
     if transaction.dialect.engine == "postgresql":
         kinds, names = zip(*keys, strict=True)
         arrays = {name: (value,) for name, value in more.items()}
@@ -147,7 +152,7 @@ def _query(
     *,
     is_load: bool = False,
 ) -> str:
-    """Return a template; with `sizes`, one that returns only the keys that fit the room."""
+    """Return a template. With `sizes`, it returns only the keys that fit the byte budget."""
     wanted = _WANTED[engine]
     if sizes is not None:
         wanted = _WITHIN_ROOM.format(sizes=sizes, wanted=wanted, room=_ROOM[engine])

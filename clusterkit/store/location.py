@@ -1,10 +1,12 @@
-"""`StoreLocation`: a path or URL as people type it, checked.
+"""`StoreLocation`: parses and checks the path or URL that a user gives for a store.
 
-A URL may hold a password, and in a malformed URL it may stand anywhere. So no error
-here quotes the text, and a URL that can be read in two ways is refused.
+A URL may contain a password, and in a malformed URL the password may be anywhere. So no
+error in this module quotes the given text, and a URL that can be read in two ways is
+refused.
 
-Almost any text can name a file. A node that creates one by mistake runs well, but shares
-nothing with the others. So text that was probably meant as something else is refused, too.
+Almost any text is a valid file name. A node that creates a SQLite file by mistake seems to
+run well, but shares nothing with the other nodes. So text that was probably not meant as a
+path is refused, too.
 """
 
 from __future__ import annotations
@@ -181,7 +183,7 @@ def _identifier(options: dict[str, str], name: str, default: str) -> str:
 
 
 def check_identifier(text: object, name: str) -> str:
-    """Return a store's prefix or schema, as `name` says; raise `ConfigError` if invalid."""
+    """Return a valid prefix or schema, or raise `ConfigError`. `name` says which it is."""
     if not (isinstance(text, str) and _IDENTIFIER.fullmatch(text)):
         raise ConfigError(
             f"store has an invalid {name}; use 1 to 40 of a-z, 0-9 and _, and no digit "
@@ -210,7 +212,8 @@ _NEVER_A_FILE: Final = {
     r"^file(\+\w+)?(:|//)": "is a file: URL",
     r"^(postgres(ql)?|sqlite3?)(\+\w+)?:|:.*@": _NO_SCHEME,
 }
-"""Refused even if such a file exists: these can show a password, or are clearly URLs."""
+"""Text that matches these patterns is refused even if such a file exists, because it may
+reveal a password, or is clearly a URL."""
 
 _IN_ANY_PART: Final = {
     (
@@ -250,7 +253,7 @@ _AS_A_WHOLE: Final = {
 
 
 def _unlikely_file(text: str, path: Path, *, is_url: bool) -> str:
-    """Return why text was hardly meant as a path; "" if it was, or if the file exists.
+    """Return why the text is probably not a path; "" if it probably is, or if the file exists.
 
     Args:
         text: The path as it was typed, with known variables expanded.

@@ -1,7 +1,8 @@
 """The queries for a page of the rows of one kind: by key, or by an index.
 
-Each is work for `Database.request`, in the mode `read`. A page begins after the last row
-of the one before, so its cost does not depend on its place.
+Run each of these functions with `Database.request`, in the mode `read`. A page begins after
+the last row of the previous page (keyset pagination), so a late page costs no more than the
+first.
 """
 
 from __future__ import annotations
@@ -19,7 +20,8 @@ if TYPE_CHECKING:
     from clusterkit.store.indexes import StoredIndex
 
 MOST_BYTES: Final = 1024 * 1024
-"""The bytes of all values of an index's page. Its first value may have more."""
+"""Most bytes of values in a page of an index. A page always has its first value, even if
+that is larger."""
 
 _COLUMNS: Final = (
     "key, version, length(value), case when length(value) <= :largest then value end"
@@ -36,7 +38,7 @@ select key, version, value from ck_state
 where kind = :kind and key in (select value from json_each(:keys))""",
 }
 
-# Each step jumps over the rows of one kind.
+# Each step of the recursion jumps to the next kind, without reading the rows in between.
 _KINDS: Final = """
 with recursive found (kind) as (
   select min(kind) from ck_state union all
@@ -63,7 +65,10 @@ class Hit(NamedTuple):
 
 
 class KeyPage(NamedTuple):
-    """Rows in the order of their keys; `next` is the next `after`, or None at the end."""
+    """Rows in the order of their keys.
+
+    Pass `next` as `after` to get the next page. It is None on the last page.
+    """
 
     rows: list[Hit]
     next: str | None
@@ -73,12 +78,13 @@ class IndexPage(NamedTuple):
     """Rows in the order of an index.
 
     Attributes:
-        rows: The rows. Check each again: long texts are cut in the index, and a large
-            value is read a moment later.
+        rows: The rows. The caller must check each row against its query again, because the
+            index truncates long texts, and because a large value is read a moment later and
+            may have changed.
         positions: The position of each row, for `after`.
-        next: The next `after`, or None at the end.
-        lacking: The key of a row that lacks a field which the query needs. Then the page
-            is empty, because it could miss keys.
+        next: The `after` for the next page; None on the last page.
+        lacking: The key of a row that lacks a field which the query needs, if there is such
+            a row. The page is empty then, because the result could be incomplete.
     """
 
     rows: list[Hit]
@@ -126,11 +132,11 @@ def read_index(
     after: bytes | None = None,
     limit: int,
 ) -> IndexPage | None:
-    """Return up to `limit` rows whose leading fields have these codes.
+    """Return up to `limit` rows whose leading indexed fields, when encoded, equal `codes`.
 
-    They come in the order of the other fields, and then of their keys. `bounds` is a range
-    of the next field, from `IndexField.range`. A state that is None is in no page. The
-    result is None if the index is not built.
+    The rows are sorted by the remaining fields, and then by their keys. `bounds` restricts
+    the first remaining field to a range, and comes from `IndexField.range`. A row whose
+    state is None is never returned. The result is None if the index is not built.
     """
     if not index.is_valid(transaction):
         return None
@@ -168,7 +174,10 @@ def read_index(
 def _with_values(
     kind: str, rows: list[Row], limit: int, transaction: Transaction
 ) -> IndexPage:
-    """Return a page of the rows that fit; read the values that were too large at first."""
+    """Return a page of the rows that fit into `MOST_BYTES`.
+
+    The first query has left out large values, so those are read here.
+    """
     taken: list[Row] = []
     total = 0
     for row in rows[:limit]:
@@ -192,7 +201,7 @@ def _with_values(
 
 
 def _above(prefix: str) -> str | None:
-    """Return the smallest text above all that begin with a prefix, if there is one."""
+    """Return the smallest text that sorts after all texts with this prefix, if there is one."""
     if not (stem := prefix.rstrip("\U0010ffff")):
         return None
     return stem[:-1] + ("\ue000" if stem[-1] == "\ud7ff" else chr(ord(stem[-1]) + 1))

@@ -1,14 +1,16 @@
 """`Pool`: runs work on blocking connections, in threads.
 
-On PostgreSQL without a pooler, a `Query` that is answered soon needs no thread; see
+On PostgreSQL without a pooler, a `Query` that is answered quickly needs no thread; see
 `Exchange`.
 
-A thread that is given up keeps its connection and its place until it ends. So a
-database that hangs costs one thread for each connection, however long it hangs.
+If a task gives up waiting for a thread, the thread keeps its connection until it ends, and
+still counts against the pool's size. So a database that hangs costs one thread for each
+connection, however long it hangs.
 
-All modes share the connections, and work takes the one that was used last. So a node that
-does one thing at a time uses one connection, and the others stay idle until they close.
-While requests overlap, each mode returns to its own connection, which has its plans.
+All modes share the connections, and work takes the most recently used one. So a node that
+does one thing at a time uses one connection, and the other connections stay idle until they
+close. While requests overlap, however, each mode goes back to the connection that it used
+last, because that connection has the mode's prepared plans.
 """
 
 from __future__ import annotations
@@ -36,27 +38,31 @@ if TYPE_CHECKING:
 R = TypeVar("R")
 
 SPARE: Final = 1.0
-"""Seconds after which an idle connection closes, unless it is the last one. It is well
-below `Config.store_timeout`, so that a node which finds the server full gets a place."""
+"""Seconds after which an idle connection closes, unless it is the last one. This is well
+below `Config.store_timeout`, so that another node that finds the server full gets a
+connection before it times out."""
 
 STEADY: Final = 600.0
-"""Seconds for which `linger` replaces `SPARE`, after a node has had to reopen a connection
-that it had just closed."""
+"""If a node has to reopen a connection soon after closing one, then for this many seconds
+all its idle connections stay open for `linger` instead of `SPARE`."""
 
 
 class Exchange(Protocol):
-    """The statement of a `Query`. Its connection's next `run` gets its rows."""
+    """The statement of a `Query`, which the event loop sends and awaits without a thread.
+
+    The next call of the connection's `run` picks up the statement's rows.
+    """
 
     async def run(self) -> bool:
-        """Send it without blocking; return whether its answer has come soon."""
+        """Send the statement without blocking; return whether the answer has come quickly."""
         ...
 
     def stop(self) -> None:
-        """Let `run` return now."""
+        """Make `run` return now."""
         ...
 
     def stop_if_slow(self) -> None:
-        """Let `run` return if it has waited for long. The reaper's thread calls it."""
+        """Make `run` return if it has waited too long. The pool's reaper thread calls this."""
         ...
 
     def finish(self) -> None:
@@ -71,8 +77,9 @@ class Exchange(Protocol):
 class PooledConnection(Protocol):
     """A connection that opens when it is needed; one thread uses it at a time.
 
-    It may have a method `begin`, which takes the arguments of `run` and returns an
-    `Exchange` or None. That needs a pool with `linger`.
+    A connection may also have a method `begin`, which takes the same arguments as `run` and
+    returns an `Exchange` or None. Such a connection needs a pool with `linger`, because
+    only that pool has a reaper thread to stop slow exchanges.
     """
 
     def run(self, work: Callable[[Transaction], R], mode: Mode, attempt: Attempt) -> R:
@@ -93,7 +100,8 @@ class Pool:
 
     Args:
         connection: Returns a connection that is not open yet.
-        transactions: Number of transactions at a time, besides one of each other mode.
+        transactions: How many transactions may run at a time. In addition, one request of
+            each other mode may run.
         linger: Returns the seconds after which the last idle connection closes. Without
             it, all connections stay open.
     """
@@ -143,7 +151,9 @@ class Pool:
                     self._exchanges[attempt] = exchange
                     if await exchange.run():
                         return self._use(work, mode, attempt, exchange)
-            finally:  # also after a cancellation, since the statement is on its way
+            # This also runs after a cancellation. The statement has been sent, so a thread
+            # must wait for its answer.
+            finally:
                 self._exchanges.pop(attempt, None)
                 if attempt in self._busy and self._process == os.getpid():
                     thread = self._start_thread(work, mode, attempt, exchange)
@@ -194,7 +204,10 @@ class Pool:
         attempt: Attempt,
         exchange: Exchange | None,
     ) -> Callable[[], Awaitable[R]]:
-        """Let a thread end an attempt and free its place; return what awaits its result."""
+        """Finish an attempt in a thread; return a function that awaits the result.
+
+        The mode's semaphore is released when the thread ends.
+        """
         token, ended = trio.lowlevel.current_trio_token(), trio.Event()
         outcomes: list[Outcome[R]] = []
 
@@ -245,7 +258,8 @@ class Pool:
 
     def _give_back(self, attempt: Attempt, *, has_failed: bool) -> None:
         with self._lock:
-            # If the server is full, the retry has to get a connection that is open.
+            # A connection that has failed goes to the bottom of the stack. If the server is
+            # full, the retry can succeed only on a connection that is already open.
             place = 0 if has_failed else len(self._idle)
             if has_failed:
                 self._last_used.clear()
@@ -265,7 +279,7 @@ class Pool:
             self._reaper = reaper
 
     def _reap(self, linger: Callable[[], float]) -> None:
-        """Stop slow exchanges, and close idle connections, until there are none."""
+        """Stop slow exchanges and close idle connections, until no connection is left."""
         while not self._closing.wait(SPARE / 4):
             for exchange in self._exchanges.copy().values():
                 exchange.stop_if_slow()

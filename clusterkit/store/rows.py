@@ -1,8 +1,9 @@
 """`Rows` and `RowUpdates`: compare-and-set on the rows of `ck_state`, in batches.
 
-A deleted value leaves a tombstone: a row with a version and no data. Here a tombstone is
-replaced only by a save that names its version. Otherwise the retry of a first save would
-take effect a second time, after another writer has deleted the value.
+A deleted value leaves a tombstone: a row with a version and no data. In this module, a save
+replaces a tombstone only if the save expects the tombstone's version. If version 0 were
+enough, the retry of a key's first save could take effect a second time, after another
+writer has deleted the value.
 """
 
 from __future__ import annotations
@@ -72,7 +73,8 @@ def check_text(text: object, what: str, most: int = MAX_KEY) -> str:
         raise past_limit(
             ConfigError(f"{what} {text[:50]!r} has a NUL character; escape it")
         )
-    # psycopg would write the name of an enum's member, and SQLite its value.
+    # For a subclass of `str`, such as an enum member, return a plain `str`. Otherwise
+    # psycopg would write the member's name, and SQLite its value.
     return text if type(text) is str else data.decode()
 
 
@@ -167,7 +169,7 @@ class Rows:
 
 
 class _KeyQueue:
-    """The tasks that wait to update one key; it is freed with the last of them."""
+    """The tasks that wait to update one key. The object is freed when the last task leaves."""
 
     def __init__(self) -> None:
         self.lock = trio.StrictFIFOLock()
@@ -175,10 +177,10 @@ class _KeyQueue:
 
 
 class RowUpdates:
-    """Atomic updates: loads a row, changes it and saves it, again while it is stale.
+    """Atomic updates: loads a row, changes it and saves it, and repeats if the save is stale.
 
-    The tasks of one node update a key one at a time. Otherwise n of them would need n²/2
-    saves.
+    The tasks of one node update a key one at a time. Otherwise n concurrent tasks would
+    conflict with each other, and need n²/2 saves.
     """
 
     def __init__(self, database: Database, rows: Rows) -> None:
@@ -199,20 +201,24 @@ class RowUpdates:
     ) -> R:
         """Save what `change` makes of a row's data, at most once; return its result.
 
-        Unchanged data is saved, too. The new version keeps an earlier write that was
-        given up from taking effect after this one. For `also` see `Rows.save`.
+        The row is saved even if its data is unchanged. That raises its version, so an
+        earlier write that was given up cannot take effect after this one. For `also` see
+        `Rows.save`.
         """
         await earlier_turns()
         queue = self._queues.setdefault((kind, check_text(key, "key")), _KeyQueue())
         outages = queue.outages
         async with queue.lock:
-            if queue.outages != outages:  # or each task would add a time limit
+            # If the store went down while this task was queued, fail at once. Otherwise
+            # each queued task in turn would wait for a whole timeout.
+            if queue.outages != outages:
                 text = f"the store {self._database.location} is not available"
                 raise StoreDown(text, "not done")
             try:
                 return await self._repeat(kind, key, change, also)
             except (StoreDown, StoreReadOnly):
-                queue.outages += self._database.is_down  # not for one lost answer
+                # A single lost answer does not count as an outage.
+                queue.outages += self._database.is_down
                 raise
 
     async def _repeat(

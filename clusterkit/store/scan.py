@@ -1,7 +1,7 @@
 """`Scan`: iterates over the rows of one kind, a page at a time.
 
-A page begins after the last key of the one before. So a scan holds nothing open in the
-database, and may be left at any time.
+A page begins after the last key of the previous page. So a scan keeps no cursor or
+transaction open in the database, and may be abandoned at any time.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ where kind = :kind and key >= :start and value is not null order by key limit :s
 
 
 def after(key: str) -> str:
-    """Return the smallest key above a key; no key has a NUL."""
+    """Return the smallest possible key that sorts after `key`. No key contains a NUL."""
     return f"{key}\x01"
 
 

@@ -1,7 +1,8 @@
 """Keeps PostgreSQL's sequences ahead of the ids in their tables.
 
-Logical replication copies rows and no sequence. New posts would then overtake those that
-wait, and new rows would meet the ids of old ones.
+Logical replication copies rows, but not the values of sequences. After a switch to such a
+copy, new posts would get lower ids than the waiting posts and overtake them. New rows would
+also collide with the ids of old rows.
 """
 
 # ruff: noqa: S608 - only names of tables and numbers are filled in
@@ -19,7 +20,8 @@ PROBES: Final = {
     "post": "(kind, key, due, sender, posted, tries, data) values ('', '', 0, '', 0, 0, '')",
     "log_removal": "(kind, key, due, name, generation, first, last) values ('', '', 0, '', 0, 0, 0)",
 }
-"""A row for each table with a sequence. An insert draws an id without any right to that."""
+"""A dummy row for each table with a sequence. Inserting the row reveals the next id, even
+to a role without privileges on the sequence."""
 
 _SEQUENCE: Final = """
 select name, has_sequence_privilege(name, 'update') from pg_get_serial_sequence(:table, 'id') name"""
@@ -29,7 +31,9 @@ select case when has_sequence_privilege(name, 'select, usage')
   then pg_sequence_last_value(cast(name as regclass)) + 1 end
 from pg_get_serial_sequence(:table, 'id') name"""
 
-# When the last copied post was written, if a later one stands before a copied one.
+# This query detects posts that are already out of order: a post that was written after the
+# copy has a lower id than a copied post for the same entity. If there is such a post, the
+# query returns the time at which the last copied post was written.
 _OVERTAKEN: Final = """
 select moved from (select max(posted) as moved from ck_post where id >= :drawn) copied
 where exists (select from ck_post group by kind, key
@@ -37,10 +41,11 @@ where exists (select from ck_post group by kind, key
 
 
 def lagging_id(transaction: Transaction, table: str, *, dry_run: bool) -> int | None:
-    """Return the next id of a table if its rows are ahead of that.
+    """Return a table's next id if the table already has rows at or above it; otherwise None.
 
-    It compares only some rows, so that a long backlog does not delay the start. Each id
-    that it draws hides some of the lag, so it draws only if it cannot read the sequence.
+    Only some rows are compared, so that a long backlog does not delay the node's start.
+    Drawing an id advances the sequence, and so hides some of the lag. Therefore this
+    function draws an id only if it may not read the sequence.
     """
     execute = transaction.execute
     [(seen,)] = execute(
@@ -62,11 +67,11 @@ def lagging_id(transaction: Transaction, table: str, *, dry_run: bool) -> int | 
 def advance(
     transaction: Transaction, table: str, drawn: int, store: str, *, dry_run: bool
 ) -> None:
-    """Set a sequence to the last id of its table, given its `lagging_id`.
+    """Set a sequence to the highest id in its table. `drawn` is the result of `lagging_id`.
 
     Raises:
-        StoreError: This user may not, or posts are out of order already. A host cannot
-            renumber those, since another host may be delivering them.
+        StoreError: This user may not set the sequence, or posts are already out of order. A
+            host cannot renumber such posts, since another host may be delivering them.
     """
     execute, name = transaction.execute, transaction.dialect.qualified(table)
     [(sequence, may_update)] = execute(_SEQUENCE, table=name)

@@ -1,4 +1,4 @@
-"""The view `ck_entity`, the functions for it and for indexes, and the list of all views."""
+"""The view `ck_entity`, the SQL functions for it and for indexes, and the list of all views."""
 
 from __future__ import annotations
 
@@ -6,7 +6,8 @@ from typing import Final
 
 from clusterkit.store.logs.view import LOG_OBJECTS
 
-# Indexes hold what these two functions have returned, so a change needs new names.
+# Existing indexes store the results of these two functions. So a function whose result
+# changes must get a new name.
 _JSON: Final = """\
 create function ck_json(value bytea) returns jsonb
 language plpgsql immutable strict cost 1000 as $$
@@ -46,8 +47,8 @@ begin
   return codes || convert_to(key, 'UTF8');
 end $$"""
 
-# A view on the table itself would keep the restore of a backup from dropping the table.
-# The planner puts the query in the place of the function.
+# The view reads the table through this function. If it depended on the table directly, the
+# restore of a backup could not drop the table. The planner inlines the function's query.
 _ROWS: Final = """\
 create function ck_values()
 returns table (kind text, key text, revision bigint, value bytea) language sql stable as $$
@@ -90,9 +91,11 @@ select nspname, has_schema_privilege(home.oid, 'create') and (select count(*) = 
   where starts_with(name, :prefix))
 from pg_namespace home join pg_class state on state.relnamespace = home.oid
 where state.oid = :table::regclass"""
-"""The store's schema, whether this user may create in it, and the names that it has."""
+"""A query for the store's schema, whether this user may create objects in it, and the names
+of the store's objects that are already there."""
 
-# Not "or replace": a host may have created the object, and only its owner may replace it.
+# `create or replace` would not do: a host may have created the object, and only an object's
+# owner may replace it.
 _UNLESS_PRESENT: Final = """\
 do $add$ begin
 {};

@@ -1,14 +1,15 @@
 """The engine for a SQLite file, which the processes of one machine share.
 
-Writers queue for a *write lock*, which is `flock` on a second file. SQLite's own lock is
-polled, so a busy process would starve the others. The write lock also keeps commits and
-checkpoints apart.
+Writers queue for a *write lock*, which is an `flock` on a second file. SQLite's own lock is
+not enough, because writers poll for it, so a busy process would starve the others. The
+write lock also keeps commits and checkpoints from running at the same time.
 
-The build of an index holds the write lock for long. It also locks a third file, by which
-the waiting writers tell it from an outage.
+Building an index holds the write lock for a long time. So a build also locks a third file,
+which lets the waiting writers tell a build from an outage.
 
-No connection is open during a fork. A child would inherit SQLite's record of its file
-locks without the locks, and a node in the child would then write unprotected.
+All connections are closed before a fork. Otherwise the child process would inherit SQLite's
+record of the file locks that it holds, but not the locks themselves. A node in the child
+would then write without a lock.
 """
 
 from __future__ import annotations
@@ -86,13 +87,13 @@ class SqliteEngine(Pool):
         await self.run(announced, "transaction", Attempt())
 
     async def has_built(self, within: float) -> bool:
-        """Return whether any process was in `run_alone` in the last seconds."""
+        """Return whether any process has been in `run_alone` in the last `within` seconds."""
         return await trio.to_thread.run_sync(
             self._file.has_built, within, abandon_on_cancel=True, limiter=self._polls
         )
 
     async def listen(self, deliver: Callable[[str], None]) -> None:
-        """Return at once: SQLite tells other processes nothing."""
+        """Return at once, because SQLite cannot send notices to other processes."""
 
 
 def run_work(
@@ -123,14 +124,17 @@ def run_work(
 
 
 class _File:
-    """The path of the database, and which file it was at the start."""
+    """The path of the database, and the identity of the file that was there at the start."""
 
     def __init__(self, path: str) -> None:
         self.path = Path(os.path.realpath(path))  # one lock for all symbolic links
         self._first: os.stat_result | None = None
 
     def check(self) -> os.stat_result:
-        """Create the file at first; later raise `Unavailable` if it is another one."""
+        """Return the file's status; raise `Unavailable` if the file is gone or was replaced.
+
+        The first call creates the file if it does not exist.
+        """
         if self._first is None:
             self._first = self._create()
         try:
@@ -148,8 +152,9 @@ class _File:
         path = self.path
         if not path.parent.is_dir():
             raise StoreError(f"the store {path} has no folder; create {path.parent}")
-        # Closing any descriptor of a file drops all of this process's locks on it. So
-        # no other node of this process may get past here before it is closed.
+        # Closing any descriptor of a file drops all of this process's locks on that file.
+        # So no other node in this process may go on to open the database until this
+        # descriptor is closed.
         with _registry:
             if not path.exists():
                 os.close(os.open(path, os.O_WRONLY | os.O_CREAT, 0o600))
@@ -161,7 +166,7 @@ class _File:
 
     @contextmanager
     def building(self) -> Iterator[None]:
-        """Hold the file of builds, and leave the time of the end on it."""
+        """Lock the file that signals an index build, and touch the file at the end."""
         lock_file = self.open_beside("build")
         try:
             fcntl.flock(lock_file.fileno(), fcntl.LOCK_EX)
@@ -171,14 +176,15 @@ class _File:
             os.close(lock_file.fileno())
 
     def has_built(self, within: float) -> bool:
-        """Return whether a build runs, or has ended in the last seconds."""
+        """Return whether a build is running, or has ended in the last `within` seconds."""
         try:
             number = os.open(f"{self.path}-build", os.O_RDONLY | os.O_NOFOLLOW)
         except OSError:
             return False
         try:
             fcntl.flock(number, fcntl.LOCK_SH | fcntl.LOCK_NB)
-            fcntl.flock(number, fcntl.LOCK_UN)  # a child may have the descriptor, too
+            # Unlock explicitly, since a forked child may share the descriptor.
+            fcntl.flock(number, fcntl.LOCK_UN)
             return abs(time.time() - os.fstat(number).st_mtime) < within
         except OSError as error:
             return isinstance(error, BlockingIOError)
@@ -186,7 +192,7 @@ class _File:
             os.close(number)
 
     def open_beside(self, suffix: str) -> Descriptor:
-        """Open a file for `flock`, with the mode and owner of the database."""
+        """Open a lock file next to the database, with the database's permissions and owner."""
         found = self.check()
         flags = os.O_RDONLY | os.O_CREAT | os.O_NOFOLLOW
         with _registry:
@@ -221,7 +227,9 @@ class _SqliteConnection:
                 self._file.check()
                 with self.in_use:
                     self._open = self._open or self._connect()
-                    self._clock.now()  # here, SQLite does not hide an error's cause
+                    # Read the clock once outside of SQL. If it fails inside a statement,
+                    # SQLite hides the error's cause.
+                    self._clock.now()
                     result = run_work(self._open, self._dialect, work, mode, attempt)
             if mode not in READS:
                 self._file.check()  # a commit to a file that is gone does not count
@@ -266,9 +274,11 @@ class _SqliteConnection:
         try:
             made.execute("pragma journal_mode = wal").fetchall()
             made.execute("pragma synchronous = full")
-            made.execute("pragma fullfsync = on")  # macOS's fsync stops at the cache
-            # Always, since the pages that an update has freed hold the older values.
-            # It adds at most 3 % to a durable call with a state of up to 100 kB.
+            # On macOS, a plain fsync does not flush the drive's cache.
+            made.execute("pragma fullfsync = on")
+            # `secure_delete` is always on, and not only for erasures, because pages that
+            # earlier updates have freed would still hold older values. It adds at most 3 %
+            # to a durable call with a state of up to 100 kB.
             made.execute("pragma secure_delete = on").fetchall()
             made.create_function("wall_clock", 0, lambda: int(wall_time() * 1e6))
             made.create_function("lease_clock", 0, self._clock.now)
@@ -309,7 +319,8 @@ def _before_fork() -> None:
     for connection in list(_connections):
         connection.in_use.acquire()
         _held.append(connection)
-        # This needs no write lock: SQLite checkpoints only if it is the last connection.
+        # Closing needs no write lock here, because SQLite checkpoints at a close only if no
+        # other connection is open.
         connection.disconnect()
 
 

@@ -1,8 +1,9 @@
-"""`CommitStatement` and `LoadSubquery`: SQL that joins the commit or load of an entity.
+"""`CommitStatement` and `LoadSubquery`: extra SQL in the commit or the load of an entity.
 
-With them, a table other than `ck_state` is written atomically with the entity's value,
-and read as of the same moment. Neither takes a further round trip on PostgreSQL. SQLite
-gets all rows of a statement as one JSON value; `compare_and_set` says why.
+A `CommitStatement` writes another table atomically with the entity's value in `ck_state`. A
+`LoadSubquery` reads another table in the same snapshot as that value. Neither needs a
+further round trip on PostgreSQL. SQLite gets all rows of a statement as one JSON value;
+`compare_and_set` says why.
 """
 
 from __future__ import annotations
@@ -24,22 +25,26 @@ to_json: Final = json.JSONEncoder(ensure_ascii=False).encode
 class CommitStatement:
     """A statement that runs with the saves that take effect, and only with those.
 
-    The statement reads the table `given`. That has the `kind`, `key` and new `version` of
-    a save, its own columns, and `place`, which rises from row to row. It may change only
-    rows that belong to that key, or insert new ones. On PostgreSQL all statements of a
-    batch share one snapshot, so no two of them may change the same row.
+    The statement reads its input from the table `given`. Each row of `given` has the
+    `kind`, `key` and new `version` of a save, the statement's own `columns`, and `place`, a
+    number that rises from row to row. The statement may only change rows that belong to the
+    save's key, or insert new rows. On PostgreSQL all statements of a batch share one
+    snapshot, so no two statements may change the same row.
 
     Args:
-        name: One word that no other statement has. SQLite runs them in this order.
+        name: One word that no other statement has. SQLite runs the statements in the order
+            of their names.
         columns: The type of each column: `int`, `str` or `bytes`. No value may be None,
             and no text may have a NUL or a surrogate.
         sql: The template of the statement; see `dialect`.
-        sqlite: The template for SQLite, if it is another one.
+        sqlite: The template for SQLite, if it differs from `sql`.
         lock: A query that locks rows on PostgreSQL before any statement runs. It may read
-            the `kind` and `key` of the saves from the table `won`. `<named>` stands for the
-            `kind`, `key` and `name` in `given`, of all statements with this lock.
-        unique: The number of leading columns that identify a row. Of one save's rows that
-            agree in them, the last counts. 0 keeps all rows.
+            the `kind` and `key` of the successful saves from the table `won`. The
+            placeholder `<named>` stands for a query of `kind`, `key` and `name` from the
+            `given` tables of all statements that have this lock.
+        unique: The number of leading columns that identify a row. If several rows of one
+            save are equal in those columns, only the last row is used. With 0, all rows are
+            used.
     """
 
     def __init__(
@@ -108,7 +113,7 @@ class CommitStatement:
 
 
 class LoadSubquery:
-    """A query whose rows a load returns with the value, as of the same moment.
+    """A query whose rows a load returns together with the value, from the same snapshot.
 
     Args:
         columns: The name and type of each column of the query: `int`, `str` or `bytes`.
@@ -117,7 +122,8 @@ class LoadSubquery:
             order.
 
     Attributes:
-        size: A term that adds the bytes of its rows to a sum; empty if it has no bytes.
+        size: An SQL term that adds the size of the query's `bytes` columns to a sum; empty
+            if the query has no such column.
     """
 
     def __init__(self, columns: Mapping[str, type], sql: str) -> None:
@@ -162,16 +168,20 @@ def given_ctids(table: str, *columns: str, also: str = "true") -> str:
 def matching_ctids(table: str, condition: str) -> str:
     """Return PostgreSQL's condition for the rows `found` that match a row of `given`.
 
-    With a join, PostgreSQL often reads the whole table. If another transaction updates a row
-    meanwhile, a statement finds it by its old ctid and checks its new one. Only a query that
-    locks returns the new one.
+    The condition finds rows by their ctid, because with a join PostgreSQL often reads the
+    whole table. It lists two ctids for each row, in case another transaction updates the
+    row concurrently. The statement then finds the row by its old ctid, but rechecks the
+    condition with the new ctid. Only a query with `for update` returns the new ctid.
 
-    The statement must not also join `given`. PostgreSQL expects one row there, and would
-    fetch all found rows again for each.
+    A statement that uses this condition must not also join `given`. PostgreSQL estimates
+    that `given` has one row, and would fetch all matching rows again for each row of
+    `given`.
 
-    Beside an old snapshot a table of dead rows counts as empty, so any index that begins
-    with `kind` seems to do. If the table has several, end the condition with an `order by`
-    that only the primary key has. It needs a range, since PostgreSQL drops it for one value.
+    While an old snapshot holds up the vacuum, a table full of dead rows looks empty to the
+    planner. Any index that begins with `kind` then seems good enough. So if the table has
+    several such indexes, end `condition` with an `order by` that only the primary key
+    provides. The sorted column must be compared with a range, since PostgreSQL drops an
+    `order by` on a column that has a single value.
     """
     ctid = f"select ctid from {table} found where {condition}"  # noqa: S608
     both = f"array({ctid}) || array({ctid} for update)"
@@ -182,7 +192,7 @@ def _sqlite_field(n: int, cls: type) -> str:
     if cls is bytes:
         start, size = (f"json_extract(value, '$[{n}][{i}]')" for i in (0, 1))
         return f"substr(:data, {start}, {size})"
-    # Without the type of its column, a comparison of row values uses no index.
+    # Cast to the column's type, because otherwise a comparison of row values uses no index.
     return f"cast(json_extract(value, '$[{n}]') as {'{i}' if cls is int else '{t}'})"
 
 
@@ -191,8 +201,8 @@ def execute_for(
 ) -> list[Row]:
     """Run the engine's template for some rows.
 
-    SQLite gets them as JSON in `:wanted`. PostgreSQL gets an array for each column, under
-    the words of `names`.
+    SQLite gets the rows as JSON in `:wanted`. PostgreSQL gets one array for each column.
+    `names` has the parameter names of those arrays, separated by spaces.
     """
     if transaction.dialect.engine == "sqlite":
         return transaction.execute(sql["sqlite"], wanted=to_json(rows))

@@ -1,11 +1,13 @@
 """`StoreClock`: a node's estimate of the store's time, between two readings of it.
 
-Answers expire, and posts and reminders fall due, by the store's clock, because the clocks
-of nodes differ. Most queries return that time along with their rows. The estimate adds to
-the last such reading the time that has passed on the node's monotonic clock.
+The store's clock decides when answers expire, and when posts and reminders fall due,
+because the clocks of nodes differ. Most queries return the store's time along with their
+rows. The estimate is the last such reading, plus the time that has passed since then on the
+node's monotonic clock.
 
-Leases use no estimate; see `lease_clock`. A caller of a durable entity may have no store.
-It learns the store's time from the host; see `runtime.send.durable_calls`.
+Leases do not use this estimate; see `lease_clock`. A caller of a durable entity may have no
+store of its own, so it learns the store's time from the entity's host; see
+`runtime.send.durable_calls`.
 """
 
 from math import inf
@@ -30,7 +32,7 @@ class StoreClock:
         return round(self._local_time() * 1e6 + self._offset)
 
     def update(self, reading: int, asked_at: float | None = None) -> bool:
-        """Count on from a time that the store has returned.
+        """Base the estimate on a time that the store has returned.
 
         The store has read its clock at some moment between the request and the answer.
 

@@ -1,11 +1,13 @@
 """The hourly sweep: removes expired claims and outcomes, unused locks and tombstones.
 
-Versions and fencing tokens start at the store's clock. So a row that is made again after
-a day has a higher one than the row that was removed.
+Versions and fencing tokens start at the store's current time. So if a row is removed after
+a day and then created again, its version or token is still higher than that of the removed
+row.
 
-An index of these rows would keep PostgreSQL from updating the others in place. So a sweep
-reads a table in steps, and stops when they find little. The next sweep of any node goes on
-from there. Its cost thus depends on what it removes, and not on the size of the table.
+There is no index of the unneeded rows on PostgreSQL, because it would prevent in-place
+(HOT) updates of the other rows. So a sweep reads a table in steps, and stops when the steps
+find little to remove. The next sweep, on any node, continues from that position. Thus the
+cost of a sweep depends on how much it removes, and not on the size of the table.
 """
 
 from __future__ import annotations
@@ -38,13 +40,15 @@ STEP: Final = 1_000
 """Most rows that one transaction examines, so that it holds up no save for long."""
 
 IDLE_STEPS: Final = 20
-"""A sweep leaves a table after so many steps that removed at most 1 % of their rows."""
+"""A sweep moves on to the next table after this many steps that each removed at most 1 % of
+their rows."""
 
 TIMEOUT: Final = 60.0
 """Seconds for one step."""
 
-# The condition stands twice, because a row may change before it is locked. A commit locks
-# its rows in another order, so a wait for one could deadlock.
+# The condition is checked twice, because a row may change before it is locked. Locked rows
+# are skipped: a commit locks its rows in another order, so waiting for a lock could
+# deadlock.
 _REMOVE: Final = {
     "postgresql": """
 delete from {table} where ctid = any(array(select ctid from {table} where ctid = any(array(
@@ -68,9 +72,10 @@ class Garbage(NamedTuple):
 
     Attributes:
         name: The table's name without the prefix.
-        first: The columns of its primary key, each with a value that no row is below.
-        unused: The condition for those rows.
-        sqlite_index: The condition of a partial index on SQLite that has all of them.
+        first: The columns of its primary key, each with a lower bound of its values.
+        unused: The condition that the unneeded rows meet.
+        sqlite_index: The condition of a partial index on SQLite that contains all unneeded
+            rows.
         values: The parameters of `unused`.
     """
 
@@ -81,12 +86,12 @@ class Garbage(NamedTuple):
     values: Mapping[str, int] = MappingProxyType({})
 
     def remove(self, rows: str, transaction: Transaction, **parameters: Any) -> int:
-        """Remove those among the first `STEP` of some rows; return how many they were.
+        """Remove the unneeded rows among the first `STEP` of `rows`; return their number.
 
         Args:
-            rows: A query of the table from `from` on, in the order of an index.
+            rows: A query of the table without its `select` list, sorted by an index.
             transaction: Runs the statement.
-            parameters: Those of the query.
+            parameters: The parameters of that query.
         """
         statement = self._removal(rows, "1", transaction)
         parameters |= self.values
@@ -102,9 +107,9 @@ class Garbage(NamedTuple):
         )
 
     def remove_oldest(self, least: int, transaction: Transaction) -> list[int]:
-        """Remove up to `STEP` that have expired since `least`; return when each has.
+        """Remove up to `STEP` expired rows with `expires >= least`; return their `expires`.
 
-        That needs an index on `expires` with the condition `EXPIRING`.
+        The table needs an index on `expires` with the condition `EXPIRING`.
         """
         rows = f"from ck_{self.name} where {EXPIRING} and expires >= :least and {self.unused}"
         statement = self._removal(f"{rows} order by expires", "expires", transaction)
@@ -114,15 +119,18 @@ class Garbage(NamedTuple):
         return [row[0] for row in found]
 
     async def remove_expired(self, database: Database) -> None:
-        """Repeat `remove_oldest` until it finds few.
+        """Repeat `remove_oldest` until it finds only a few rows.
 
-        Each step begins behind the removed rows, which an open transaction may keep.
+        Each step begins where the previous step has ended. Otherwise it would scan the
+        removed rows again, because PostgreSQL keeps them while an older transaction is
+        open.
         """
         removed = [-(1 << 63)]
         while True:
             work = partial(self.remove_oldest, max(removed))
             removed = await database.transact(work, timeout=TIMEOUT)
-            if len(removed) <= STEP // 100:  # rows expire all the time
+            # Do not wait for an empty step, because more rows expire all the time.
+            if len(removed) <= STEP // 100:
                 return
 
 
@@ -183,7 +191,10 @@ async def sweep_table(garbage: Garbage, database: Database) -> None:
 
 
 def _step(garbage: Garbage, cursor: Row, transaction: Transaction) -> tuple[int, Row]:
-    """Return how many rows it has removed, and the key to go on from; () at the end."""
+    """Sweep one step; return the number of removed rows, and the key to continue from.
+
+    The key is () at the end of the table.
+    """
     key, given = ", ".join(garbage.first), dict(zip(garbage.first, cursor, strict=True))
     among = garbage.sqlite_index if transaction.dialect.engine == "sqlite" else "true"
     rows = (

@@ -1,6 +1,7 @@
 """`Table`: values, sets and hashes by key, without versions to keep track of.
 
-A table is a reserved kind of rows. A set or hash is one value, which is written whole.
+The rows of a table are rows of `ck_state` with a reserved kind. A set or hash is stored as
+one value, and is written whole at each change.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 KIND: Final = "_table:"
-"""What stands before the name of a table in the kind of its rows."""
+"""The `kind` of a table's rows is this prefix followed by the table's name."""
 
 MAX_NAME: Final = 200
 """Most bytes of the name of a table in the store."""
@@ -54,9 +55,9 @@ class Table:
     of `Store.save`, except that `Stale` is never raised. The methods for sets and hashes
     raise `WrongType` if the key holds another type.
 
-    A set or hash is written whole at each change. For many thousands of entries, use one
-    key for each. `set`, `delete`, `delete_field` and `keys` decode no value, so they also
-    work on a value whose class is gone.
+    A set or hash is written whole at each change. So if you have many thousands of entries,
+    give each entry a key of its own. `set`, `delete`, `delete_field` and `keys` do not
+    decode values, so they also work on a value whose class no longer exists.
 
     Attributes:
         name: The name of the table.
@@ -115,17 +116,17 @@ class Table:
     async def update(
         self, key: str | int | UUID, function: Callable[[Any], T], default: Any = None
     ) -> T:
-        """Replace a value by what a function makes of it; return the new value.
+        """Replace a value with the result of `function(value)`; return the new value.
 
-        It tries until it succeeds. So a node that writes the key without a pause makes the
-        other nodes wait.
+        If another node writes the key in between, the update is retried until it succeeds.
+        So a node that writes the key continuously can keep the other nodes waiting.
 
         Args:
             key: The key.
-            function: A plain function from the old value to the new one. It is called
-                again if another node writes the key meanwhile, so it should have no
-                side effects. If it raises, nothing is written.
-            default: The function gets a copy of it if the key has no value.
+            function: A synchronous function from the old value to the new one. It is called
+                again if another node writes the key meanwhile, so it should have no side
+                effects. If it raises, nothing is written.
+            default: If the key has no value, the function gets a copy of this value.
 
         Raises:
             StoreDown: If its `outcome` is "unknown", the update may have taken effect.
@@ -192,8 +193,8 @@ class Table:
     def keys(self, prefix: str = "") -> AsyncIterator[str]:
         """Iterate over the keys that begin with `prefix`, in the order of `sorted`.
 
-        It is no snapshot: a key that is added or deleted meanwhile may or may not come.
-        Every other key comes exactly once.
+        The iteration is not a snapshot: a key that is added or deleted meanwhile may or may
+        not appear. Every other key appears exactly once.
         """
         return Scan(
             self._store, self._kind, prefix, lambda key, _: key, with_data=False
@@ -208,12 +209,12 @@ class Table:
         return Scan(self._store, self._kind, prefix, self._item, with_data=True)
 
     async def count(self) -> int:
-        """Return the number of keys; the database reads them all."""
+        """Return the number of keys. The database has to read all of them to count them."""
         [(number,)] = await self._store.database().read(_COUNT, kind=self._kind)
         return int(number)
 
     async def clear(self) -> None:
-        """Delete all keys, a page at a time; one that is written meanwhile may stay.
+        """Delete all keys, a page at a time. A key that is written meanwhile may stay.
 
         After an error some keys may be left.
         """
@@ -267,7 +268,8 @@ class Table:
     ) -> Any:
         if data is None:
             return types[0]()
-        # The fields stay encoded, so one that cannot be decoded holds up no other.
+        # The fields of a hash stay encoded, so a field that cannot be decoded does not
+        # block access to the other fields.
         if types is _HASH and (fields := encoded_entries(data)) is not None:
             return fields
         value = self._decode(key, data)

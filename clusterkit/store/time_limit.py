@@ -1,7 +1,8 @@
 """`TimeLimit`: the time limit of a request, which costs little until it is armed.
 
-A cancel scope takes as much CPU time as sending a statement does. The first wait of an
-exchange needs none, since the pool's reaper ends it within `BRIEF` seconds.
+Entering a cancel scope takes as much CPU time as sending a statement. So the limit enters
+its scope only when `arm` is called. The first wait of a `pool.Exchange` needs no scope,
+because the pool's reaper thread ends that wait within `BRIEF` seconds.
 """
 
 from __future__ import annotations
@@ -16,11 +17,15 @@ if TYPE_CHECKING:
     from types import TracebackType
 
 BRIEF: Final = 0.3
-"""Most seconds before a limit is armed. A longer delay is a stall, and does not count."""
+"""Most seconds that normally pass before a limit is armed. A longer delay means that the
+process has stalled, and the excess does not count against the limit."""
 
 
 class TimeLimit:
-    """An `AwakeTimeout` that, if it is lazy and long, interrupts no wait before `arm`."""
+    """An `AwakeTimeout` that may put off entering its cancel scope until `arm` is called.
+
+    It does so if `is_lazy` is set and the limit is long. Until then, it interrupts no wait.
+    """
 
     __slots__ = ("_began", "_is_cancelled", "_seconds", "_timeout")
 
@@ -45,7 +50,11 @@ class TimeLimit:
         return timeout is not None and timeout.__exit__(kind, error, traceback)
 
     def arm(self) -> None:
-        """Enter the scope. The block's task calls it, outside any inner cancel scope."""
+        """Enter the cancel scope.
+
+        Only the task that runs the `with` block may call this, and not from within an inner
+        cancel scope.
+        """
         if self._timeout is None:
             used = min(trio.current_time() - self._began, BRIEF)
             self._timeout = AwakeTimeout(self._seconds - used)

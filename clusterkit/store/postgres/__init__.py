@@ -1,11 +1,11 @@
-"""The engine for PostgreSQL, by psycopg 3.
+"""The engine for PostgreSQL, built on psycopg 3.
 
-It follows the server that takes writes, through failovers. It keeps no prepared
-statement, lock or setting in a session that a pooler may share, so it works behind
-PgBouncer in transaction mode.
+The engine follows the primary server through failovers. It keeps no prepared statement,
+lock or setting in a session that a pooler may share, so it works behind PgBouncer in
+transaction mode.
 
-No other package imports psycopg. Its errors are never chained: they hold the connection's
-parameters, with the password.
+No other package imports psycopg. psycopg's errors are never chained to clusterkit's errors,
+because they hold the connection's parameters, including the password.
 """
 
 from clusterkit.store.postgres.engine import MOST_CONNECTIONS, PostgresEngine

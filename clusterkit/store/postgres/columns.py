@@ -1,8 +1,9 @@
 """Statements whose parameters are *columns*, in the form that libpq takes.
 
-A column is a tuple whose items all have one type: `bool`, `int`, `str` or `bytes`. It has no
-type of its own, so the statement must cast it to an array. psycopg's dumper of arrays allows
-for any nesting, type and null, which would take most of a node's time in a batch of saves.
+A column is a tuple whose items all have one type: `bool`, `int`, `str` or `bytes`. A column
+is sent without an SQL type, so the statement must cast it to an array. This module encodes
+columns itself, because psycopg's array dumper handles any nesting, type and null. In a
+batch of saves, that dumper would take most of the node's time.
 """
 
 from __future__ import annotations
@@ -19,7 +20,8 @@ from psycopg.pq import Format
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-# An array's dimensions, whether it has nulls, its items' type and number, its first index.
+# The header of a binary array: the number of dimensions, whether it has nulls, the type of
+# its items, their number, and the first index.
 _HEADER: Final = Struct(">iiIii")
 _LENGTH: Final = Struct(">i").pack
 _NAMES: Final = {bool: "bool", int: "int8", str: "text", bytes: "bytea"}
@@ -63,14 +65,15 @@ class Statement(NamedTuple):
 
 @lru_cache(maxsize=512)
 def statement_for(text: str, *, is_one_row: bool, is_prepared: bool) -> Statement:
-    """Return the statement for the text of a `Dialect`.
+    """Return the statement for SQL that a `Dialect` has rendered.
 
     Args:
         text: The SQL. Where it has `(:name::text[])[1]`, only that item is sent.
-        is_one_row: Whether each column has one item. A plain row then replaces `unnest`,
-            which sets up a table for each column.
-        is_prepared: Whether the server keeps its plan. The planner then does not see the
-            arrays, or it would plan anew for each batch.
+        is_one_row: Whether each column has one item. A simple `select` of one row then
+            replaces `unnest`, which would set up a table for each column.
+        is_prepared: Whether the server keeps the statement's plan. The arrays are then
+            hidden from the planner in subqueries, because otherwise it would plan anew for
+            each batch.
     """
     numbers: dict[tuple[str, Callable[[Any], bytes] | None], int] = {}
 
@@ -99,7 +102,7 @@ def are_columns(parameters: dict[str, Any]) -> bool:
 
 
 class ColumnDumper(Dumper):
-    """Writes the columns of the statements that psycopg runs."""
+    """Encodes columns for the statements that go through psycopg, and not through `Plans`."""
 
     format = Format.BINARY
 

@@ -37,8 +37,8 @@ if TYPE_CHECKING:
 R = TypeVar("R")
 
 TRANSACTIONS: Final = 3
-"""Connections for transactions. Reads, background reads, polls, saves, notices and probes
-have one more each."""
+"""Connections for transactions. In addition, a node may have one connection each for reads,
+background reads, polls, saves, notices and probes."""
 
 MOST_CONNECTIONS: Final = TRANSACTIONS + 6
 """Most connections of a node."""
@@ -47,15 +47,17 @@ LINGER: Final = 60.0
 """Seconds after which a node's last idle connection closes."""
 
 POOLED_LINGER: Final = 2.0
-"""The same behind a pooler, where connecting is cheap. It outlasts the pause between two
-polls for reminders."""
+"""Replaces `LINGER` behind a pooler, where connecting is cheap. It is longer than the pause
+between two polls for reminders."""
 
 _LONGEST: Final = 86_400.0  # seconds; the server takes no infinite limits
 _DISK_FULL: Final = "53100"
 _READ_ONLY: Final = "25006"
 _NO_PRIVILEGE: Final = "42501"
 _NOT_PREPARED: Final = "26000"
-_RESULT_CHANGED: Final = "RevalidateCachedQuery"  # by a migration; it has no own code
+# The server function that reports that a migration has changed a prepared statement's
+# result type. That error has no SQLSTATE of its own.
+_RESULT_CHANGED: Final = "RevalidateCachedQuery"
 _OVER_LIMIT: Final = "54"
 _TIMED_OUT: Final = ("57014", "55P03", "25P04")  # a statement, a lock, a transaction
 
@@ -64,7 +66,8 @@ _NO_TIME_LIMITS: Final = """
 select set_config(name, '0', false) from pg_settings
 where name in ('lock_timeout', 'statement_timeout', 'transaction_timeout')"""
 
-# Only a commit that has written something waits for the standby. No lock has such a name.
+# These statements insert a dummy row and delete it again, because only a commit that has
+# written something waits for the standby. No real lock has the dummy's name.
 _WRITE_NOTHING: Final = (
     """insert into ck_lock (name, size, last) select :name, 0, 0
     where current_setting('synchronous_standby_names') <> ''""",
@@ -89,7 +92,7 @@ class PostgresEngine(Pool):
 
     @property
     def epoch(self) -> object:
-        """See `Primary.epoch`, and `database` for its use."""
+        """The current `Primary.epoch`; the module `database` explains its use."""
         return self._primary.epoch
 
     async def listen(self, deliver: Callable[[str], None]) -> None:
@@ -106,7 +109,8 @@ class PostgresEngine(Pool):
             if is_listening:
                 await connection.receive(deliver)
         finally:
-            with trio.move_on_after(0.1, shield=True):  # then it closes by itself
+            # If this wait times out, the connection closes in the background.
+            with trio.move_on_after(0.1, shield=True):
                 await own.aclose()
 
     async def run_alone(self, work: Callable[[Transaction], object]) -> None:
@@ -122,7 +126,7 @@ class PostgresEngine(Pool):
         await super().aclose()
 
     def stop_exchanges(self) -> None:
-        """End the waits that no time limit interrupts; see `Attempt.before_wait`."""
+        """Stop the exchanges, which no time limit interrupts; see `Attempt.before_wait`."""
         if self._process == os.getpid():
             for exchange in self._exchanges.values():
                 exchange.stop()
@@ -142,7 +146,8 @@ class _PgConnection:
 
     def run(self, work: Callable[[Transaction], R], mode: Mode, attempt: Attempt) -> R:
         session = self._connected()
-        session.attempt, was_sent = attempt, attempt.in_doubt  # by an exchange
+        # If the attempt is already in doubt here, an exchange has sent its statement.
+        session.attempt, was_sent = attempt, attempt.in_doubt
         try:
             if session.begun is not None and isinstance(work, Query):
                 attempt.check()
@@ -166,13 +171,13 @@ class _PgConnection:
     def begin(
         self, work: Query[Any], mode: Mode, attempt: Attempt
     ) -> PgExchange | None:
-        """Prepare the one statement of some work for the loop; see `Pool.run`."""
+        """Return an exchange that runs a query without a thread, or None; see `Pool.run`."""
         if self._open is None:
             return None
         return self._open.exchange(self._dialect, work, mode, attempt)
 
     def subscribe(self, transaction: Transaction) -> bool:
-        """Listen unless the backend is shared; return whether notices will come."""
+        """Run `listen`, unless a pooler shares the backend; return whether notices will come."""
         if self._open is None or self._open.is_pooled:
             return False
         transaction.execute("listen ck_notice")
@@ -191,7 +196,10 @@ class _PgConnection:
         raise Unavailable("the connection for notices has ended")
 
     def sever(self) -> None:
-        """Do nothing: the backend might stay. `Primary` decides when a session ends."""
+        """Do nothing, because the server's backend might outlive a severed connection.
+
+        `Primary` decides when a session ends.
+        """
 
     def close(self) -> None:
         if self._open is not None:
@@ -207,7 +215,8 @@ class _PgConnection:
         transaction = Transaction(
             self._dialect, partial(_execute, session), partial(_by_index, session)
         )
-        # Only a transaction has its limits and its checked server behind a pooler.
+        # Behind a pooler, all work runs in a transaction. Only there can the session set
+        # its time limits, and check that the server is the primary.
         if mode == "transaction" or session.is_pooled:
             return _transact(session, transaction, work, mode)
         if mode == "save":
@@ -215,9 +224,11 @@ class _PgConnection:
         return work(transaction)
 
     def _connected(self) -> PgSession:
-        # The statement of an exchange must not be sent again.
+        # Keep the session if an exchange has begun on it, because the exchange's statement
+        # must not be sent again.
         if self._open is not None and not (self._open.begun or self._open.is_idle):
-            self._primary.next_epoch()  # a crash of any backend ends all sessions
+            # The server may have crashed, since a crash of any backend ends all sessions.
+            self._primary.next_epoch()
             self.close()
         if self._open is None:
             self._open = self._primary.connect()
@@ -228,7 +239,8 @@ class _PgConnection:
         store = f"the store {self._location}"
         if session.closed:
             return Unavailable(reason)
-        # Class 08 and 40003 report that a server behind this one did not answer.
+        # SQLSTATE class 08 and 40003 report that a server behind this one did not answer.
+        # So they leave the commit in doubt, unlike other errors.
         is_refusal = error.diag.severity_nonlocalized == "ERROR"
         if is_refusal and not state.startswith(("08", "40003")):
             session.attempt.in_doubt = False
@@ -236,7 +248,7 @@ class _PgConnection:
             state == _NOT_PREPARED or error.diag.source_function == _RESULT_CHANGED
         )
         if is_stale:
-            session.close()  # the next one prepares its statements anew
+            session.close()  # the next session prepares its statements anew
         if state == _DISK_FULL:
             return StoreFull(f"{store} is full: {reason}; make room on its disk")
         if state == _READ_ONLY:
@@ -259,7 +271,9 @@ class _LoneConnection(_PgConnection):
         session = self._open = self._primary.connect(is_watched=False)
         session.attempt = attempt
         try:
-            if not session.is_pooled:  # there it would stay with the backend
+            # Behind a pooler, the settings would stay with the backend, and affect other
+            # clients.
+            if not session.is_pooled:
                 session.execute(_NO_TIME_LIMITS)
             return work(Transaction(self._dialect, partial(_execute, session)))
         except psycopg.Error as error:
@@ -275,7 +289,7 @@ class _LoneConnection(_PgConnection):
         raise failure
 
     def sever(self) -> None:
-        """End the wait. The server goes on with the statement."""
+        """Stop waiting for the statement. The server keeps running it."""
         if (session := self._open) is not None:
             session.sever()
 
@@ -291,7 +305,8 @@ def _transact(
         result = work(transaction)
         for notice in transaction.notices:
             transaction.execute("select pg_notify('ck_notice', :text)", text=notice)
-        # The work may have found a commit that the standby lacks.
+        # The work may have seen an earlier commit that the standby lacks. A dummy write
+        # makes this commit wait for the standby.
         if mode == "transaction" and session.attempt.follows_doubt:
             for statement in _WRITE_NOTHING:
                 transaction.execute(statement, name=f"\n{session.tag}")

@@ -1,7 +1,7 @@
-"""`PgExchange`: a statement for which the node's loop waits, in place of a thread.
+"""`PgExchange`: a statement that the node's event loop awaits itself, without a thread.
 
-To wake a thread, and to be woken by it, takes more CPU time than the statement does.
-The loop never blocks: an exchange that is slow or large goes on in a thread.
+Waking a thread, and being woken by it, takes more CPU time than the statement does. The
+event loop never blocks, because a thread takes over an exchange that is slow or large.
 """
 
 from __future__ import annotations
@@ -23,14 +23,15 @@ if TYPE_CHECKING:
     from clusterkit.store.postgres.session import PgSession
 
 PATIENCE: Final = 0.05
-"""Seconds of silence after which a thread takes over, which can ask for the cause."""
+"""Seconds without an answer after which a thread takes over. Unlike the event loop, the
+thread can have the server probed for the cause of the silence."""
 
 
 class PgExchange:
     """See `pool.Exchange`; `PgSession.exchange` makes it.
 
     Args:
-        session: Runs no other statement until `close`.
+        session: The session, which runs no other statement until `close`.
         steps: The generator of `Plans.run`, which has not begun.
     """
 
@@ -45,14 +46,16 @@ class PgExchange:
         self._is_awaited = False
 
     async def run(self) -> bool:
-        """Send the statement; return whether its answer has come soon."""
+        """Send the statement; return whether the answer has come quickly."""
         self._step(self._steps.send, None)
         self._is_awaited = True
         try:
             while self._wanted == Wait.R:
                 await self._session.wait_readable()
                 self._step(self._steps.send, Ready.R)
-                if self._wanted is not None:  # an answer that trickles is never silent
+                # Arm the time limit now, because `stop_if_slow` would never stop an answer
+                # that keeps trickling in.
+                if self._wanted is not None:
                     self._session.attempt.before_wait()
         except trio.ClosedResourceError:  # from `stop`
             return False
@@ -61,7 +64,11 @@ class PgExchange:
         return self._wanted is None
 
     def stop_if_slow(self) -> None:
-        """Let `run` return if the server is silent. A deadline would wake the loop anew."""
+        """Make `run` return if the server has been silent for too long.
+
+        The reaper thread calls this. A trio deadline would cost the event loop further
+        wake-ups.
+        """
         if time.monotonic() - self._since > PATIENCE:
             with suppress(trio.RunFinishedError):
                 self._token.run_sync_soon(self.stop)
@@ -87,7 +94,7 @@ class PgExchange:
         self._session.begun = self._error = None
 
     def stop(self) -> None:
-        """Let `run` return now."""
+        """Make `run` return now."""
         if self._is_awaited:
             self._session.stop_waiting()
 

@@ -1,9 +1,10 @@
 """`Password`: gets the password of each new connection from the program's function.
 
-Such a function asks a cloud's library for a token. It may be slow, raise or hang, and need
-not be safe in several threads. So one call runs at a time, in a thread of its own. Only a
-call that hangs gets a successor beside it. Nothing can end its thread, so the successors
-come ever more slowly: a year of them leaves fewer than 30 threads.
+Such a function typically asks a cloud provider's library for a token. It may be slow, raise
+or hang, and it need not be thread-safe. So only one call runs at a time, in a thread of its
+own. The exception is a call that hangs: a new call then starts while the old one still
+runs. Nothing can end the thread of a hung call, so the new calls start at ever longer
+intervals. Even a year of hung calls leaves fewer than 30 threads.
 """
 
 from __future__ import annotations
@@ -27,11 +28,15 @@ STALE: Final = 30.0
 """Seconds after which a call counts as hung, and its result as too old."""
 
 PROMPT_SUCCESSORS: Final = 8
-"""Hung calls in a row after which each further one gets twice as long as the last."""
+"""After this many hung calls in a row, each further call gets twice as much time as the
+previous one before it counts as hung."""
 
 
 class Password:
-    """The function at a place `module:name`; `start` runs something in a new thread."""
+    """Calls the function that `place` names as `module:name`.
+
+    `start` must run its argument in a new thread.
+    """
 
     def __init__(self, place: str, start: Callable[[Callable[[], None]], None]) -> None:
         self._label = f"the store's password_function ({place})"
@@ -42,7 +47,8 @@ class Password:
         self._hung = 0  # in a row
         name, _, path = place.partition(":")
         try:
-            # A module may start a node while it is imported; an import would wait for it.
+            # Look in `sys.modules` first. The module may start a node while it is still
+            # being imported, and `import_module` would then wait for that import to finish.
             module = sys.modules.get(name) or import_module(name)
             self._function: Any = reduce(getattr, path.split("."), module)
         except (ImportError, AttributeError) as error:
@@ -51,7 +57,10 @@ class Password:
             raise ConfigError(f"{self._label} must be a plain def without arguments")
 
     def get(self, seconds: float) -> str:
-        """Block for a password, or raise `LoginFailed`. A slow call serves the next try."""
+        """Block for up to `seconds` and return a password, or raise `LoginFailed`.
+
+        If the call takes longer, it keeps running, and the next `get` uses its result.
+        """
         with self._lock:
             is_running = (call := self._call) is not None and not call.done()
             hung = self._hung + 1 if is_running else 0

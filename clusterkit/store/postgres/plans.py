@@ -1,12 +1,13 @@
-"""`Plans`: runs the statements of batches through libpq, and keeps the plans of small ones.
+"""`Plans`: runs batch statements directly through libpq, and reuses plans for small batches.
 
 Planning takes most of the server's time for a small batch. But a plan that was made for a
 small table is slow for a large one, so a plan is kept only for a moment.
 
-A kept plan saves two thirds of the server's time for a single save. A session behind a
-pooler has no `Plans`: psycopg runs all its statements.
+A reused plan saves two thirds of the server's time for a single save. A session behind a
+pooler has no `Plans`, and runs all its statements through psycopg.
 
-psycopg must prepare no statement itself, or it would deallocate ours after a rollback.
+psycopg must not prepare any statement itself. If it did, it would deallocate all prepared
+statements after a rollback, including those of this module.
 """
 
 from __future__ import annotations
@@ -34,7 +35,8 @@ MAX_AGE: Final = 1.0
 """Seconds for which a plan is used."""
 
 MAX_ROWS: Final = 64
-"""Most rows of a small batch. The server plans for about ten."""
+"""Most rows of a batch that counts as small. The server's generic plan assumes about ten
+rows."""
 
 MAX_PREPARED: Final = 100
 """Most prepared statements of a session."""
@@ -58,13 +60,15 @@ class Plans:
     ) -> PQGen[list[Row]]:
         """Run a statement and return its rows; yield each wait for the socket.
 
-        The query `setup` runs before it, in the same round trip and transaction.
+        The query `setup` runs before the statement, in the same round trip and transaction.
         """
         pgconn, is_prepared, name = self._pgconn, False, None
         size = max(map(len, columns.values()), default=0)
         if size <= MAX_ROWS:
             before, self._used = self._used, time.monotonic()
-            is_prepared = self._used - before <= MAX_AGE  # else it serves only once
+            # Prepare only if small batches come often. Otherwise the plan would be used
+            # only once.
+            is_prepared = self._used - before <= MAX_AGE
         statement = statement_for(text, is_one_row=size == 1, is_prepared=is_prepared)
         sql, _, formats = statement
         values = statement.values(columns)
@@ -113,7 +117,8 @@ class Plans:
     def _results(self) -> PQGen[list[PGresult]]:
         """Send the rest of a command, and read all of its answer.
 
-        The commit comes after the rows, so an error or a warning may follow them.
+        The server commits after it has sent the rows, so an error or a warning may still
+        follow the rows.
         """
         pgconn = self._pgconn
         results: list[PGresult] = []

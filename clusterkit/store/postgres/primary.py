@@ -1,12 +1,14 @@
 """`Primary`: finds the server that takes writes, and ends sessions that lead elsewhere.
 
-Silence alone ends no session. The server may be slow, or wait for a lock or for its
-synchronous standby. Such a backend does not notice that its client has left, so each
-retry would take one more of the server's connections. And to cancel the wait for a
-standby would commit without it.
+A session is not closed merely because the server is silent. The server may be slow, or may
+wait for a lock or for its synchronous standby. A waiting backend does not notice that its
+client has left, so each retry would use up one more of the server's connections. Cancelling
+the statement is no remedy either: a backend whose wait for the standby is cancelled commits
+without the standby.
 
-Instead a probe connects to the primary, and asks whether it works for the silent
-sessions. If it does not, they are lost, and their attempts are repeated.
+Instead, a probe opens a new connection to the primary, and asks whether the primary is
+running statements for the silent sessions. If it is not, those sessions are lost, and their
+attempts are repeated.
 """
 
 from __future__ import annotations
@@ -38,18 +40,19 @@ if TYPE_CHECKING:
 logger = logging.getLogger("clusterkit.store")
 
 PATIENCE: Final = 0.5
-"""Seconds of silence before a probe; less for a short time limit."""
+"""Seconds of silence before a probe. The wait is shorter if the store's time limit is short."""
 
 _Address: TypeAlias = "tuple[object, ...]"
 
 
 class Primary:
-    """One node's sessions with its server. All methods block, and any thread calls them.
+    """One node's sessions with its server. All methods block, and any thread may call them.
 
     Attributes:
         is_pooled: Whether the latest session goes through a pooler.
-        epoch: A new object after each sign that the server may show a commit which its
-            standby lacks: another start of the server, or a session that has failed.
+        epoch: An object that is replaced at each sign that the server may show a commit
+            which its standby lacks. The signs are a restart or change of the server, and a
+            session that has failed.
     """
 
     def __init__(self, location: StoreLocation, timeout: float) -> None:
@@ -64,7 +67,7 @@ class Primary:
         self._timeout = timeout
         self._patience = min(PATIENCE, max(0.1, timeout / 8))
         self._last_good: _Address = ()
-        self._timelines: dict[str, int] = {}  # the latest of each system
+        self._timelines: dict[str, int] = {}  # the latest timeline of each system
         self._sessions: WeakSet[PgSession] = WeakSet()
         self._lock = threading.Lock()
         self._probing = threading.Lock()
@@ -77,7 +80,8 @@ class Primary:
         """Return a new session with the primary, or raise `Unavailable`.
 
         Args:
-            is_watched: Whether its silence counts. Otherwise only TCP ends it.
+            is_watched: Whether a long silence of the session starts a probe. Without that,
+                only TCP detects a lost connection.
         """
         session = self._find()
         session.on_silence = self._note_silence
@@ -109,7 +113,9 @@ class Primary:
             self._report(str(error))
             raise
         with self._lock:
-            self._refuse_replaced(found)  # another thread may have found its successor
+            # Check again, since another thread may have found a newer primary in the
+            # meantime.
+            self._refuse_replaced(found)
             self._timelines[found.system] = found.timeline
             self._last_good, self.is_pooled = address, found.is_pooled
             self._sessions.add(found)
@@ -122,7 +128,11 @@ class Primary:
         return found
 
     def _report(self, error: str) -> None:
-        """Log a failed login, which an older session may hide. A start raises it instead."""
+        """Log a failed login, which could go unnoticed while older sessions still work.
+
+        Nothing is logged before the first successful login, because the node's start raises
+        the error.
+        """
         with self._lock:
             more = self._throttle.due("login") if self._server else None
         if more is not None and not self._closed.is_set():
@@ -138,7 +148,11 @@ class Primary:
         return session
 
     def _refuse_replaced(self, session: PgSession) -> None:
-        """A former primary may come back and take writes, but it lacks the later saves."""
+        """Close the session and raise `Unavailable` if its server is a former primary.
+
+        Such a server may come back and accept writes, but it lacks the saves since the
+        failover.
+        """
         if session.timeline < self._timelines.get(session.system, 0):
             reason = (
                 f"{session.address()} was replaced by a promoted standby; stop it, or "
@@ -170,10 +184,13 @@ class Primary:
     def _probe(self) -> None:
         pause = self._patience
         try:
-            # Without another way to a primary, the silent sessions are the best hope.
+            # If the probe cannot reach a primary either, keep the silent sessions, since
+            # they may still get an answer.
             with suppress(Unavailable, psycopg.Error):
                 if not self._sever_lost():
-                    pause *= 3  # the server is busy, and each probe starts a backend
+                    # The server is only busy. Probe less often, because each probe starts a
+                    # backend.
+                    pause *= 3
             self._closed.wait(pause)
         finally:
             self._probing.release()
@@ -204,16 +221,21 @@ class Primary:
 
 
 def _is_useless(session: PgSession, wait: str) -> bool:
-    """Whether nobody needs a backend's answer, and it would end without its client."""
+    """Return whether a silent session can be severed.
+
+    That is so if nobody waits for its answer any more, and its backend would end once the
+    connection is closed.
+    """
     attempt = session.attempt
     may_stay = wait == "Lock" or (attempt.in_doubt and wait != "Client")
     return attempt.given_up and not may_stay
 
 
 class _PrimarySearch:
-    """Tries addresses in turn, without waiting for the end of a slow one (RFC 8305).
+    """Tries the addresses in turn, without waiting for a slow one to fail (RFC 8305).
 
-    While one is silent, the others are tried again: a standby may have been promoted.
+    While one address is silent, the addresses that have failed are tried again, because a
+    standby may have been promoted in the meantime.
     """
 
     def __init__(
@@ -245,7 +267,7 @@ class _PrimarySearch:
         raise _summary(list(self._failures.values()))
 
     def close(self) -> None:
-        """Close the sessions that have come too late, or will."""
+        """Close the surplus sessions that have connected, and any that connect later."""
         with self._lock:
             self._is_over = True
         while not self._results.empty():
@@ -311,8 +333,10 @@ def _parameters(location: StoreLocation, timeout: float) -> dict[str, Any]:
         "target_session_attrs": "read-write",
     }
     found: dict[str, Any] = defaults | given | {"client_encoding": "UTF8"}
-    # A session asks the server itself. libpq would believe PgBouncer, which repeats what
-    # its first backend has said. But only libpq knows the hosts of a service.
+    # Each session checks for itself whether its server accepts writes. libpq's own check
+    # would believe PgBouncer, which only repeats what its first backend has reported. The
+    # exception is a connection service: only libpq knows a service's hosts, so libpq has to
+    # choose among them.
     has_service = "service" in found or "PGSERVICE" in os.environ
     if found["target_session_attrs"] == "read-write" and not has_service:
         found["target_session_attrs"] = "any"
