@@ -17,7 +17,7 @@ from clusterkit import Rejected, RetryAfter, TaskRun, aio, blocking, saga
 from clusterkit.django.actor import GRACE, NAME, HostActor, pools
 from clusterkit.django.database import database
 from clusterkit.django.options import kind_of
-from clusterkit.django.protocol import Attempt, RunningOn
+from clusterkit.django.protocol import AttemptRequest, RunningOn
 
 if TYPE_CHECKING:
     from clusterkit.django.models import TaskRecord
@@ -53,7 +53,9 @@ class QueuedTask(aio.DurableEntity[None]):
 
     async def _try_once(self) -> None:
         pool = pools()[self._queue]
-        request = Attempt(self.key, self.node.name, None, pool.queue.max_attempts)
+        request = AttemptRequest(
+            self.key, self.node.name, None, pool.queue.max_attempts
+        )
         while True:
             await self.node.ref(HostActor, NAME).cast(HostActor.stay_for_workers)
             answer = await pool.run(request)

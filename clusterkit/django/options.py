@@ -26,7 +26,7 @@ _QUEUE_DEFAULTS: Final[Mapping[str, Any]] = {
 }
 
 
-class Queue(NamedTuple):
+class QueueOptions(NamedTuple):
     """One entry of `QUEUES`. None means no limit."""
 
     limit: Limit
@@ -39,7 +39,7 @@ class BackendOptions(NamedTuple):
     """One entry of `TASKS`. Its queues are listed by their kinds."""
 
     alias: str
-    queues: dict[str, Queue]
+    queues: dict[str, QueueOptions]
     keep: timedelta
 
 
@@ -48,7 +48,7 @@ def kind_of(backend: str, queue_name: str) -> str:
     return f"{'tasks' if backend == 'default' else backend}.{queue_name}"
 
 
-def read_queues() -> dict[str, Queue]:
+def read_queues() -> dict[str, QueueOptions]:
     """Return the queues of all of clusterkit's backends, by their kinds."""
     return {kind: q for each in read_backends() for kind, q in each.queues.items()}
 
@@ -104,7 +104,7 @@ def _read_backend(
     return BackendOptions(alias, queues, keep)
 
 
-def _read_queue(kind: str, given: object) -> Queue:
+def _read_queue(kind: str, given: object) -> QueueOptions:
     options = {**_QUEUE_DEFAULTS, **_check_keys(given, _QUEUE_DEFAULTS)}
     counts = {name: options.pop(name) for name in ("max_attempts", "tasks_per_worker")}
     for name, count in counts.items():
@@ -116,7 +116,7 @@ def _read_queue(kind: str, given: object) -> Queue:
             raise ConfigError("timeout must be at most 24 days, or None")
     if options["per_host"] is None:
         raise ConfigError("per_host is the number of workers, so it cannot be None")
-    return Queue(Limit(kind, **options), timeout=timeout, **counts)
+    return QueueOptions(Limit(kind, **options), timeout=timeout, **counts)
 
 
 def _check_keys(

@@ -18,12 +18,12 @@ from weakref import WeakValueDictionary
 
 from clusterkit.django.attempt import read_unfinished, save_failure
 from clusterkit.django.database import like_a_request
-from clusterkit.django.protocol import Announce, Answer, Attempt, Mark
+from clusterkit.django.protocol import Answer, AttemptRequest, Mark, SignalRequest
 from clusterkit.django.worker_process import WorkerProcess
 from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
-    from clusterkit.django.options import Queue
+    from clusterkit.django.options import QueueOptions
 
 logger = logging.getLogger("clusterkit.entities")
 
@@ -41,7 +41,7 @@ class WorkerPool:
         running: The ids of the tasks whose attempts are under way, or are being saved.
     """
 
-    def __init__(self, queue: Queue) -> None:
+    def __init__(self, queue: QueueOptions) -> None:
         self.queue = queue
         self.running: set[str] = set()
         self._threads = ThreadPoolExecutor(queue.limit.per_host, queue.limit.name)
@@ -49,12 +49,12 @@ class WorkerPool:
         self._announcer = ThreadPoolExecutor(1, queue.limit.name)
         self._announce_until = inf
         self._idle: list[WorkerProcess] = []
-        self._busy: dict[WorkerProcess, Attempt | Announce] = {}
+        self._busy: dict[WorkerProcess, AttemptRequest | SignalRequest] = {}
         self._lock = Lock()  # for those two
         self._task_locks = WeakValueDictionary[str, Lock]()
         atexit.register(self._stop_idle)
 
-    async def run(self, request: Attempt) -> Answer:
+    async def run(self, request: AttemptRequest) -> Answer:
         """Hand a task to a worker, and return the worker's answer.
 
         Cancellation:
@@ -79,7 +79,7 @@ class WorkerPool:
         self._fail(id, error, 1)  # first, so that no further attempt can begin
         with self._lock:  # or the worker could have gone on to another task
             for worker, request in self._busy.items():
-                if isinstance(request, Attempt) and request.id == id:
+                if isinstance(request, AttemptRequest) and request.id == id:
                     worker.is_cancelled = True
                     worker.process.kill()  # its thread then kills the rest of the group
 
@@ -87,7 +87,7 @@ class WorkerPool:
         """Give the waiting signals a few more seconds, since the host's exit awaits them."""
         self._announce_until = monotonic() + _TIME_TO_EXIT
 
-    def _hand_over(self, request: Attempt | Announce) -> Answer:
+    def _hand_over(self, request: AttemptRequest | SignalRequest) -> Answer:
         worker, has_begun = self._take(request), False
         timeout: float | None = _TIME_TO_START
         try:
@@ -111,7 +111,7 @@ class WorkerPool:
             if has_timed_out
             else ChildProcessError(f"the worker has ended with the status {status}")
         )
-        if isinstance(request, Announce):
+        if isinstance(request, SignalRequest):
             return error
         if not has_begun:  # so it uses no attempt
             return RuntimeError(f"before the task began, {error}")
@@ -126,10 +126,10 @@ class WorkerPool:
             return None
         answer = save_failure(record, error, max_attempts)
         if record.finished_at is not None:
-            self._announcer.submit(self._announce, Announce(record, error))
+            self._announcer.submit(self._announce, SignalRequest(record, error))
         return answer
 
-    def _announce(self, request: Announce) -> None:
+    def _announce(self, request: SignalRequest) -> None:
         answer: object = "the host has stopped"
         try:
             if monotonic() < self._announce_until:
@@ -139,7 +139,7 @@ class WorkerPool:
         if answer is not None:
             _log_lost_signal(request.record.id, answer)
 
-    def _take(self, request: Attempt | Announce) -> WorkerProcess:
+    def _take(self, request: AttemptRequest | SignalRequest) -> WorkerProcess:
         while True:
             with self._lock:
                 worker = self._idle.pop() if self._idle else None

@@ -1,6 +1,6 @@
 """The messages on the pipe between a host and its worker.
 
-The host sends a request, `Attempt` or `Announce`. The worker may then send some `Mark`s, and
+The host sends a request, `AttemptRequest` or `SignalRequest`. The worker may then send some `Mark`s, and
 ends with an `Answer`. It sends `CALLING` before it calls a task or the receivers of
 `task_finished`, and `RETURNED` afterwards. The queue's timeout covers only those calls, and
 neither an import nor a wait for the database.
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from clusterkit.django.models import TaskRecord
 
 
-class Attempt(NamedTuple):
+class AttemptRequest(NamedTuple):
     """Asks for an attempt at a task. `former_host` is known to run it no longer."""
 
     id: str
@@ -24,7 +24,7 @@ class Attempt(NamedTuple):
     max_attempts: int | None
 
 
-class Announce(NamedTuple):
+class SignalRequest(NamedTuple):
     """Asks for the signal `task_finished`, for a task that the host has failed."""
 
     record: TaskRecord

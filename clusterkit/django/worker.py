@@ -28,7 +28,13 @@ from clusterkit.django.attempt import (
 )
 from clusterkit.django.database import discard_open_transactions, like_a_request
 from clusterkit.django.import_path import restore_import_path
-from clusterkit.django.protocol import Announce, Answer, Attempt, Mark, RunningOn
+from clusterkit.django.protocol import (
+    Answer,
+    AttemptRequest,
+    Mark,
+    RunningOn,
+    SignalRequest,
+)
 from clusterkit.django.results import result_of, task_of
 from clusterkit.django.tasks_api import base, normalize_json, signals
 
@@ -38,7 +44,7 @@ if TYPE_CHECKING:
     from clusterkit.django.models import TaskRecord
 
 
-class Worker:
+class TaskWorker:
     """Sets this process up, and answers the requests that come through the pipe."""
 
     def __init__(self, pipe: Connection[Any, Any]) -> None:
@@ -71,9 +77,9 @@ class Worker:
         signal.signal(signal.SIGTERM, signal.SIG_DFL)
         self._pipe.close()  # a child that kept it open would hide this worker's death
 
-    def _answer(self, request: Attempt | Announce) -> Answer:
+    def _answer(self, request: AttemptRequest | SignalRequest) -> Answer:
         with like_a_request():
-            if isinstance(request, Attempt):
+            if isinstance(request, AttemptRequest):
                 return self._start(request)
             record = request.record
             try:
@@ -83,7 +89,7 @@ class Worker:
             self._announce(result, request.error)
             return None
 
-    def _start(self, request: Attempt) -> Answer:
+    def _start(self, request: AttemptRequest) -> Answer:
         if (record := read_unfinished(request.id)) is None:
             return None
         if record.status == "RUNNING":
@@ -155,4 +161,4 @@ class Worker:
 
 
 if __name__ == "__main__":
-    Worker(Connection(int(sys.argv[1]))).serve()
+    TaskWorker(Connection(int(sys.argv[1]))).serve()

@@ -17,6 +17,18 @@ SHARED = {
     # The fronts for asyncio and for threads mirror each other.
     "Bridge": ["aio/bridge.py", "blocking/bridge.py"],
     "_Scan": ["aio/store.py", "blocking/store.py"],
+    # Django finds a command and a migration by these names.
+    "Command": [
+        "django/management/commands/clusterkit.py",
+        "node/commands/specs/command.py",
+    ],
+    "Migration": [
+        "django/migrations/0001_initial.py",
+        "django/migrations/0002_store.py",
+        "store/migrations.py",
+    ],
+    # The model is public, and the other class is internal.
+    "TaskRecord": ["django/models.py", "sagas/task_record.py"],
     # Both are public: `clusterkit.Found` and `clusterkit.discovery.Found`.
     "Found": ["actors/page.py", "discovery/source.py"],
 }

@@ -20,8 +20,11 @@ def classes_of(module):
 
 def own_dataclasses():
     names = pkgutil.walk_packages([str(ROOT)], "clusterkit.")
+    left_out = "__main__", ".django."  # the app for Django needs a project's settings
     modules = [
-        importlib.import_module(m.name) for m in names if "__main__" not in m.name
+        importlib.import_module(m.name)
+        for m in names
+        if not any(part in m.name for part in left_out)
     ]
     return [
         cls

@@ -30,6 +30,7 @@ DOCUMENTED = [
     "clusterkit.cli.reference",
     "clusterkit.core:HashRing",
     "clusterkit.discovery:Dns",
+    "clusterkit.django",  # its modules need a project; see tests/fronts/django_app
     "clusterkit.entities.kind:EntityStatistics",
     "clusterkit.errors:ClusterError",
     "clusterkit.events:LinkUp",
