@@ -32,10 +32,11 @@ class WatchersChanged:
     """Reports to `handle_info` that names have joined or left the watchers of a feed.
 
     It wakes an idle entity. Changes that follow each other closely share one message. When
-    an entity moves, all names come again at its new host; `watchers` has the present ones.
+    an entity moves, all names are reported again on its new host. The feed's `watchers`
+    always has the current names.
 
-    A name arrives after its watcher's first snapshot. So a snapshot may lack names, also
-    the watcher's own, and this message follows.
+    A name is reported only after that watcher's first snapshot. So a snapshot may lack
+    names, even the watcher's own name, and this message then follows.
 
     Attributes:
         feed: The name of the feed.
@@ -138,10 +139,11 @@ class Publisher(Generic[E]):
             EncodeError, MessageTooLarge: It cannot be sent, whether anybody watches or not.
 
         Guarantees:
-            Events leave in the order of these calls. Those of a handler leave at its end,
-            and on a `DurableEntity` after its commit. They are dropped if it crashes, if
-            its save fails, or if it is undone. Those of a task or a concurrent handler
-            wait only for earlier events.
+            Events are sent in the order in which they were published. The events of a
+            handler are sent when the handler ends, and in a `DurableEntity` after its
+            commit. They are dropped if the handler crashes, if the save fails, or if the
+            transaction is rolled back. The events of a task or a concurrent handler wait
+            only for earlier events.
         """
         process = self._server._clusterkit_process  # noqa: SLF001
         runtime = process.runtime
@@ -196,23 +198,26 @@ def feed(function: Any = None, /, *, read_only: bool = False) -> Any:
             self.events.publish(Said(text))
 
     The method returns the snapshot, with which each watcher begins. It runs between two
-    handlers, for all watchers that wait, and must change nothing. If it raises, they get the
-    error as a caller would, and the actor goes on. `self.events.watchers` has their names.
+    handlers, once for all the watchers that are waiting, and must change nothing. If it
+    raises, those watchers get the error as a caller would, and the actor goes on.
+    `self.events.watchers` has the watchers' names.
 
-    A watched entity with a timer stays awake. Any other goes idle as usual, and its events
-    resume when a message starts it. An idle entity without a store loses its state. So the
-    host starts it once more, and the watchers get a snapshot of the new state.
+    A watched entity that has a timer stays in memory. Any other watched entity goes idle as
+    usual, and its events resume when a message starts it again. Without a store, an entity
+    that goes idle loses its state. So the host then starts the entity once more, and the
+    watchers get a snapshot of the new state.
 
     Args:
         function: A plain `def` that takes only `self`. Its return annotation is the type
             of the snapshot and of all events.
         read_only: Promise that this snapshot of a `DurableEntity` changes nothing, under
-            the rules of `call`. Without it, the entity encodes its whole state after each
-            snapshot, to undo any change.
+            the rules of `call`. Without this option, the entity encodes its whole state
+            after each snapshot, to undo any change.
 
     Raises:
-        ConfigError: It is no such method, its name is private, or `GenServer` uses it.
-            Or it is read-only, and its class is no `DurableEntity`.
+        ConfigError: The method is not a plain `def` that takes only `self`, or its name is
+            private or used by `GenServer`. Or the feed is read-only, and its class is not a
+            `DurableEntity`.
     """
     if function is None:
         return lambda function: Feed(function, read_only=read_only)

@@ -54,9 +54,10 @@ class Grant:
 
     @property
     def token(self) -> int:
-        """The fencing token: a 64-bit integer above that of every earlier writer.
+        """The fencing token: a 64-bit integer that is higher than that of every earlier writer.
 
-        It cannot fence readers or the holders of a semaphore, because they overlap.
+        It cannot fence readers or the holders of a semaphore, because several of them hold
+        the lock at once.
         """
         return self._lease.token
 
@@ -71,10 +72,11 @@ class Grant:
 
 
 class JobRun(Grant):
-    """One run of a job; the argument of the task of `ClusterNode.once`.
+    """One run of a scheduled job. The function that you give to `ClusterNode.once` gets it.
 
     Attributes:
-        due: When the run was due, in the job's zone. All its attempts have the same.
+        due: When the run was due, in the job's zone. It is the same in all attempts of the
+            run.
         missed: Number of due times between the last successful run and this one.
         attempt: 1 at first. If it is higher, a part of the work may be done already.
     """

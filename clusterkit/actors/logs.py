@@ -75,7 +75,7 @@ register_conversion(
 
 
 class Log(Generic[T]):
-    """Declares a list that belongs to each key of a `DurableEntity`, and may grow for ever.
+    """Declares an append-only list for each `DurableEntity` of a class, of any length.
 
         class Chat(DurableEntity[Talk], kind="chat"):
             history = Log(Line)
@@ -89,18 +89,20 @@ class Log(Generic[T]):
                 return [entry.value for entry in await self.history.read(limit=20)]
 
     Each entry is a row of the store. So neither an append nor the start of the entity takes
-    longer as the log grows. In a turn, `self.history` is a `BoundLog`. Other code reads the
-    log with `ActorRef.read`. Deleting the entity deletes its logs.
+    longer as the log grows. In a handler, `self.history` is a `BoundLog`. Other code reads
+    the log with `ActorRef.read`. Deleting the entity deletes its logs.
 
-    The store knows a log by the name of its attribute, so keep that name. If a key has
-    entries in a log that its class lacks, they stay. A host that has any log then warns with
-    `log_unknown`. If the class has a new log instead, that looks like a rename, and the key
-    does not load. To retire a log, trim all its entries first.
+    The store knows a log by the name of its attribute, so keep that name. If an entity has
+    stored entries of a log that its class no longer declares, those entries stay. The host
+    warns about them with `log_unknown`, provided that one of its classes declares a log. If
+    the class declares a new log instead, that looks like a rename, and the entity does not
+    load. To retire a log, trim all its entries first.
 
     Args:
         entry_type: The type of an entry: anything that `DurableEntity.state` can be. For a
             union, type checkers need an annotation: `events: Log[A | B] = Log(A | B)`.
-        version: Numbers the form of an entry, from 1. A lower version cannot read it.
+        version: Numbers the form of an entry, from 1. A log with a lower version cannot
+            read the entries that this one writes.
         migrate: Returns a stored entry in the form of the next version, as
             `DurableEntity.migrate` does for a state. It runs whenever an older entry is read.
 
@@ -196,7 +198,7 @@ class Log(Generic[T]):
 
 
 class BoundLog(Generic[T]):
-    """The `Log` of one key. Only a turn may use it, as with `DurableEntity.state`."""
+    """The `Log` of one entity. Use it only where you may use `DurableEntity.state`."""
 
     __slots__ = ("_entity", "_name")
 
@@ -213,27 +215,30 @@ class BoundLog(Generic[T]):
         return self._backend().logs_for(self._entity).last_number(self._name)
 
     def append(self, value: T, /) -> int:
-        """Add a copy of `value`, with the commit of this turn; return the entry's number.
+        """Append a copy of `value` in the current transaction; return the entry's number.
 
-        If the turn is undone, so is the append. The first append also stores the state.
+            number = self.history.append(line)
+
+        If the transaction is rolled back, so is the append. The first append also writes
+        the entity's state to the store.
 
         Raises:
             EncodeError: The value does not fit the log's type, or has more than 1 MiB of
-                JSON. Or this turn has appended 100,000 entries or 32 MiB already.
-            RuntimeError: The turn is read-only.
+                JSON. Or this transaction has appended 100,000 entries or 32 MiB already.
+            RuntimeError: The handler is read-only.
         """
         logs = self._backend().logs_for(self._entity)
         data = entry_codec(type(self._entity), self._name).encode(value)
         return logs.append(self._name, data)
 
     def trim(self, *, before: int) -> None:
-        """Delete the entries with a number below `before`, with the commit of this turn.
+        """Delete the entries with a number below `before`, in the current transaction.
 
         No read finds them from then on, and the store removes them within minutes. The other
         entries keep their numbers, and no number is used again.
 
         Raises:
-            RuntimeError: The turn is read-only.
+            RuntimeError: The handler is read-only.
         """
         if type(before) is not int:
             raise ConfigError(f"before must be a whole number, not {before!r:.100}")
@@ -242,20 +247,21 @@ class BoundLog(Generic[T]):
     async def read(
         self, *, after: int | None = None, before: int | None = None, limit: int = 100
     ) -> list[LogEntry[T]]:
-        """Return entries in the order of their numbers, also those of this turn.
+        """Return entries in the order of their numbers, also those just appended.
 
         A page ends early after 4 MiB. So only an empty page shows that no entry is left.
 
         Args:
             after: Return the first entries above this number. Without it, return the last.
             before: Return only entries below this number.
-            limit: The most entries; up to 1,000.
+            limit: The most entries to return; up to 1,000.
 
         Raises:
             ConfigError: An argument is not allowed.
             DecodeError: An entry does not fit the log's type.
             NewerState: An entry has a higher version than the log.
-            NotSaved: The store has failed. This turn is undone, and runs again.
+            NotSaved: The store has failed. The current transaction is rolled back, and the
+                handler runs again.
 
         Cancellation:
             Ends the wait.

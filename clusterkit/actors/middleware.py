@@ -36,8 +36,8 @@ class Message:
             a `tool` such as `cluster-cli`.
         type: The class of the actor; None for an outgoing message.
         is_known: Whether that class has this handler or feed.
-        waited: Seconds that an incoming message with metadata was in the mailbox; else
-            None.
+        waited: For an incoming message that has metadata, the seconds that it has spent in
+            the mailbox. None for any other message.
     """
 
     kind: Literal["call", "cast", "stream", "watch"]
@@ -68,30 +68,35 @@ class Middleware:
                 finally:
                     print(message.event, time.perf_counter() - began)
 
-    Each side is a plain `def` that yields once, or not at all if it only acts beforehand.
-    An error of the message is raised at the `yield`; catching it does not stop it. The
-    first in the list is the outermost. The node's own actors, whose names begin with `_`,
-    are not seen, and neither are timers. An error after the `yield` is logged.
+    Write `incoming`, `outgoing` or both. Each is a plain `def` that yields once, and the
+    message is handled or sent during the `yield`. A method that only acts beforehand need
+    not yield. If the message fails, its error is raised at the `yield`; catching the error
+    there does not suppress it. An error that the middleware itself raises after the `yield`
+    is logged.
 
-    **Entities.** An entity is loaded and started before `incoming` sees its first
-    message. It also gets the calls `_locate`, before a stream, and `_remind`, for a
-    reminder. Let them pass.
+    The first middleware in the list is the outermost. Middleware sees neither timers nor
+    the messages of the node's own actors, whose names begin with `_`.
 
-    **Durable entities.** `incoming` sees each try of a call, even one that gets a stored
-    answer. Its `yield` ends with the handler, and the commit may still fail afterwards.
-    Metrics, spans and `cluster-cli trace` wait for the commit, and show that failure as
-    `NotSaved`. While a public task has a result, `incoming` also sees a post to it before
-    that is stored; see `ActorRef.result`.
+    **Entities.** An entity is loaded and started before `incoming` sees its first message.
+    `incoming` also sees the internal calls `_locate`, before a stream, and `_remind`, for a
+    reminder. Do not refuse them.
+
+    **Durable entities.** `incoming` sees each try of a call, even a try that is answered
+    from a stored result. Its `yield` ends with the handler, and the commit may still fail
+    afterwards. Metrics, spans and `cluster-cli trace` wait for the commit, and show that
+    failure as `NotSaved`. While the result of a public task is stored, `incoming` also sees
+    a new post to that task before the post is stored; see `ActorRef.result`.
 
     **Feeds.** `incoming` sees a watch before the entity is woken, and its `yield` does not
-    wait for the snapshot. One watch serves all subscriptions of a process, so `outgoing`
-    has the context variables of none of them.
+    wait for the snapshot. A watch is the request for a feed. One watch serves all
+    subscriptions of a process, so `outgoing` has the context variables of none of them.
 
-    **Requests of operators.** `incoming` sees `show`, `entity`, `find`, `keys` and the
-    page of a kind in `/ui` as calls without arguments. They run no handler, and start no
-    entity. `event` is `inspect:` and the action, as in `inspect:show`. `peer`, `role` and
-    `metadata` belong to the tool or client that has asked, not to the node that relays
-    the request. `incoming` runs once for each of these values of `actor`:
+    **Requests of operators.** `incoming` sees `show`, `entity`, `find`, `keys` and the page
+    of a kind in `/ui` as calls without arguments. They run no handler, and start no entity.
+    `event` is `inspect:` and the action, as in `inspect:show`. `peer`, `role` and
+    `metadata` belong to the tool or client that has asked, not to the node that relays the
+    request. For one request, `incoming` runs once for each name in the list below, with
+    that name as `actor`. The examples use the name `payments`:
 
     - For an actor, on its node: `payments`.
     - For an entity, on the host where it runs, or else on its owner: `payments`, then
@@ -104,24 +109,26 @@ class Middleware:
     host of the kind may take it. So is `ActorRef.result`, whose event names the task, as in
     `inspect:result:send`.
 
-    Refusing any of them refuses the request. Only `entity export`, `import`, `check` and
-    `rewrite` report a refused key and go on. The `yield` for the name in the request
-    lasts until the answer. The others end at once, and sampled middleware and tracing do
-    not see them.
+    If middleware refuses any of these names, the whole request is refused. Only
+    `entity export`, `import`, `check` and `rewrite` report a refused key and go on. For the
+    name that the operator has asked about, the `yield` lasts until the answer is ready. For
+    the other names it ends at once, and sampled middleware and tracing do not see those
+    names.
 
-    Before that, the connected node sees `show`, `entity`, `reminders drop`, `jobs run`
-    and `jobs reset` as the event `call` of the actor `command`. So a guard that refuses
-    this event refuses them for every actor. To let them pass, check whether
-    `kwargs["event"]` begins with `inspect:`. `kwargs["target"]` is the name, with a slash
-    after a kind. `/ui` skips this step; its requests have the `peer` `/ui` and the `role`
-    `tool`.
+    Before all that, the node to which the tool is connected sees `show`, `entity`,
+    `reminders drop`, `jobs run` and `jobs reset` as the event `call` of the actor
+    `command`. So a guard that refuses this event refuses them for every actor. To allow
+    them, check whether `kwargs["event"]` begins with `inspect:`. `kwargs["target"]` is the
+    name, with a slash after a kind. `/ui` skips this step; its requests have the `peer`
+    `/ui` and the `role` `tool`.
 
     Class attributes:
-        sampled: Whether `incoming` may miss messages of a handler that gets hundreds in
-            a second, so that they cost next to nothing. `unseen` then has their number.
-            It sees about 200 messages a second of each handler, and some of the others.
-            A message that fails is never missed, but may be shown after its handler.
-            Middleware that refuses messages must not be sampled.
+        sampled: Whether `incoming` may skip messages of a handler that gets hundreds a
+            second, so that the middleware costs next to nothing. `unseen` is then told how
+            many were skipped. For each handler, `incoming` still sees about 200 messages a
+            second, and a sample of the rest. A message that fails is never skipped, but
+            `incoming` may see it only after its handler has run. Middleware that refuses
+            messages must not be sampled.
     """
 
     sampled: ClassVar[bool] = False
@@ -133,12 +140,13 @@ class Middleware:
         """Run around a `message` that this node sends, with the sender's context.
 
         The `yield` lasts until a call is answered, a cast is queued, or the block of a
-        stream ends. If this raises before it, the sender gets the error and nothing is
-        sent. A call that follows an entity to another node is seen once for each try.
+        stream ends. If this method raises before the `yield`, the sender gets the error and
+        nothing is sent. A call that follows an entity to another node is seen once for each
+        try.
 
         If a caller on asyncio or in a thread is cancelled, the `yield` of its call may
-        raise a `ClusterError` in place of `trio.Cancelled`. That of its stream may raise
-        nothing.
+        raise a `ClusterError` in place of `trio.Cancelled`. The `yield` of that caller's
+        stream may raise nothing at all.
         """
         return None
 
@@ -157,5 +165,5 @@ class Middleware:
     def unseen(self, message: Message, n: int) -> None:
         """Count `n` messages that a sampled middleware has missed after this `message`.
 
-        They were for the same class and event, and have not failed.
+        Those messages were for the same class and event as `message`, and none has failed.
         """

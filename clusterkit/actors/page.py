@@ -27,7 +27,7 @@ class Page(Generic[T]):
     """A part of the result of `find` or `keys`.
 
     Attributes:
-        items: At most `limit` items. There may be fewer though more follow.
+        items: At most `limit` items. A page may have fewer, even if more pages follow.
         next: The cursor to pass as `after` for the next page; None on the last page. It
             is safe in a URL, works in every process, and does not expire. It is not
             encrypted: it holds the key and the indexed values of the last item.

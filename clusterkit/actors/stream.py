@@ -51,13 +51,13 @@ class Stream:
     Guarantees:
         Each end receives what the other sends once and in order, even if the connection
         breaks and comes back. If anything is missing, it gets an exception. A sender is
-        never ahead of its reader by more than `stream_bytes` and one message. A stream
-        ends when the actor stops or restarts, when either process ends, and when the
-        connection is lost for too long (`NodeDown`).
+        never ahead of its reader by more than `stream_bytes` and one message. A stream ends
+        when the actor stops or restarts, when either process ends, and when the connection
+        is lost for too long (`NodeDown`).
 
     Cancellation:
-        A cancelled receive loses nothing. A message whose sending was cancelled was
-        not sent; of bytes, some pieces may have been.
+        A cancelled receive loses nothing. If `send` is cancelled, a message was not sent at
+        all, but some pieces of bytes may have been sent.
     """
 
     __slots__ = ("_end",)
@@ -71,8 +71,8 @@ class Stream:
     async def send(self, message: Any) -> None:
         """Send bytes, or any message that could be an argument of a call.
 
-        Waits while the other end is too far behind, or the link is busy. If several
-        tasks send at once, each waits for the one before.
+        Waits while the other end is too far behind, or the link is busy. If several tasks
+        send at once, each waits until the previous send has finished.
 
         Args:
             message: `bytes`, `bytearray` and `memoryview` are sent as bytes. Within a
@@ -88,7 +88,8 @@ class Stream:
             CallError, NodeDown: The stream has ended for another reason.
 
         Cancellation:
-            As the class says.
+            A cancelled message was not sent at all, but some pieces of bytes may have been
+            sent.
         """
         await self._end.send(message)
 
@@ -144,8 +145,8 @@ class Stream:
         """Receive everything until the other end sends no more.
 
         Args:
-            limit: Maximum number of bytes to keep. Messages count with their encoded
-                size; one from the same node counts 64.
+            limit: Maximum number of bytes to keep. Messages count with their encoded size;
+                a message from the same node counts as 64 bytes.
 
         Returns:
             The bytes as one object, `b""` if nothing arrived. If messages arrived, a
@@ -220,7 +221,7 @@ class OpenStream(Stream, Generic[R]):
     async def finish(self) -> R:
         """Send no more, and wait for the handler's value.
 
-        Raises and is cancelled as `result`.
+        For errors and cancellation, see `result`.
         """
         self.end()
         return await self.result()

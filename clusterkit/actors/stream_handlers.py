@@ -124,7 +124,7 @@ def stream(function: Any, /) -> Any:
                 async for token in self.model.generate(prompt):
                     yield token
 
-    Any other is async, and has a `Stream` as its first argument:
+    Any other stream handler is async, and has a `Stream` as its first argument:
 
         class Files(GenServer):
             @stream
@@ -139,13 +139,13 @@ def stream(function: Any, /) -> Any:
     and may hold a cancel scope, a nursery or another stream. A plain `def` that yields must
     not block; its return value is the result.
 
-    The handler runs beside the actor's other handlers, like one marked
+    The handler runs concurrently with the actor's other handlers, like one marked
     `@call(concurrent=True)`, so it may take long. Its return value is the result of the
-    stream. An error is raised at the caller. It also crashes the actor, unless it is a
-    `Rejected` or was raised by the stream itself.
+    stream. An error in the handler is raised at the caller. The error also crashes the
+    actor, unless it is a `Rejected` or was raised by the stream itself.
 
     Args:
-        function: The method. The name of the attribute is the event.
+        function: The method. Its name is the name of the message, also called the *event*.
 
     Raises:
         ConfigError: The method is not async and does not yield, it yields and takes a

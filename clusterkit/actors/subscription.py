@@ -37,7 +37,8 @@ class Update(Generic[E_co]):
 
     Attributes:
         value: What the feed's method returned, or what the actor published.
-        id: Text such as `5f0c9a1e-42`. As `since=` it continues after this update.
+        id: Text such as `5f0c9a1e-42`. Pass it to `subscribe` as `since=` to continue after
+            this update.
         is_snapshot: Whether the value replaces all that the watcher has had before.
     """
 
@@ -78,7 +79,7 @@ class Subscription(Generic[E_co]):
 
     @property
     def error(self) -> Exception | None:
-        """Why nothing arrives at present; None while the host serves the feed."""
+        """The error that keeps updates from arriving at present; None while all is well."""
         return self._cursor.error
 
     async def __aenter__(self) -> Self:
@@ -107,7 +108,8 @@ class Subscription(Generic[E_co]):
     def next_nowait(self) -> Update[E_co] | None:
         """Return the next update if it is here, and otherwise None.
 
-        After a gap it may have to ask for the snapshot, which a later call returns.
+        After updates were missed, this method may first have to request a new snapshot. It
+        then returns None, and a later call returns the snapshot.
 
         Raises:
             NoSuchEntity: The entity was deleted, and no update is left.

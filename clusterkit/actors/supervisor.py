@@ -52,35 +52,37 @@ class Supervisor(GenServer):
     They end before their supervisor's `terminate`, the latest first. When the supervisor
     restarts, its `init` starts them anew.
 
-    Each child restarts by its own `restart` and `intensity`. If it is given up, the
-    supervisor crashes too, and restarts by its own `intensity`. With three numbers
-    there, as in `(3, 5.0, 30.0)`, it is never given up: it tries again after growing
-    pauses, so that a database may be away for a while.
+    Each child restarts by its own `restart` and `intensity`. If a child has crashed too
+    often to be restarted, the supervisor crashes too, and restarts by its own `intensity`.
+    If that `intensity` has three numbers, as in `(3, 5.0, 30.0)`, the supervisor keeps
+    restarting, with growing pauses. So it can outlast the outage of a database.
 
-    A supervisor that restarts has only the children that its `init` starts. While it
-    pauses it has none, so calls to them raise `NoSuchActor`. A `temporary` child never
+    A supervisor that restarts has only the children that its `init` starts. While it pauses
+    it has no children, so calls to them raise `NoSuchActor`. A `temporary` child never
     restarts, not even together with others. To end one child, call
     `await self.node.stop(child.name)`.
 
-    Without `shutdown`, a stop waits for each child, and a restart for `drain_timeout`. If
-    a child is a supervisor, its own children share this time, as the actors of a node
-    do in a shutdown. A supervisor answers calls until its children have ended. If it has
-    a `terminate`, a child's handler that still runs is cancelled shortly before the
-    shutdown ends, so that both have time for `terminate`.
+    If you do not set `shutdown`, stopping the supervisor waits until each child has ended,
+    and a restart waits for up to `drain_timeout`. If a child is a supervisor, its own
+    children share this time, as the actors of a node do in a shutdown. A supervisor answers
+    calls until its children have ended. If the supervisor has a `terminate`, a child's
+    handler that still runs is cancelled shortly before the shutdown ends, so that both the
+    child and the supervisor have time for `terminate`.
 
     Class attributes:
-        strategy: Which children restart when one has crashed. `one_for_one`: only that
-            one. `one_for_all`: all. `rest_for_one`: that one, and those started after
-            it. They end, the latest first, and begin again in order, each when the
-            `init` before has returned.
+        strategy: Which children restart when one has crashed. `one_for_one`: only that one.
+            `one_for_all`: all. `rest_for_one`: that one, and those started after it. The
+            affected children end, the latest first. They then start again in their original
+            order, each when the previous child's `init` has returned.
 
     Two class keywords say how the children end, as in
     `class Pool(Supervisor, shutdown=5, stop_together=True)`. Subclasses inherit them.
 
     Args:
-        shutdown: Seconds that each child has to end, in a stop or for a restart. Its
-            handler is cancelled after four fifths of them, and its `terminate` at their
-            end. The shutdown of the node may leave it less time.
+        shutdown: Seconds that each child has to end, in a stop or for a restart. The
+            child's running handler is cancelled after four fifths of that time, and its
+            `terminate` when the time is up. The shutdown of the node may leave it less
+            time.
         stop_together: Whether the children end at the same time, in no order. They still
             begin in order.
     """
@@ -128,13 +130,15 @@ class Supervisor(GenServer):
     ) -> ActorRef[Any]:
         """Start a child, and return when its `init` has finished.
 
-        If an older child is about to restart, and this supervisor's strategy restarts
-        the later ones with it, wait for that first.
+        If an older child is about to restart, and this supervisor's strategy restarts the
+        later children with it, this method first waits for that restart.
 
         Args:
-            name: Name of the child on this node; None generates one that never comes back.
+            name: Name of the child on this node; None generates a name that is never
+                reused.
             server: The child's class, or a function that returns an instance, as for
-                `node.start`. An instance cannot restart, so the supervisor does instead.
+                `node.start`. An instance cannot restart, so the supervisor restarts
+                instead.
             args: Arguments for the class; a restart passes them again.
             kwargs: Keyword arguments for the class, likewise.
 
@@ -142,8 +146,8 @@ class Supervisor(GenServer):
             A reference to the child. It stays valid when the child restarts.
 
         Raises:
-            ActorDown: This supervisor is ending, or an older child has crashed and the
-                `init` of the new one took too long to end with it.
+            ActorDown: This supervisor is ending, or an older child has crashed and the new
+                child, which had to end with it, was still in its `init` for too long.
             Exception: As for `node.start`; in particular whatever `__init__` or `init`
                 raised. If a handler does not catch it, only that message fails: a caller
                 gets a `RemoteFault`, and the supervisor and its children go on. If `init`

@@ -93,10 +93,11 @@ class AioTransactionRef(Generic[D_co]):
     ) -> R:
         """Insert a message, which the entity handles exactly once after the commit.
 
-        A session is flushed first. Middleware sees the sender `sql` with the role
-        `client`. The limit of 10,000 waiting posts does not apply.
+        If the transaction is a SQLAlchemy session, the session is flushed first. Middleware
+        sees the sender `sql` with the role `client`. The limit of 10,000 waiting posts does
+        not apply.
 
-        Hosts poll for these posts. One may take up to a second to arrive.
+        Hosts poll for these posts. So a post may take up to a second to arrive.
 
         Args:
             handler: A `@call` or `@cast` of the entity. Its answer is dropped.
@@ -105,13 +106,14 @@ class AioTransactionRef(Generic[D_co]):
 
         Returns:
             For a saga with `queue=True`, the key of its run. You can store it in the same
-            transaction; `result` takes it after the commit. Otherwise None.
+            transaction; after the commit, you can pass it to `result`. Otherwise None.
 
         Raises:
             ConfigError: The connection is in autocommit mode, its database has no
-                `ck_post`, or its user may not insert there. Or this is a turn of a
-                durable entity, outside of `ExactlyOnce`. The driver raises other errors.
-            TypeError: `handler` is anything else, or the arguments do not fit.
+                `ck_post`, or its user may not insert there. Or it was called in a
+                transaction of a durable entity, outside of `ExactlyOnce`. The driver raises
+                other errors.
+            TypeError: `handler` is not such a handler, or the arguments do not fit.
             EncodeError, MessageTooLarge: The arguments cannot be stored.
 
         Guarantees:

@@ -10,8 +10,9 @@ class ConfigError(ClusterError, ValueError):
 
     Attributes:
         may_pass: Whether a later start or try may succeed with the same program and
-            settings: the file of a cookie or certificate does not exist, the certificate
-            is not valid yet, or your database lacks a right or the table of posts.
+            settings. It is True if the file of a cookie or certificate does not exist, if
+            the certificate is not valid yet, or if your database lacks a privilege or the
+            table for posts.
     """
 
     code = "config"

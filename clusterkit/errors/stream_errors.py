@@ -15,8 +15,8 @@ class StreamError(CallError):
 class StreamTimeout(StreamError, TimeoutError):
     """A stream made no progress within its timeout: one end waited for the other.
 
-    Allow more time with `ref.within(seconds)` or `stream_timeout`, `math.inf` for no
-    limit; or make the other end send, read or return sooner.
+    Allow more time with `ref.within(seconds)` or `stream_timeout`, where `math.inf` means
+    no limit. Or make the other end send, read or return sooner.
     """
 
     code = "stream_timeout"
@@ -39,7 +39,7 @@ class StreamTooLong(StreamError):
 
 
 class StreamOverrun(StreamError):
-    """The other end sent more than its credit, which no clusterkit node does."""
+    """The other end sent more than flow control allows, which no clusterkit node does."""
 
     code = "stream_overrun"
 
@@ -47,8 +47,8 @@ class StreamOverrun(StreamError):
 class BadMessage(StreamError):
     """One message of a stream cannot be decoded; the messages after it still arrive.
 
-    Its class is not registered on this node, has other fields, or refuses the values;
-    the message says which.
+    The message's class is not registered on this node, has other fields here, or refuses
+    the values. The text of the error says which.
     """
 
     code = "bad_message"

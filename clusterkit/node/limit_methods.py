@@ -20,54 +20,75 @@ class LimitMethods:
     async def pause_limit(
         self, limit: Limit, /, *, timeout: Duration | None = None
     ) -> None:
-        """Give no step of a limit, or of `limit[key]`, a slot until `resume_limit`.
+        """Pause a limit, so that none of its steps gets a slot until `resume_limit`.
 
-        Waiting steps keep their order. The pause of a limit and those of its keys are
-        independent. In a turn of a `DurableEntity` it is committed with the turn, or undone
-        with it. Elsewhere it returns after a commit of its own. Without a store it asks a
-        host, whose middleware sees `inspect:pause_limit`.
+            await node.pause_limit(SMTP)  # all tenants
+            await node.pause_limit(SMTP["acme"])  # one tenant
+
+        The waiting steps keep their order. The pause of a whole limit is independent of the
+        pauses of its keys. So a step runs only if neither its limit nor its limit key is
+        paused.
+
+        In a handler or another transaction of a `DurableEntity`, the pause is committed or
+        rolled back with that transaction. Anywhere else, this method commits the pause
+        itself before it returns. A client, or a node without a database, asks a host to
+        store the pause. That host's middleware sees the request as the event
+        `inspect:pause_limit`.
 
         Args:
-            limit: Only its name and key count.
-            timeout: Seconds to wait outside of a turn; by default `Config.durable_timeout`. A
-                commit that has begun on this node may take `store_timeout` longer.
+            limit: The limit, or `limit[key]` to pause one limit key. Only its name and key
+                matter, not its caps.
+            timeout: How many seconds to wait, outside of an entity's transaction. The
+                default is `Config.durable_timeout`. If this node has already begun the
+                commit, the wait may last up to `store_timeout` longer.
 
         Raises:
-            ConfigError: The key is empty.
-            LimitNotPaused: A host of 0.6.0 would ignore it. Nothing is stored.
-            Rejected: Middleware refuses.
-            StoreError: The store is down, or lacks its migration.
+            ConfigError: The limit key is empty, as in `limit[""]`.
+            LimitNotPaused: A host still runs clusterkit 0.6.0, and would ignore the pause.
+                Nothing was stored.
+            Rejected: Middleware has refused the request.
+            StoreError: The database is down, or has not been migrated to support pauses.
             NodeDown: No host has answered.
-            CallTimeout: It may have taken effect.
+            CallTimeout: There was no answer in time. The pause may have taken effect.
 
         Guarantees:
-            After that commit no step gets a slot. A step that has one runs.
+            Once the pause is committed, no step gets a slot. A step that already has a slot
+            still runs.
 
         Cancellation:
-            It may still take effect.
+            The pause may still take effect.
         """
         await self._on_limit("pause_limit", limit, timeout)
 
     async def resume_limit(
         self, limit: Limit, /, *, timeout: Duration | None = None
     ) -> None:
-        """End the pause that `pause_limit` has begun for the same argument, if there is one.
+        """Resume a limit or a limit key that `pause_limit` has paused.
 
-        `limit`, `timeout` and the commit are as there. A failing step still waits for its
-        next try; see `KeyedTask.retry`.
+            await node.resume_limit(SMTP["acme"])
+
+        Pass the same `limit` as to `pause_limit`: resuming a whole limit does not resume
+        its paused keys. If there is no such pause, nothing happens. The change is committed
+        in the same way as for `pause_limit`, and `timeout` means the same.
+
+        A failing step still waits out the pause before its next try. To end that pause,
+        too, see `KeyedTask.retry`.
 
         Cancellation:
-            It may still take effect.
+            The limit may still be resumed.
         """
         await self._on_limit("resume_limit", limit, timeout)
 
     async def limit_usage(
         self, limit: Limit, /, *, timeout: Duration | None = None
     ) -> LimitUsage:
-        """Return how many steps want or hold a slot of a limit, or of `limit[key]`.
+        """Return how many steps wait for or hold a slot of a limit, or of `limit[key]`.
 
-        It reads what is committed, so a turn does not see its own pause. `timeout` is as
-        for `pause_limit`.
+            usage = await node.limit_usage(SMTP)
+            print(usage.waiting, usage.running)
+
+        It reads only committed data. So a handler of a durable entity that has just paused
+        the limit does not see that pause yet. `timeout` is as for `pause_limit`.
 
         Cancellation:
             Stops the wait.

@@ -85,6 +85,9 @@ class Messaging(Search, LimitMethods, ABC):
     ) -> ActorRef[S]:
         """Return a typed reference to an actor, without contacting it.
 
+            counter = node.ref(Counter, "counter", at="bar")
+            total = await counter.call(Counter.add, 5)
+
         Args:
             cls: The actor's class.
             name: The actor's name, or the kind of an entity.

@@ -171,6 +171,8 @@ ERRORS: Final[dict[Any, Any]] = dict.fromkeys(
 )
 """Exception handlers that answer the errors of calls with HTTP statuses.
 
+    app = FastAPI(exception_handlers=web.ERRORS)
+
 The body is `{"detail": …, "code": …}`, with the `code` of the error.
 
 - 202, with `Retry-After`: `ref.within(…).result(…)` has found no result yet.
