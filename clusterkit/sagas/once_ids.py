@@ -53,7 +53,7 @@ def check_id(key: str, turn: Turn | None, keep: float) -> set[str]:
 async def confirm_turn(turn: Turn) -> None:
     """Store the turn's intent, and wait until the store confirms that its state is current.
 
-    An *intent* is a stored note that the turn has begun to run the user's SQL.
+    An *intent* is a stored note that the turn is about to run the application's SQL.
 
     Raises:
         NotSaved: The state is stale, or an earlier turn has failed.

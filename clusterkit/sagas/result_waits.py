@@ -3,7 +3,7 @@
 Results are read only from the store, so a wait neither starts an entity nor keeps it in
 memory. One commit turns a post into a task record, and another turns the record into an
 outcome. A single statement reads the outcome, the records and the posts as of the same
-moment. So a read always finds a run in one of these three forms.
+moment. So a read cannot miss a run that is changing from one form to the next.
 """
 
 from __future__ import annotations
@@ -65,8 +65,8 @@ _IN_JSON: Final = f"""(select jsonb_object_agg(stored, true) from {_ENTITIES},
 _EVENT: Final = "substr(data, 2, length(wanted.event) / 2)"
 
 # Whether a post still stands for a run. A release that lacks the public task uses up the
-# post's tries and stores no outcome. So such a post counts, if it is newer than the
-# outcome.
+# post's tries and stores no outcome. So such a post counts although it is set aside, if it
+# is newer than the stored outcome.
 _IS_RUN: Final = f"(due < {SET_ASIDE} or tries >= {MAX_TRIES} and posted > found.at)"
 
 _HAS_NO_POST: Final = f"""(select 1 from ck_post

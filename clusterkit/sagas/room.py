@@ -57,7 +57,8 @@ raise a bound."""
 
 STALLED: Final = 0.01
 """The queue has stalled if the tasks that left it between two reviews are fewer than this
-share of the working tasks. The bound that blocks the queue is then raised."""
+share of the working tasks. The bound that blocks the queue is then raised, unless that
+bound is `max_tasks` or the quarantine."""
 
 GROWTH: Final = 1.1
 """The factor by which each review raises the bound after deaths, since the host has
@@ -234,7 +235,10 @@ class TaskRoom:
             self._runtime.timers.call_after(0, self._offer)
 
     def _offer(self) -> None:
-        """Offer the free places to queued tasks, unless this host is shutting down."""
+        """Offer the free places to queued tasks.
+
+        A host that is shutting down offers none, and leaves its queue to the next host.
+        """
         self._is_offer_due, runtime = False, self._runtime
         while len(self._offers) < MAX_OFFERS and runtime.ending is None:
             if (oldest := self._oldest()) is None or self._reached_bound(oldest[0]):

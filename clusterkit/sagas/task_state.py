@@ -128,7 +128,7 @@ def seen_steps(
     for name, verb, age, failures, began in run.tries if run else ():
         header = steps[name].header if name in steps else None
         header = header or rows.Step(rows.OPEN, verb, began, tries=failures)
-        # Otherwise the try has ended since the host reported it.
+        # Ignore the try if the stored step shows that it has ended since the host's report.
         if header.is_open and header.tries <= failures:
             steps[name] = SeenStep(name, is_open=True, header=header, age=age)
     return list(steps.values())

@@ -79,7 +79,7 @@ class DurableTaskTurn(TaskTurn):
         """Let the block run as a turn of the entity, and queue that turn for its commit."""
         tasks, run = self._tasks, self.run
         record = tasks.records_of_runs.get(run)
-        # The task was cancelled, though that may not be committed yet.
+        # Refuse the turn if the task was cancelled, even if that is not committed yet.
         if record is None or not record.is_running:
             self.refuse()
             return

@@ -66,7 +66,9 @@ class RequestPolicy(EndPolicy):
     def enter(self, name: str, verb: str, *, is_stop: bool) -> None:
         """Note that a verb begins. After a failure, a step or child may be a compensation."""
         self._has_failed |= _is_under_rejection()
-        if is_stop:  # Such a verb fails even if the saga has caught an earlier cancel.
+        # A `run.sleep` of 0 seconds marks a point where the saga may stop. It fails even if
+        # the saga has caught an earlier cancel.
+        if is_stop:
             self._exposed.add(name)
             return
         self._has_gone_on |= bool(self._raised)

@@ -115,7 +115,7 @@ class Takeover:
                 conflict.pause_end += retry_pause(conflict.losses, rng)
 
     def note_progress(self, name: str, age: float) -> None:
-        """Reset an entity's count of lost commits, if a task older than `FIRST_POLL` commits."""
+        """Reset an entity's count of lost commits, if a run older than `FIRST_POLL` commits."""
         if age > FIRST_POLL and name in self._conflicts:
             self._conflicts[name].losses = 0
 

@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
 
 class AlarmScheduler(ReminderScheduler):
-    """Delivers the alarms of a kind on one host. It starts running when the first is expected."""
+    """Delivers the alarms of a kind on one host. It starts once an alarm is expected."""
 
     # Alarms are never held, because no command could list or resume them.
     holds = False

@@ -164,8 +164,8 @@ class Conditions:
             if n < len(portion):
                 if reservation := self._wake(portion[n]):
                     following.append(reservation.run)
-                # The condition changes the state, perhaps by consuming what the others wait
-                # for. So check the others only after its own turn.
+                # If the state has changed, this condition may be consuming what the others
+                # wait for. So check the others only after this condition's own turn.
                 if has_changed:
                     if reservation:
                         self._is_queued = True

@@ -45,7 +45,7 @@ class WaitingVerbs:
         self._tasks, self._record = commits.tasks, commits.record
         self._order, self._open, self._slots = order, verbs, slots
         self.waiting: dict[str, None] = {}
-        # whether it has given up its place in the `TaskRoom`
+        # Whether the task has given up its place in the `TaskRoom`.
         self._has_no_place = False
         self._changed_at = 0
         # Whether the run had volatile state at the last check since `_changed_at`.
