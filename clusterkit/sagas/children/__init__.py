@@ -7,10 +7,7 @@
 
 Posts are durable messages that take effect once, and in the order in which they were sent. So
 a cancel never overtakes the start of its child. The open step and the start are in one
-commit, so a later run of the parent starts no second child. A parent that is cancelled
-outright or has ended cancels its unfinished children. A parent that is stuck cancels none.
+commit, so a later run of the parent starts no second child. A parent cancels its unfinished
+children when it ends, or when a cancel interrupts it. A parent that is stuck cancels none.
 `sagas/lifecycle.py` defines the levels of a cancel.
-
-A parent that is cut or has ended cancels its open children; one that is stuck cancels none.
-`sagas/lifecycle.py` has the levels of a cancel.
 """

@@ -42,8 +42,9 @@ def begin(tasks: DurableTasks, run: Run) -> bool:
         runner.cancelled.take()(turn)
     for name in [*record.open_steps]:
         outbox.cancel_child(turn, record, name, level)
-    # Count the wait as progress. Otherwise the task could stay a suspect in the quarantine,
-    # and keep its children from running.
+    # Count the wait as progress. The `Quarantine` runs only a few of the tasks that are
+    # suspected of killing hosts at a time. If this task stayed a suspect, it could block
+    # its own children, which may be suspects, too.
     if record.status.is_open:
         attempts.note_wait(tasks, record, turn, is_for_slot=False)
     tasks.activation.end(turn)
@@ -64,7 +65,8 @@ def note_outcome(run: Run, name: str) -> None:
 def interrupt(run: Run) -> None:
     """End a run's wait for its children, if any.
 
-    Unless the run was interrupted, `begin` then decides again whether the hook must wait.
+    `begin` then decides again whether the hook must wait, unless `run.is_cut` says that the
+    run gets no hook.
     """
     if run.awaited_children:
         run.awaited_children = set()

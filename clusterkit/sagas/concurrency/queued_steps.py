@@ -85,9 +85,9 @@ class QueuedSteps:
         return next(iter(self._steps.values()), failures) < failures
 
     async def wait(self, name: str, failures: int) -> None:
-        """Delay a verb until no step remains that was queued before the given failure.
+        """Delay a verb until the steps that were queued before a failure have had a try.
 
-        `failures` is the count of failures when the verb began.
+        `failures` is the count of failures when the verb began. Later failures do not count.
         """
         while self._has_earlier(failures):
             self._blocked[name] = None

@@ -60,7 +60,7 @@ class TakingWaits:
 
     @asynccontextmanager
     async def next_try(self, name: str) -> AsyncIterator[None]:
-        """Surround the retry of an `outrun` condition, which keeps its rank among outcomes."""
+        """Surround the retry of an `outrun` condition, so that it precedes later outcomes."""
         self.outrun.remove(name)
         try:
             await self._deadlines.lead(name)

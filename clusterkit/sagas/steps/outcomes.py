@@ -177,7 +177,7 @@ class StepOutcomes:
         **fields: Any,
     ) -> None:
         """Store a step with new `fields` in a turn. `error` is the error of its latest try."""
-        # It has ended if this turn has deleted the entity.
+        # The task has ended if this turn has deleted the entity.
         if not self._record.has_ended:
             step = step._replace(took=max(self._clock.now() - step.began, 0), **fields)
             step = self._sequencer.noted(name, step)
@@ -187,7 +187,10 @@ class StepOutcomes:
     def decode(
         self, name: str, verb: str, function: Callable[..., Any], codec: Codec | None
     ) -> tuple[Any, Exception | None]:
-        """Return the result and the error of a finished step. `codec` is given if a try has run."""
+        """Return the result and the error of a finished step.
+
+        Without `codec`, the codec is derived from `verb` and `function`.
+        """
         step = self._record.steps[name]
         if step.status == DONE and verb == "child" and not step.result:
             raise DecodeError(
@@ -230,7 +233,7 @@ def codec_in(
 
 
 def has_mistake(error: BaseException) -> bool:
-    """Return whether an error has a permanent `ConfigError`.
+    """Return whether an error is a permanent `ConfigError`, or a group that contains one.
 
     In a task that is not a saga, such an error ends the tries of its step.
     """

@@ -112,9 +112,9 @@ class StepTurn(TaskTurn):
     async def _call(self, args: Sequence[Any]) -> bytes | None:
         """Return the encoded result.
 
-        Returns None instead if a condition is false, or must let an earlier outcome return
-        first (see `TakingWaits`), or if the deadline of a surrounding `run.timeout` has
-        passed.
+        For an `until`, returns None instead if the condition is false, or must let an earlier
+        outcome return first (see `TakingWaits`). For an `update`, returns None if the
+        deadline of a surrounding `run.timeout` has passed.
         """
         runner, name = self._runner, self._name
         if runner.passed.is_used and runner.passed.is_late(name):

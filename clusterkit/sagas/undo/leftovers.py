@@ -54,8 +54,8 @@ def unknown_finals(entity: str, record: TaskRecord) -> list[Leftover]:
 def dropped(entity: str, record: TaskRecord, advice: str) -> list[Leftover]:
     """Return the log events for a saga that is removed without running its undos.
 
-    There is one event for each undo that is due. If none is due, a single event names no
-    step.
+    The events of `unknown_finals` come first. Then there is one event for each undo that is
+    due, or a single event without a step if no undo is due.
     """
     if not (record.undoes and record.has_steps):
         return []
