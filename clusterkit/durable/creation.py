@@ -22,8 +22,8 @@ if TYPE_CHECKING:
 def withhold(activation: DurableActivation, first: Turn) -> None:
     """Hold the `init` turn back from the gate, but still start its non-durable tasks."""
     activation.withheld, volatile = first, Turn(activation)
-    # If `init` has deleted the key, posts would wait for that commit, which in turn waits
-    # for a post.
+    # If `init` has called `delete`, the entity would read no posts until `init` is committed.
+    # But that commit now waits for a message, which may be a post. So let it read posts.
     activation.deleting = None
     if activation.tasks is not None:
         activation.tasks.withhold(first, volatile)

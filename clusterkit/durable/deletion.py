@@ -41,7 +41,7 @@ async def finish_deletion(turn: Turn) -> None:
         rows = await tables.read(SET_ASIDE_POSTS, activation.kind.name, activation.key)
         has_logs = await tables.may_write(LOGS)
         await activation.durables.end_unknown_tasks(turn)
-    except StoreError as error:  # treat it as a failed commit
+    except StoreError as error:  # treat it as a failed commit, so the turn runs again
         gate.fail(error)
         return
     if activation.inbox is not None:

@@ -5,8 +5,8 @@ drop it. If it was renamed, dropping it would lose data.
 
 A field is *retired* if a release has removed it from a class and has added none to that
 class. The field stays retired until a release declares it again. The history is one row of
-the store: for each class, the fields that the host that wrote the row last has declared,
-and the retired ones.
+the store. For each class, it lists the retired fields, and the fields that were declared on
+the last host to write the row.
 """
 
 from __future__ import annotations

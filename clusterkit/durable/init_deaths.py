@@ -7,14 +7,15 @@ another host that runs the entity. Any later commit makes the count void, since 
 that the entity has started.
 
 Only a start for stored work (posts and tasks) is counted, and only if a crashed host may
-have tried the same start. That is possible if this host has recently started or lost
-another host, and the work is older than that event. A start for a caller is never counted
-or delayed. Neither is a start for a reminder, because the reminder's own count covers
-`init`.
+have tried the same start. That is assumed if a count is already stored. It is also assumed
+shortly after this host has started up or has lost another host, if the work is older than
+that event. A start for a caller is never counted or delayed. Neither is a start for a
+reminder, because the reminder's own count covers `init`.
 
-A host must stay alive for the whole delay before it tries again. If it dies of something
-else meanwhile, the count does not rise. So a slow `init` is not suspended merely because it
-ran on a host that kept crashing for another reason.
+Once two crashes are counted, a host tries again only after it has itself been running for
+the length of the delay. If it dies of something else meanwhile, the count does not rise. So
+a slow `init` is not suspended merely because it ran on a host that kept crashing for
+another reason.
 """
 
 from __future__ import annotations

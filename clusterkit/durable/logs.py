@@ -6,9 +6,9 @@ a turn that has used stale numbers or entries cannot commit. A read does not wai
 earlier turns to commit. It takes their entries from memory, and only older entries from the
 store.
 
-For a new key, the `init` turn is withheld from the commit, so its entries may never be
-stored; see `creation`. Therefore a feed's snapshot does not see those entries, and watchers
-get a new snapshot once they are committed.
+For a key without stored state, the `init` turn is withheld from the commit, so its entries
+may never be stored; see `creation`. Therefore a feed's snapshot does not see those entries,
+and watchers get a new snapshot once they are committed.
 """
 
 from __future__ import annotations

@@ -72,9 +72,11 @@ async def absence_of(durables: DurableHost, name: str) -> Exception | None:
 def _may_create(cls: Any, row: Loaded, waiting: set[int]) -> bool:
     """Return whether a task may soon assign the state.
 
-    Three cases do not count: a saga that cleans up after a deletion, a task that is only in
-    long waits, and a task that itself waits for the state. In the last case, the code that
-    will create the state may first ask whether the entity exists, and needs an answer.
+    Any task younger than `NEW_TASK` counts. Of the older tasks, only public tasks and sagas
+    count, with three exceptions: a saga that is not public and cleans up after a deletion,
+    a task that is only in long waits, and a task that itself waits for the state. In the
+    last case, the code that will create the state may first ask whether the entity exists,
+    and needs an answer.
     """
     steps = {row_id: parse_step(data) for row_id, data in row.rows.get(STEPS, ())}
     is_deleted = row.is_deleted or any(s.notes.deleted for s in steps.values())

@@ -32,7 +32,8 @@ their answers and rows have this many bytes."""
 
 
 MAX_CASTS: Final = 100_000
-"""The most casts that an entity may have waiting for one commit, if it does not await them."""
+"""The most outgoing casts that may be held back for one commit. Only casts that the entity
+sends without `await` count."""
 
 
 class CommitGroup:

@@ -68,8 +68,9 @@ async def _protect_result(
 ) -> None:
     """Run the middleware's guards now, if the post starts a task that has a stored result.
 
-    Normally the guards run only when the post is delivered. But a refusal at that point
-    would be stored as the task's outcome, and replace the existing result.
+    Normally the guards run only when the post is delivered. A refusal at that point leaves
+    the stored result as it is (see `sagas/task_outcome.py`), so the sender could mistake
+    that old result for the result of its post. A refusal here raises in the sender instead.
     """
     chain, kind = activation.runtime.middleware, activation.kind
     is_task = event in kind.cls._clusterkit_tasks  # noqa: SLF001

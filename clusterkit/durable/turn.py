@@ -226,6 +226,8 @@ class Turn:
     async def ask_store(self, what: str, request: Callable[[], Awaitable[T]]) -> T:
         """Run a request to the store. If it fails, fail the turn as a failed commit would.
 
+        A call or a post is then repeated, as after a failed commit.
+
         Raises:
             NotSaved: The store has failed.
         """

@@ -262,9 +262,9 @@ class PostDelivery:
             poller.note_loss(name, self._post)
         if isinstance(failure, Stale):
             # Another host has committed first, and may have just begun this post. So back
-            # off, and add the duration of this try to the pause. Do not add it if the set
-            # of hosts has changed meanwhile, since the conflict may come from a partition
-            # that has ended.
+            # off, and lengthen the pause by the duration of this try, which is about what
+            # the other host needs. Do not lengthen it if the set of hosts has changed
+            # meanwhile, since the conflict may come from a partition that has ended.
             is_racing = changes == activation.host.directory.changes
             poller.contention.lose(name, runtime.now() - began if is_racing else 0.0)
 
@@ -357,8 +357,8 @@ class PostDelivery:
 
     def _text_of(self, error: BaseException) -> str:
         hides = is_secret(self._activation.kind.cls, event_of(self._post.data))
+        # The text of a `RenamedField` contains no values, so it need not be hidden.
         if hides and not isinstance(error, RenamedField):
-            # The text of a `RenamedField` contains no values, so it is safe to store.
             return type(error).__name__
         return text_of(describe(error), MAX_ERROR).replace("\0", "\\x00")
 

@@ -1,6 +1,6 @@
 """Repeats a post whose try was interrupted after it had stored an intent.
 
-An intent notes that the handler has begun to run SQL under `ExactlyOnce`. The commit of a
+An intent notes that the handler is about to run SQL under `ExactlyOnce`. The commit of a
 try removes the intent, even if the handler has failed. So a post that waits for its next
 try, or has failed for good, has no intent and does not delay any call.
 """
@@ -37,7 +37,8 @@ and has not ended, and a post that has an intent but has never failed."""
 def repeat_first(activation: DurableActivation, row_id: str) -> None:
     """Repeat an interrupted post before any other message.
 
-    Another message could change the state on which the post's handler has based its SQL.
+    The handler's SQL may already have committed. If another message changed the state
+    first, the repeat could reach a decision that contradicts that SQL.
     """
     activation.mailbox.put_first([CALLBACK, partial(_repeat, activation, row_id)])
 

@@ -25,9 +25,9 @@ if TYPE_CHECKING:
 
 BESIDE_WORKER: Final = 10.0
 """The most seconds for which a host waits while it sees a working host. The working host
-assumes that the waiting host does the work for its own keys, so a longer wait would leave
-that work to nobody. The short wait allows for a working host that is merely late in
-noticing the same loss."""
+leaves a share of the keys to the waiting host, so nobody runs the tasks of those keys
+during the wait. The host still waits this long, because the working host may merely be late
+in noticing the same loss."""
 
 
 class Sight(NamedTuple):
@@ -38,8 +38,8 @@ class Sight(NamedTuple):
         ring: The name of its ring; "" while it has none.
         fellows: The hosts that are in its ring, or were. Any other is a *stranger*.
         seen: The fellows that are alive, with their kinds.
-        listed: The seen hosts that have had a row. A host without a row, such as one of
-            release 0.8.0, is assumed to work.
+        listed: The seen hosts that have had a row. A host that has never had one, such as a
+            host of release 0.8.0, is assumed to work.
         linked: The seen hosts to which this host has a connection. In a large ring they are
             few.
         suspects: The seen hosts that this host may be about to lose.

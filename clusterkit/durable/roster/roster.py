@@ -61,7 +61,7 @@ class Roster:
         _running.add(self._key)
         self._database.add_clock_user(self)
         self._database.spawn(self._run, has_started := trio.Event())
-        # The host waits; it cannot work without writes anyway.
+        # If the write fails, the host waits. Stored work would need writes, too.
         with suppress(StoreError):
             await self._decide()
             if self._others.dead():
@@ -92,8 +92,8 @@ class Roster:
         return [
             wait
             for other in self._others.by_key.values()
-            if now - other.answered_at <= other.row.patience
             # A living host that waits keeps changing its row.
+            if now - other.answered_at <= other.row.patience
             for wait in other.row.waits
         ]
 
@@ -166,9 +166,9 @@ class Roster:
         query = partial(host_rows.read_changed_hosts, self._digest)
         written_at = self._written_at
         digest, rows = await self._host.poll.read(query, 1)
+        # Skip the result if this host has written meanwhile, since a decision may have read
+        # newer rows.
         if written_at == self._written_at:
-            # Skip the result if this host has written meanwhile, since a decision may have
-            # read newer rows.
             self._digest = digest
             self._note_rows(self._rows if rows is None else rows)
 
