@@ -74,14 +74,15 @@ class ClockGuard(StoreClock):
         return not self._jump
 
     def at_least(self) -> int:
-        """Return the earlier of `now` and the estimate from before an unconfirmed jump.
+        """Return the earlier of `now` and the estimate without an unconfirmed jump.
 
-        Use this time to decide what has expired.
+        A jump is unconfirmed while the time is not steady. Use this time to decide what has
+        expired.
         """
         return self.now() - round(max(self._jump, 0))
 
     def at_most(self) -> int:
-        """Return the later of `now` and the estimate from before an unconfirmed jump.
+        """Return the later of `now` and the estimate without an unconfirmed jump.
 
         Use this time as the start from which an age is counted.
         """

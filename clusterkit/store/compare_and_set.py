@@ -1,8 +1,8 @@
 """The statements that save a batch of rows of `ck_state`.
 
 A save takes effect if the row has the expected version. An expected version of 0 means that
-no row must exist. If the row already has the save's stamp, an earlier attempt of the same
-save has written the row, together with the rows of the save's `CommitStatement`s.
+the row must not exist. If the row already has the save's stamp, an earlier attempt of the
+same save has written the row, together with the rows of the save's `CommitStatement`s.
 
 An expected version of `-t` means that no row has existed since the time `t`. Such a version
 is accepted only until `KEPT_US` after `t`. Later, the row could have been created and

@@ -512,8 +512,8 @@ class Database:
         self.is_down, store, reason = True, str(self.location), str(failure)
         self._outage = set()
         more = self._throttle.due("down") if self.id else None
-        # A new outage is always logged. The throttle applies only to requests that fail
-        # while other requests succeed.
+        # The start of an outage is always logged. The throttle applies to further failures
+        # during that outage, and to requests that fail while other requests succeed.
         is_silent = trio.current_time() - self.answered_at >= self.timeout / 2
         if more is None and self.id and is_silent and not self._outage_logged:
             more = {}

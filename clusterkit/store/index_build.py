@@ -30,8 +30,8 @@ logger = logging.getLogger("clusterkit.store")
 
 PAUSE: Final = 0.5
 LONGEST_PAUSE: Final = 30.0
-"""The pause before the second try of a build is `PAUSE` seconds. It doubles with each
-further try, up to `LONGEST_PAUSE`."""
+"""The pause before the second try of a build is at most `PAUSE` seconds. That bound
+doubles with each further try, up to `LONGEST_PAUSE`."""
 
 SQLITE_BUILD_ROWS: Final = 100_000
 """On SQLite, commits wait while an index is built. So `build_unless_blocking` does not

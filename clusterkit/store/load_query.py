@@ -35,7 +35,7 @@ where total <= {room} or n = 0"""
 # The server keeps a statement's plan only if all parameters are arrays; see `dialect`.
 _ROOM: Final = {"postgresql": "(:room::bigint[])[1]", "sqlite": ":room"}
 
-# `offset 0` forces PostgreSQL to look each key up by index. With an ordinary join, a plan
+# `offset 0` forces PostgreSQL to look each key up separately. With an ordinary join, a plan
 # that was made for a small table may go on scanning the table after it has grown.
 _QUERY: Final = {
     "postgresql": """

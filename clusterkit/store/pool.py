@@ -151,8 +151,8 @@ class Pool:
                     self._exchanges[attempt] = exchange
                     if await exchange.run():
                         return self._use(work, mode, attempt, exchange)
-            # This also runs after a cancellation. The statement has been sent, so a thread
-            # must wait for its answer.
+            # Start the thread even after a cancellation. An exchange may already have sent
+            # its statement, and a thread must then wait for the answer.
             finally:
                 self._exchanges.pop(attempt, None)
                 if attempt in self._busy and self._process == os.getpid():

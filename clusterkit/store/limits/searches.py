@@ -81,8 +81,9 @@ def read_steps(ledger: Ledger, waiters: Collection[Row], keys: list[str]) -> Sea
 def read_shortlist(ledger: Ledger, hosts: list[str], room: int) -> Reads[Shortlist]:
     """Read the next lines of some hosts, and then about `room` of their first steps.
 
-    If the limit turns out to be paused or miscounted, the shortlist is empty. A transaction
-    without requests has read no pauses so far, so it may first learn of a pause here.
+    If the limit turns out to be paused or miscounted, the shortlist has no steps. A
+    transaction without requests may not have read any pauses yet, so it can first learn of
+    a pause here.
     """
     size, horizons, heads = room + 1, {}, {}
     pages = yield from _read(ledger, _searches_for_lines(ledger, hosts, size), [])

@@ -6,14 +6,16 @@ privileges on the log tables. But every deletion removes the key's extra rows in
 sign of a deletion.
 
 Each log also has a *control row* in `ck_reminder`, which such a deletion leaves in place.
-If both rows are missing, the key was not deleted; rather, the reminders were dropped, or
-not restored from a backup. The control row sorts before the anchor, so it goes first if the
-reminders are dropped in several steps.
+So if both rows are missing, the reminders were dropped, or not restored from a backup, and
+the log does not count as deleted. The control row sorts before the anchor. If the reminders
+are dropped in several steps, the control row thus goes first, and the log never looks
+deleted in between.
 
-Editing a dump can also damage or lose an anchor. So a log without an anchor counts as
-deleted only if its key has no state, or if the deletion has marked the log's control row.
-Otherwise the `cleaner` writes the anchor again, because release 0.3.0 and the view
-`ck_entity_log` look only at the anchor.
+Editing a dump can also damage or lose an anchor. So a log that has only its control row
+counts as deleted only if its key has no state, or if the control row is marked. A deletion
+by a user without privileges on the log tables sets that mark. If neither is the case, the
+`cleaner` writes the anchor again. That is needed because release 0.3.0 and the view
+`ck_entity_log` check neither the state nor the mark.
 """
 
 # ruff: noqa: S608 - statements are put together from constants

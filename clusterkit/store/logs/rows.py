@@ -107,7 +107,7 @@ HEADS: Final = LoadSubquery(
 that the entity's class had when the head was last written."""
 
 # SQLite runs the statements in the order of their names. The names are chosen so that the
-# statements of a deletion run first.
+# statements in `DELETION` run first.
 ABANDONED: Final = CommitStatement(
     "log_abandoned",
     {"unused": int},
@@ -179,7 +179,7 @@ _USED: Final = """sum(length(data)) over
 _WANTED: Final = ("kind", "key", "name", "low", "high", "ahead", "behind", "n")
 _FROM_JSON: Final = ", ".join(f"json_extract(value, '$[{n}]')" for n in range(8))
 
-# `offset 0` forces PostgreSQL to look each request up by index. SQLite returns everything
+# `offset 0` forces PostgreSQL to look each request up separately. SQLite returns everything
 # as one row of JSON; `compare_and_set` says why.
 _PAGES: Final = {
     "postgresql": f"""

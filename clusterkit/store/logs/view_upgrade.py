@@ -1,7 +1,8 @@
-"""Upgrades the view `ck_entity_log` of release 0.3.0 to one that reads a log by index.
+"""Upgrades the view `ck_entity_log` of release 0.3.0 to one that reads a log in order.
 
-The index is built first, because without it the new view is slower than the old one. Both
-views return the same rows, and a node of release 0.3.0 does not change either view.
+The new view needs `NUMBER_INDEX`, and is slower than the old view without it. So that index
+is built first. Both views return the same rows, and a node of release 0.3.0 does not change
+either view.
 """
 
 from __future__ import annotations

@@ -126,7 +126,10 @@ class PostgresEngine(Pool):
         await super().aclose()
 
     def stop_exchanges(self) -> None:
-        """Stop the exchanges, which no time limit interrupts; see `Attempt.before_wait`."""
+        """Stop the exchanges, since no time limit interrupts their first wait.
+
+        See `Attempt.before_wait`.
+        """
         if self._process == os.getpid():
             for exchange in self._exchanges.values():
                 exchange.stop()
@@ -240,7 +243,7 @@ class _PgConnection:
         if session.closed:
             return Unavailable(reason)
         # SQLSTATE class 08 and 40003 report that a server behind this one did not answer.
-        # So they leave the commit in doubt, unlike other errors.
+        # So they leave the commit in doubt, unlike the other errors of severity ERROR.
         is_refusal = error.diag.severity_nonlocalized == "ERROR"
         if is_refusal and not state.startswith(("08", "40003")):
             session.attempt.in_doubt = False

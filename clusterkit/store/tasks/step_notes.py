@@ -28,18 +28,20 @@ class Notes(_Namespace):
 
     # The name of the step's function; see `sagas/steps/function.py`.
     function: str | None = None
-    # The id of the node that ran the step, 1 if the saga's method ran it or 0 if a
-    # concurrent branch did, and a digest of its arguments.
+    # Three items: the id of the node that ran the step, a flag, and a digest of the step's
+    # arguments. The flag is 1 if the method itself ran the step, and 0 if a concurrent
+    # branch did.
     origin: Sequence[Any] | None = None
     # Set when a replay has diverged, so that all nodes compare their replays with this
     # step, and not only the node that ran it. It is "bug" if the step ran under `except` or
-    # `finally` because of a bug.
+    # `finally` because of a bug. On the step `STUCK`, it says that the replay had diverged
+    # when the task got stuck.
     diverged: bool | str | None = None
     # The step's deadline was given as a point in time, and not as a duration.
     absolute: bool | None = None
     # The step's result did not fit into the task's quota.
     full: bool | None = None
-    # The step was stored while its entity was deleted.
+    # The step was stored after its entity had been deleted.
     deleted: bool | None = None
     # The limit or the child that the step waits for, as operators see it.
     waits_for: str | None = None
@@ -69,8 +71,8 @@ class Notes(_Namespace):
     follows: bool | None = None
     # How many steps had finished when a timer made the saga begin this step.
     after: int | None = None
-    # A timeout expired before this step. The note has the number of steps that had returned
-    # by then, and the run's age in seconds.
+    # Set on the first new step after a timeout around several steps has expired. It has the
+    # number of steps that had returned, and the run's age in seconds, when this step began.
     expired: Sequence[int] | None = None
     # The run's age in seconds when it cancelled the step.
     cancelled: int | None = None
@@ -83,15 +85,13 @@ class Notes(_Namespace):
     # The child's `TaskSpec.cleans_up` at the time when the child was started.
     compensates: bool | None = None
     trace: str | None = None  # the parent's `traceparent`
-    secret: bool | None = None  # the child's class has secrets
-    has_timeout: bool | None = (
-        # The child was started inside a `run.timeout`. Release 0.6.0 did not write this
-        # note.
-        None
-    )
+    secret: bool | None = None  # the child's class keeps that task secret
+    # Whether the child was started inside a `run.timeout`; None in rows of release 0.6.0.
+    has_timeout: bool | None = None
     not_final: bool | None = None  # the child was started with `final=False`
     has_final: bool | None = None  # a final step of the child may have acted
-    # The child's step that came right after a final step, for a warning in the log.
+    # The child's step that came right after a final step, for a warning in the parent's
+    # log. The child keeps this note on its own step `END` until it reports its outcome.
     after_final: str | None = None
 
     # Notes of a step that has an undo or is final.
@@ -99,9 +99,9 @@ class Notes(_Namespace):
     # Before this try, no try of the step can have had a side effect.
     first: bool | None = None
     # Set for a final step: its position, counted as for `number`, and how many steps had
-    # finished when it began.
+    # finished when it was marked as final, before its first try.
     final: Sequence[int] = ()
-    # A cancellation waits until the step's running try has ended.
+    # A cancellation came during a try of the step, and had to wait for that try to end.
     outlasts: bool | None = None
     # How many steps had finished when that wait of a cancellation ended.
     left: int | None = None
@@ -122,7 +122,8 @@ class Notes(_Namespace):
     limit: Sequence[Any] = ()
     timeout: float | None = None  # the timeout of the step that it undoes
     priority: int | None = None  # the priority of the step that it undoes
-    # The undo has to run although the saga has returned successfully.
+    # The undo has to run although the saga has returned successfully. That is because its
+    # step may have had a side effect, but the saga's method never got the step's result.
     dropped: bool | None = None
 
     # Notes of the step `END`.
