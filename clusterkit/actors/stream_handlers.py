@@ -145,7 +145,7 @@ def stream(function: Any, /) -> Any:
     actor, unless it is a `Rejected` or was raised by the stream itself.
 
     Args:
-        function: The method. Its name is the name of the message, also called the *event*.
+        function: The method. Its name is the name of the message, also called the **event**.
 
     Raises:
         ConfigError: The method is not async and does not yield, it yields and takes a
