@@ -40,8 +40,8 @@ KEY_LIFE: Final = _DAY
 
 TASK_KEY_LIFE: Final = 30 * _DAY
 """Microseconds for which an idempotency key that a durable task sends is kept after its
-last call. This must be well over twice `KEY_LIFE`, because `_KEY_END` tells the two kinds
-of keys apart by their expiry time."""
+last call. This must be well over twice `KEY_LIFE`, because `_CALL_ENDED_BY` tells the two
+kinds of keys apart by their expiry time."""
 
 MARGIN: Final = 10_000_000
 """Microseconds for which a caller's row is kept after its last call has ended. The margin
@@ -51,12 +51,12 @@ _ERASED: Final = pack(
     [m.FAULT, 0, RemoteFault.code, [UNDECODABLE, "it was deleted with its entity"]]
 )
 
-_KEY_END: Final = f"""expires - case when expires > <now> + {2 * KEY_LIFE}
+_CALL_ENDED_BY: Final = f"""expires - case when expires > <now> + {2 * KEY_LIFE}
   then {TASK_KEY_LIFE} else {KEY_LIFE} end + {MARGIN}"""
 """In SQL, a time by which the call that wrote an idempotency key's row has ended."""
 
-_BY_STORE: Final = _KEY_END.replace("<now>", "{wall}")
-_BY_HOST: Final = _KEY_END.replace("<now>", "cast(:now as bigint)")
+_BY_STORE: Final = _CALL_ENDED_BY.replace("<now>", "{wall}")
+_BY_HOST: Final = _CALL_ENDED_BY.replace("<now>", "cast(:now as bigint)")
 
 # This statement returns `data` only for the calls that may still be repeated, according to
 # either the store's clock or the host's.

@@ -98,7 +98,7 @@ async def check(location: StoreLocation, timeout: float) -> dict[str, Any]:
             found["warnings"] += await database.read_in_background(
                 lambda t: ServerSettings.read(t).warnings() + snapshot_warnings(t)
             )
-            found["connections"] = await _connections(database, engine)
+            found["connections"] = await _read_connection_limits(database, engine)
         with suppress(_RollBack):
             found |= {"id": await database.transact(examine), "format": schema.FORMAT}
             found["durable"] = await database.transact(
@@ -136,7 +136,7 @@ async def _durable_warnings(database: Database) -> list[str]:
     return []
 
 
-async def _connections(database: Database, engine: Engine) -> dict[str, Any]:
+async def _read_connection_limits(database: Database, engine: Engine) -> dict[str, Any]:
     """Return the server's connection limit, and how many nodes fit within it.
 
     Behind a pooler the number of nodes is None, because a pooler does not tell its clients

@@ -128,10 +128,10 @@ class Database:
         self._engine = engine
         self.path: str | None = getattr(engine, "path", None)
         self._nursery: trio.Nursery | None = None
-        self._early: list[Callable[[], Awaitable[object]]] = []
+        self._tasks_before_run: list[Callable[[], Awaitable[object]]] = []
         self._requests: dict[TimeLimit, None] = {}
         self._stop_exchanges = getattr(engine, "stop_exchanges", None)
-        self._awaited = 0
+        self._tasks_to_drain = 0
         self._drained = trio.lowlevel.ParkingLot()
         self._listeners: dict[str, list[Callable[[str], object]]] = {}
         self._listen_until = -inf
@@ -139,7 +139,7 @@ class Database:
         self._throttle = LogThrottle(trio.current_time)
         # During an outage this is a set, which holds the requests from the outage that
         # still run.
-        self._outage: set[TimeLimit] | None = None
+        self._outage_requests: set[TimeLimit] | None = None
         self._outage_logged = False
         self._is_probing = False
         self._replicated_epoch = object()
@@ -265,12 +265,18 @@ class Database:
             in_doubt = in_doubt or attempt.in_doubt
             attempt = Attempt(follows_doubt=in_doubt)
         failure = attempt.delay or failure
-        if mode in BACKGROUND and failure is None and await self._is_up(began):
+        if (
+            mode in BACKGROUND
+            and failure is None
+            and await self._probe_unless_answered(began)
+        ):
             text = f"a read in the store {self.location} took over {seconds:g} s"
             raise StoreDown(text, "not done")
         self._begin_probes("read" if mode in READS else mode)
         failure = failure or Unavailable("no answer")
-        raise self._given_up(seconds, failure, in_doubt=in_doubt or attempt.in_doubt)
+        raise self._mark_down_and_make_error(
+            seconds, failure, in_doubt=in_doubt or attempt.in_doubt
+        )
 
     async def run_alone(self, work: Callable[[Transaction], object]) -> None:
         """Make one attempt at work that may take hours, such as the build of an index.
@@ -326,7 +332,7 @@ class Database:
         If the task raises an exception, the node stops.
         """
         if self._nursery is None:
-            self._early.append(partial(function, *args))
+            self._tasks_before_run.append(partial(function, *args))
         elif not self.is_closed:
             self._nursery.start_soon(function, *args)
 
@@ -334,7 +340,7 @@ class Database:
         self, function: Callable[..., Awaitable[object]], *args: object
     ) -> None:
         """Start a task as `spawn` does, but let the node's shutdown wait a while for it."""
-        self._awaited += 1
+        self._tasks_to_drain += 1
         self.spawn(self._run_awaited, partial(function, *args))
 
     def closed_error(self, *, in_doubt: bool) -> StoreDown:
@@ -350,8 +356,8 @@ class Database:
         """Run the background tasks until `cut`."""
         async with trio.open_nursery() as self._nursery:
             try:
-                while self._early:
-                    self.spawn(self._early.pop(0))
+                while self._tasks_before_run:
+                    self.spawn(self._tasks_before_run.pop(0))
                 task_status.started()
                 await trio.sleep_forever()
             finally:
@@ -360,10 +366,12 @@ class Database:
     async def drain(self, timeout: float) -> None:
         """Wait up to `timeout` seconds for the tasks of `spawn_awaited`."""
         with trio.move_on_after(timeout) as scope:
-            while self._awaited and not self.is_closed:
+            while self._tasks_to_drain and not self.is_closed:
                 await self._drained.park()
         if scope.cancelled_caught:
-            log(logger, logging.WARNING, "store_not_drained", tasks=self._awaited)
+            log(
+                logger, logging.WARNING, "store_not_drained", tasks=self._tasks_to_drain
+            )
 
     def add_clock_user(self, user: ClockUser) -> None:
         """Register `user` to be told when a simulated store's clock skips ahead.
@@ -435,10 +443,10 @@ class Database:
         try:
             await function()
         finally:
-            self._awaited -= 1
+            self._tasks_to_drain -= 1
             self._drained.unpark_all()
 
-    async def _is_up(self, since: float) -> bool:
+    async def _probe_unless_answered(self, since: float) -> bool:
         """Return whether the store has answered a request since a time, or does so now."""
         return self.answered_at > since or await self.probe()
 
@@ -491,9 +499,9 @@ class Database:
         such a request may yet fail.
         """
         self.answered_at = trio.current_time()
-        if self._outage is None:
+        if self._outage_requests is None:
             return
-        older = self._outage
+        older = self._outage_requests
         if self.is_down:
             self.is_down = False
             older.update(self._requests)
@@ -502,15 +510,15 @@ class Database:
             self.before_up()
             if self._outage_logged:
                 log(logger, logging.INFO, "store_up", store=str(self.location))
-            self._outage, self._outage_logged = None, False
+            self._outage_requests, self._outage_logged = None, False
 
-    def _given_up(
+    def _mark_down_and_make_error(
         self, seconds: float, failure: Unavailable, *, in_doubt: bool
     ) -> StoreError:
         if self.is_closed:
             return self.closed_error(in_doubt=in_doubt)
         self.is_down, store, reason = True, str(self.location), str(failure)
-        self._outage = set()
+        self._outage_requests = set()
         more = self._throttle.due("down") if self.id else None
         # The start of an outage is always logged. The throttle applies to further failures
         # during that outage, and to requests that fail while other requests succeed.

@@ -78,7 +78,7 @@ class Query(Generic[R]):
     def statement(self, dialect: Dialect) -> tuple[str, dict[str, Any]] | None:
         """Return the text and the parameters; None if it needs no statement."""
         try:
-            self(Transaction(dialect, _hold))
+            self(Transaction(dialect, _capture_statement))
         except _Held as held:
             return held.args[0], held.args[1]
         return None
@@ -102,7 +102,7 @@ class _Held(Exception):
     """Stops a function at its `execute`. The arguments are the SQL and its parameters."""
 
 
-def _hold(text: str, parameters: dict[str, Any]) -> list[Row]:
+def _capture_statement(text: str, parameters: dict[str, Any]) -> list[Row]:
     raise _Held(text, parameters)
 
 

@@ -74,7 +74,7 @@ async def build(index: TableIndex, database: Database) -> None:
             if (await database.request(index.is_valid, "read"))[0]:
                 return
             try:
-                if await _try(index, database, stamp):
+                if await _try_build(index, database, stamp):
                     return
             except Unavailable as error:
                 name = str(index)
@@ -136,10 +136,10 @@ def warn_not_built(
     log(logger, logging.WARNING, "index_not_built", error=text)
 
 
-async def _try(index: TableIndex, database: Database, stamp: int) -> bool:
+async def _try_build(index: TableIndex, database: Database, stamp: int) -> bool:
     """Return whether the index was built; False if another host is building."""
     began = trio.current_time()
-    plan = await database.transact(partial(_plan, index, stamp))
+    plan = await database.transact(partial(_claim_and_plan, index, stamp))
     if plan is None:
         return False
     if plan:
@@ -153,7 +153,9 @@ async def _try(index: TableIndex, database: Database, stamp: int) -> bool:
     return bool(is_valid)
 
 
-def _plan(index: TableIndex, stamp: int, transaction: Transaction) -> list[str] | None:
+def _claim_and_plan(
+    index: TableIndex, stamp: int, transaction: Transaction
+) -> list[str] | None:
     """Return the statements that are left to run; None if another host is building."""
     dialect = transaction.dialect
     create, table = index.create(dialect.engine), dialect.qualified(index.table)

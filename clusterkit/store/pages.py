@@ -110,7 +110,10 @@ def read_keys(
 
     The texts must have passed `check_text`.
     """
-    start, end = max(prefix, "" if after is None else key_after(after)), _above(prefix)
+    start, end = (
+        max(prefix, "" if after is None else key_after(after)),
+        _prefix_upper_bound(prefix),
+    )
     rows = transaction.execute_by_index(
         _BY_KEY.format("" if end is None else "and key < :end"),
         kind=kind,
@@ -200,7 +203,7 @@ def _with_values(
     return IndexPage(found, positions, taken[-1][-1] if rows[len(taken) :] else None)
 
 
-def _above(prefix: str) -> str | None:
+def _prefix_upper_bound(prefix: str) -> str | None:
     """Return the smallest text that sorts after all texts with this prefix, if there is one."""
     if not (stem := prefix.rstrip("\U0010ffff")):
         return None

@@ -113,7 +113,7 @@ class Pool:
         linger: Callable[[], float] | None = None,
     ) -> None:
         sizes = dict.fromkeys((*READS, "save"), 1) | {"transaction": transactions}
-        self._places = {mode: trio.Semaphore(n) for mode, n in sizes.items()}
+        self._semaphores = {mode: trio.Semaphore(n) for mode, n in sizes.items()}
         self._new = connection
         self._linger = linger
         self._idle: list[tuple[PooledConnection, float]] = []  # each with its last use
@@ -125,7 +125,7 @@ class Pool:
         self._reaper: threading.Thread | None = None
         self._closing = threading.Event()
         self._process = os.getpid()
-        self._missed_until = self._steady_until = self._overlapped_at = -inf
+        self._reopen_window_end = self._keep_idle_until = self._overlapped_at = -inf
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {len(self._busy)} busy>"
@@ -134,7 +134,7 @@ class Pool:
         self, work: Callable[[Transaction], R], mode: Mode, attempt: Attempt
     ) -> R:
         """Make one attempt; see `Engine.run`."""
-        places = self._places[mode]
+        places = self._semaphores[mode]
         await trio.lowlevel.checkpoint_if_cancelled()
         try:
             places.acquire_nowait()
@@ -150,14 +150,14 @@ class Pool:
                 if exchange is not None:
                     self._exchanges[attempt] = exchange
                     if await exchange.run():
-                        return self._use(work, mode, attempt, exchange)
+                        return self._run_and_give_back(work, mode, attempt, exchange)
             # Start the thread even after a cancellation. An exchange may already have sent
             # its statement, and a thread must then wait for the answer.
             finally:
                 self._exchanges.pop(attempt, None)
                 if attempt in self._busy and self._process == os.getpid():
                     thread = self._start_thread(work, mode, attempt, exchange)
-            assert thread is not None  # noqa: S101 - only `_use` ends an attempt
+            assert thread is not None  # noqa: S101 - only `_run_and_give_back` ends an attempt
             attempt.before_wait()
             result: R = await thread()
             return result
@@ -191,8 +191,8 @@ class Pool:
                 for n, (idle, _) in enumerate(self._idle):
                     if idle is self._last_used.get(mode):
                         place = n
-            if not self._idle and now < self._missed_until:
-                self._steady_until = now + STEADY
+            if not self._idle and now < self._reopen_window_end:
+                self._keep_idle_until = now + STEADY
             connection = self._idle.pop(place)[0] if self._idle else self._new()
             self._busy[attempt] = self._last_used[mode] = connection
         return connection
@@ -212,7 +212,7 @@ class Pool:
         outcomes: list[Outcome[R]] = []
 
         def end() -> None:
-            self._places[mode].release()
+            self._semaphores[mode].release()
             ended.set()
 
         def deliver(outcome: Outcome[R]) -> None:
@@ -224,7 +224,9 @@ class Pool:
             await ended.wait()
             return outcomes.pop().unwrap()
 
-        use = partial(copy_context().run, self._use, work, mode, attempt, exchange)
+        use = partial(
+            copy_context().run, self._run_and_give_back, work, mode, attempt, exchange
+        )
         try:
             trio.lowlevel.start_thread_soon(use, deliver, "clusterkit store")
         except RuntimeError:  # no thread is left
@@ -234,7 +236,7 @@ class Pool:
             raise
         return result
 
-    def _use(
+    def _run_and_give_back(
         self,
         work: Callable[[Transaction], R],
         mode: Mode,
@@ -288,14 +290,14 @@ class Pool:
                     self._reaper = None
                     return
                 now, last = time.monotonic(), len(self._idle) - 1
-                spare = linger() if now < self._steady_until else SPARE
+                spare = linger() if now < self._keep_idle_until else SPARE
                 expired = [
                     connection
                     for n, (connection, used) in enumerate(self._idle)
                     if now - used > (linger() if n == last else spare)
                 ]
                 if expired and last:
-                    self._missed_until = now + linger()
+                    self._reopen_window_end = now + linger()
                 self._idle = [each for each in self._idle if each[0] not in expired]
             for connection in expired:
                 connection.close()

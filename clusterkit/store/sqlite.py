@@ -52,7 +52,7 @@ BUSY_WAIT: Final = 0.5
 
 _FULL: Final = ("SQLITE_FULL", "SQLITE_IOERR_SHMSIZE", "ENOSPC", "EDQUOT")
 _READ_ONLY: Final = ("SQLITE_READONLY", "SQLITE_PERM", "EROFS", "EACCES", "EPERM")
-_PASSING: Final = (
+_TRANSIENT: Final = (
     *("SQLITE_BUSY", "SQLITE_LOCKED", "SQLITE_PROTOCOL", "SQLITE_IOERR"),
     *("SQLITE_CANTOPEN", "EMFILE", "ENFILE", "EIO"),
 )
@@ -155,7 +155,7 @@ class _File:
         # Closing any descriptor of a file drops all of this process's locks on that file.
         # So no other node in this process may go on to open the database until this
         # descriptor is closed.
-        with _registry:
+        with _registry_lock:
             if not path.exists():
                 os.close(os.open(path, os.O_WRONLY | os.O_CREAT, 0o600))
         if not path.is_file():
@@ -195,7 +195,7 @@ class _File:
         """Open a lock file next to the database, with the database's permissions and owner."""
         found = self.check()
         flags = os.O_RDONLY | os.O_CREAT | os.O_NOFOLLOW
-        with _registry:
+        with _registry_lock:
             number = os.open(
                 f"{self.path}-{suffix}", flags, stat.S_IMODE(found.st_mode)
             )
@@ -217,7 +217,7 @@ class _SqliteConnection:
         self._open: sqlite3.Connection | None = None
         self._lock_file: Descriptor | None = None
         self.in_use = threading.Lock()
-        with _registry:
+        with _registry_lock:
             _connections.add(self)
 
     def run(self, work: Callable[[Transaction], R], mode: Mode, attempt: Attempt) -> R:
@@ -234,7 +234,7 @@ class _SqliteConnection:
             if mode not in READS:
                 self._file.check()  # a commit to a file that is gone does not count
         except (sqlite3.Error, OSError) as error:
-            raise self._translated(error, attempt) from error
+            raise self._handle_error(error, attempt) from error
         return result
 
     def sever(self) -> None:
@@ -287,7 +287,7 @@ class _SqliteConnection:
             raise
         return made
 
-    def _translated(self, error: Exception, attempt: Attempt) -> Exception:
+    def _handle_error(self, error: Exception, attempt: Attempt) -> Exception:
         if isinstance(error, OSError):
             name = errno.errorcode.get(error.errno or 0, "")
         else:
@@ -302,7 +302,7 @@ class _SqliteConnection:
                 f"{store} is read-only: {error}; let this user write to the file and "
                 "its folder"
             )
-        if name.startswith(_PASSING):
+        if name.startswith(_TRANSIENT):
             return Unavailable(str(error))
         if name.startswith(("SQLITE_NOTADB", "SQLITE_CORRUPT")):
             return StoreError(f"{store}: {error}; check the path, or restore a backup")
@@ -310,24 +310,24 @@ class _SqliteConnection:
 
 
 _connections: WeakSet[_SqliteConnection] = WeakSet()
-_registry = threading.Lock()
-_held: list[_SqliteConnection] = []
+_registry_lock = threading.Lock()
+_locked_for_fork: list[_SqliteConnection] = []
 
 
 def _before_fork() -> None:
-    _registry.acquire()
+    _registry_lock.acquire()
     for connection in list(_connections):
         connection.in_use.acquire()
-        _held.append(connection)
+        _locked_for_fork.append(connection)
         # Closing needs no write lock here, because SQLite checkpoints at a close only if no
         # other connection is open.
         connection.disconnect()
 
 
 def _after_fork() -> None:
-    while _held:
-        _held.pop().in_use.release()
-    _registry.release()
+    while _locked_for_fork:
+        _locked_for_fork.pop().in_use.release()
+    _registry_lock.release()
 
 
 os.register_at_fork(

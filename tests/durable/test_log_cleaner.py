@@ -232,7 +232,7 @@ async def test_a_backlog_is_as_late_as_its_oldest_range(sim):
 async def test_only_an_erasure_makes_the_cleaner_remove_copies(sim, times_of):
     log_cleaner, times = (
         (await store_with(sim, 1)).log_cleaner(),
-        times_of("_leave_no_copy"),
+        times_of("_request_wal_truncation"),
     )
     for wakes, count in ([{}], 0), ([{"erases": True}, {}], 1), ([{}], 1):
         for options in wakes:
@@ -245,7 +245,7 @@ async def test_only_an_erasure_makes_the_cleaner_remove_copies(sim, times_of):
 async def test_an_erasure_during_the_work_gets_a_round_of_its_own(sim, times_of):
     log_cleaner, times = (
         (await store_with(sim, 1)).log_cleaner(),
-        times_of("_leave_no_copy"),
+        times_of("_request_wal_truncation"),
     )
     sim.store(STORE).latency(1)
     for seconds in 2, 15:
@@ -260,7 +260,7 @@ async def test_a_long_erasure_removes_copies_after_each_ten_seconds(
     sim, times_of, erases
 ):
     log_cleaner = (await store_with(sim, 1, 33 * MAX_ENTRIES)).log_cleaner()
-    removals, erasures = times_of("_remove_some"), times_of("_leave_no_copy")
+    removals, erasures = times_of("_remove_some"), times_of("_request_wal_truncation")
     await trio.sleep(20)
     sim.store(STORE).latency(0.75)  # so the 15th removal is the first after ten seconds
     log_cleaner.wake(erases=erases)

@@ -18,7 +18,7 @@ from clusterkit.store.check import check_offline
 from clusterkit.store.engine import LoginFailed, Unavailable
 from clusterkit.store.location import parse_location
 from clusterkit.store.postgres import password
-from clusterkit.store.postgres.primary import Primary, _start
+from clusterkit.store.postgres.primary import Primary, _start_thread
 from tests.store.nodes import node_with
 from tests.store.pgbouncer import PgBouncer
 from tests.store.postgres import Postgres, _template, find_programs
@@ -278,7 +278,7 @@ def test_a_slow_call_serves_a_later_login_and_a_hung_one_is_replaced(
         return str(number)
 
     use(monkeypatch, slow)
-    source = password.Password(f"{__name__}:token", _start)
+    source = password.Password(f"{__name__}:token", _start_thread)
     while len(calls) < 1:
         with pytest.raises(LoginFailed, match="raise store_timeout"):
             source.get(0.01)

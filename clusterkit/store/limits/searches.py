@@ -122,7 +122,7 @@ def _read_fronts(ledger: Ledger, hosts: list[str], room: int) -> Reads[Fronts]:
     lines = [line for line in ledger.lines() if line.turn and line.host in hosts]
     keys = [line.limit_key for line in lines]
     size = room // (len(set(keys)) or 1) + 1
-    known = _known(ledger, lines)
+    known = _loaded_fronts(ledger, lines)
     unread = [line for line in lines if len(known[line]) != line.waiting]
     rivals = Counter(line.priority for line in unread)
     shares = {priority: room // count + 1 for priority, count in rivals.items()}
@@ -133,7 +133,7 @@ def _read_fronts(ledger: Ledger, hosts: list[str], room: int) -> Reads[Fronts]:
         if line.priority:
             wanted["urgent_line", line] = *place, shares[line.priority]
     pages = yield from _read(ledger, wanted, keys)
-    fronts = _known(ledger, lines) if unread else known
+    fronts = _loaded_fronts(ledger, lines) if unread else known
     for line in unread:
         front, page = fronts[line], pages["line", line]
         # The head does not advance when an urgent step is served, so update it here.
@@ -182,7 +182,7 @@ def _read(ledger: Ledger, wanted: Wanted, keys: list[str]) -> Reads[Pages]:
     return pages
 
 
-def _known(ledger: Ledger, lines: list[LineRow]) -> Fronts:
+def _loaded_fronts(ledger: Ledger, lines: list[LineRow]) -> Fronts:
     """Return those waiting steps of some lines that the ledger already has."""
     steps = defaultdict(list)
     waiting = [wait for wait in ledger.all_waits() if wait.state == "waiting"]

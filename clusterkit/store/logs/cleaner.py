@@ -164,14 +164,14 @@ class LogCleaner:
             if lateness < OVERDUE:
                 await trio.sleep(PAUSE * (trio.current_time() - began))
             if self._erases and began - erased_at > ERASE_INTERVAL:
-                await database.transact(_leave_no_copy)
+                await database.transact(_request_wal_truncation)
                 erased_at = trio.current_time()
         if erases:
             self._erases = self._erases and self._woken.is_set()
-            await database.transact(_leave_no_copy)
+            await database.transact(_request_wal_truncation)
 
 
-def _leave_no_copy(transaction: Transaction) -> None:
+def _request_wal_truncation(transaction: Transaction) -> None:
     transaction.erases = True
 
 

@@ -68,7 +68,7 @@ where name in ('lock_timeout', 'statement_timeout', 'transaction_timeout')"""
 
 # These statements insert a dummy row and delete it again, because only a commit that has
 # written something waits for the standby. No real lock has the dummy's name.
-_WRITE_NOTHING: Final = (
+_DUMMY_WRITE: Final = (
     """insert into ck_lock (name, size, last) select :name, 0, 0
     where current_setting('synchronous_standby_names') <> ''""",
     "delete from ck_lock where name = :name",
@@ -148,7 +148,7 @@ class _PgConnection:
         self._open: PgSession | None = None
 
     def run(self, work: Callable[[Transaction], R], mode: Mode, attempt: Attempt) -> R:
-        session = self._connected()
+        session = self._ensure_session()
         # If the attempt is already in doubt here, an exchange has sent its statement.
         session.attempt, was_sent = attempt, attempt.in_doubt
         try:
@@ -159,7 +159,7 @@ class _PgConnection:
                 result = self._run_blocking(session, work, mode)
             session.check_answer()
         except psycopg.Error as error:
-            failure = self._translated(error, session)
+            failure = self._handle_error(error, session)
         except Unavailable as error:
             failure = error
         else:
@@ -226,7 +226,7 @@ class _PgConnection:
             attempt.before_commit()
         return work(transaction)
 
-    def _connected(self) -> PgSession:
+    def _ensure_session(self) -> PgSession:
         # Keep the session if an exchange has begun on it, because the exchange's statement
         # must not be sent again.
         if self._open is not None and not (self._open.begun or self._open.is_idle):
@@ -237,7 +237,7 @@ class _PgConnection:
             self._open = self._primary.connect()
         return self._open
 
-    def _translated(self, error: psycopg.Error, session: PgSession) -> Exception:
+    def _handle_error(self, error: psycopg.Error, session: PgSession) -> Exception:
         state, reason = error.sqlstate or "", reason_of(error)
         store = f"the store {self._location}"
         if session.closed:
@@ -280,7 +280,7 @@ class _LoneConnection(_PgConnection):
                 session.execute(_NO_TIME_LIMITS)
             return work(Transaction(self._dialect, partial(_execute, session)))
         except psycopg.Error as error:
-            failure = self._translated(error, session)
+            failure = self._handle_error(error, session)
             if session.is_pooled and error.sqlstate in _TIMED_OUT:
                 failure = StoreError(
                     f"{reason_of(error)}; behind a pooler a node cannot lift the time "
@@ -311,7 +311,7 @@ def _transact(
         # The work may have seen an earlier commit that the standby lacks. A dummy write
         # makes this commit wait for the standby.
         if mode == "transaction" and session.attempt.follows_doubt:
-            for statement in _WRITE_NOTHING:
+            for statement in _DUMMY_WRITE:
                 transaction.execute(statement, name=f"\n{session.tag}")
         if mode not in READS:
             session.attempt.before_commit()

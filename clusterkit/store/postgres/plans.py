@@ -84,7 +84,9 @@ class Plans:
             pgconn.send_query_params(sql, values, None, formats, _BINARY)
         else:
             pgconn.send_query_prepared(name, values, formats, _BINARY)
-        result = _last((yield from self._end_pipeline() if setup else self._results()))
+        result = _last_or_raise(
+            (yield from self._end_pipeline() if setup else self._results())
+        )
         self._loader.set_pgresult(result)
         rows = self._loader.load_rows(0, result.ntuples, tuple)
         result.clear()
@@ -92,7 +94,7 @@ class Plans:
 
     def _command(self, sql: bytes) -> PQGen[None]:
         self._pgconn.send_query(sql)
-        _last((yield from self._results()))
+        _last_or_raise((yield from self._results()))
 
     def _prepare(self, sql: bytes) -> PQGen[bytes]:
         if len(self._names) >= MAX_PREPARED:
@@ -100,7 +102,7 @@ class Plans:
             yield from self._command(b"deallocate all")
         name = b"clusterkit_%d" % next(self._numbers)
         self._pgconn.send_prepare(name, sql)
-        _last((yield from self._results()))
+        _last_or_raise((yield from self._results()))
         self._names[sql] = name
         return name
 
@@ -135,11 +137,11 @@ class Plans:
                 results.append(result)
         except psycopg.OperationalError:
             if results:  # the server may have said why it ends the connection
-                _last(results)
+                _last_or_raise(results)
             raise
 
 
-def _last(results: list[PGresult]) -> PGresult:
+def _last_or_raise(results: list[PGresult]) -> PGresult:
     """Return the last result, or raise the first error."""
     for result in results:
         if result.status not in _SUCCESS:

@@ -61,7 +61,7 @@ class Primary:
         self._server = ""
         self._parameters = _parameters(location, timeout)
         place = location.password_function
-        self._password = Password(place, _start) if place else None
+        self._password = Password(place, _start_thread) if place else None
         self._shown = str(location)
         self._throttle = LogThrottle(time.monotonic)
         self._timeout = timeout
@@ -83,7 +83,7 @@ class Primary:
             is_watched: Whether a long silence of the session starts a probe. Without that,
                 only TCP detects a lost connection.
         """
-        session = self._find()
+        session = self._connect_to_primary()
         session.on_silence = self._note_silence
         if not is_watched:
             session.on_silence = lambda _: None
@@ -105,12 +105,12 @@ class Primary:
         with self._lock:
             return list(self._sessions)
 
-    def _find(self) -> PgSession:
+    def _connect_to_primary(self) -> PgSession:
         try:
             with closing(_PrimarySearch(self._open, self._patience / 2)) as search:
                 address, found = search.run(self._addresses)
         except LoginFailed as error:
-            self._report(str(error))
+            self._log_failed_login(str(error))
             raise
         with self._lock:
             # Check again, since another thread may have found a newer primary in the
@@ -127,7 +127,7 @@ class Primary:
                 session.sever()
         return found
 
-    def _report(self, error: str) -> None:
+    def _log_failed_login(self, error: str) -> None:
         """Log a failed login, which could go unnoticed while older sessions still work.
 
         Nothing is logged before the first successful login, because the node's start raises
@@ -177,7 +177,7 @@ class Primary:
     def _note_silence(self, seconds: float) -> None:
         if seconds >= self._patience and self._probing.acquire(blocking=False):
             try:
-                _start(self._probe)
+                _start_thread(self._probe)
             except Unavailable:
                 self._probing.release()
 
@@ -203,7 +203,7 @@ class Primary:
             for session in self._all()
             if (since := session.silent_since) is not None and since <= before
         }
-        with closing(self._find()) as probe:
+        with closing(self._connect_to_primary()) as probe:
             waits = probe.backends_at_work()
         self._closed.wait(self._patience / 4)  # an answer may be on its way
         for session, since in silent.items():
@@ -215,12 +215,12 @@ class Primary:
                     if other.tag not in waits:
                         other.sever()
                 return True
-            if _is_useless(session, waits[session.tag]):
+            if _may_sever(session, waits[session.tag]):
                 session.sever()
         return False
 
 
-def _is_useless(session: PgSession, wait: str) -> bool:
+def _may_sever(session: PgSession, wait: str) -> bool:
     """Return whether a silent session can be severed.
 
     That is so if nobody waits for its answer any more, and its backend would end once the
@@ -258,7 +258,7 @@ class _PrimarySearch:
         while not (current := addresses()).keys() <= self._failures.keys():
             for address, parameters in current.items():
                 if address not in self._pending:
-                    _start(partial(self._try, address, parameters))
+                    _start_thread(partial(self._try, address, parameters))
                     self._pending.add(address)
                     if found := self._next():
                         return found
@@ -306,7 +306,7 @@ def _summary(failures: list[Exception]) -> Exception:
     return next((k for k in (LoginFailed, ReadOnly) if k in kinds), Unavailable)(text)
 
 
-def _start(function: Callable[[], None]) -> None:
+def _start_thread(function: Callable[[], None]) -> None:
     try:
         threading.Thread(target=function, name="clusterkit store", daemon=True).start()
     except RuntimeError as error:  # no thread is left
