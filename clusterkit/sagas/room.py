@@ -95,7 +95,7 @@ class TaskRoom:
         self._runtime = runtime = host.runtime
         self._wake = wake
         self.queued: Counter[str] = Counter()
-        self.quarantine = Quarantine(host, self._line_up)
+        self.quarantine = Quarantine(host, self._make_eligible)
         self._queue: dict[str, set[int]] = {}
         # The heap may still contain tasks that have left the queue.
         self._heap: list[tuple[int, str]] = []
@@ -137,7 +137,7 @@ class TaskRoom:
             self.occupy(name, task)
         else:
             if self._enqueue(name, task):
-                self._line_up(name, task)
+                self._make_eligible(name, task)
             return False
         if suspect is not None:
             self.quarantine.begin((name, task))
@@ -175,7 +175,7 @@ class TaskRoom:
         """Return the name of the bound that blocks a task of this entity; "" if none does."""
         if self._count >= self._max_tasks:
             return "max_tasks"
-        if self._count >= self._after_deaths:
+        if self._count >= self._max_after_deaths:
             return "deaths"
         is_full = len(self._places) >= self._max_entities and name not in self._places
         return "max_entities" if is_full else ""
@@ -208,7 +208,7 @@ class TaskRoom:
         self.queued[name.partition("/")[0]] += 1
         return True
 
-    def _line_up(self, name: str, task: int) -> None:
+    def _make_eligible(self, name: str, task: int) -> None:
         """Make a queued task eligible for the offer of a place."""
         if self.is_queued(name, task):
             heappush(self._heap, (task, name))
@@ -266,15 +266,15 @@ class TaskRoom:
 
     def _reset_bounds(self) -> None:
         self._max_entities = ENTITY_SHARE * self._runtime.config.max_entities
-        self._after_deaths: float = inf
+        self._max_after_deaths: float = inf
         self._deaths = 1
 
-    def note_deaths(self, deaths: int) -> None:
+    def lower_bound_after_deaths(self, deaths: int) -> None:
         """Lower the bound after a task has seen several hosts die, perhaps for lack of memory."""
         if deaths > self._deaths:
             more = max(AFTER_DEATHS // 4 ** (deaths - 2), LEAST_AFTER_DEATHS)
             self._deaths = deaths
-            self._after_deaths = min(self._after_deaths, self._count + more)
+            self._max_after_deaths = min(self._max_after_deaths, self._count + more)
             self._review_later()
 
     def _review_later(self) -> None:
@@ -303,7 +303,7 @@ class TaskRoom:
             log = self._runtime.throttled_log.log
             log(logger, logging.WARNING, "tasks_queued", (), fields)
         is_stalled = self._begun < STALLED * self._count
-        self._after_deaths *= 2 if is_stalled and bound == "deaths" else GROWTH
+        self._max_after_deaths *= 2 if is_stalled and bound == "deaths" else GROWTH
         if is_stalled and bound == "max_entities":
             self._max_entities = STALLED_SHARE * self._runtime.config.max_entities
         self._review_later()

@@ -68,7 +68,7 @@ class TaskResult(NamedTuple):
         return result_codec(spec.function, is_secret=is_secret).decode(self.data)
 
 
-def encode_returned(run: Run) -> bytes:
+def encode_result_or_fail(run: Run) -> bytes:
     """Encode what a successful run has returned. If that is impossible, make the run fail."""
     if run.outcome == "done":
         cls = type(run.tasks.server)

@@ -39,11 +39,11 @@ class RequestPolicy(EndPolicy):
         self._waits, self._threads = runner.waits, runner.threads
         self._attempt = runner.run.attempt
         # The verbs in progress that a request to end may make fail.
-        self._exposed: set[str] = set()
+        self._interruptible: set[str] = set()
         # The steps that may have had a try which was interrupted.
         self._in_doubt: set[str] = set()
         self._raised: set[str] = set()  # the verbs that the request has made fail
-        self._has_failed = self._has_gone_on = False
+        self._has_failed = self._has_continued_after_request = False
 
     def __repr__(self) -> str:
         return f"<RequestPolicy level={self._record.asked} raised={len(self._raised)}>"
@@ -58,7 +58,7 @@ class RequestPolicy(EndPolicy):
             return await method
         except Exception as error:
             if self._has_caused(error):
-                if not self._has_gone_on:
+                if not self._has_continued_after_request:
                     raise self._commits.run.no_turn() from None
                 self._commits.run.fails_on_request = True
             raise
@@ -69,13 +69,13 @@ class RequestPolicy(EndPolicy):
         # A `run.sleep` of 0 seconds marks a point where the saga may stop. It fails even if
         # the saga has caught an earlier cancel.
         if is_stop:
-            self._exposed.add(name)
+            self._interruptible.add(name)
             return
-        self._has_gone_on |= bool(self._raised)
+        self._has_continued_after_request |= bool(self._raised)
         if verb in _WAITS and not self._raised:
-            self._exposed.add(name)
+            self._interruptible.add(name)
         elif verb in ("step", "child") and not self._has_failed:
-            self._exposed.add(name)
+            self._interruptible.add(name)
             # An interrupted try leaves no row. But only a step that this attempt reaches
             # before it stores its first new outcome can have had such a try.
             is_sure = self._attempt in (1, self._record.progress_attempt)
@@ -83,9 +83,9 @@ class RequestPolicy(EndPolicy):
             if verb == "step" and not is_sure:
                 self._in_doubt.add(name)
         elif verb in ("step", "child") and self._record.asked and not self._raised:
-            self._report_passed(name)
+            self._report_step_despite_request(name)
 
-    def _report_passed(self, name: str) -> None:
+    def _report_step_despite_request(self, name: str) -> None:
         """Log that a new step begins although the saga is asked to end."""
         if self._record.acted(name) is None:
             remedy = (
@@ -96,14 +96,14 @@ class RequestPolicy(EndPolicy):
 
     def is_unbegun(self, name: str) -> bool:
         """Return whether a request to end may fail a step, and the step had no interrupted try."""
-        return name in self._exposed and name not in self._in_doubt
+        return name in self._interruptible and name not in self._in_doubt
 
     def leave(self, name: str, *, is_new: bool, is_cancelled: bool) -> None:
         """Note that a verb has ended. If it was cancelled, compensations wait for its threads."""
         work = is_cancelled and is_new and self._threads.work.get(name)
         if work and self._commits.is_alive:
             self._threads.add_barrier(name, work)
-        self._exposed.discard(name)
+        self._interruptible.discard(name)
         self._in_doubt.discard(name)
         if is_new and name in self._record.steps:
             self._record.progress_attempt = self._attempt
@@ -129,7 +129,7 @@ class RequestPolicy(EndPolicy):
     def interrupts(self, name: str) -> bool:
         """Return whether a request to end makes a verb fail now. The verb must not be in a try."""
         record = self._record
-        if not record.asked or name not in self._exposed or name in record.steps:
+        if not record.asked or name not in self._interruptible or name in record.steps:
             return False
         step = record.open_steps.get(name)
         if not (step and _has_tried(step)):

@@ -36,8 +36,8 @@ class RequestTries(StepTries):
             await commits.commit(commits.noting(Notes(unbegun=None), name))
         return True
 
-    async def _confirm(self) -> Step | None:
-        step = await super()._confirm()
+    async def _check_revision(self) -> Step | None:
+        step = await super()._check_revision()
         return step if step and self._policy.begin_try(self.name) else None
 
     async def _after_failure(self) -> None:

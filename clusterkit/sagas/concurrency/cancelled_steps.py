@@ -151,7 +151,7 @@ class CancelledSteps:
         self._waiting[name] = None
         try:
             while (age := record.notes_of(name).cancelled) is not None:
-                due = max(began, self._last_timer()) + OVERDUE_AFTER
+                due = max(began, self._poll_timers()) + OVERDUE_AFTER
                 latest = began + age + MAX_DELAY
                 if order.queued or now() < min(due, latest):
                     await self._waits.stay(name, trio.Event(), OVERDUE_AFTER / 4)
@@ -169,7 +169,7 @@ class CancelledSteps:
             if self._commits.is_alive and record.notes_of(name).overdue:
                 self._commits.queue(noting(Notes(overdue=None), name))
 
-    def _last_timer(self) -> float:
+    def _poll_timers(self) -> float:
         """Return when the task was last seen with a pending timer. Checks at most once a second."""
         if (now := self._commits.now()) >= self._checked_at + 1:
             self._checked_at = now

@@ -87,7 +87,7 @@ class ExpiredTimers:
             return
         is_own, is_new = self._divergence.is_in_method, not self._record.step(name)
         began = self._commits.now()
-        while is_new and self._is_due(self._commits.now() - began, is_own=is_own):
+        while is_new and self._must_wait(self._commits.now() - began, is_own=is_own):
             await self._commits.ask(trio.sleep, RECHECK)
             self._commits.require_alive()
         if self.has_expired and (is_own or not self._waits.open):
@@ -95,7 +95,7 @@ class ExpiredTimers:
             if is_new:
                 self.notes[name] = [self.returned, self._commits.age()]
 
-    def _is_due(self, waited: float, *, is_own: bool) -> bool:
+    def _must_wait(self, waited: float, *, is_own: bool) -> bool:
         """Return whether a new step must wait for a timer. `is_own` is false in a branch."""
         notes = self._expected.values()
         if not any(count == self.returned and waited <= age for count, age in notes):

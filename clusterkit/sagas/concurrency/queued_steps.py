@@ -60,7 +60,7 @@ class QueuedSteps:
             # nobody retrieves.
             self.failures += getattr(branch, "_exception", True) is not None
 
-    def count_failures(self) -> int:
+    def update_failures(self) -> int:
         """Return `failures`, including a failed branch whose callback has not run yet."""
         # A task that awaits the branch may run before the branch's callback does.
         if self._watched:

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 WARN_AFTER: Final = 60.0
 """Seconds after which a wait for a try is logged."""
 
-PLAIN_LIMIT: Final = 300.0
+NON_SAGA_WAIT_LIMIT: Final = 300.0
 """Seconds after which a task that is not a saga stops waiting, since a try may never end."""
 
 
@@ -70,7 +70,7 @@ class RunningTries:
                 remedy="a later step or the hook waits for this try; cancel its branch, "
                 "as a task group does, or give the step a timeout=",
             )
-            limit = inf if self._commits.is_saga else PLAIN_LIMIT
+            limit = inf if self._commits.is_saga else NON_SAGA_WAIT_LIMIT
             with trio.move_on_after(limit - WARN_AFTER):
                 await barrier.wait()
             while not barrier.is_set():
@@ -81,7 +81,7 @@ class RunningTries:
         """Note that a step is about to begin a try."""
         self._groups.setdefault(name, self._latest)[name] = None
 
-    def add_alone(self, name: str) -> None:
+    def add_own_barrier(self, name: str) -> None:
         """Add a barrier just for work that outlives its step, such as a thread."""
         self._groups[name] = {name: None}
         self._barriers.append((self._groups[name], trio.Event()))

@@ -47,14 +47,14 @@ class VerbSequencer:
         self._delayed = DelayedSteps(commits, runner.replay, runner.order, waits)
         self._queued = QueuedSteps(waits)
         kind = commits.activation.kind
-        self._code = kind.lane((runner.run.name, "code"), writes=False)
+        self._method_lane = kind.lane((runner.run.name, "code"), writes=False)
         self._has_new_step = False
 
     def enter(self, name: str) -> int:
         """Open a verb. Return the number of failed branches, which `leave` needs."""
         self._replay.enter(name)
         self._waits.enter(name)
-        return self._queued.count_failures()
+        return self._queued.update_failures()
 
     def expect_child(self, name: str) -> None:
         """Note a child that undoes its own steps when cancelled. A compensation waits for it."""
@@ -80,7 +80,7 @@ class VerbSequencer:
             if limit is not None and not self._waits.current(name, verb).tries:
                 self._queued.add(name)
         await self._order.enter(name, is_delayed=name in self._delayed.after)
-        await self._follow_events(name, verb)
+        await self._wait_for_earlier_events(name, verb)
         has_note = name in self._delayed.after or name in self._expired.notes
         # Store the note before the step acts. Other verbs act only through their own
         # commits, which include the note.
@@ -90,7 +90,7 @@ class VerbSequencer:
             await self._wait_for_earlier(name, barrier, failures)
         return True
 
-    async def _follow_events(self, name: str, verb: str) -> None:
+    async def _wait_for_earlier_events(self, name: str, verb: str) -> None:
         """Make an unfinished step wait for passed deadlines, stored failures and cancellations.
 
         If the entity is moving or shutting down, leave a new step to the next host.
@@ -121,7 +121,7 @@ class VerbSequencer:
         if self._divergence.is_in_method or name in self._record.open_steps:
             return
         began = self._commits.now()
-        while failure := self._divergence.unreached_failure(began):
+        while failure := self._divergence.check_unreached_failure(began):
             await self._waits.wait_for_end(name, failure)
             await self._order.settle(name)
 
@@ -205,13 +205,13 @@ class VerbSequencer:
         There is no wait if it could let a timer win a race, or would hold up other outcomes.
         """
         admission = self._commits.activation.host.admission
-        if admission.take(self._code):
-            self._code.finish()
+        if admission.take(self._method_lane):
+            self._method_lane.finish()
             return
         must_wait, queued, now = True, self._order.queued, self._commits.now
         while must_wait and len(queued) <= 1 and not self._waits.has_timer():
-            if is_admitted := await self._waits.wait_in_lane(name, self._code):
-                self._code.finish()
+            if is_admitted := await self._waits.wait_in_lane(name, self._method_lane):
+                self._method_lane.finish()
             self._commits.require_alive()
             # Cheap and costly code share the lane, so the host may have admitted too much
             # at once. In that case, wait again.

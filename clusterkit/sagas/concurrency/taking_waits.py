@@ -44,7 +44,7 @@ class TakingWaits:
     def __repr__(self) -> str:
         return f"<TakingWaits of {self._record.label} outrun={len(self.outrun)}>"
 
-    async def may_keep(self, name: str, turn: Turn, *, is_branch: bool) -> bool:
+    async def try_to_keep(self, name: str, turn: Turn, *, is_branch: bool) -> bool:
         """Return whether a condition that is true may keep the changes of its open turn."""
         state = turn.activation.kept
         if not turn.has_effects and state.encode() == state.row:

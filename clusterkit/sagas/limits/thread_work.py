@@ -35,7 +35,7 @@ def run_as(future: Future[Any], function: Callable[..., Any], *args: Any) -> Any
         future.set_result(None)
 
 
-def start_noted(
+def start_tracked_thread(
     start_thread: Callable[..., None], function: Callable[[], Any], *rest: Any
 ) -> None:
     """Start a thread of trio, and note it for the current try."""

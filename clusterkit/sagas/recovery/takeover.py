@@ -165,12 +165,12 @@ class Takeover:
             retries.submit(host.runtime.spawn, self._poll, name, conflict)
 
     async def _poll(self, name: str, conflict: _Conflict) -> None:
-        is_free = conflict.is_waiting and await self._is_free(name, conflict)
+        is_free = conflict.is_waiting and await self._poll_is_free(name, conflict)
         conflict.is_polling = False
         if is_free and conflict.is_waiting:  # the conflict may have ended meanwhile
             self._take_over(name, conflict)
 
-    async def _is_free(self, name: str, conflict: _Conflict) -> bool:
+    async def _poll_is_free(self, name: str, conflict: _Conflict) -> bool:
         """Return whether no other host runs the tasks.
 
         It reads the rows without starting the entity, because `init` may write.

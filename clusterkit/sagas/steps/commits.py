@@ -55,8 +55,8 @@ class StepCommits:
         loop: Stands for trio or asyncio, whichever runs the task's code.
         new_event: Makes an event for `begin_turn`, which the task's own loop can await.
         ask: Runs a trio function for the task, even if the task runs on asyncio.
-        ends_if_asked: Whether the saga has `undo=True`, and this run executes its method
-            rather than its undos.
+        runs_undoable_method: Whether the saga has `undo=True`, and this run executes its
+            method rather than its undos.
         is_stopped: Whether that method has ended or is cancelled, so that no verb may
             continue.
     """
@@ -74,16 +74,18 @@ class StepCommits:
         self.loop = tasks.server._clusterkit_runner  # noqa: SLF001
         self.new_event: Callable[[], Latch] = self.loop.new_event
         self.ask = partial(self.loop.ask, tasks.server)
-        self.ends_if_asked = record.undoes and not record.is_undoing
+        self.runs_undoable_method = record.undoes and not record.is_undoing
         self.is_stopped = False
-        self._commits: dict[Latch, None] = {}
+        self._awaited_commits: dict[Latch, None] = {}
         self._is_refused = False  # whether `begin_turn` has found the task ended
         self._confirmed_at = -inf  # when the last confirmed turn began
         # Until this time, that turn makes a `check` unnecessary.
         self._current_until = -inf
 
     def __repr__(self) -> str:
-        return f"<StepCommits of {self.record.label} awaited={len(self._commits)}>"
+        return (
+            f"<StepCommits of {self.record.label} awaited={len(self._awaited_commits)}>"
+        )
 
     @property
     def is_alive(self) -> bool:
@@ -120,7 +122,7 @@ class StepCommits:
             self._is_refused = True
             settled.set()
             return None
-        self.is_stopped |= self.ends_if_asked and self.record.is_undoing
+        self.is_stopped |= self.runs_undoable_method and self.record.is_undoing
         if self.is_stopped and not outlasts_stop:
             settled.set()
             return None
@@ -186,12 +188,12 @@ class StepCommits:
 
     async def wait_for(self, settled: Latch) -> None:
         """Wait for the event that was given to `begin_turn`; raise `NoTurn` if the task is over."""
-        self._commits[settled] = None
+        self._awaited_commits[settled] = None
         try:
             if self.is_alive:
                 await settled.wait()
         finally:
-            del self._commits[settled]
+            del self._awaited_commits[settled]
         self.require_alive()
 
     def note_current(self) -> None:
@@ -213,5 +215,5 @@ class StepCommits:
 
     def refuse(self) -> None:
         """End the waits for commits, since the run is over."""
-        for settled in self._commits:
+        for settled in self._awaited_commits:
             settled.set()

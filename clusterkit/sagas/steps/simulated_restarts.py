@@ -57,14 +57,14 @@ class SimulatedRestarts:
         self._is_restart, self.is_due = self.is_due, False
         self._snapshot = ArgumentSnapshot()
         # The seconds of this run that a replay will skip, because their steps are stored.
-        self._saved = 0.0
-        # The value of `_saved` when each unfinished step began.
-        self._saved_before: dict[str, float] = {}
+        self._skipped_seconds = 0.0
+        # The value of `_skipped_seconds` when each unfinished step began.
+        self._skipped_before: dict[str, float] = {}
 
     def enter(self, name: str, *, is_finished: bool) -> None:
         """Note that a verb begins."""
         if not is_finished:
-            self._saved_before[name] = self._saved
+            self._skipped_before[name] = self._skipped_seconds
         elif name == self.last:
             self.last = None
 
@@ -88,16 +88,18 @@ class SimulatedRestarts:
 
     async def restart_after(self, runner: StepRunner, name: str) -> None:
         """End the run as a verb returns, if that verb is new and a restart would lose nothing."""
-        if (before := self._saved_before.pop(name, None)) is None:
+        if (before := self._skipped_before.pop(name, None)) is None:
             return
         run, commits, waits = runner.run, runner.commits, runner.waits
         now = commits.now()
-        self._saved = max(self._saved, before + now - waits.open[name])
+        self._skipped_seconds = max(
+            self._skipped_seconds, before + now - waits.open[name]
+        )
         stored = self.timeouts & commits.record.open_steps.keys()
         if (
             self.left > 0
             and waits.open.keys() - stored == {name}
-            and now - run.began - self._saved <= MAX_REPEATED
+            and now - run.began - self._skipped_seconds <= MAX_REPEATED
             # Otherwise the saga might restart for ever without advancing.
             and self.last not in runner.replay.unreached
             and commits.is_alive

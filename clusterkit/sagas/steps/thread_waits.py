@@ -21,7 +21,7 @@ import trio
 
 from clusterkit.runtime.patches import patch
 from clusterkit.sagas.concurrency.running_tries import WARN_AFTER, RunningTries
-from clusterkit.sagas.limits.thread_work import start_noted
+from clusterkit.sagas.limits.thread_work import start_tracked_thread
 from clusterkit.trio_internals import THREAD_START
 
 if TYPE_CHECKING:
@@ -52,7 +52,7 @@ class ThreadWaits:
         if name not in self.work:
             self.work[name] = set()
             self._commits.loop.watch_executors(self._commits.tasks.server)
-            patch(self._runtime, *THREAD_START, start_noted)
+            patch(self._runtime, *THREAD_START, start_tracked_thread)
 
     async def wait(self, name: str) -> None:
         """Wait for the threads of a failed try.
@@ -61,7 +61,7 @@ class ThreadWaits:
         the task's `grace`, and the next host does not retry the step before that.
         """
         deadline = self._runtime.now() + WARN_AFTER
-        while self.must_wait(name, self.work[name], deadline):
+        while self.keep_waiting_or_log(name, self.work[name], deadline):
             await self._commits.ask(trio.sleep, EXECUTOR_POLL)
             self._commits.require_alive()
         del self.work[name]
@@ -71,15 +71,17 @@ class ThreadWaits:
         key, deadline = f"{name} (thread)", self._runtime.now() + WARN_AFTER
 
         def check() -> None:
-            if self.must_wait(name, work, deadline):
+            if self.keep_waiting_or_log(name, work, deadline):
                 self._runtime.timers.call_after(EXECUTOR_POLL, check)
             else:
                 self._tries.discard(key)
 
-        self._tries.add_alone(key)
+        self._tries.add_own_barrier(key)
         check()
 
-    def must_wait(self, name: str, work: set[Future[Any]], deadline: float) -> bool:
+    def keep_waiting_or_log(
+        self, name: str, work: set[Future[Any]], deadline: float
+    ) -> bool:
         """Return whether to keep waiting for threads. At the deadline, log them and stop."""
         # Iterate over a copy, because other threads change the set.
         if all(future.done() for future in work.copy()):

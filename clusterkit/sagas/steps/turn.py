@@ -18,7 +18,7 @@ from clusterkit.runtime.faults import is_final_rejection
 from clusterkit.runtime.process.tasks.turn import TaskTurn
 from clusterkit.sagas.steps.arguments import copies_of
 from clusterkit.sagas.steps.function import with_function
-from clusterkit.sagas.steps.quota import refusal_of
+from clusterkit.sagas.steps.quota import quota_error_for
 from clusterkit.sagas.steps.step_try import StepTry
 from clusterkit.sagas.waits.conditions import Condition, is_missing_fact
 from clusterkit.store.tasks.step_rows import TIMED_OUT, Step
@@ -54,7 +54,7 @@ class StepTurn(TaskTurn):
         self._is_valid = runner.commits.clock.is_steady or not is_new
         self._outcome: bytes | BaseException | None = None
         self._has_outcome = False
-        self._is_gated = True
+        self._needs_commit = True
         self._settled = self._commits.new_event()
 
     async def call(self, function: Callable[..., Any], args: Sequence[Any]) -> None:
@@ -74,7 +74,7 @@ class StepTurn(TaskTurn):
             current_turn.set(None)
             await self.__aexit__(None, None, None)
         await self._commits.wait_for(self._settled)
-        if self._is_gated:
+        if self._needs_commit:
             self._commits.note_current()
 
     def _queue(self) -> None:
@@ -100,10 +100,10 @@ class StepTurn(TaskTurn):
             dispatch.undo(turn)
         if self._has_outcome:
             self._conclude(turn, self._outcome)
-            self._is_gated = self._outcome is not None or turn.has_effects
+            self._needs_commit = self._outcome is not None or turn.has_effects
         # Break a reference cycle: an error's traceback holds this object.
         self._outcome = None
-        if self._is_gated:
+        if self._needs_commit:
             turn.activation.end(turn)
         else:
             turn.activation.leave(turn)
@@ -131,7 +131,9 @@ class StepTurn(TaskTurn):
             if self._condition and not value:
                 return None
             result = codec.encode(value)
-            full = name in runner.quota.reserved and refusal_of(runner.record, result)
+            full = name in runner.quota.reserved and quota_error_for(
+                runner.record, result
+            )
             if full:
                 raise full
         if not self._condition:
@@ -141,7 +143,9 @@ class StepTurn(TaskTurn):
                 self._volatile.hold_timers(name)
             return result
         is_branch = not runner.divergence.is_in_method
-        may_keep = await runner.taking.may_keep(name, self._turn, is_branch=is_branch)
+        may_keep = await runner.taking.try_to_keep(
+            name, self._turn, is_branch=is_branch
+        )
         return result if may_keep else None
 
     def _conclude(self, turn: Turn, outcome: bytes | BaseException | None) -> None:

@@ -185,7 +185,7 @@ class StepGuard:
             if self._has_waited() and not isinstance(error, Exception | NoTurn):
                 self._commits.require_alive()
                 self._has_begun = True
-                await self.shield(LAST_TRY, self._leave)
+                await self.shield(LAST_TRY, self._store_or_await_cancel_position)
             raise
 
     async def shield(self, seconds: float, work: _Work) -> None:
@@ -235,7 +235,7 @@ class StepGuard:
         """Return a step with the note `outlasts`, if a cancellation has waited for it."""
         return step.noted(outlasts=True) if self._outlasts else step
 
-    async def _leave(self) -> None:
+    async def _store_or_await_cancel_position(self) -> None:
         """Store how many steps had finished when the cancellation took effect.
 
         A replay waits here until the same steps have returned.

@@ -47,9 +47,9 @@ class UndoTries(StepTries):
             seconds = LAST_TRY if self.call.timeout is None else inf
             await self._guard.shield(seconds, partial(super().try_and_store, codec))
 
-    async def _confirm(self) -> Step | None:
+    async def _check_revision(self) -> Step | None:
         await self._guard.prepare_try()
-        step = await super()._confirm()
+        step = await super()._check_revision()
         return None if step is None else self._guard.begin_try(step)
 
     async def _store(self, step: Step, tried: Tried, **options: bool) -> None:

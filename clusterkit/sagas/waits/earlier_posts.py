@@ -64,7 +64,7 @@ class EarlierPosts:
         self.is_used = False
         self._tasks, self._record = commits.tasks, commits.record
         self._waiting = waiting
-        self._receivers: set[str] = set()  # the open verbs that a post can end
+        self._awaiting_posts: set[str] = set()  # the open verbs that a post can end
         self._postponed: dict[str, tuple[int, Callable[[], None]]] = {}
         self._passed: set[str] = set()
         self._next_read = 0  # the store's time; 0 if no read is planned or under way
@@ -75,18 +75,18 @@ class EarlierPosts:
     def add_receiver(self, name: str) -> None:
         """Note that an `until` or a child begins."""
         self.is_used = True
-        self._receivers.add(name)
+        self._awaiting_posts.add(name)
 
     def leave(self, name: str) -> None:
         """Note that a verb has ended."""
-        self._receivers.discard(name)
+        self._awaiting_posts.discard(name)
         self._passed.discard(name)
         self._postponed.pop(name, None)
 
-    def may_precede(self, name: str, step: Step) -> bool:
+    def must_wait_for_posts(self, name: str, step: Step) -> bool:
         """Return whether a due deadline must wait for earlier posts. A timeout of 0 never waits."""
         return name in self._postponed or (
-            bool(self._receivers)
+            bool(self._awaiting_posts)
             and name not in self._passed
             and step.deadline != step.began
         )
@@ -110,7 +110,7 @@ class EarlierPosts:
     async def _read(self) -> None:
         activation, due = self._tasks.activation, self._postponed.copy()
         tables, first = activation.durables.tables, NEVER
-        if due and self._receivers:
+        if due and self._awaiting_posts:
             try:
                 rows = await tables.read(
                     OLDEST_POSTS, activation.kind.name, activation.key
@@ -141,7 +141,7 @@ class EarlierPosts:
         steps = self._record.open_steps
         return any(
             name in steps and steps[name].verb == "until" and name not in self._waiting
-            for name in self._receivers
+            for name in self._awaiting_posts
         )
 
     def _read_again(self, read: Container[str]) -> None:

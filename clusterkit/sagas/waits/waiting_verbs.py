@@ -55,7 +55,9 @@ class WaitingVerbs:
     def is_waiting(self) -> bool:
         """Whether the task is in a verb, and each of its verbs only waits."""
         return (
-            self._commits.is_alive and bool(self._open) and self.are_all(self.waiting)
+            self._commits.is_alive
+            and bool(self._open)
+            and self.are_all_in(self.waiting)
         )
 
     @property
@@ -64,7 +66,7 @@ class WaitingVerbs:
         waited = abs(self._now() - self._changed_at)
         return self.is_waiting and waited >= SETTLED * SECOND
 
-    def are_all(self, names: Collection[str]) -> bool:
+    def are_all_in(self, names: Collection[str]) -> bool:
         """Return whether `names` covers all verbs in progress.
 
         Verbs do not count if they are queued behind a stored result that cannot be decoded.
@@ -81,7 +83,7 @@ class WaitingVerbs:
             self._has_no_place = False
             self._tasks.room.occupy(self._tasks.activation.name, self._record.id)
 
-    def note_waiting(self) -> None:
+    def release_place(self) -> None:
         """Give up the task's place in the `TaskRoom`, since the task only waits."""
         self._has_no_place = True
         self._tasks.room.release(self._tasks.activation.name, self._record.id)
@@ -92,12 +94,12 @@ class WaitingVerbs:
         self._changed_at = changed_at = self._now()
         self._had_loss = False
         if self.is_waiting:
-            self.note_waiting()
+            self.release_place()
             if self._record.status.deaths:
                 forget = partial(self._forget_deaths, changed_at)
                 self._commits.runtime.timers.call_after(SETTLED, forget)
 
-    def would_lose(self, volatile: VolatileState) -> bool:
+    def check_volatile_state(self, volatile: VolatileState) -> bool:
         """Return whether parking would lose volatile state.
 
         Log a warning once that state has kept the task in memory for the entity's `idle`

@@ -127,7 +127,7 @@ def keep_rows_without_tasks(patch):
     wraps(repairs, "answer_offer")(lambda answer, *args: answer(*args) or None)(patch)
 
 
-@wraps(StepTries, "_within")
+@wraps(StepTries, "_call_with_timeout")
 def count_the_wait(within, tries, seconds):
     runner = tries._runner
     waited = runner.commits.runtime.now() - min(runner.waits.open.values())

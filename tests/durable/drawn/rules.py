@@ -333,7 +333,7 @@ RULES = {
     "a first refusal spares the undo": Rule(refusal(True), "spared", 5),
     "a later refusal spares no undo": Rule(refusal(False), "all_undone", 19),
     "a returning saga undoes what it never got": Rule(
-        returns(UndoPolicy, "_dropped", []), "all_undone", 10
+        returns(UndoPolicy, "_unreturned_steps", []), "all_undone", 10
     ),
     "undos run newest first": Rule(undo_the_oldest_first, "undo_order", 2),
     "undos wait for the children": Rule(forget_the_children, "undos_come_last", 20),
@@ -390,7 +390,7 @@ RULES = {
         child_that(lambda step: step.notes.has_final, False), "all_undone", 2
     ),
     "an until takes only a fact that it returns": Rule(
-        returns_later(TakingWaits, "may_keep", True), "facts", 56
+        returns_later(TakingWaits, "try_to_keep", True), "facts", 56
     ),
     "no try begins after its deadline": Rule(
         returns(PassedDeadlines, "add"), "deadlines", 12

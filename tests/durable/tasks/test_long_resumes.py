@@ -17,7 +17,7 @@ STEPS = 12
 @pytest.mark.parametrize("verb", ["step", "sleep"])
 @once
 async def test_other_tasks_run_while_it_skips(sim, monkeypatch, loop, verb):
-    monkeypatch.setattr(step_order, "SLICE", 4)
+    monkeypatch.setattr(step_order, "YIELD_EVERY", 4)
     passed, seen = [], set()
 
     async def skip(run):
@@ -47,7 +47,7 @@ async def test_other_tasks_run_while_it_skips(sim, monkeypatch, loop, verb):
 @Promise("replay-takes-same-path")
 @once
 async def test_a_loser_does_not_run_while_the_winner_skips(sim, monkeypatch):
-    monkeypatch.setattr(step_order, "SLICE", 1)
+    monkeypatch.setattr(step_order, "YIELD_EVERY", 1)
 
     async def winner(run):
         for n in range(60):

@@ -505,7 +505,7 @@ async def test_a_step_that_is_stored_without_its_order_returns(sim, order):
 @once
 async def test_a_saga_outwaits_the_limit_of_a_plain_task(sim, monkeypatch):
     monkeypatch.setattr(running_tries, "WARN_AFTER", 1)
-    monkeypatch.setattr(running_tries, "PLAIN_LIMIT", 2)
+    monkeypatch.setattr(running_tries, "NON_SAGA_WAIT_LIMIT", 2)
 
     def script(_, run):
         return by_shield(partial(take, saga, run, "step", "a", 5), 1)

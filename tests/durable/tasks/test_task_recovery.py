@@ -56,7 +56,7 @@ async def test_each_page_begins_after_the_last_record(sim, monkeypatch):
     for key in "abcdefg":
         await world.do(("start", key, LONG), key=key)
     reads = calls_of(monkeypatch, task_recovery, "_page")
-    checks = calls_of(monkeypatch, task_recovery.TaskRecovery, "_check")
+    checks = calls_of(monkeypatch, task_recovery.TaskRecovery, "_commit_empty_turn")
     await trio.sleep(22)
     assert [key for _, (key, _), _ in reads.values()][:4] == ["", "c", "f", ""]
     assert not checks

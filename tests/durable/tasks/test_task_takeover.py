@@ -260,11 +260,11 @@ async def test_many_conflicts_share_a_task_and_poll_in_batches(sim, monkeypatch)
     for walk in walks:
         await walk.call(world.cls.begin)
 
-    def is_free(*args, original=Takeover._is_free):
+    def is_free(*args, original=Takeover._poll_is_free):
         polls[trio.current_time()] += 1
         return original(*args)
 
-    monkeypatch.setattr(Takeover, "_is_free", is_free)
+    monkeypatch.setattr(Takeover, "_poll_is_free", is_free)
     monkeypatch.setattr(wake_ups, "WAKE_UPS", 8)
     await trio.sleep(1)
     before = trio.lowlevel.current_statistics().tasks_living

@@ -124,7 +124,7 @@ RULES = {
         options={"grace": AMPLE},
     ),
     "marks wake their entity": Rule(
-        returns(TaskRecovery, "_try"),
+        returns(TaskRecovery, "_try_start"),
         "lost",
         "deploy",
         "begin",
