@@ -35,14 +35,18 @@ def release_for_change(activation: DurableActivation, turn: Turn) -> None:
     """Commit the first turn together with `turn`, if `turn` has changed the entity."""
     if turn.deleted is not None:  # the posts of `init` must not survive the deletion
         discard(activation)
-    elif turn.changes_value or activation.tasks in turn.sources or _reminds(turn):
+    elif (
+        turn.changes_value
+        or activation.tasks in turn.sources
+        or _changes_reminders(turn)
+    ):
         release(activation)
     elif turn.pauses and activation.withheld and activation.withheld.pauses:
         # Otherwise a pause by `init` would commit later, and override this turn's resume.
         release(activation)
 
 
-def _reminds(turn: Turn) -> bool:
+def _changes_reminders(turn: Turn) -> bool:
     """Return whether a turn sets a reminder, or cancels a reminder that `init` has set."""
     first = turn.activation.withheld
     planned = first.reminders.schedules if first and first.reminders else {}

@@ -22,7 +22,7 @@ from clusterkit.actors.handlers import LATER
 from clusterkit.actors.runner import call_method
 from clusterkit.durable.deletion import finish_deletion
 from clusterkit.durable.encoded_answer import encode_error, encode_value
-from clusterkit.durable.shared_objects import has_alias, refuse_shared, sharing
+from clusterkit.durable.shared_objects import describe_shared, has_alias, refuse_shared
 from clusterkit.errors import CallError, EncodeError, MessageTooLarge
 from clusterkit.runtime.crash_barrier import is_crash
 from clusterkit.runtime.faults import is_an_answer, ungrouped
@@ -87,7 +87,7 @@ async def run_turn(  # noqa: C901 - splitting it would add a function call to ev
         if around is not None:
             around.begin()
         if instead is None or not await instead(handler):
-            _keep(turn, handler, await _call(turn, handler, record))
+            _encode_outcome(turn, handler, await _call(turn, handler, record))
             if turn.deleted is not None:
                 await finish_deletion(turn)
     except BaseException as raised:  # the crash barrier
@@ -137,7 +137,7 @@ async def run_info(
 
 async def finish(turn: Turn) -> None:
     """Prepare the commit of a turn that has no answer, such as `init`."""
-    keep_value(turn)
+    checkpoint_state(turn)
     if turn.deleted is not None:
         turn.has_ended = True
         await finish_deletion(turn)
@@ -217,7 +217,7 @@ def _has_changed(activation: DurableActivation) -> bool:
         return True
 
 
-def _keep(turn: Turn, handler: Handler | None, value: Any) -> None:
+def _encode_outcome(turn: Turn, handler: Handler | None, value: Any) -> None:
     """Encode the result of a handler and the state after it, for the commit."""
     turn.has_ended = True
     if value is LATER:
@@ -227,7 +227,7 @@ def _keep(turn: Turn, handler: Handler | None, value: Any) -> None:
         raise not_awaited(handler.event, value)
     if turn.is_call:
         keep_answer(turn, value)
-    keep_value(turn, handler.event if handler else None)
+    checkpoint_state(turn, handler.event if handler else None)
 
 
 def keep_answer(turn: Turn, value: Any) -> None:
@@ -244,7 +244,7 @@ def keep_answer(turn: Turn, value: Any) -> None:
         raise Refusal(error) from None
 
 
-def keep_value(turn: Turn, event: str | None = None) -> None:
+def checkpoint_state(turn: Turn, event: str | None = None) -> None:
     """Encode the state at the end of a turn, as the point to which a later turn rolls back.
 
     Raises:
@@ -260,7 +260,7 @@ def keep_value(turn: Turn, event: str | None = None) -> None:
     else:
         writes = activation.kind.writes
         n = writes[event] = writes[event] + 1
-        if not (n % SAMPLE and n & (n - 1)) and (remedy := sharing(activation)):
+        if not (n % SAMPLE and n & (n - 1)) and (remedy := describe_shared(activation)):
             _warn(activation, "state_shares_object", remedy=remedy)
     if state.lost:
         remedy = (

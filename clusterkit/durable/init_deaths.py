@@ -124,7 +124,7 @@ class InitDeaths:
             StoreError: The store does not answer, or refuses.
         """
         entity = activation.kind.name, activation.key
-        if count := await self._next_count(activation, loaded):
+        if count := await self._count_or_refuse_start(activation, loaded):
             await self._writes.submit((*entity, count.encode().decode()))
             self._running.add(entity)
         try:
@@ -148,7 +148,7 @@ class InitDeaths:
         for entity in sorted(self._running):
             self._host.store.database().spawn_awaited(remove, entity)
 
-    async def _next_count(
+    async def _count_or_refuse_start(
         self, activation: DurableActivation, loaded: Loaded
     ) -> Step | None:
         """Return the count to store before `init`; None if this start is not counted."""

@@ -111,7 +111,7 @@ class Logs:
 
     def last_number(self, name: str) -> int:
         """Return the number of the last entry."""
-        return self._visible_head(name).last
+        return self._head_for_turn_and_watch(name).last
 
     def append(self, name: str, data: bytes) -> int:
         """Add an entry, and return its number."""
@@ -120,7 +120,7 @@ class Logs:
         if turn.is_snapshot:
             # A snapshot's turn is always rolled back, so it must not see a new number.
             return self.last_number(name)
-        entries, tables = self._join(turn), activation.durables.tables
+        entries, tables = self._register_turn(turn), activation.durables.tables
         require_room(activation.name, len(entries), turn.size + len(data))
         if (head := self._heads.get(name)) is None:
             head = _EMPTY._replace(generation=tables.database.rng.getrandbits(62))
@@ -130,7 +130,7 @@ class Logs:
         self._at = max(self._at, tables.now())
         entries.append((name, head.generation, head.last + 1, self._at, data))
         turn.add(APPENDED, entries[-1])
-        self._move(turn, name, Head(head.generation, head.first, head.last + 1))
+        self._set_head(turn, name, Head(head.generation, head.first, head.last + 1))
         return head.last + 1
 
     def trim(self, name: str, before: int) -> None:
@@ -138,14 +138,14 @@ class Logs:
         activation, head = self._activation, self._heads.get(name, _EMPTY)
         turn = activation.writing_turn(activation.entity, f"self.{name}.trim()")
         if (first := min(before, head.last + 1)) > head.first:
-            self._join(turn)
+            self._register_turn(turn)
             turn.add(TRIMMED, (name, head.generation, head.first, first - 1))
             turn.after_commit(activation.durables.log_cleaner.wake)
-            self._move(turn, name, head._replace(first=first))
+            self._set_head(turn, name, head._replace(first=first))
 
     def clear(self, turn: Turn) -> None:
         """Empty all logs. The module `deletion` hides the entries that are already stored."""
-        self._join(turn).clear()
+        self._register_turn(turn).clear()
         self._heads = {}
         turn.rows = [row for row in turn.rows if row[0] not in _STATEMENTS]
 
@@ -153,7 +153,7 @@ class Logs:
         self, name: str, after: int | None, before: int | None, limit: int
     ) -> list[Row]:
         """Return the number, the time and the data of each entry of a page."""
-        activation, head = self._activation, self._visible_head(name)
+        activation, head = self._activation, self._head_for_turn_and_watch(name)
         what = f"self.{name}.read()"
         turn = activation.open_turn(activation.entity, what)
         request = PageRequest(
@@ -181,9 +181,11 @@ class Logs:
             stored = await turn.ask_store(what, read)
             is_cut = after is not None and len(stored) < missing
             rows = stored if is_cut else stored + rows
-        return _fitting(rows[::-1])[::-1] if after is None else _fitting(rows)
+        return (
+            _first_page_of(rows[::-1])[::-1] if after is None else _first_page_of(rows)
+        )
 
-    def _visible_head(self, name: str) -> Head:
+    def _head_for_turn_and_watch(self, name: str) -> Head:
         """Return the head of a log, as the open turn may see it."""
         first, turn = self._activation.withheld, self._activation.turn
         if not (first and turn and turn.is_snapshot):
@@ -196,7 +198,7 @@ class Logs:
     def _renew_snapshots(self) -> None:
         self._activation.outdate_feeds()
 
-    def _join(self, turn: Turn) -> list[Row]:
+    def _register_turn(self, turn: Turn) -> list[Row]:
         """Register a turn that changes a log, for commit and rollback; return its entries."""
         if turn not in self._unconfirmed:
             self._unconfirmed[turn] = []
@@ -208,7 +210,7 @@ class Logs:
         del self._unconfirmed[turn]
         self._heads = heads
 
-    def _move(self, turn: Turn, name: str, head: Head) -> None:
+    def _set_head(self, turn: Turn, name: str, head: Head) -> None:
         self._heads[name] = head
         turn.add(MOVED, (name, *head, self._declared))
         if self._activation.withheld is not None:
@@ -241,7 +243,7 @@ def require_room(entity: str, entries: int, size: int) -> None:
         )
 
 
-def _fitting(rows: list[Row]) -> list[Row]:
+def _first_page_of(rows: list[Row]) -> list[Row]:
     """Return the first rows, up to and including the row that reaches `PAGE_BYTES`."""
     size = 0
     for n, row in enumerate(rows, 1):

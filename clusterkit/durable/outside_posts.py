@@ -87,7 +87,7 @@ async def _protect_result(
         raise Refusal(error) from None
 
 
-def store_beside_turn(activation: DurableActivation) -> None:
+def start_storing_posts(activation: DurableActivation) -> None:
     """Start the trio task that stores the queued posts, unless it is already running."""
     if activation.storing is None and not activation.is_in_init:
         activation.storing = done = trio.Event()

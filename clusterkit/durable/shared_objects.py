@@ -42,7 +42,7 @@ constants, nearest first. One object may use at most a quarter of the remaining 
 that a large table does not hide the other objects."""
 
 _CONTAINERS: Final = (dict, list, set, deque, bytearray, tuple, frozenset)
-_PLAIN: Final = frozenset((str, int, float, bool, bytes, type(None)))
+_SCALARS: Final = frozenset((str, int, float, bool, bytes, type(None)))
 _LIBRARIES: Final = tuple(map(get_path, ("stdlib", "purelib", "platlib")))
 _hosts: Final[WeakKeyDictionary[object, tuple[dict[str, Places], dict[int, str]]]] = (
     WeakKeyDictionary()
@@ -76,7 +76,7 @@ def refuse_shared(activation: DurableActivation) -> None:
     owners.update(dict.fromkeys(states[name], name))
 
 
-def sharing(activation: DurableActivation) -> str:
+def describe_shared(activation: DurableActivation) -> str:
     """Describe an object that the state shares, or return "" if there is none.
 
     The object may occur twice in the state, or also be a constant or an entity's attribute.
@@ -116,11 +116,11 @@ def _mutables(value: Any, path: Path) -> Iterator[tuple[Path, object]]:
     if names is not None:
         extra = getattr(value, "__pydantic_extra__", None) or ()
         for name in (*names, *extra):
-            if type(item := getattr(value, name, None)) not in _PLAIN:
+            if type(item := getattr(value, name, None)) not in _SCALARS:
                 yield from _mutables(item, (path, name, None))
     elif isinstance(value, (dict, list, tuple, deque)):
         for key, item in value.items() if isinstance(value, dict) else enumerate(value):
-            if type(item) not in _PLAIN:
+            if type(item) not in _SCALARS:
                 yield from _mutables(item, (path, None, key))
 
 
@@ -160,7 +160,7 @@ def _constants_of(cls: Any, most: int) -> Places:
     waiting: deque[tuple[str, Any]] = deque([(cls.__name__, cls)])
     while waiting:
         path, value = waiting.popleft()
-        if id(value) not in found and type(value) not in _PLAIN:
+        if id(value) not in found and type(value) not in _SCALARS:
             found[id(value)] = path, value
             held = [*islice(_held_by(value, path, cls.__module__), most // 4)]
             most -= len(held)

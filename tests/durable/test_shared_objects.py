@@ -176,7 +176,7 @@ async def test_a_real_node_warns_in_a_handlers_first_turn(sim, caplog, message, 
 async def test_a_real_node_searches_few_turns(sim, monkeypatch):
     ann, searches = await real_box(sim), []
     await ann.call(Mailbox.twice)
-    monkeypatch.setattr(dispatch, "sharing", searches.append)
+    monkeypatch.setattr(dispatch, "describe_shared", searches.append)
     monkeypatch.setattr(dispatch, "SAMPLE", 10)
     for _ in range(20):
         await ann.call(Mailbox.add, "work")
@@ -194,7 +194,7 @@ class Listening(Mailbox):
 async def test_handlers_of_instances_share_one_sample(sim, monkeypatch):
     node, searches = await sim.start("a", entities=[Listening], store=STORE), []
     node._runtime.copies = False
-    monkeypatch.setattr(dispatch, "sharing", searches.append)
+    monkeypatch.setattr(dispatch, "describe_shared", searches.append)
     for key in range(7):
         await node.call(f"mailbox/{key}", "clear")
     assert len(searches) == 2 * len([1, 2, 4])  # after `init`, and after the call

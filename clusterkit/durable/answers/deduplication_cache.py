@@ -123,13 +123,13 @@ class DeduplicationCache:
         now = min(loaded.now, self._activation.durables.tables.clock.surely_past())
         for row_id, expires, data in loaded.rows[CALLERS]:
             if expires > now:
-                self._row_of(caller_of(row_id)).load(expires, data)
+                self._ensure_row(caller_of(row_id)).load(expires, data)
         for row_id, expires in loaded.rows[PAGES]:
             if expires > now:
                 caller, page = AnswerPage.parse(row_id, expires)
-                self._row_of(caller).add_page(page)
+                self._ensure_row(caller).add_page(page)
 
-    def _row_of(self, caller: bytes) -> CallerRow:
+    def _ensure_row(self, caller: bytes) -> CallerRow:
         if (row := self._callers.get(caller)) is None:
             row = self._callers[caller] = CallerRow()
         return row
@@ -186,7 +186,9 @@ class DeduplicationCache:
                 if not header.is_repeat:
                     self._refuse_far_end(end, now)
                 if header.key is not None:
-                    attempt.found = await self._answer_of_key(turn, attempt, handler)
+                    attempt.found = await self._find_or_reserve_key(
+                        turn, attempt, handler
+                    )
         except (StoreError, NotSaved) as error:  # the caller tries again
             raise Refusal(error) from None
         # From here on, the turn's answer may be stored for later attempts.
@@ -260,7 +262,7 @@ class DeduplicationCache:
         """
         self._pruned_at = max(self._pruned_at, page.expires)
 
-    async def _answer_of_key(
+    async def _find_or_reserve_key(
         self, turn: Turn, attempt: CallAttempt, handler: Handler | None
     ) -> bytes | None:
         """Return the answer of the first call with the same idempotency key."""
@@ -334,11 +336,11 @@ class DeduplicationCache:
             self._keep_key(turn, header, key_row(attempt, turn.answer))
         elif (
             turn.has_changes
-            or self._may_have_rival(header)
+            or self._may_have_other_attempt(header)
             or self._is_awaited_by_repeat(turn, is_repeated=is_repeated)
         ):
             self._changed = self._changed or {}
-            row = self._changed[header.caller] = self._row_of(header.caller)
+            row = self._changed[header.caller] = self._ensure_row(header.caller)
             row.low_water_mark = max(row.low_water_mark, header.low_water_mark)
             row.expires = max(row.expires, _end_of(header) + MARGIN)
             row.answers[header.number] = turn.answer
@@ -370,7 +372,7 @@ class DeduplicationCache:
         """
         return turn.error is None or is_final_rejection(turn.error)
 
-    def _may_have_rival(self, header: CallHeader) -> bool:
+    def _may_have_other_attempt(self, header: CallHeader) -> bool:
         """Return whether another attempt of this call may be running or committing.
 
         If so, even an error is stored. Storing it raises the entity's revision. So the

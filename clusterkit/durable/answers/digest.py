@@ -205,11 +205,13 @@ class _Canonical:
         if type(content) is not dict:
             return b"i" + self.of(name, level) + self.of(content, level)
         cls: type = type(value)
-        own, unset = self._own(value, content), _unset(value, content)
+        own, unset = self._declared_fields(value, content), _unset(value, content)
         form = self.fields(own, _field_defaults(cls), level, unset)
         return b"i" + self.of(name, level) + form
 
-    def _own(self, instance: Any, content: dict[Any, Any]) -> dict[Any, Any]:
+    def _declared_fields(
+        self, instance: Any, content: dict[Any, Any]
+    ) -> dict[Any, Any]:
         """Return an instance's fields, without what its class sets, like private attributes."""
         cls: type = type(instance)
         defaults = _field_defaults(cls)
@@ -223,8 +225,13 @@ class _Canonical:
 class _WithoutDrawn(_Canonical):
     """A canonical form that also leaves out generated defaults, such as random ids."""
 
-    def _own(self, instance: Any, content: dict[Any, Any]) -> dict[Any, Any]:
-        own, unset = super()._own(instance, content), _unset(instance, content)
+    def _declared_fields(
+        self, instance: Any, content: dict[Any, Any]
+    ) -> dict[Any, Any]:
+        own, unset = (
+            super()._declared_fields(instance, content),
+            _unset(instance, content),
+        )
         return {
             name: value
             for name, value in own.items()
@@ -251,11 +258,11 @@ class _WithoutDrawn(_Canonical):
             first = _first_draws(cls)
             if name not in first:
                 first[name] = draw()
-            return self._is_like(value, first[name], draw())
+            return self._matches_defaults(value, first[name], draw())
         except Exception:  # noqa: BLE001 - a factory may raise anything; hash the value then
             return False
 
-    def _is_like(self, value: Any, one: Any, other: Any) -> bool:
+    def _matches_defaults(self, value: Any, one: Any, other: Any) -> bool:
         """Return whether `value` matches two generated defaults wherever those two agree."""
         ours, first, second = map(self._items, (value, one, other))
         if ours is None or first is None or second is None:
@@ -264,7 +271,7 @@ class _WithoutDrawn(_Canonical):
         if type(value) is not type(other) or len(ours) != len(second):
             return False
         return all(
-            key in ours and self._is_like(ours[key], first[key], second[key])
+            key in ours and self._matches_defaults(ours[key], first[key], second[key])
             for key in first.keys() & second.keys()
         )
 
@@ -276,7 +283,7 @@ class _WithoutDrawn(_Canonical):
         if cls is set or cls is frozenset:
             return dict.fromkeys(value)
         content = value if cls is dict else (record_parts(value) or [None])[-1]
-        return self._own(value, content) if type(content) is dict else None
+        return self._declared_fields(value, content) if type(content) is dict else None
 
 
 @lru_cache(maxsize=1024)

@@ -136,7 +136,9 @@ class PostDelivery:
         """
         activation, post = self._activation, self._post
         is_withdrawn = activation.tasks and post.id in activation.tasks.withdrawn
-        if (is_withdrawn or post.tries >= MAX_TRIES) and (turn := self._without_try()):
+        if (is_withdrawn or post.tries >= MAX_TRIES) and (
+            turn := self._remove_or_hold()
+        ):
             return turn
         try:
             content, parent = self._read()
@@ -151,7 +153,7 @@ class PostDelivery:
         if count_in_advance and not await self._count_try(with_count):
             self._on_failed_commit()
             return None
-        record, origin = self._record(content), LocalPeer(content.node, content.role)
+        record, origin = self._as_record(content), LocalPeer(content.node, content.role)
         activation.current = record, origin, 0, inf
         turn = activation.begin(record, origin)
         turn.message_id, turn.run_key = post.message_id, content.run
@@ -177,7 +179,7 @@ class PostDelivery:
             self._fail(turn, turn.error)
         return turn
 
-    def _without_try(self) -> Turn | None:
+    def _remove_or_hold(self) -> Turn | None:
         """Return a turn that removes or holds the post without running its handler.
 
         A post is held, or suspended, after it has crashed hosts. Return None if a held post
@@ -259,7 +261,7 @@ class PostDelivery:
         (began, changes), failure = self._began, activation.gate.failure
         if isinstance(failure, UNCOUNTED_ERRORS):
             # A conflict with another host, or an outage: remember the earlier count.
-            poller.note_loss(name, self._post)
+            poller.note_failed_commit(name, self._post)
         if isinstance(failure, Stale):
             # Another host has committed first, and may have just begun this post. So back
             # off, and lengthen the pause by the duration of this try, which is about what
@@ -268,7 +270,7 @@ class PostDelivery:
             is_racing = changes == activation.host.directory.changes
             poller.contention.lose(name, runtime.now() - began if is_racing else 0.0)
 
-    def _record(self, content: Content) -> Record:
+    def _as_record(self, content: Content) -> Record:
         """Return the post as the kind of message that its handler takes."""
         activation, event = self._activation, content.event
         handler = activation.server._clusterkit_handlers.get(event)  # noqa: SLF001

@@ -57,8 +57,9 @@ Then c would have deleted them, and taken over.
 3. A host waits only for a host that keeps answering, and whose side of the partition does
    the work for all keys. If some work would be left to nobody, the waiting host is
    *excused*, and works. That happens if it cannot meet the hosts that it misses, and one of
-   them lacks one of its tasks. It also happens once it has waited for `BESIDE_WORKER`
-   seconds while it sees a working host, because that host leaves it a share of the keys.
+   them lacks one of its tasks. It also happens once it has waited for
+   `MAX_WAIT_WITH_WORKER` seconds while it sees a working host, because that host leaves it
+   a share of the keys.
 4. A host counts another for its side only on evidence: a connection to that host, or the
    same losses in that host's row. Seeing the host is not enough, because in a large ring a
    host that is cut off goes on seeing most members for a long time.

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
     from clusterkit.store.host_rows import HostRow, ListedHost
 
-BESIDE_WORKER: Final = 10.0
+MAX_WAIT_WITH_WORKER: Final = 10.0
 """The most seconds for which a host waits while it sees a working host. The working host
 leaves a share of the keys to the waiting host, so nobody runs the tasks of those keys
 during the wait. The host still waits this long, because the working host may merely be late
@@ -205,4 +205,4 @@ def seconds_to_wait(
     lacks_task = any(not tasks.issubset(others[key].tasks[kind]) for key in missed)
     if lacks_task and missed.issubset(unmet):
         return 0.0
-    return BESIDE_WORKER if sight.sees_worker(kind, others) else inf
+    return MAX_WAIT_WITH_WORKER if sight.sees_worker(kind, others) else inf

@@ -186,7 +186,7 @@ class Roster:
         Only a new decision takes the lock, so questions and answers block no other host.
         """
         own = self._rows.get(self._key)
-        if own is None or self._has_news(own.row):
+        if own is None or self._would_decide_differently(own.row):
             await self._decide()
         elif self._others.owes_answer or (
             own.row.asks and trio.current_time() >= self._written_at + POLL / 2
@@ -194,7 +194,7 @@ class Roster:
             await self._transact(partial(host_rows.touch_host, self._key))
             self._note_write(own.row)
 
-    def _has_news(self, stored: HostRow) -> bool:
+    def _would_decide_differently(self, stored: HostRow) -> bool:
         """Return whether a decision on the rows of the last read would change anything."""
         view = self._view
         last = Decision(stored, view.waiting_kinds, set(), bool(view.losses.ready))

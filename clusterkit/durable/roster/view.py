@@ -100,7 +100,7 @@ class HostView:
         missed = self.missed()
         unmet = [*filter(self._obstacle, missed)][:MAX_SHOWN]
         return self.identity()._replace(
-            works=self._taken_kinds(),
+            works=self._owned_kinds(),
             asks=any(one.is_inherited for one in self._others.by_key.values()),
             lost=self.losses.away(),
             waits=[self._wait_for(key, missed[key]) for key in unmet],
@@ -125,7 +125,7 @@ class HostView:
             excused={kind for kind, at in self._excused_at.items() if at <= now},
         )
 
-    def _taken_kinds(self) -> list[str]:
+    def _owned_kinds(self) -> list[str]:
         """Return the kinds for which this host owns keys; none if it is offline, for example."""
         router, me = self._runtime.router, self._runtime.name
         taken = next((h.kinds for h in router.placement.hosts if h.node.id == me), ())
@@ -136,7 +136,7 @@ class HostView:
     def missed(self) -> dict[str, list[str]]:
         """Map the row key of each missed host to the kinds for which this host waits for it."""
         missed: dict[str, list[str]] = {}
-        if kinds := sorted(self.waiting_kinds.intersection(self._taken_kinds())):
+        if kinds := sorted(self.waiting_kinds.intersection(self._owned_kinds())):
             sight, rows = self.sight(), self._others.rows
             for kind in kinds:
                 for key in sorted(sight.missed(kind, rows)):
