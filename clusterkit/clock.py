@@ -36,8 +36,8 @@ def now() -> datetime:
 
     It works on trio, on asyncio and in any thread, with or without a node. Unlike
     `datetime.now`, it follows `sim.skip` and `sim.set_clock`. The clocks of two nodes may
-    differ, and that of the store decides when a reminder is due. As a real clock
-    does, that of a simulated node moves between two readings, by at least a microsecond.
+    differ, and the store's clock decides when a reminder is due. Like a real clock, a
+    simulated node's clock advances between two readings, by at least a microsecond.
     """
     clock = simulated_clock.get()
     return datetime.now(UTC) if clock is None else datetime.fromtimestamp(clock(), UTC)

@@ -56,8 +56,8 @@ class Stream:
         is lost for too long (`NodeDown`).
 
     Cancellation:
-        A cancelled receive loses nothing. If `send` is cancelled, a message was not sent at
-        all, but some pieces of bytes may have been sent.
+        A cancelled receive loses nothing. If you cancel the `send` of a message, nothing of
+        it was sent. If you cancel the `send` of bytes, some of them may have been sent.
     """
 
     __slots__ = ("_end",)
@@ -88,8 +88,8 @@ class Stream:
             CallError, NodeDown: The stream has ended for another reason.
 
         Cancellation:
-            A cancelled message was not sent at all, but some pieces of bytes may have been
-            sent.
+            If you were sending a message, nothing of it was sent. If you were sending
+            bytes, some of them may have been sent.
         """
         await self._end.send(message)
 

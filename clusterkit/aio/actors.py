@@ -26,24 +26,25 @@ class GenServer(server.GenServer):
                 async with asyncio.timeout(2):
                     return await self.pool.fetchval(PRICE, item)
 
-    Each run of an async handler or hook is an asyncio task of its own, in the loop that
-    the node shares its thread with. Plain methods may use that loop, too. Methods from
-    mixins and base classes run in the same way. Context variables pass from one method
-    to the next.
+    Each run of an async handler or hook is a separate asyncio task, in the loop that runs
+    the node. Methods without `async` may use that loop, too. Methods from mixins and base
+    classes run in the same way. Context variables pass from one method to the next.
 
     A task group or a timeout has to end in the method that began it, except that `init` may
     leave one open until `terminate`. Any method may leave a lock open. If such a block
     fails, the actor crashes. An `init` that leaves a task group or cancel scope of anyio
-    open raises a `ConfigError`; hold that with `async with` in a `@task`.
+    open raises a `ConfigError`; instead, keep such a block open with `async with` in a
+    `@task`.
 
     A task from `asyncio.create_task` goes on when its handler returns, and when the
     actor ends. Cancel it in `terminate`, or do its work in a concurrent handler.
 
     Cancellation:
-        Where a handler on trio is cancelled, this one gets `asyncio.CancelledError`,
-        once. The actor waits for its end, so a `finally` block may await. Only a node
-        that has no time left for its shutdown cancels it again, and after a second ends
-        without it. Any other `CancelledError` that leaves a handler crashes the actor.
+        Wherever a handler on trio would be cancelled, a handler on asyncio gets
+        `asyncio.CancelledError`, once. The actor waits for the handler to end, so a
+        `finally` block may await. The handler is cancelled again only if the node has no
+        time left for its shutdown; a second later, the node stops without waiting for it.
+        Any other `CancelledError` that escapes from a handler crashes the actor.
     """
 
     _clusterkit_runner: ClassVar[Runner] = HandlerRunner()

@@ -54,13 +54,14 @@ def _with_signature_of(
             application = aio.with_node(get_asgi_application(), "web-{random}", port=0)
 
         A view gets the node as `request.scope["state"]["node"]`. The server takes
-        requests when the node knows its cluster, or has reached none of it.
+        requests when the node knows its cluster, or has failed to reach any other node.
 
-        If the application has a lifespan, that begins after the node and ends before
-        it. If the server has none, the first request starts the node, which ends when
-        the loop cancels its tasks. If the server exits before that, the other members
-        see a crash. If the application's lifespan raises at its start without reporting
-        a failure, the node goes on without it and logs `lifespan_skipped`.
+        If the application has a lifespan, that lifespan begins after the node has started,
+        and ends before the node stops. If the server does not run lifespans, the first
+        request starts the node, which ends when the loop cancels its tasks. If the server
+        exits before that, the other members see a crash. If the application's lifespan
+        raises at its start without reporting a failure, the node goes on without it and
+        logs `lifespan_skipped`.
 
         Args:
             application: The application, such as that of Django or FastAPI.

@@ -71,26 +71,28 @@ def create_cluster(
     See `clusterkit.create_cluster` for the other arguments.
 
     With `run_in="loop"` the node runs in this asyncio loop. Actors on asyncio need that,
-    and a call costs far less. With `run_in="thread"` the node has a thread of its own.
-    The default is "loop" if `actors` or `entities` has an `aio.GenServer`, and "thread"
-    otherwise. That may be a class, an instance, a `partial`, or a function whose return
-    annotation names the class.
+    and a call costs far less. With `run_in="thread"` the node has a thread of its own. The
+    default is "loop" if `actors` or `entities` has an `aio.GenServer`, and "thread"
+    otherwise. Such an actor may be given as a class, an instance, a `partial`, or a
+    function whose return annotation names the class.
 
     Code that blocks the loop also stops a node that runs in it, and the renewals of its
-    locks. After about 4 s the other members declare it dead, until the loop runs again. A
-    node in a thread goes on, unless C code keeps the GIL.
+    locks. After about 4 s the other members declare the node dead, until the loop runs
+    again. A node in a thread goes on, unless C code holds the GIL.
 
-    While a node or client runs in a loop, its thread can run no `trio.run` and no
-    `@simulated` test. `node.blocking` works only from other threads. Signals stay with the
-    program: under `asyncio.run`, Ctrl-C leaves the block and runs `terminate`. Without
+    While a node or client runs in a loop, you cannot use `trio.run` or a `@simulated` test
+    in that loop's thread. `node.blocking` works only from other threads. Signals stay with
+    the program: under `asyncio.run`, Ctrl-C leaves the block and runs `terminate`. Without
     epoll, as on macOS, calls cost more.
 
     If the node dies, as when another process takes its name, the block is cancelled and
-    raises the reason. uvicorn serves on without the node, and each call raises `NodeDown`.
+    raises the reason. uvicorn keeps serving without the node, and each call raises
+    `NodeDown`.
 
     Raises:
-        ConfigError: `run_in` is "thread", and an actor needs the loop. Or it is "loop",
-            and trio runs in this thread already, other than for a node of this loop.
+        ConfigError: `run_in` is "thread", and an actor needs the loop. Or it is "loop", and
+            trio is already running in this thread for something other than a node of this
+            loop.
     """
     return _running(creation.create_cluster, AioNode, **locals())
 
@@ -110,13 +112,13 @@ def create_client(
 
     See `clusterkit.create_client` for the other arguments.
 
-    With `run_in="loop"` the client runs in this asyncio loop, where a call costs far
-    less. Nodes keep its connections while that loop is blocked for up to 30 seconds. By
-    default it has a thread of its own.
+    With `run_in="loop"` the client runs in this asyncio loop, where a call costs far less.
+    Nodes keep its connections while that loop is blocked for up to 30 seconds. By default
+    the client runs in its own thread.
 
     Raises:
-        ConfigError: `run_in` is "loop", and trio runs in this thread already, other than
-            for a node of this loop.
+        ConfigError: `run_in` is "loop", and trio is already running in this thread for
+            something other than a node of this loop.
     """
     return _running(client_creation.create_client, AioClient, **locals())
 

@@ -59,19 +59,24 @@ class ExactlyOnce:
     its result. A repeat gets that result, and the function does not run. The first use
     creates the table in your database, which need not be the store's.
 
-    The SQL stays if the turn is undone. So check before it, and never reject after it.
-    A reminder that has used it is repeated before any other message, and cannot be
-    cancelled until it succeeds. A post comes first too, unless its handler has raised.
-    A step or a hook is repeated, but other messages may come first.
-    A call is repeated only while its caller waits.
+    Your SQL stays committed even if the entity's transaction is rolled back. So make your
+    checks before you run the SQL, and never raise `Rejected` afterwards.
+
+    If the entity's transaction does not commit, the work is repeated as follows:
+
+    - A reminder that has used `ExactlyOnce` is repeated before any other message, and
+      cannot be cancelled until it succeeds.
+    - A post is also repeated before other messages, unless its handler has raised.
+    - A step or a task's hook is repeated, but other messages may be handled first.
+    - A call is repeated only while its caller waits.
 
     Args:
         db: An engine or a sessionmaker of SQLAlchemy, a pool of asyncpg or psycopg, or
-            `django.db.connection`; on PostgreSQL or SQLite. In the store's own SQLite
-            file, a function stops all entities while it runs.
-        keep: How long an id is remembered after its last use. A post that is older is
-            refused. A step, reminder or hook that may have run before that time waits for
-            an operator, unless its id is still there.
+            `django.db.connection`; on PostgreSQL or SQLite. If this is the store's own
+            SQLite file, all entities have to wait while your function runs.
+        keep: How long an id is remembered after its last use. `ExactlyOnce` refuses a post
+            that is older than this. A step, reminder or hook that may have run longer ago
+            than this waits for an operator, unless its id is still in the table.
 
     Raises:
         ConfigError: `db` is something else, or `keep` is not a positive duration.
@@ -118,34 +123,37 @@ class ExactlyOnce:
     ) -> Any:
         """Run `function(db, *args, **kwargs)` in a transaction, unless `key` has done so.
 
-        In a turn, it first waits as `self.committed()` does, so it never acts on a stale
-        state. While another run has the same id, it waits for that one's end.
+        In a transaction of a durable entity, it first waits as `self.committed()` does, so
+        it never acts on a stale state. If another call with the same id is running, it
+        waits until that call has ended.
 
         Args:
-            key: The id, usually `self.message_id`. Add a suffix for each further use in
-                the same turn or step.
-            function: Gets the session or connection, and must not commit or roll back.
-                It is an `async def` for an async library. For a blocking one it is a
-                `def`, and runs in a thread. Its result is stored as JSON, by its return
-                annotation.
+            key: The id, usually `self.message_id`. Add a suffix for each further use in the
+                same handler or step.
+            function: Gets the session or connection, and must not commit or roll back. For
+                an async database library it is an `async def`. For a blocking library it is
+                a `def`, and runs in a thread. Its result is stored as JSON, according to
+                its return annotation.
             args: Its further arguments. A repeat does not compare them.
             kwargs: Its keyword arguments.
 
         Raises:
-            ConfigError: The id is random or used twice, the work is older than `keep`,
-                the engine is in autocommit mode, or the database user lacks a right.
-                After the last of these, a step is tried again.
-            NotSaved: The state is stale. The function has not run, and the turn runs again.
+            ConfigError: The id is random or used twice, the work is older than `keep`, the
+                engine is in autocommit mode, or the database user lacks a privilege. If a
+                privilege is lacking, a step is tried again.
+            NotSaved: The state is stale. The function has not run, and the handler runs
+                again.
             EncodeError: The result does not fit its annotation; all is rolled back.
             Exception: Whatever the function or the driver raised. An error of the
                 function rolls back everything, so a repeat runs it again.
 
         Cancellation:
-            It rolls back; a blocking function first runs to its end. If the function has
-            already returned, the transaction may still commit, and a repeat gets its result.
-            A step's transaction in the store's own SQLite file can block its entity's commit.
-            If that ends the entity, the transaction goes on, and the next attempt gets its
-            result or error. An async function then has 30 seconds left.
+            The transaction is rolled back; a blocking function first runs to its end. If
+            the function has already returned, the transaction may still commit, and a
+            repeat gets its result. If a step uses the store's own SQLite file, its
+            transaction can block the entity's commit. If the entity stops because of that,
+            the transaction goes on, and the task's next attempt gets its result or error.
+            An async function then has 30 seconds left to finish.
         """
         _check_call(function)
         once_ids = by_need.once_ids

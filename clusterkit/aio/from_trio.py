@@ -61,12 +61,12 @@ async def run(
 
     Raises:
         ClusterError: The loop does not run now, or the coroutine was cancelled there.
-        RuntimeError: The caller is no trio task. On asyncio, await the function itself.
+        RuntimeError: The caller is not a trio task. On asyncio, await the function itself.
         Exception: Whatever the function raised.
 
     Cancellation:
-        Cancels the coroutine and waits for its end. If it returns a value all the same,
-        this returns it.
+        Cancels the coroutine and waits until it has ended. If the coroutine returns a value
+        anyway, that value is returned.
     """
     if not trio.lowlevel.in_trio_task():
         raise RuntimeError(

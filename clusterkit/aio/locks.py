@@ -45,9 +45,11 @@ if TYPE_CHECKING:
 class AioLock:
     """A lock or semaphore for asyncio tasks; see `Lock`.
 
-    The asyncio task holds it. That task is cancelled before the lease expires, even if the
-    node's thread is blocked, and the block raises `LockLost`. If a method of an actor has left
-    the block open, the actor crashes with that error. The end of its instance releases it.
+    The asyncio task that has entered the block holds the lock. If the lease cannot be
+    renewed, that task is cancelled before the lease expires, even if the node's thread is
+    blocked, and the block raises `LockLost`. If a method of an actor has left the block
+    open, the actor crashes with that error. The lock is released when the actor's instance
+    ends.
     """
 
     def __init__(self, bridge: Bridge, options: LockOptions) -> None:

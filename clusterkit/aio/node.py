@@ -117,8 +117,8 @@ class AioNode(AioMessaging[ClusterNode], NodeFacade[Bridge], LocksFacade["AioLoc
     ) -> ActorRef[Any]:
         """Start an actor; see `ClusterNode.start`.
 
-        Its `init` sees the context variables of this task. The arguments are not
-        copied, so that a connection pool can be one.
+        Its `init` sees the context variables of this task. The arguments are not copied, so
+        you can pass a connection pool.
 
         Cancellation:
             Stops the actor, and frees its name.

@@ -37,8 +37,9 @@ def using(
             await aio.using(db).entity(Order, order.id).post(Order.reserve)
 
     The post commits or rolls back with the transaction, or with its savepoint. It is one
-    insert into the store's table `ck_post`. So the store must be in this database, and
-    the program needs no node or client. On SQLite, an open write stops all entities.
+    insert into the store's table `ck_post`. So the store must be in this database, and the
+    program needs no node or client. On SQLite, all entities have to wait while your
+    transaction has uncommitted writes.
 
     Args:
         db: An `AsyncSession`, `async_scoped_session` or `AsyncConnection` of SQLAlchemy,
@@ -118,9 +119,10 @@ class AioTransactionRef(Generic[D_co]):
 
         Guarantees:
             The posts of one transaction to one receiver keep their order, and so do those
-            of consecutive transactions. Overlapping transactions have no order, unless
-            they lock a common row before they post. A post that fails is retried as for
-            `ActorRef.post`, and holds back the later posts from SQL to its receiver.
+            of consecutive transactions. Overlapping transactions have no order, unless they
+            lock a common row before they post. A post that fails is retried as for
+            `ActorRef.post`, and holds back the later posts that are sent to the same
+            receiver through `using`.
 
         Cancellation:
             As for any statement of the driver; roll the transaction back.

@@ -84,8 +84,9 @@ class BlockingLock:
     A thread cannot be cancelled, so call `Grant.check` before each step. If the lease
     was lost, the end of the block raises `LockLost`.
 
-    The thread holds it, in its current `contextvars` context. Hand the thread back to a
-    pool inside the block only if each job gets its own context, as in FastAPI.
+    The lock belongs to the thread, in its current `contextvars` context. So do not return
+    the thread to a pool while the block is open, unless the pool runs each piece of work in
+    its own context, as FastAPI does.
     """
 
     def __init__(self, bridge: Bridge, options: LockOptions) -> None:

@@ -104,8 +104,8 @@ class BlockingMessaging(MessagingFacade[Bridge, M]):
     ) -> Any:
         """Return an object whose methods call an actor and block; see `ClusterNode.proxy`.
 
-        Type checkers take it for the class, `type[Counter]`. That gives them the
-        arguments and the result of each handler, with nothing to await.
+        Type checkers treat the proxy as the class itself, `type[Counter]`. That gives them
+        the arguments and the result of each handler, with nothing to await.
         """
         if isinstance(target, BlockingRef | ActorRef):
             check_alone(target, at, key)

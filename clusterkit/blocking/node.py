@@ -107,9 +107,10 @@ class BlockingNode(
     ) -> BlockingJob:
         """Take part in a job, whose task runs in a thread; see `ClusterNode.once`.
 
-        The task is a plain function. Where an async one would be cancelled,
-        `JobRun.check` raises `LockLost`. The thread keeps the job until the task returns,
-        even after its `time_limit`. `sys.exit` ends only the attempt; 0 is a success.
+        The task is a function without `async`. A thread cannot be cancelled, so
+        `JobRun.check` raises `LockLost` where an async task would be cancelled. The thread
+        holds the job's lock until the task returns, even after its `time_limit`. `sys.exit`
+        ends only the current attempt, and the exit status 0 counts as a success.
         """
         start = partial(by_need.locks.start_job, self._bridge, name, task)
         schedule = {"every": every, "zone": zone}
@@ -131,8 +132,8 @@ class BlockingNode(
     ) -> BlockingRef[Any]:
         """Start an actor in the node's thread; see `ClusterNode.start`.
 
-        Its `init` sees the context variables of the caller. The arguments are not
-        copied, so that a connection pool can be one. Ctrl-C stops the actor.
+        Its `init` sees the context variables of the caller. The arguments are not copied,
+        so you can pass a connection pool. Ctrl-C stops the actor.
         """
         node, setups = self._target, self._bridge.setups
         if setups is not None and name and setups.inherited(("actor", name)):

@@ -94,13 +94,13 @@ class _Closable:
         """End the node or client of this process. Later calls raise `NodeDown`.
 
         At the end of a process this happens by itself, also in a child of
-        `multiprocessing`. Any other `os._exit` skips it, so call it from Celery's
-        `worker_process_shutdown`. SIGTERM also skips it, unless a server or
-        `serve_forever` handles the signal. The end of a `with Pool()` block sends SIGTERM,
-        so call the pool's `close` and `join` inside the block.
+        `multiprocessing`. Any other use of `os._exit` skips this step, so under Celery call
+        this method from `worker_process_shutdown`. SIGTERM also skips this step, unless a
+        server or `serve_forever` handles the signal. The end of a `with Pool()` block sends
+        SIGTERM, so call the pool's `close` and `join` inside the block.
 
-        From 3.12 on, Python starts no threads while it exits. So call it yourself if the
-        `terminate` of an actor needs a thread, as for writing a file.
+        From 3.12 on, Python starts no threads while it exits. So call this method yourself
+        if the `terminate` of an actor needs a thread, as for writing a file.
         """
         self._bridge.close()
 

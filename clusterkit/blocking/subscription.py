@@ -74,7 +74,8 @@ class BlockingSubscription(Generic[E_co]):
             timeout: Seconds to wait at most.
 
         Raises:
-            TimeoutError: None has arrived. The subscription goes on, and loses nothing.
+            TimeoutError: No update has arrived. The subscription goes on, and loses
+                nothing.
             NodeDown: This node or client has ended, or the block was left.
             NoSuchEntity: The entity was deleted, and no update is left.
         """

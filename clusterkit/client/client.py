@@ -28,38 +28,43 @@ E = TypeVar("E", bound=Event)
 class ClusterClient(Messaging):
     """A program that uses a cluster without being a member; see `create_client`.
 
-    Its methods are those of `ClusterNode`, with one difference: where a node means
-    itself, because no other node is named, a client means the node that it is connected
-    to at that moment.
+    Its methods are those of `ClusterNode`, with one difference. If you name no node, a
+    method of a node refers to that node itself. A method of a client refers to the node
+    that the client is connected to at that moment.
 
         counter = client.ref(Counter, "counter", at=client.owner("user:42").id)
         total = await counter.call(Counter.add, 5)
 
-    While none of the given nodes is connected, any other member tells the client about
-    members and hosts. Calls to entities and to named nodes then go on, and the client finds
-    a given node at its new address. Events, channels and calls to the connected node wait
-    for a given node. The client also replaces a connected node that has left the ring, or is
-    cut off in a partition. It prefers a side that reaches the store, and then the larger
-    one. If no given node is on that side, only entities and their feeds go there.
+    The client connects to one of the **given nodes**, those in `create_client(nodes=…)`. If
+    none of them is connected, it learns about members and hosts from any other member.
+    Calls to entities and to named nodes then still work, and the client can find a given
+    node that has a new address. But events, channels and calls to the connected node wait
+    until a given node is connected again.
 
-    After a change of the connected node, the client joins its channels again. Messages in
-    between are lost, except kept ones with `kept=True`. Receivers see the connected node as
-    the sender of the client's messages. A client can join 100 patterns, and the clients of
-    one node 500 together. For each pattern, 1,000 messages may wait on the node and 1,000
-    at the client; more are dropped. So join `chat.*` once, and not a channel for each user.
+    The client also switches to another node if the connected node has left the ring, or is
+    cut off in a partition. It prefers the side of the partition that reaches the store, and
+    otherwise the larger side. If none of the given nodes is on that side, the client uses
+    that side only for entities and their feeds.
+
+    After a change of the connected node, the client joins its channels again. Messages that
+    were sent in between are lost, except for kept messages if you have joined with
+    `kept=True`. Receivers see the connected node as the sender of the client's messages. A
+    client can join 100 patterns, and the clients of one node 500 together. For each
+    pattern, 1,000 messages may wait on the node and 1,000 at the client; more are dropped.
+    So join `chat.*` once, and not a channel for each user.
 
     Guarantees:
         Those of `ActorRef`, except that nothing is sent again after a connection has
         broken. Calls that were sent fail with `NodeDown` at once, with the outcome
-        `unknown`. Casts that were sent and not acknowledged are reported as
-        `Undelivered`. What was not sent yet waits for the next connection; such a call
-        fails after `down_after`, with the outcome `not sent`. So does a call that reaches
-        a node after its goodbye. An unsent call to an entity goes to the key's next host,
-        until its timeout.
+        `unknown`. Casts that were sent and not acknowledged are reported as `Undelivered`.
+        What was not sent yet waits for the next connection; such a call fails after
+        `down_after`, with the outcome `not sent`. A call fails in the same way if it
+        reaches a node that has already said goodbye in its shutdown. An unsent call to an
+        entity goes to the key's next host, until its timeout.
 
     Attributes:
-        name: The client's name, and eight random digits that tell apart the processes
-            with that name. The nodes' logs have it.
+        name: The client's name, and eight random digits that tell apart the processes with
+            that name. This name appears in the nodes' logs.
         kernel: Links to the nodes.
         channels: Publish and subscribe.
         cookies: The cookies of this client; they can be replaced while it runs.
@@ -92,9 +97,9 @@ class ClusterClient(Messaging):
 
     @property
     def ring(self) -> HashRing:
-        """The members of the ring, as the connected node or its stand-in knows them.
+        """The members of the ring, as the node that informs this client knows them.
 
-        Without a connected node they are those that were known last.
+        While no node is connected, these are the members that were last known.
         """
         return self._view.ring
 
@@ -129,11 +134,11 @@ class ClusterClient(Messaging):
     def events(self, *kinds: type[Event]) -> Events[Event]:
         """Subscribe to events; see `ClusterNode.events`.
 
-        A client has the events about members, `RingChanged`, those about published
-        state, services and masters that tell of other nodes, and those about its own
-        links and messages. After the connected node has changed, there is an
-        `EventsLost(0)` if events of the other nodes may be missing. Changes of members
-        are never missing, but only the latest state counts.
+        A client gets the events about members, `RingChanged`, and the events about its own
+        links and messages. Of the events about published state, services and masters, it
+        gets those that concern other nodes. After the connected node has changed, the
+        client gets an `EventsLost(0)` if events of the other nodes may be missing. It never
+        misses that a member has changed, but may see only the member's latest state.
 
         Raises:
             ConfigError: One of `kinds` is not a class of events.

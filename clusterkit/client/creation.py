@@ -36,8 +36,8 @@ async def create_client(
 
     A client has no listener, no actors and no place in the ring, so it can come and go
     without a change for the members. It stays connected to one of the given nodes, and
-    takes another one when that node goes. An actor on another node is called directly,
-    at the address that this node advertises.
+    switches to another of them when that node goes away. An actor on another node is called
+    directly, at the address that the actor's node advertises.
 
     If no node can be reached, the block begins after `down_after` all the same. The
     client goes on trying, and calls raise `NodeDown` meanwhile.

@@ -50,9 +50,9 @@ class HashRing:
         >>> [node.id for node in ring.range_next("user:1")]
         ['baz', 'bar', 'foo']
 
-    A *node* argument is a `NodeInfo` or text `id@host:port`. Parameters called `id`,
-    and that of `remove`, accept the bare id as well. Of a `NodeInfo` only the id is
-    checked.
+    A *node* argument is a `NodeInfo` or text `id@host:port`. Parameters called `id`, and
+    that of `remove`, accept the bare id as well. If you pass a `NodeInfo`, only its id is
+    validated.
 
     Args:
         rfactor: Weight of a node that is inserted without one. With 128 and equal

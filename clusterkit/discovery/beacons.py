@@ -65,9 +65,9 @@ class Beacons:
         interface: The IPv4 address of the interface to use. None: the interface that
             the node listens at, or else the system's choice.
         interval: Seconds between two beacons, varied by a tenth.
-        window: How many seconds the clocks of two nodes may differ. For as long,
-            someone who has recorded a beacon can replay it to a node that has not
-            received it.
+        window: How many seconds the clocks of two nodes may differ. For that many seconds,
+            someone who has recorded a beacon can replay it to a node that has not received
+            it.
         encrypt: Whether to encrypt beacons, so that others cannot read names and
             addresses; set it on all nodes or on none. Needs cryptography.
 

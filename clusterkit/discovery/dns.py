@@ -33,7 +33,8 @@ class Dns:
     Args:
         host: The host name.
         port: The port of all these nodes.
-        interval: Seconds between two queries, varied by a tenth; less after the start.
+        interval: Seconds between two queries, varied at random by a tenth. The pauses are
+            shorter while the node has only just started.
         allow: Networks that may be dialled; if empty, all.
 
     Raises:

@@ -57,8 +57,9 @@ class DnsSrv:
             the system's name servers. A target is dialled by name if the system
             resolves it, and else at the addresses that this server gives. With
             `Tls(hostnames=True)`, the certificate must then name the address.
-        allow: Networks and host names that may be dialled; if empty, all. Networks
-            match only the addresses that `server` gives, not those of the system.
+        allow: Networks and host names that may be dialled; if empty, all. Networks match
+            only the addresses that `server` gives, not those that the system's name servers
+            give.
 
     Raises:
         ConfigError: An argument is not allowed, or dnspython is not installed.

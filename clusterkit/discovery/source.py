@@ -80,8 +80,8 @@ class Surroundings:
 
     lookup: Callable[[], AbstractContextManager[None]] = nullcontext
     """Put `with node.lookup():` around a query and the reports of its addresses. A node
-    that has reached no other is not ready before the first such block has ended. Without
-    one, it waits a second for the source."""
+    that has reached no other is not ready before the first such block has ended. If the
+    source uses no such block, the node waits a second for the source."""
 
     async def refresh(self, seconds: Duration) -> None:
         """Wait for an interval, varied by a tenth to keep nodes out of step.

@@ -80,8 +80,8 @@ async def create_http_cluster(
 
     Args:
         name: Name of the node, unique in its cluster.
-        url: URL at which the other nodes reach `web.app(cluster)`; behind a proxy, that
-            of the proxy. If two nodes have the same, the log has `http_url_taken`.
+        url: URL at which the other nodes reach `web.app(cluster)`; behind a proxy, that of
+            the proxy. If two nodes have the same URL, the log has `http_url_taken`.
         cookie: The shared secret of the cluster, as for `create_cluster`. It is never
             sent.
         ring: Name of the cluster. Nodes of clusters with different names ignore each
@@ -113,10 +113,11 @@ async def create_http_cluster(
 
     Guarantees:
         In a cluster of N nodes, all members see a change of a node's state, or a new
-        member, within about log2(N) + 2 intervals. A member counts as dead after some
-        ten intervals of silence, or twenty while little is known of its usual pace.
-        If intervals differ, the longer one counts, and a member that answers a request
-        is alive. Each node decides that by its own clock, whatever others claim.
+        member, within about log2(N) + 2 intervals. A member counts as dead after some ten
+        intervals of silence, or twenty while little is known of its usual pace. If two
+        nodes have different intervals, the longer interval applies. A member that answers a
+        request counts as alive. Each node decides that by its own clock, whatever others
+        claim.
 
     Cancellation:
         Announces the shutdown, as the end of the block does.

@@ -35,7 +35,8 @@ class LockStatus:
     """A snapshot of a lock or semaphore in the store.
 
     Attributes:
-        size: The size of a semaphore's latest claim; None if unused, and for a lock.
+        size: The size that the semaphore's latest holder or waiter has given. None for an
+            unused semaphore, and for a lock.
         holders: The holders, the earliest first.
         waiters: The first waiter of each node, in the order in which they are served.
     """

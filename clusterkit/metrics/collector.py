@@ -32,27 +32,28 @@ class Metrics(Middleware):
             ...
 
     Give the same object to all nodes of a process; the label `node` tells them apart. A
-    node that has ended keeps its counters until the next one starts. Do not give it to
-    clients. Put it first among the middleware, to count what other middleware refuses. Any
-    thread may collect.
+    node that has ended keeps its counters until the next node starts. Do not give this
+    object to clients. Put it first among the middleware, to count what other middleware
+    refuses. Any thread may collect.
 
     The labels have these values:
 
     - `outcome` of a handler: `error`, `rejected` or `cancelled`.
-    - `outcome` of a task: `done`, `cancelled`, `failed`, or `cut` by a move, stop or crash.
+    - `outcome` of a task: `done`, `cancelled`, `failed`, or `cut` if a move, stop or crash
+      has interrupted it.
     - `event`: the handler's name. It is `_unknown` for an event without a handler, and
       `_inspect` for requests such as `show` and `find`. `_result` is for `ref.result`, whose
       requests wait for up to 20 seconds.
     - `state` of a feed's subscription: `served`, or `waiting` after an error.
     - `type` of a feed's update: `event` or `snapshot`.
     - `side` of a feed's buffer: `host` or `watcher`.
-    - `_other` stands for peers outside the ring, and for all beyond 256 handlers, 256
-      classes and 128 peers.
+    - `_other` stands for peers outside the ring, and for whatever exceeds the first 256
+      handlers, 256 classes and 128 peers.
 
     All messages are counted, but above 200 a second only some are timed. The buckets and
     the sum of such a handler are estimates. They scatter widely if a few messages are much
-    slower than the rest, and failures may count as instant. A handler's time ends when it
-    returns, even if it answers with `later()`.
+    slower than the rest, and a failed message may be recorded as having taken no time. A
+    handler's time ends when it returns, even if it answers with `later()`.
 
     A cluster over HTTP has only `members`, `node_info` and `node_ready`.
 

@@ -54,8 +54,8 @@ class Coordination:
             reentrant: Whether a task that holds the lock may enter this block, too. It
                 keeps its token and ttl. Child tasks do not hold their parent's locks.
                 A reader cannot become a writer.
-            timeout: Most seconds to wait; `math.inf` for no limit. With 0 it asks the
-                store once, and waits for no holder.
+            timeout: Most seconds to wait; `math.inf` for no limit. With 0 it asks the store
+                once, and does not wait if the lock is held.
 
         Raises:
             ConfigError: The node has no store, or an argument is invalid.
@@ -66,10 +66,11 @@ class Coordination:
             StoreFull: The store's disk is full.
 
         Guarantees:
-            A writer's lease overlaps no other, unless the store's clock jumps or the
-            store loses commits. Nodes are served in the order in which they ask, one
-            task of each at a time, so readers do not starve writers. A paused process
-            can act after its lease; `Grant.token` lets a resource refuse that.
+            A writer's lease overlaps no other, unless the store's clock jumps or the store
+            loses commits. Nodes are served in the order in which they ask, one task of each
+            node at a time, so readers do not starve writers. A process that was paused can
+            still act after its lease has expired; a resource can refuse such late requests
+            by checking `Grant.token`.
 
         Cancellation:
             Leaves the queue, or releases the lock.
@@ -95,8 +96,8 @@ class Coordination:
         Args:
             name: As for `lock`. A lock of the same name is unrelated.
             size: Most holders at a time. It can change while nobody holds or waits.
-            previous_size: The size that other nodes still use during a deploy. Each
-                node then enters by its own size, so the greater one is the limit.
+            previous_size: The size that other nodes still use during a deploy. Each node
+                then applies its own size, so the greater size is the effective limit.
             ttl: As for `lock`.
             reentrant: As for `lock`.
             timeout: As for `lock`.
@@ -125,19 +126,20 @@ class Coordination:
             await node.once("add-column", migrate).wait()
 
         The store's clock says when it is due. A new job first runs at its next due time.
-        After missed due times it runs once, for the latest; see `JobRun.missed`. A
-        shutdown gives a run most of `drain_timeout`, and then cancels it. A changed
-        schedule counts from this call. An offline node begins no runs. If the task is an
-        actor's method, the job outlives that instance until a call with its name
+        After missed due times it runs only once, for the latest of them; see
+        `JobRun.missed`. A shutdown gives a run most of `drain_timeout`, and then cancels
+        it. If you change the schedule, the new schedule applies from this call on. An
+        offline node begins no runs. If the task is an actor's method, the job keeps running
+        after that instance has ended, until another call of `once` with the same name
         replaces it.
 
         **Failures.** If the node of a run crashes, another node begins it again after up
         to `ttl`, with the same `JobRun.due`. A failed or interrupted run is not begun again
         if the next one is due already; it counts as missed.
 
-        **Threads.** A run keeps the job until its threads have ended, even after a
-        cancellation. That covers `run_in_executor`, and `to_thread` of asyncio, anyio and trio
-        without `abandon_on_cancel`. The end of the node waits for them.
+        **Threads.** A run holds the job's lock until its threads have ended, even after a
+        cancellation. That covers `run_in_executor`, and `to_thread` of asyncio, anyio and
+        trio without `abandon_on_cancel`. The node's shutdown waits for these threads.
 
         **Deploys.** While nodes with different schedules run side by side, the job is due
         at the times of both.
@@ -163,15 +165,15 @@ class Coordination:
             zone: The zone of a time of day or a cron line, as a name such as
                 "Europe/Berlin" or a `tzinfo`, also of pytz; by default UTC.
             ttl: As for `lock`.
-            attempts: How often a run may begin before it is given up. It begins again
-                if it was interrupted. If `task` raised, it begins again after 10 s, and
-                that pause doubles up to 10 minutes. A job without `every` that was given
-                up starts anew at the next `once`. An attempt that a shutdown or
-                `Job.cancel` ends does not count, unless `attempts` is 1.
-            time_limit: Seconds after which an attempt is cancelled, and has failed.
-                Without one, the log names a run that waits for `Config.stuck_after` in
-                one place, as `job_stuck`; `math.inf` turns that off. With a limit, the
-                warning comes only if the run ignores its cancellation.
+            attempts: How often a run may begin before it is given up. An interrupted run
+                begins again. If `task` has raised, the run begins again after 10 s, and
+                that pause doubles up to 10 minutes. A job without `every` that was given up
+                starts anew at the next `once`. An attempt that a shutdown or `Job.cancel`
+                ends does not count, unless `attempts` is 1.
+            time_limit: Seconds after which an attempt is cancelled, and has failed. Without
+                a time limit, the node logs `job_stuck` if a run waits at one place in its
+                code for `Config.stuck_after`; `math.inf` turns that warning off. With a
+                limit, the warning comes only if the run ignores its cancellation.
 
         Raises:
             ConfigError: The node has no store, has this job already, or an argument is

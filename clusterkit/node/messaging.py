@@ -139,9 +139,9 @@ class Messaging(Search, LimitMethods, ABC):
         One marked `@cast` returns None as soon as the message is queued, as
         `ActorRef.cast` does.
 
-        To type checkers the proxy is a `Counter`. They find wrong arguments, wrong
-        results and a forgotten `await`. They do not find uses of what only the actor
-        itself has, such as `counter.value`; these raise `AttributeError`. A proxy
+        To type checkers the proxy is a `Counter`. They find wrong arguments, wrong results
+        and a forgotten `await`. They do not notice if you use an attribute that only the
+        actor itself has, such as `counter.value`; that raises `AttributeError`. A proxy
         cannot be sent to other actors; send a reference. Handlers without `async` are
         awaited, too.
 
@@ -150,7 +150,7 @@ class Messaging(Search, LimitMethods, ABC):
             target: The actor's name, or a reference to it. The timeout of a reference
                 applies: `node.proxy(Counter, ref.within(0.5))`.
             at: The actor's node, as for `ref`; not with a reference.
-            key: The key of an entity, likewise.
+            key: The key of an entity, as for `ref`; not with a reference.
 
         Raises:
             ConfigError: The name or `at` is invalid, or `at` came with a reference.
@@ -190,7 +190,7 @@ class Messaging(Search, LimitMethods, ABC):
             kwargs: Its keyword arguments. To pass one called `timeout`, use a `ref`.
 
         Raises:
-            ConfigError: The target is invalid, or its node has another address.
+            ConfigError: The target is invalid, or its node is known at another address.
             TypeError: `event` is not text.
 
         Cancellation:
@@ -219,7 +219,7 @@ class Messaging(Search, LimitMethods, ABC):
             kwargs: Its keyword arguments.
 
         Raises:
-            ConfigError: The target is invalid, or its node has another address.
+            ConfigError: The target is invalid, or its node is known at another address.
             TypeError: `event` is not text.
         """
         self._runtime.thread.require()
@@ -242,7 +242,7 @@ class Messaging(Search, LimitMethods, ABC):
             kwargs: Its keyword arguments.
 
         Raises:
-            ConfigError: The target is invalid, or its node has another address.
+            ConfigError: The target is invalid, or its node is known at another address.
             TypeError: `event` is not text.
         """
         name, node = self._target(target)
@@ -272,8 +272,8 @@ class Messaging(Search, LimitMethods, ABC):
             kwargs: Its keyword arguments. To pass one called `timeout`, use a `ref`.
 
         Raises:
-            ConfigError: The target or the timeout is invalid, or the node has another
-                address.
+            ConfigError: The target or the timeout is invalid, or the node is known at
+                another address.
             TypeError: `event` is not text.
         """
         name, node = self._target(target)
@@ -424,7 +424,7 @@ class Messaging(Search, LimitMethods, ABC):
             NodeUnknown: There is no address for this name.
             NodeDown: The node cannot be reached.
             CallTimeout: It did not reply in time.
-            ConfigError: The address is invalid, or the node has another one.
+            ConfigError: The address is invalid, or the node is known at another address.
 
         Cancellation:
             Ends the wait. The node is not affected.

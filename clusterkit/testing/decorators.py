@@ -95,7 +95,8 @@ def simulated(
     raises `ConfigError`. The page "The simulator" has the other differences.
 
     Args:
-        test: The test, or a method. Left out if there are other arguments.
+        test: The test, or a method. Leave it out if you pass other arguments, as in the
+            example.
         seeds: The seeds to run.
         limit: Most virtual seconds that a run may take.
 

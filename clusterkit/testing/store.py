@@ -82,10 +82,11 @@ class MemoryStore:
     def capacity(self, rows_per_second: float | None) -> None:
         """Let the store write at most `rows_per_second`; None or `inf` lifts that.
 
-        The writes of all nodes form one queue, and reads pass it. A write takes effect when
-        it arrives, but is answered only when the store has worked off its rows. If its node
-        gives up or crashes before that, the outcome is unknown to the node, and the rows
-        still take their time. A new capacity also applies to the writes in the queue.
+        The writes of all nodes form one queue, and reads skip that queue. A write takes
+        effect when it arrives, but is answered only when the store has worked off its rows.
+        If its node gives up or crashes before that, the outcome is unknown to the node, and
+        the rows still take their time. A new capacity also applies to the writes in the
+        queue.
 
         A durable call usually writes two rows: the state and the answer.
 
@@ -131,9 +132,10 @@ class MemoryStore:
     def delay_commits(self, p: float, *, up_to: Duration = 30.0) -> None:
         """Hold each commit back with probability `p`, while its node sees a failure.
 
-        The commit arrives all the same, perhaps after its node has tried again, given up
-        or crashed. A statement in the queue of a proxy can do that. This applies to saves
-        of values and to the turns of durable entities, which are one statement each.
+        The commit arrives all the same, perhaps after its node has tried again, given up or
+        crashed. In production, that can happen to a statement that waits in the queue of a
+        proxy. This applies to saves of values and to the commits of durable entities, which
+        are one statement each.
 
         Args:
             p: The probability.
@@ -172,10 +174,11 @@ class MemoryStore:
             sessions = async_sessionmaker(sim.store("db").engine())
 
         All nodes may share it, and the test uses it through `aio.run`. Each statement takes
-        the store's `latency`, so a crash can fall between two, and rolls them back. The
-        other faults do not affect it, and `execute` does not see its tables. A post through
-        `aio.using` reaches this store with the commit. A statement can read the views
-        `ck_entity` and `ck_entity_log`, but a view of your own cannot.
+        the store's `latency`, so a crash can happen between two statements, and rolls their
+        transaction back. The store's other faults do not affect this engine, and `execute`
+        does not see its tables. A post through `aio.using` reaches this store with the
+        commit. A statement can read the views `ck_entity` and `ck_entity_log`, but a view
+        of your own cannot.
 
         A transaction that has written makes all others wait, for up to 60 s.
 

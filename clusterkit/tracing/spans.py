@@ -125,7 +125,7 @@ class Tracing(Middleware):
         log_records.install()
 
     def attach(self, node: ClusterNode | ClusterClient) -> None:
-        """Keep the lasting tasks of the `node` out of the traces that start them."""
+        """Keep the `node`'s long-lived tasks out of the trace in which they were started."""
         self._kernels[node.name] = node.kernel
         trio.lowlevel.add_instrument(_INSTRUMENT)  # idempotent
 

@@ -72,9 +72,10 @@ def app(
     A client has only the three probes, and is ready while it is connected to a node.
     Its other pages answer 501.
 
-    The application can be served by `web.serve`. It can also be mounted, under any
-    path, in a Starlette or FastAPI application. For a node of `aio` or `blocking` that
-    may run on asyncio; otherwise it runs on the node's trio. It has no start-up events.
+    The application can be served by `web.serve`. It can also be mounted, under any path, in
+    a Starlette or FastAPI application. With a node of `aio` or `blocking`, the web server
+    may run on asyncio. With any other node, it must run in the node's trio loop. The
+    application has no start-up events.
 
         api.mount("/cluster", web.app())
 
@@ -87,15 +88,16 @@ def app(
     `offline` for an operator. A member is online if it is alive or suspect, and has not
     announced that it is ending or offline.
 
-    Without the middleware `Metrics`, `/metrics` times handlers from the call of
-    `web.app(node)` on. For `web.app()` and a `process_node` it begins at the first request.
+    Without the middleware `Metrics`, `/metrics` begins to time handlers when you call
+    `web.app(node)`. With `web.app()` or a `process_node`, the timing begins at the first
+    request.
 
     `/ui` needs Jinja2, and answers 501 without it. In a large cluster its figures come less
     often, and each node reports only its busiest and troubled actors and links. Open pages
     share their updates, and hidden or frozen pages cost nothing. A node streams updates to
-    at most 100 browsers. An open page delays the end of uvicorn by up to five seconds.
-    The tabs of a browser share one stream. If they show several nodes behind one host name,
-    the pages of all nodes but one poll.
+    at most 100 browsers. An open page delays the end of uvicorn by up to five seconds. The
+    tabs of a browser share one stream. If they show several nodes behind one host name,
+    only one node's pages get that stream, and the others poll.
 
     `/ui` gives the public page to a request whose bearer token is not the secret, and
     counts it as unauthorised. `/metrics` needs prometheus-client, and answers 501 without
@@ -106,12 +108,12 @@ def app(
             `scope["state"]["node"]` of each request: `aio.with_node` sets that, and so
             does a lifespan that yields `{"node": node}`.
         operator_secret: The secret that operators send as `Authorization: Bearer …` or
-            `Clusterkit-Operator-Secret: …`, of at least 16 bytes. Without it nobody can
-            use `/control`, or see offline members in `/list`, or see errors and act in
-            `/ui`. Use the second header behind a proxy that needs `Authorization` itself.
-            The node then ignores `Authorization`, and answers a wrong secret with 403
-            instead of 401. `CLUSTERKIT_OPERATOR_SECRET` is no default, since this
-            application may be public; if only that is set, the log has
+            `Clusterkit-Operator-Secret: …`, of at least 16 bytes. Without it nobody can use
+            `/control`, or see offline members in `/list`, or see errors and act in `/ui`.
+            Use the second header behind a proxy that needs `Authorization` itself. The node
+            then ignores `Authorization`, and answers a wrong secret with 403 instead of
+            401. The variable `CLUSTERKIT_OPERATOR_SECRET` is not used as a default, because
+            this application may be public. If only that variable is set, the log has
             `operator_secret_unused`.
         ui: Whether to serve `/ui`. It shows the names and figures of nodes and actors
             to everybody who reaches the application.

@@ -153,7 +153,7 @@ def idempotent(
 
     A request that is repeated with the same header takes effect once, and gets the first
     answer; see `ActorRef.idempotent`. The header has 1 to 512 bytes, with or without
-    quotes. One that is not valid gets the status 422.
+    quotes. A header that is not valid gets the status 422.
 
     Args:
         cls: The class of the entity, with a kind.
@@ -161,9 +161,10 @@ def idempotent(
         key: A dependency that returns the key of the entity, as for `entity`.
         per: A dependency of FastAPI that returns the user, as text, an `int` or a `UUID`.
             Each user then has idempotency keys of their own, and gets no other user's
-            answer. Adding it to a route forgets the keys that the route has stored.
+            answer. If you add `per` to an existing route, the idempotency keys that the
+            route has already stored no longer match.
         required: Whether a request without the header gets 422, too. Otherwise its view
-            gets the plain reference.
+            gets a reference without an idempotency key.
 
     Raises:
         ConfigError: The class is not a `DurableEntity` with a kind, or `key` or `per` is

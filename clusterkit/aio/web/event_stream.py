@@ -62,24 +62,26 @@ class EventStream(Response):
     it has missed, or a new snapshot.
 
     pydantic writes the value, as for a view of FastAPI. So the aliases, serializers and
-    excluded fields of a model count.
+    excluded fields of a model apply.
 
-    It subscribes before it sends its headers, so `ERRORS` turns an error into a status.
-    But an `EventSource` gives up at an error status, and most errors end with an outage or
-    a deploy. So a request with the id of an earlier update gets such a status only for
-    `Rejected`. After any other error it gets an empty stream, and the browser tries again
-    after a second. So does any request for an entity whose saga has yet to assign the state.
-    `NoSuchEntity` also ends an open stream, and the next request gets 404.
+    The response subscribes before it sends its headers, so `ERRORS` turns an error into a
+    status. But an `EventSource` gives up at an error status, although most errors last only
+    as long as an outage or a deploy. So a request that carries the id of an earlier update
+    gets an error status only for `Rejected`. After any other error it gets an empty stream,
+    and the browser tries again after a second. Any request also gets an empty stream if a
+    saga has yet to assign the entity's state. `NoSuchEntity` also ends an open stream, and
+    the next request gets 404.
 
-    During a silence it sends a comment, so that proxies keep the connection. The stream
-    ends if the browser leaves, and when uvicorn or Hypercorn begins to shut down for any
-    reason. A browser that reads nothing for 30 seconds is dropped, and logged as
-    `browser_stalled`.
+    While there are no events, the response sends comments, so that proxies keep the
+    connection open. The stream ends if the browser leaves, and when uvicorn or Hypercorn
+    begins to shut down for any reason. A browser that reads nothing for 30 seconds is
+    dropped, and logged as `browser_stalled`.
 
     Args:
         ref: The actor.
         feed: Its feed, as an attribute of its class.
-        who: The name among the feed's `watchers`. One that is not valid gets the status 422.
+        who: The name among the feed's `watchers`. A name that is not valid gets the status
+            422.
         since: The id of the last update that the page has. `Last-Event-ID` overrides it.
         headers: Further headers of the response.
         status_code: The status. An `EventSource` accepts only 200.

@@ -196,8 +196,9 @@ The body is `{"detail": …, "code": …}`, with the `code` of the error.
 Other errors stay with the framework, which answers 500. A status describes only the call
 that has failed. Earlier calls of the same view may have taken effect.
 
-The `detail` of a `Rejected` is its text; only `TaskRunning` has a fixed one. The texts of
-other errors name nodes and addresses, so they go to the log as `request_failed`.
+The `detail` of a `Rejected` is its message, except that `TaskRunning` has a fixed text. The
+messages of other errors name nodes and addresses, so they go to the log as
+`request_failed`.
 
 To answer an error yourself, write `web.ERRORS | {CallTimeout: too_slow}`.
 """

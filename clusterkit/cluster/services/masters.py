@@ -54,10 +54,10 @@ SITS_OUT: Final = 5.0
 class Masters:
     """The masters of a cluster; `node.masters`.
 
-    A node that has just started is not chosen before it knows which members are alive.
-    In its first five seconds it must also have met all of its seeds, and with discovery
-    some other node. Without either, it waits a second for others to reach it. A master
-    that shuts down gives up its role first.
+    A node that has just started is not chosen before it knows which members are alive. In
+    its first five seconds it must also have met all of its seeds, and, if it uses
+    discovery, some other node. If it has neither seeds nor discovery, it waits a second for
+    others to reach it. A master that shuts down gives up its role first.
 
     Guarantees:
         Epochs are unique. A later master has a greater epoch, if it knows of the former
@@ -137,11 +137,11 @@ class Masters:
     def accepts(self, epoch: object) -> bool:
         """Return whether to accept a message that was sent with this epoch.
 
-        Accept it if the epoch belongs to a current master. Also accept it if it is
-        later than all known epochs and belongs to a live member: that one has been
-        promoted, and its announcement is still on the way. From then on the epoch
-        counts as known. Messages that a master sent before it was overruled are
-        rejected, even if they arrive after a message from its successor.
+        Accept it if the epoch belongs to a current master. Also accept it if it is later
+        than all known epochs and belongs to a live member: that member has been promoted,
+        and its announcement is still on the way. From then on the epoch counts as known.
+        Messages that a master sent before it was overruled are rejected, even if they
+        arrive after a message from its successor.
 
         Args:
             epoch: The epoch that came with the message: `(counter, name)`, or a list of
@@ -174,19 +174,20 @@ class Masters:
     ) -> None:
         """Become a candidate, or change this candidate's settings.
 
-        A node that is not a candidate only sees who is a master. If an actor has made
-        the last call, the node retires when that actor or its supervisor is given up.
+        A node that is not a candidate only sees who is a master. If the latest call of
+        `stand` came from an actor, the node retires when that actor or its supervisor is
+        given up, and so is no longer restarted.
 
         Args:
-            weight: The candidate with the greatest weight is chosen first; at a tie,
-                the greatest name. A master stays one if a candidate with more weight
+            weight: The candidate with the greatest weight is chosen first; at a tie, the
+                greatest name. A master keeps its role if a candidate with more weight
                 appears.
             required: How many masters to have; give all candidates the same number.
                 With 0 none are chosen, and only `promote` makes a master.
             eligible: Whether this node may be chosen.
             patience: Seconds for which masters must be missing before this node becomes
-                one. It must be finite, because the other candidates wait for the next
-                one.
+                one. It must be finite, because the other candidates wait for the candidate
+                that is next in line.
 
         Raises:
             ConfigError: An argument is not valid. Nothing was changed.

@@ -100,7 +100,8 @@ class Services:
     def advertise(self, name: str, info: object = None) -> None:
         """Offer a service, or change the info of one that is offered.
 
-        The offer of an actor ends if that actor or its supervisor is given up.
+        If an actor has made the offer, the offer ends when that actor or its supervisor is
+        given up, and so is no longer restarted.
 
         Args:
             name: The service's name: up to 100 characters of `A-Za-z0-9_.-`.
@@ -179,8 +180,8 @@ class Services:
 
         Args:
             name: The service's name.
-            hook: An async function, called with the `Service`. If it is an actor's
-                method, it ends with that instance; the service stays needed.
+            hook: An async function, called with the `Service`. If it is an actor's method,
+                the hook is removed when that instance ends; the service stays needed.
 
         Raises:
             ConfigError: The name is not valid, or the hook cannot be called.

@@ -31,7 +31,7 @@ _ENDING: Final = "this node shuts down"
 
 
 class Job:
-    """This node's part in a job; `ClusterNode.once` returns it."""
+    """This node's handle for a scheduled job; `ClusterNode.once` returns it."""
 
     def __init__(self, runner: JobRunner) -> None:
         self._runner = runner

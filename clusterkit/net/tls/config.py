@@ -76,9 +76,9 @@ class Tls:
 class TlsContexts:
     """Encrypts all links with your own `ssl.SSLContext` objects; `Tls` is simpler.
 
-    Both contexts must require the peer's certificate and TLS 1.3 or later. The nodes of
-    a cluster must all use `Tls` or all use `TlsContexts`: the handshake is bound to the
-    two certificates with `Tls`, and to the connection's `tls-unique` value here.
+    Both contexts must require the peer's certificate and TLS 1.3 or later. The nodes of a
+    cluster must all use `Tls` or all use `TlsContexts`: the handshake is bound to the two
+    certificates with `Tls`, and to the connection's `tls-unique` value with `TlsContexts`.
     `cluster-cli` supports only `Tls`.
     """
 
