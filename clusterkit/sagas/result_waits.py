@@ -31,12 +31,12 @@ if TYPE_CHECKING:
 
 
 HOLD: Final = 20.0
-"""Seconds for which the host that owns the entity keeps a request open. It answers sooner
-when it commits the task's outcome."""
+"""Seconds for which the host that owns the entity keeps a request for a result open. That
+host answers sooner when it commits the task's outcome."""
 
 POLL: Final = 1.0
-"""Seconds for which any other host keeps a request open, since such a host is not told of
-commits. Also the pause after a failure."""
+"""Seconds for which a host that does not own the entity keeps a request for a result open.
+Such a host is not told of the entity's commits. This is also the pause after a failure."""
 
 TaskName = tuple[str, str, str, str]
 """The kind and the key of an entity, and the name and the key of its task."""
@@ -65,8 +65,8 @@ _IN_JSON: Final = f"""(select jsonb_object_agg(stored, true) from {_ENTITIES},
 _EVENT: Final = "substr(data, 2, length(wanted.event) / 2)"
 
 # Whether a post still stands for a run. A release that lacks the public task uses up the
-# post's tries and stores no outcome. So such a post counts although it is set aside, if it
-# is newer than the stored outcome.
+# post's tries and stores no outcome. So such a post counts even after it is set aside
+# (dead-lettered), provided that the post is newer than the stored outcome.
 _IS_RUN: Final = f"(due < {SET_ASIDE} or tries >= {MAX_TRIES} and posted > found.at)"
 
 _HAS_NO_POST: Final = f"""(select 1 from ck_post
@@ -131,7 +131,7 @@ class ResultWaits:
         return BatchQueue(self._tables.database, self._trace_batch)
 
     def wake(self, task: TaskName) -> None:
-        """Note that an outcome of a task is committed."""
+        """Record that an outcome of a task is committed."""
         for scope in self._waiting.get(task, ()):
             scope.cancel()
 

@@ -7,9 +7,9 @@ leave memory.
 
     queued ── a place is free ──► offered ── its entity opens the attempt ──► working
 
-A task gives up its place while it only waits in steps. If the task is still in memory when
-the wait ends, it gets a place at once, even beyond the bounds. That is because it may hold
-a lock or a limit's slot that the working tasks need.
+A task returns its place while it only waits in steps. If the task is still in memory when
+the wait ends, it gets a place at once, even beyond the bounds. That is because the task may
+hold a lock or a limit's slot that the working tasks need.
 
 The bound `max_tasks` is never raised. Two further bounds apply where the host would
 otherwise fail: one when the host is near `max_entities`, and one after several hosts have
@@ -18,7 +18,7 @@ tasks may be waiting for queued tasks. Even then, some of `max_entities` stays f
 calls.
 
 A task that is suspected of killing hosts must also be admitted by the `Quarantine`. Until
-then it counts as queued, and other tasks overtake it.
+then the task counts as queued, and other tasks overtake it.
 """
 
 from __future__ import annotations
@@ -61,8 +61,8 @@ share of the working tasks. The bound that blocks the queue is then raised, unle
 bound is `max_tasks` or the quarantine."""
 
 GROWTH: Final = 1.1
-"""The factor by which each review raises the bound after deaths, since the host has
-survived. If that bound has stalled the queue, it doubles instead."""
+"""The factor by which each review raises the bound that was set after hosts died, since
+this host has survived. If that bound has stalled the queue, it doubles instead."""
 
 MAX_OFFERS: Final = 1000
 OFFER_TIME: Final = 10.0
@@ -88,7 +88,7 @@ class TaskRoom:
 
     Attributes:
         queued: The number of queued tasks by kind.
-        quarantine: The bound for suspects.
+        quarantine: Limits how many tasks that may have killed hosts run at once.
     """
 
     def __init__(self, host: EntityHost, wake: Callable[[str, int], None]) -> None:
@@ -114,13 +114,17 @@ class TaskRoom:
 
     @property
     def has_suspect_at_risk(self) -> bool:
-        """Whether a suspect that could give up is on trial, which postpones tries of held work."""
+        """Whether the quarantine is testing a task that could use up its attempts.
+
+        Meanwhile the host retries no work that was suspended (held) for killing hosts,
+        because the host's death would count against the tested task.
+        """
         return any(map(self.quarantine.is_on_trial, self.quarantine.at_risk))
 
     # Places.
 
     def take(self, name: str, task: int, suspect: Suspect | None = None) -> bool:
-        """Return whether a task may open an attempt. If not, it is queued, and woken later."""
+        """Return whether a task may open an attempt. If not, queue it, and wake it later."""
         if suspect is not None:
             self.quarantine.ask((name, task), suspect)
             if self.quarantine.blocks((name, task)):
@@ -128,7 +132,8 @@ class TaskRoom:
                 self._enqueue(name, task)
                 return False
         elif self._queue and self.quarantine.blocks((name, task)):
-            # It is no longer a suspect, because a child's outcome has counted as progress.
+            # The task is no longer suspected of killing hosts, because a child's outcome
+            # has counted as progress.
             self.release(name, task)
         if task in self._places.get(name, ()):
             if self._end_offer(name, task):
@@ -144,7 +149,7 @@ class TaskRoom:
         return True
 
     def occupy(self, name: str, task: int) -> None:
-        """Give a task a place, whatever the bounds say."""
+        """Give a task a place (one unit of the host's capacity), even beyond the bounds."""
         places = self._places.setdefault(name, set())
         self._count += task not in places
         places.add(task)
@@ -199,7 +204,7 @@ class TaskRoom:
         return list(self._queue)
 
     def _enqueue(self, name: str, task: int) -> bool:
-        """Count a task as queued; return False if it is already."""
+        """Count a task as queued; return False if the task was already queued."""
         if self.is_queued(name, task):
             return False
         if not self._queue:
@@ -221,7 +226,7 @@ class TaskRoom:
                 self._heap.clear()
 
     def _oldest(self) -> tuple[str, int] | None:
-        """Return the queued task that is next; None if only suspects wait."""
+        """Return the queued task that is next; None if all queued tasks are in quarantine."""
         while self._heap:
             task, name = self._heap[0]
             if self.is_queued(name, task) and not self.quarantine.blocks((name, task)):
@@ -270,7 +275,10 @@ class TaskRoom:
         self._deaths = 1
 
     def lower_bound_after_deaths(self, deaths: int) -> None:
-        """Lower the bound after a task has seen several hosts die, perhaps for lack of memory."""
+        """Let fewer tasks work at once, after several hosts have died while running one task.
+
+        Those hosts may have run out of memory.
+        """
         if deaths > self._deaths:
             more = max(AFTER_DEATHS // 4 ** (deaths - 2), LEAST_AFTER_DEATHS)
             self._deaths = deaths
@@ -284,7 +292,10 @@ class TaskRoom:
         self._review_timer = self._runtime.timers.call_after(REVIEW, self._review)
 
     def _review(self) -> None:
-        """Log that tasks are still queued, and raise the bounds. If none are, reset the bounds."""
+        """Log that tasks are still queued, and raise the bounds.
+
+        If no task is queued, reset the bounds instead.
+        """
         if not self._queue:
             self._reset_bounds()
             return
@@ -311,7 +322,7 @@ class TaskRoom:
 
 
 def _discard(tasks: dict[str, set[int]], name: str, task: int) -> bool:
-    """Remove a task from those of its entity; return whether it was there."""
+    """Remove a task from its entity's set in `tasks`; return whether the set had the task."""
     if task not in (ids := tasks.get(name, set())):
         return False
     ids.remove(task)

@@ -32,8 +32,9 @@ class LiveRun(NamedTuple):
     Attributes:
         node: The host.
         age: The seconds since the run has begun.
-        tries: The running tries, oldest first. Each has the step's name, its verb, the
-            try's age, the number of earlier failures, and `Step.began`.
+        tries: The running tries, oldest first. Each has the step's name, the name of its
+            `TaskRun` method (such as `update`), the try's age, the number of earlier
+            failures, and `Step.began`.
     """
 
     node: str

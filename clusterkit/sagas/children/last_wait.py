@@ -43,8 +43,8 @@ def begin(tasks: DurableTasks, run: Run) -> bool:
     for name in [*record.open_steps]:
         outbox.cancel_child(turn, record, name, level)
     # Count the wait as progress. The `Quarantine` runs only a few of the tasks that are
-    # suspected of killing hosts at a time. If this task stayed a suspect, it could block
-    # its own children, which may be suspects, too.
+    # suspected of killing hosts at a time. If this task stayed under suspicion, it could
+    # block its own children, which may be in the quarantine, too.
     if record.status.is_open:
         attempts.note_wait(tasks, record, turn, is_for_slot=False)
     tasks.activation.end(turn)
@@ -56,7 +56,7 @@ def begin(tasks: DurableTasks, run: Run) -> bool:
 
 
 def note_outcome(run: Run, name: str) -> None:
-    """Note that the outcome of a child is committed. The last one lets the hook run."""
+    """Record that a child's outcome is committed. After the last child, the hook may run."""
     if name in run.awaited_children and len(run.awaited_children) == 1:
         interrupt(run)
     run.awaited_children.discard(name)

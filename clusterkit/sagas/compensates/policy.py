@@ -38,11 +38,13 @@ class RequestPolicy(EndPolicy):
         super().__init__(runner)
         self._waits, self._threads = runner.waits, runner.threads
         self._attempt = runner.run.attempt
-        # The verbs in progress that a request to end may make fail.
+        # The steps and waits in progress that a request to end may make fail.
         self._interruptible: set[str] = set()
         # The steps that may have had a try which was interrupted.
         self._in_doubt: set[str] = set()
-        self._raised: set[str] = set()  # the verbs that the request has made fail
+        self._raised: set[str] = (
+            set()
+        )  # the steps and waits that the request has failed
         self._has_failed = self._has_continued_after_request = False
 
     def __repr__(self) -> str:
@@ -51,8 +53,8 @@ class RequestPolicy(EndPolicy):
     async def follow(self, method: Awaitable[Any]) -> Any:
         """Await the saga's method.
 
-        If the method ends with the error that the request to end has caused, and no verb
-        has begun since that error, the run counts as cancelled.
+        If the method ends with the error that the request to end has caused, and no step or
+        wait has begun since that error, the run counts as cancelled.
         """
         try:
             return await method
@@ -64,7 +66,7 @@ class RequestPolicy(EndPolicy):
             raise
 
     def enter(self, name: str, verb: str, *, is_stop: bool) -> None:
-        """Note that a verb begins. After a failure, a step or child may be a compensation."""
+        """Record that a step or wait begins. After a failure, a step or child may compensate."""
         self._has_failed |= _is_under_rejection()
         # A `run.sleep` of 0 seconds marks a point where the saga may stop. It fails even if
         # the saga has caught an earlier cancel.
@@ -99,7 +101,10 @@ class RequestPolicy(EndPolicy):
         return name in self._interruptible and name not in self._in_doubt
 
     def leave(self, name: str, *, is_new: bool, is_cancelled: bool) -> None:
-        """Note that a verb has ended. If it was cancelled, compensations wait for its threads."""
+        """Record that a step or wait has ended.
+
+        If a step was cancelled, compensations wait for that step's threads.
+        """
         work = is_cancelled and is_new and self._threads.work.get(name)
         if work and self._commits.is_alive:
             self._threads.add_barrier(name, work)
@@ -120,14 +125,17 @@ class RequestPolicy(EndPolicy):
         return True
 
     def note_outcome(self, name: str, *, has_failed: bool) -> None:
-        """Note a failure, after which a compensation may follow."""
+        """Record a failure, after which a compensation may follow."""
         if has_failed:
             self._has_failed = True
             if self._record.asked and self._record.steps[name].notes.asked:
                 self._raised.add(name)
 
     def interrupts(self, name: str) -> bool:
-        """Return whether a request to end makes a verb fail now. The verb must not be in a try."""
+        """Return whether a request to end makes a step or wait fail now.
+
+        Do not call this while a try of the step is running.
+        """
         record = self._record
         if not record.asked or name not in self._interruptible or name in record.steps:
             return False
@@ -143,7 +151,7 @@ class RequestPolicy(EndPolicy):
         return name not in self._in_doubt or step.retry > self._commits.clock.now()
 
     async def interrupt(self, name: str, verb: str) -> bool:
-        """Store a verb's failure if the request to end applies to it; return whether it applies."""
+        """Fail a step or wait if the request to end applies; return whether the request applies."""
         if not self.interrupts(name):
             return False
         await leave_former_limit(self._commits, name, None)

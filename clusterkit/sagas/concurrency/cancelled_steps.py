@@ -58,7 +58,7 @@ class CancelledSteps:
         steps = self._record.open_steps.items()
         self.children = {n for n, step in steps if is_given_up(step)}
         self._has_failed = self._is_after_failure = False
-        self._blocked: dict[str, None] = {}  # the verbs that wait for `children`
+        self._blocked: dict[str, None] = {}  # the steps that wait for `children`
         # For each unstored cancellation: a row to store if the step has none yet, and the
         # cancel level for its child.
         self._new: dict[str, tuple[Step, int]] = {}
@@ -69,11 +69,11 @@ class CancelledSteps:
         return f"<CancelledSteps unstored={self.unstored}>"
 
     def note_failure(self) -> None:
-        """Note that a verb raises its step's error in the task."""
+        """Record that a step raises its stored error in the task."""
         self._has_failed = self._is_after_failure = True
 
     def note_wait(self) -> None:
-        """Note that a wait has ended, so a cancellation that follows may be due to a deadline."""
+        """Record that a wait has ended, so a cancellation that follows may be due to a deadline."""
         self._is_after_failure = False
 
     def level(self, *, has_ended: bool) -> int:
@@ -87,7 +87,7 @@ class CancelledSteps:
         return max(ASK if is_patient else HURRY, self._record.asked)
 
     def add(self, name: str) -> None:
-        """Note that the task cancels an open verb."""
+        """Record that the task cancels a step or wait that is in progress."""
         if not self._new:
             self._store_when_waiting()
         now, clock = self._commits.now(), self._commits.clock
@@ -128,14 +128,14 @@ class CancelledSteps:
         return store
 
     async def wait_for_children(self, name: str) -> None:
-        """Delay a verb until the cancelled children have finished reversing their steps."""
+        """Delay a step until the cancelled children have finished reversing their steps."""
         while self.children:
             self._blocked[name] = None
             await self._waits.wait_without_row(name)
         self._waits.resume(name)
 
     def note_outcome(self, name: str) -> None:
-        """Note that the outcome of a child is committed."""
+        """Record that the outcome of a child is committed."""
         self.children.discard(name)
         while self._blocked and not self.children:
             self._waits.wake_step(self._blocked.popitem()[0])

@@ -10,8 +10,9 @@ would return before the timer fires. So `apologize` gets the note `after`, and t
 holds `deliver` back until the run has reached `apologize`. The same applies to a timeout
 around `shield`.
 
-A step is *delayed* if it begins while another verb is in progress, and no verb has begun or
-returned in the last `DELAY` seconds. Such a step was probably triggered by a timer.
+A step is *delayed* if it begins while another step or wait is in progress, and no step or
+wait has begun or returned in the last `DELAY` seconds. Such a step was probably triggered
+by a timer.
 """
 
 from __future__ import annotations
@@ -30,8 +31,8 @@ if TYPE_CHECKING:
     from clusterkit.sagas.waits.step_waits import StepWaits
 
 DELAY: Final = 0.02
-"""A step that begins more than this many seconds after another verb has begun or returned
-does not count as a reaction to that verb."""
+"""Seconds within which a new step counts as a reaction to the start or the return of
+another step or wait."""
 
 LONGEST_WAIT: Final = 600.0
 """The most seconds for which an outcome is held back, since a deploy may have removed the
@@ -43,7 +44,7 @@ class DelayedSteps:
 
     Attributes:
         after: For each new delayed step, how many steps had finished before it.
-        last_event: When a verb last began or returned.
+        last_event: When a step or wait last began or returned.
     """
 
     def __init__(
@@ -60,7 +61,7 @@ class DelayedSteps:
         # Set when the run reaches the next delayed step.
         self._reached: trio.Event | None = None
         # The next three fields describe the latest stored step that began while no other
-        # verb was in progress.
+        # step or wait was in progress.
         # The timers that were pending when that step began.
         self._timers: set[object] = set()
         # This run's time minus the stored time, taken when the newest timer was set.
@@ -72,7 +73,7 @@ class DelayedSteps:
         return f"<DelayedSteps expected={len(self._expected)}>"
 
     def enter(self, name: str) -> None:
-        """Note that a verb begins."""
+        """Record that a step or wait begins."""
         last, self.last_event = self.last_event, self._waits.open[name]
         is_delayed = len(self._waits.open) > 1 and self.last_event > last + DELAY
         if is_delayed and self._record.step(name) is None:
@@ -83,7 +84,7 @@ class DelayedSteps:
             self._count_saved(name)
 
     def _count_saved(self, name: str) -> None:
-        """Note how many seconds the replay has skipped since the newest pending timer was set.
+        """Record how many seconds the replay has skipped since the newest pending timer was set.
 
         Counted from this step, that timer will fire later than in the first run by those
         seconds.

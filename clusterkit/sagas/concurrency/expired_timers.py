@@ -64,20 +64,23 @@ class ExpiredTimers:
         return f"<ExpiredTimers expected={len(self._expected)}>"
 
     def note_timer(self, *, spans_step: bool) -> None:
-        """Note that a timer of asyncio fires."""
+        """Record that a timer of asyncio fires."""
         self.has_expired |= spans_step
         self.is_used |= spans_step
         self._fired_at = self.returned
 
     def note_return(self) -> None:
-        """Count a step that returns. If no other verb is open, note the scopes that span it."""
+        """Count a step that returns.
+
+        If no other step or wait is in progress, record the cancel scopes that span the step.
+        """
         self.returned += 1
         if len(self._waits.open) == 1 and self._waits.volatile.is_in_timed_scope():
             self._scopes = set(self._waits.volatile.pending_timers())
             self.is_used = True
 
     async def admit(self, name: str) -> None:
-        """Hold a new step back if an earlier run timed out here, or note a new timeout."""
+        """Hold a new step back if an earlier run timed out here, or record a new timeout."""
         self._expected.pop(name, None)
         if self._scopes and not self._waits.open:
             fired = {scope for scope in self._scopes if scope.cancelled_caught}
@@ -105,8 +108,8 @@ class ExpiredTimers:
             for one in self._waits.volatile.pending_timers()
         )
         # The method waits for any timer that spans a step. So does a branch, if a timer has
-        # just fired and no other verb is in progress. That is the case of `post` in the
-        # module's example, when `asyncio.wait_for` runs the outer block as a branch.
+        # just fired and no other step or wait is in progress. That is the case of `post` in
+        # the module's example, when `asyncio.wait_for` runs the outer block as a branch.
         if is_own or (self._fired_at == self.returned and not self._waits.open):
             return any(spans)
         # Any other branch may be outside the timeout. A timer that spans no step may belong

@@ -1,14 +1,14 @@
 """`QueuedSteps`: makes a compensation wait for steps that `gather` has left in a limit's queue.
 
 Say `asyncio.gather` runs 100 steps under a limit of 5, and the third fails. `gather` raises,
-but most of the others still wait for a slot, and will act later. `RunningTries` does not
-cover them, since their tries have not begun. So the compensation waits here, until each of
-them has had its first try. It also waits for children that *clean up*, which means that they
-reverse their own steps when cancelled.
+but most of the other steps still wait for a slot, and will act later. `RunningTries` does not
+cover them, since their tries have not begun. So the compensation waits here, until each
+queued step has had its first try. It also waits for children that *clean up*, which means
+that they reverse their own steps when cancelled.
 
 A queue can be long, so a failure causes this wait only if it ends its branch. Other branches
-that were inside a verb at that moment are not compensating, so they continue without this
-wait.
+that were inside a step or wait at that moment are not compensating, so they continue
+without this wait.
 """
 
 from __future__ import annotations
@@ -28,7 +28,8 @@ class QueuedSteps:
 
     Attributes:
         failures: How many branches have ended because a step failed.
-        children: How many verbs await a child that cleans up.
+        children: How many calls of `run.child` await a child that reverses its own steps
+            when cancelled.
     """
 
     def __init__(self, waits: StepWaits) -> None:
@@ -44,7 +45,7 @@ class QueuedSteps:
         return f"<QueuedSteps steps={len(self._steps)} failures={self.failures}>"
 
     def watch(self, branch: Any) -> None:
-        """Note that a step raises in a branch; count a failure if that branch ends with an error.
+        """Record that a step raises in a branch; count a failure if that branch ends with an error.
 
         Only asyncio needs this. A nursery of trio cancels the other branches.
         """
@@ -68,26 +69,32 @@ class QueuedSteps:
         return self.failures
 
     def add(self, name: str) -> None:
-        """Note that a step is about to ask for its first slot, or to await a child that cleans up."""
+        """Record that a step is about to ask for its first slot, or to await a child.
+
+        Only a child that reverses its own steps when cancelled is recorded.
+        """
         self._steps[name] = self.failures
 
     def add_sibling(self, branch: object) -> None:
-        """Note a branch that was in a verb when another failed, and so is not compensating."""
+        """Record a branch that was in a step or wait when another branch failed.
+
+        Such a branch is not compensating.
+        """
         if branch is not None:  # Python may be closing an abandoned coroutine
             self._siblings = self._siblings or WeakSet()
             self._siblings.add(branch)
 
     def blocks(self, branch: object, failures: int) -> bool:
-        """Return whether a verb must `wait`; `failures` is the count when it began."""
+        """Return whether a step must call `wait`; see that method for `failures`."""
         return self._has_earlier(failures) and branch not in (self._siblings or ())
 
     def _has_earlier(self, failures: int) -> bool:
         return next(iter(self._steps.values()), failures) < failures
 
     async def wait(self, name: str, failures: int) -> None:
-        """Delay a verb until the steps that were queued before a failure have had a try.
+        """Delay a step until the steps that were queued before a failure have had a try.
 
-        `failures` is the count of failures when the verb began. Later failures do not count.
+        `failures` is the count of failures when the step began. Later failures do not count.
         """
         while self._has_earlier(failures):
             self._blocked[name] = None
@@ -98,7 +105,7 @@ class QueuedSteps:
         self._waits.resume(name)
 
     def discard(self, name: str) -> None:
-        """Note that a try or a verb has ended."""
+        """Record that a try, a step or a wait has ended."""
         if name in self._steps and not self._has_earlier(self._steps.pop(name) + 1):
             blocked, self._blocked = self._blocked, {}
             for other in blocked:

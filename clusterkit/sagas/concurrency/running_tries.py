@@ -54,7 +54,7 @@ class RunningTries:
         return self._barriers[-1][1] if self._barriers else None
 
     def add_barrier(self) -> None:
-        """Separate the tries that run now from later ones."""
+        """Make the steps that begin from now on wait for the tries that are running now."""
         if self._latest:
             self._barriers.append((self._latest, trio.Event()))
             self._latest = {}
@@ -78,7 +78,7 @@ class RunningTries:
                     self.discard(name)
 
     def add(self, name: str) -> None:
-        """Note that a step is about to begin a try."""
+        """Record that a step is about to begin a try."""
         self._groups.setdefault(name, self._latest)[name] = None
 
     def add_own_barrier(self, name: str) -> None:
@@ -87,7 +87,7 @@ class RunningTries:
         self._barriers.append((self._groups[name], trio.Event()))
 
     def discard(self, name: str) -> None:
-        """Note that a step pauses or has ended."""
+        """Record that a step pauses or has ended."""
         if group := self._groups.pop(name, None):
             del group[name]
             while self._barriers and not self._barriers[0][0]:

@@ -1,9 +1,10 @@
-"""`VerbSequencer`: delays the start and the return of a verb until earlier events have happened.
+"""`VerbSequencer`: keeps the concurrent steps and waits of a run in order, by delaying them.
 
-When a task has concurrent branches, a verb such as `run.step` cannot always go on at once. For
-example, a replay must return the winner of a race first, and a compensation must wait for the
-tries that are still running. Each other module of this package has one such rule. This module
-applies the rules in the right order, and tells them when a verb opens and closes.
+When a task has concurrent branches, a call such as `run.step` cannot always begin or return
+at once. For example, a replay must return the winner of a race first, and a compensation
+must wait for the tries that are still running. Each other module of this package has one
+such rule. This module applies the rules in the right order, and tells those modules when a
+step or wait begins and ends.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ branch."""
 
 
 class VerbSequencer:
-    """Delays the verbs of one run. Its methods are in the order in which a verb uses them."""
+    """Delays the steps and waits of one run. The methods are listed in the order of their use."""
 
     def __init__(self, runner: StepRunner) -> None:
         commits, waits = runner.commits, runner.waits
@@ -51,19 +52,21 @@ class VerbSequencer:
         self._has_new_step = False
 
     def enter(self, name: str) -> int:
-        """Open a verb. Return the number of failed branches, which `leave` needs."""
+        """Record that a step or wait begins. Return the number of failed branches, for `leave`."""
         self._replay.enter(name)
         self._waits.enter(name)
         return self._queued.update_failures()
 
     def expect_child(self, name: str) -> None:
-        """Note a child that undoes its own steps when cancelled. A compensation waits for it."""
+        """Record a child that undoes its own steps if cancelled, so compensations wait for it."""
         self._queued.add(name)
 
     async def wait_to_begin(
         self, name: str, verb: str, limit: Limit | None, outcomes: StepOutcomes
     ) -> bool:
-        """Wait until a step may begin. First store any cancellation or timeout that has led to it.
+        """Wait until a step may begin.
+
+        First store any cancellation or timeout that has led to the step.
 
         Returns False if an earlier run has finished the step, or has started its child.
         """
@@ -82,8 +85,8 @@ class VerbSequencer:
         await self._order.enter(name, is_delayed=name in self._delayed.after)
         await self._wait_for_earlier_events(name, verb)
         has_note = name in self._delayed.after or name in self._expired.notes
-        # Store the note before the step acts. Other verbs act only through their own
-        # commits, which include the note.
+        # Store the note before the step acts. Updates, waits and children act only through
+        # their own commits, which include the note.
         if has_note and verb == "step":
             await outcomes.commit(name, self._waits.current(name, verb))
         if (barrier is not None or failures) and verb in _ACTING:
@@ -174,7 +177,7 @@ class VerbSequencer:
         self._waits.resume(name)
 
     def end_try(self, name: str) -> None:
-        """Note that a step's try is stored, so that compensations stop waiting for it."""
+        """Record that a step's try is stored, so that compensations stop waiting for it."""
         self._queued.discard(name)
 
     def noted(self, name: str, step: Step) -> Step:
@@ -200,7 +203,7 @@ class VerbSequencer:
         self._delayed.last_event = self._commits.now()
 
     async def admit_code(self, name: str = "") -> None:
-        """Wait until the host's admission control lets the method run on to its next verb.
+        """Wait until the host's admission control lets the task reach its next step or wait.
 
         There is no wait if it could let a timer win a race, or would hold up other outcomes.
         """
@@ -213,23 +216,24 @@ class VerbSequencer:
             if is_admitted := await self._waits.wait_in_lane(name, self._method_lane):
                 self._method_lane.finish()
             self._commits.require_alive()
-            # Cheap and costly code share the lane, so the host may have admitted too much
-            # at once. In that case, wait again.
+            # Cheap and costly code share one queue of the admission control (a lane), so
+            # the host may have admitted too much at once. In that case, wait again.
             must_wait = is_admitted and now() > admission.held_after
 
     def note_failure(self) -> None:
-        """Note that a verb raises its failure, so that a compensation may follow."""
+        """Record that a step or wait raises its failure, so that a compensation may follow."""
         self._cancelled.note_failure()
         self._tries.add_barrier()
         self._queued.watch(self._loop.current_task())
 
     def leave(self, name: str, failures: int, *, was_finished: bool) -> None:
-        """Close a verb, and wake the verbs that wait for it.
+        """Record that a step or wait has ended, and wake the steps and waits that it has delayed.
 
         Args:
-            name: The name of its step.
+            name: The name of the step or wait.
             failures: What `enter` has returned.
-            was_finished: Whether the step was finished when the verb began, and so had no try.
+            was_finished: Whether the step was finished when the run reached it, and so had
+                no try.
         """
         if not was_finished:
             self._threads.work.pop(name, None)

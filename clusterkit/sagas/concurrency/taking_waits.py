@@ -1,15 +1,15 @@
 """`TakingWaits`: lets an `until` take a value from the state only if it will return that value.
 
 Say two conditions race, and each pops a message. If both turns commit, the task cancels the
-second verb before it returns, and its message is lost. So a condition may change the state only
-when nothing can cancel it any more:
+second `run.until` before it returns, and its message is lost. So a condition may change the
+state only when nothing can cancel its `run.until` any more:
 
 - Every other stored outcome of the run has been returned to the task. The condition's turn
   stays open while it waits for that, so that no later message overtakes it. But an outcome
   may be slow, or need a turn itself. Then the turn is rolled back, and the condition is
   *outrun*: it tries again before any later outcome.
 - The task has reacted to the outcomes that have returned.
-- The task's event loop timers are held back until the verb has returned.
+- The task's event loop timers are held back until the `run.until` has returned.
 
 A condition that only reads has nothing to lose, and needs none of this.
 """
@@ -71,7 +71,7 @@ class TakingWaits:
             self._deadlines.discard(name)
 
     def _earlier(self) -> str | None:
-        """Return a verb that is about to return its outcome."""
+        """Return the name of a step or wait that is about to hand its outcome to the task."""
         for name in filter(self._record.steps.__contains__, self._waits.open):
             is_unreadable = name in self._record.open_steps
             if not is_unreadable and self._record.steps[name].notes.cancelled is None:

@@ -38,7 +38,7 @@ def run_as(future: Future[Any], function: Callable[..., Any], *args: Any) -> Any
 def start_tracked_thread(
     start_thread: Callable[..., None], function: Callable[[], Any], *rest: Any
 ) -> None:
-    """Start a thread of trio, and note it for the current try."""
+    """Start a thread of trio, and record the thread for the current try."""
     if (futures := try_futures()) is None or not _runs_below_try():
         start_thread(function, *rest)
         return

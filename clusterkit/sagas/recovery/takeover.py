@@ -54,13 +54,14 @@ class _Conflict:
     Attributes:
         abandoned: The open attempts that no host runs any more.
         is_waiting: Whether this host leaves the tasks alone.
-        has_rival: Whether it has seen an attempt of another host.
+        has_rival: Whether this host has seen an attempt of another host.
         is_polling: Whether a poll is in progress, waiting for the host's admission control
             or for the store.
-        version: The revision at its last poll.
-        due: The time of its next poll or heartbeat.
-        losses: How often it has lost the tasks since they have made progress here.
-        pause_end: The time before which it does not resume the tasks after a loss.
+        version: The entity's revision at this host's last poll.
+        due: The time of this host's next poll or heartbeat.
+        losses: How often this host has lost the tasks to another host, since the tasks last
+            made progress here.
+        pause_end: The time before which this host does not resume the tasks after a loss.
     """
 
     def __init__(self) -> None:
@@ -99,7 +100,7 @@ class Takeover:
         return name in self._conflicts
 
     def begin(self, name: str, own: set[Row]) -> None:
-        """Note that an entity was found stale, which has ended this host's attempts `own`."""
+        """Record that another host has changed an entity, ending this host's attempts `own`."""
         conflict = self._conflicts.setdefault(name, _Conflict())
         if not self._is_following:
             self._is_following = True
@@ -173,7 +174,7 @@ class Takeover:
     async def _poll_is_free(self, name: str, conflict: _Conflict) -> bool:
         """Return whether no other host runs the tasks.
 
-        It reads the rows without starting the entity, because `init` may write.
+        This reads the rows without starting the entity, because `init` may write.
         """
         try:
             loaded = await self._durables.load(self._kind.name, name.partition("/")[2])

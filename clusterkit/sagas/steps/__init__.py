@@ -12,11 +12,14 @@ step.
         await run.sleep("cool off", 3600)
         await run.step("ship", ship)
 
-Each *verb* (`step`, `update`, `until`, `sleep`, `child`) looks its name up in those rows:
+Each call of `run.step`, `run.update`, `run.until`, `run.sleep` or `run.child` looks its
+name up in those rows:
 
-- No row: the step is new, so the verb does its work.
-- An *open* row has a deadline, the failed tries so far, or a child. The verb goes on from there.
-- A *finished* row has a result or an error. The verb returns or raises it, and calls nothing.
+- No row: the step is new, so the call does its work.
+- An *open* row has a deadline, the failed tries so far, or a child. The call goes on from
+  there.
+- A *finished* row has a result or an error. The call returns the result or raises the
+  error, and runs no function.
 
 There is no separate mode for a replay. A run goes through the finished steps, rebuilds its
 local variables on the way, and resumes work at the first step that is not finished. The code
@@ -61,6 +64,6 @@ The payment service sees `charge` twice, with the same `message_id`, and can dro
    an error instead would make the saga compensate, only because of a bad deploy.
 
 A simulation restarts a saga after its steps, so that an ordinary test reveals code that
-cannot be replayed. To follow one verb from start to end, read `runner.py`. The format of a
+cannot be replayed. To follow one step from start to end, read `runner.py`. The format of a
 row is in `store/tasks/step_rows.py`, and its notes are in `store/tasks/step_notes.py`.
 """

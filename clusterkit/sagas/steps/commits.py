@@ -57,7 +57,7 @@ class StepCommits:
         ask: Runs a trio function for the task, even if the task runs on asyncio.
         runs_undoable_method: Whether the saga has `undo=True`, and this run executes its
             method rather than its undos.
-        is_stopped: Whether that method has ended or is cancelled, so that no verb may
+        is_stopped: Whether that method has ended or is cancelled, so that no step or wait may
             continue.
     """
 
@@ -197,7 +197,7 @@ class StepCommits:
         self.require_alive()
 
     def note_current(self) -> None:
-        """Note that the task has just waited for a turn that the store has confirmed."""
+        """Record that the task has just waited for a turn that the store has confirmed."""
         outdated = self._confirmed_at + SLOW_CHECK
         self._current_until = min(self.now() + AT_ONCE, outdated)
 

@@ -39,17 +39,17 @@ class EndPolicy:
         return method
 
     def enter(self, name: str, verb: str, *, is_stop: bool) -> None:
-        """Note that a verb begins. `is_stop` is true for a `sleep` of 0 seconds."""
+        """Record that a step or wait begins. `is_stop` is true for a `sleep` of 0 seconds."""
 
     def admit_wait(self) -> None:
         """Raise if no unfinished `sleep` or `until` may begin."""
 
     def interrupts(self, name: str) -> bool:
-        """Return whether a verb that is only waiting, and is not in a try, must fail now."""
+        """Return whether a wait, or a step that is not in a try, must fail now."""
         return False
 
     async def interrupt(self, name: str, verb: str) -> bool:
-        """Store a verb's failure if `interrupts` is true for it; return whether it was."""
+        """Store the failure of a step or wait if `interrupts` is true; return that answer."""
         return False
 
     def expire(self, name: str, step: Step) -> Awaitable[None]:
@@ -60,12 +60,12 @@ class EndPolicy:
         """Let a subclass replace the `TimeoutError` of an expired `run.timeout`."""
 
     def note_outcome(self, name: str, *, has_failed: bool) -> None:
-        """Note that the method gets an outcome. A timeout counts as a failure."""
+        """Record that the task's method gets an outcome. A timeout counts as a failure."""
 
     def leave(self, name: str, *, is_new: bool, is_cancelled: bool) -> None:
-        """Note that a verb has ended.
+        """Record that a step or wait has ended.
 
-        `is_new` is false if an earlier run has finished or cancelled its step.
+        `is_new` is false if an earlier run has finished or cancelled that step or wait.
         """
 
     def refuse(self) -> None:

@@ -1,4 +1,4 @@
-"""Notes the name of a step's function, so that `entity check` finds the type of its result.
+"""Records the name of a step's function, so that `entity check` finds the result's type.
 
 The name is `self.charge` for a method of the entity, `charge` for a function in the same
 module as the entity's class, and `billing:charge` for a function elsewhere. So the name stays

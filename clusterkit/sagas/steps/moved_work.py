@@ -59,7 +59,7 @@ class MovedWork:
     def find(
         self, name: str, function: Any, args: Sequence[Any], digest: str
     ) -> tuple[str, str] | None:
-        """Note a step that the run has reached, and look for finished work that has moved.
+        """Record a step that the run has reached, and look for finished work that has moved.
 
         Returns the names of the finished step and of the step that would repeat its work, or
         None. `digest` is the digest of the step's arguments in this run.

@@ -59,7 +59,8 @@ class StepOutcomes:
 
     Attributes:
         holds: The errors that hold a step for an operator and are not stored yet, by step.
-        codec_for: Returns the codec for the results of a verb and its function.
+        codec_for: Returns the codec for a step's results, given the name of the `TaskRun`
+            method (such as `update`) and the step's function.
     """
 
     def __init__(self, commits: StepCommits, sequencer: VerbSequencer) -> None:
@@ -189,7 +190,8 @@ class StepOutcomes:
     ) -> tuple[Any, Exception | None]:
         """Return the result and the error of a finished step.
 
-        Without `codec`, the codec is derived from `verb` and `function`.
+        Without `codec`, the codec is derived from `function` and from `verb`, which is the
+        name of the `TaskRun` method that was called.
         """
         step = self._record.steps[name]
         if step.status == DONE and verb == "child" and not step.result:
@@ -212,7 +214,7 @@ class StepOutcomes:
         raise DecodeError(f"run.{verb} cannot read a {step.verb} that is {step.status}")
 
     def leave(self, name: str, turn: Turn) -> None:
-        """Note that the task has stopped waiting for a step; its deadline stays."""
+        """Record that the task has stopped waiting for a step; its deadline stays."""
         if (step := self._record.open_steps.get(name)) and step.status == OPEN:
             self.save(name, step._replace(status=CANCELLED), turn)
 
@@ -224,7 +226,7 @@ class StepOutcomes:
 def codec_in(
     cls: type, verb: str, function: Callable[..., Any], *, is_secret: bool
 ) -> Codec:
-    """Return the codec of a verb's results, or raise `ConfigError`."""
+    """Return the codec of a step's results, or raise `ConfigError`."""
     codec = result_codec(function, is_secret=is_secret, needs_annotation=verb == "step")
     if verb != "until" or not codec.is_plain:
         return codec

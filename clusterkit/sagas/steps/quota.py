@@ -34,8 +34,8 @@ class StepQuota:
         ask: See `StepCommits`.
 
     Attributes:
-        was_refused: Whether a step of this run was refused. From then on, it may use the
-            reserve.
+        was_refused: Whether a step of this run was refused. From then on, the run may use
+            the reserve of further steps.
         reserved: The steps that the run has reached since then.
     """
 

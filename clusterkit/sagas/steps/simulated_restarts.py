@@ -53,7 +53,7 @@ class SimulatedRestarts:
         return f"<SimulatedRestarts left={self.left}>"
 
     def begin(self) -> None:
-        """Note that a run begins."""
+        """Record that a run begins."""
         self._is_restart, self.is_due = self.is_due, False
         self._snapshot = ArgumentSnapshot()
         # The seconds of this run that a replay will skip, because their steps are stored.
@@ -62,7 +62,7 @@ class SimulatedRestarts:
         self._skipped_before: dict[str, float] = {}
 
     def enter(self, name: str, *, is_finished: bool) -> None:
-        """Note that a verb begins."""
+        """Record that a step or wait begins."""
         if not is_finished:
             self._skipped_before[name] = self._skipped_seconds
         elif name == self.last:
@@ -87,7 +87,7 @@ class SimulatedRestarts:
         return True
 
     async def restart_after(self, runner: StepRunner, name: str) -> None:
-        """End the run as a verb returns, if that verb is new and a restart would lose nothing."""
+        """End the run as a new step or wait returns, if a restart would lose nothing."""
         if (before := self._skipped_before.pop(name, None)) is None:
             return
         run, commits, waits = runner.run, runner.commits, runner.waits

@@ -42,7 +42,7 @@ class StepTry:
         runner: The task's `StepRunner`, through which code in the try finds its run, record
             and entity.
         name: The name of the step.
-        verb: The method of `TaskRun` that runs it.
+        verb: The name of the `TaskRun` method that runs the step, such as `update`.
         number: 1 at first. It rises with each failed try.
         since: The earliest time at which any try of the step may have begun, on the store's
             clock.

@@ -1,9 +1,10 @@
 """`StepTurn`: one try of an `update` or an `until`.
 
-The functions of these verbs use the entity's state, so each try is a *turn*: a transaction of
-the entity, during which no handler runs. The function runs in the task, as the block of
-`run.turn()` does. If it raises or is cancelled, the turn is only rolled back. A condition that
-stays false has nothing to commit, so it does not wait for the store.
+The functions given to `run.update` and `run.until` use the entity's state, so each try is a
+*turn*: a transaction of the entity, during which no handler runs. The function runs in the
+task, as the block of `run.turn()` does. If it raises or is cancelled, the turn is only
+rolled back. A condition that stays false has nothing to commit, so it does not wait for the
+store.
 """
 
 from __future__ import annotations
@@ -137,8 +138,8 @@ class StepTurn(TaskTurn):
             if full:
                 raise full
         if not self._condition:
-            # Only for a lone verb, because on trio `hold_timers` has to inspect every
-            # branch.
+            # Do this only if no other step or wait is in progress, because on trio
+            # `hold_timers` has to inspect every branch.
             if len(runner.waits.open) == 1:
                 self._volatile.hold_timers(name)
             return result

@@ -1,4 +1,4 @@
-"""The undos of a saga with `undo=True`. They run after its method, and need no replay.
+"""The undos of a saga with `undo=True`. They run after the saga's method, and need no replay.
 
     the method's runs                                   the runs that undo
     declare ─ try ─ store ─ … ─► the end is stored ───► children ─ undos, newest first ─► hook

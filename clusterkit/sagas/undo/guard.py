@@ -49,7 +49,7 @@ if TYPE_CHECKING:
 _Work: TypeAlias = "Callable[[], Awaitable[object]]"
 
 LAST_TRY: Final = 60.0
-"""Seconds that a try without a `timeout` may keep running after its verb is cancelled. An
+"""Seconds that a try without a `timeout` may keep running after its step is cancelled. An
 operator may also skip an undo once its try has run for this long."""
 
 
@@ -77,7 +77,7 @@ class StepGuard:
         self._outlasts = False
 
     def is_wanted(self) -> bool:
-        """Return whether the step is in a shield that no cancellation has reached."""
+        """Return whether the step is shielded from cancellation, and none has come so far."""
         return self._shield is not None and not self._shield.is_hurried
 
     def _is_marked(self) -> bool:
@@ -86,7 +86,7 @@ class StepGuard:
     # Before a try.
 
     async def check(self, verb: StepCall | UndoChild, final: object) -> None:
-        """Check the name and the options of the verb, and decide whether it is final."""
+        """Check the name and the options of the step or child, and decide whether it is final."""
         if (name := self._name) == END or name.startswith(UNDO):
             raise ConfigError(f"the name {name!r} is reserved; give the step another")
         number = self._policy.reach(name, has_undo=verb.undo is not None)
@@ -137,7 +137,10 @@ class StepGuard:
             self._commits.save(UNDO + self._name, row, turn)
 
     async def admit_final(self) -> None:
-        """Delay a final step until it may be marked. Until then, a cancellation interrupts it."""
+        """Delay a final step until it may be stored as begun (*marked*).
+
+        Until then, a cancellation interrupts the step.
+        """
         if self.is_final and not self._is_marked():
             self._has_begun = False
             if self._shield and self._shield.is_hurried:
@@ -160,7 +163,8 @@ class StepGuard:
     def begin_try(self, step: Step) -> Step | None:
         """Return the step for a try that begins now, or None if the try must not begin.
 
-        A final step must be marked first. Any other step must not be cancelled.
+        A final step may begin a try only once it is stored as begun. A step that is not
+        final may begin a try only if it has not been cancelled.
         """
         if not (self._is_marked() if self.is_final else self.is_wanted()):
             return None
@@ -181,7 +185,7 @@ class StepGuard:
             else:
                 await finish()
             return await self._runner.result(self._name, verb, function)
-        except BaseException as error:  # it may be a cancellation
+        except BaseException as error:  # the error may be a cancellation
             if self._has_waited() and not isinstance(error, Exception | NoTurn):
                 self._commits.require_alive()
                 self._has_begun = True

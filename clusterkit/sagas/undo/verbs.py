@@ -1,6 +1,6 @@
 """`run.step` and `run.child` in a saga with `undo=True`.
 
-In such a saga, both verbs accept `undo=` and `final=`. Each call gets a `StepGuard`, which
+In such a saga, both methods accept `undo=` and `final=`. Each call gets a `StepGuard`, which
 implements those options. The two classes here call that guard at the right points of a step's
 try, or of a child's start.
 """
@@ -24,7 +24,11 @@ if TYPE_CHECKING:
 
 
 class UndoTries(StepTries):
-    """Declares the undo or marks the step before its first try, and shields each try."""
+    """Runs the tries of a step in a saga with `undo=True`.
+
+    Before the first try, this class stores the step's undo, or stores that a final step has
+    begun. It shields the tries of such steps from cancellation.
+    """
 
     _watches_threads = True
 
@@ -59,7 +63,11 @@ class UndoTries(StepTries):
 
 
 class UndoChild(ChildStep):
-    """Declares the undo or marks the step in the commit that starts the child."""
+    """Starts a child in a saga with `undo=True`.
+
+    The commit that starts the child also stores the child's undo, or stores that a final
+    child has begun.
+    """
 
     def __init__(self, runner: StepRunner, *call: Any) -> None:
         super().__init__(runner, *call)
@@ -83,7 +91,7 @@ class UndoChild(ChildStep):
             self._runner.order.reserve(name)
 
     async def start(self, name: str) -> None:
-        """Start the child. A final child first waits until it may be marked."""
+        """Start the child. A final child first waits until a final step may begin."""
         await self._guard.admit_final()
         await super().start(name)
 

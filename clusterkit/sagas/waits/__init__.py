@@ -2,8 +2,8 @@
 
 A wait begins in memory. If the entity goes idle while a task only waits, the task is
 *parked*: its run is stopped and unloaded, and an alarm in the store wakes the task at its
-earliest deadline. In this package, a *verb* is one call of `run.step`, `run.update`,
-`run.until`, `run.sleep` or `run.child`. The timer of a `run.timeout` is a verb, too.
+earliest deadline. This package handles the waiting in `run.step`, `run.update`,
+`run.until`, `run.sleep` and `run.child`, and in the timer of a `run.timeout`.
 
 - A deadline is stored as a time on the store's clock, so a new run does not extend it.
 - A task is not parked while a new run would lose something: a lock, a timer of the event

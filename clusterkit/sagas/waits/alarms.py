@@ -50,7 +50,7 @@ class AlarmScheduler(ReminderScheduler):
         return inf if first is None else (first - now) / 1e6, now
 
     def expect(self, seconds: float) -> None:
-        """Note that an alarm is due after this time."""
+        """Record that an alarm is due after this time."""
         if self._has_begun:
             self._expect(seconds)
         elif seconds < inf:

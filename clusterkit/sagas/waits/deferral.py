@@ -1,7 +1,7 @@
 """`MoveDeferral`: leaves a run's next steps to the host that takes its entity over.
 
 When an entity is being handed over or its host is shutting down, a new try might be
-interrupted halfway. So the *verb*, a call such as `run.step`, waits here instead. It waits
+interrupted halfway. So a call such as `run.step` waits here instead. The call waits
 until the run is interrupted, or until the entity stays after all.
 """
 
@@ -22,7 +22,7 @@ class MoveDeferral:
     """Blocks new steps until their run is interrupted, or the entity's move is called off.
 
     Attributes:
-        has_deferred: Whether a verb is left to the next host.
+        has_deferred: Whether a step or wait is left to the next host.
     """
 
     def __init__(self, commits: StepCommits, verbs: WaitingVerbs) -> None:
@@ -31,7 +31,7 @@ class MoveDeferral:
         self._woken: trio.Event | None = None
 
     async def defer(self, name: str) -> None:
-        """Leave a verb to the next host. This returns only if the entity stays after all.
+        """Leave a step or wait to the next host. Returns only if the entity stays after all.
 
         Cancellation:
             Only the end of the run ends the wait. Otherwise a deploy would make a timeout
@@ -47,9 +47,10 @@ class MoveDeferral:
         self._verbs.resume(name)
 
     async def defer_end(self) -> None:
-        """Leave the end of the method to the next host, if a verb has been deferred.
+        """Keep the task from ending on this host, if a step or wait is left to the next host.
 
-        The method may have ended only because a timer fired while that verb was blocked.
+        The task's method may have ended only because a timer fired while that step or wait
+        was blocked.
         """
         if self.has_deferred:
             await self._outlast_move()
@@ -78,6 +79,6 @@ class MoveDeferral:
             over.set()
 
     def wake(self) -> None:
-        """Wake the deferred verbs, so that they check whether their run is still alive."""
+        """Wake the deferred steps and waits, so that they check whether their run has ended."""
         if self._woken is not None:
             self._woken.set()

@@ -54,7 +54,7 @@ class EarlierPosts:
     """Postpones the deadlines of one run, and then lets them expire in order.
 
     Args:
-        waiting: The verbs that have begun to wait.
+        waiting: The steps and waits that have started waiting.
 
     Attributes:
         is_used: Whether the run has reached an `until` or a child.
@@ -64,7 +64,7 @@ class EarlierPosts:
         self.is_used = False
         self._tasks, self._record = commits.tasks, commits.record
         self._waiting = waiting
-        self._awaiting_posts: set[str] = set()  # the open verbs that a post can end
+        self._awaiting_posts: set[str] = set()  # the open waits that a post can end
         self._postponed: dict[str, tuple[int, Callable[[], None]]] = {}
         self._passed: set[str] = set()
         self._next_read = 0  # the store's time; 0 if no read is planned or under way
@@ -73,12 +73,12 @@ class EarlierPosts:
         return f"<EarlierPosts postponed={len(self._postponed)}>"
 
     def add_receiver(self, name: str) -> None:
-        """Note that an `until` or a child begins."""
+        """Record that an `until` or a child begins."""
         self.is_used = True
         self._awaiting_posts.add(name)
 
     def leave(self, name: str) -> None:
-        """Note that a verb has ended."""
+        """Record that a step or wait has ended."""
         self._awaiting_posts.discard(name)
         self._passed.discard(name)
         self._postponed.pop(name, None)

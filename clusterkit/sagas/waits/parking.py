@@ -75,13 +75,13 @@ class Parking:
         self.selected: dict[TaskRecord, int] = {}
         self.rewriting: Turn | None = None
         self._activation = activation
-        self._parked: list[TaskRecord] = []  # only those with a condition
+        self._parked: list[TaskRecord] = []  # only tasks with a condition
 
     def __repr__(self) -> str:
         return f"<Parking parked={len(self._parked)}>"
 
     def load(self) -> None:
-        """Note the loaded tasks that a change has to unpark."""
+        """Record the loaded tasks that must be unparked when the entity changes."""
         self._parked = [
             record
             for record in tasks_of(self._activation).records
@@ -146,7 +146,7 @@ class Parking:
         self.conditions.note_change()
         parked, self._parked = self._parked, []
         for record in parked:
-            if record.status.state is State.PARKED:  # it may have got stuck since
+            if record.status.state is State.PARKED:  # the task may have got stuck since
                 self.unpark(turn, record)
 
 

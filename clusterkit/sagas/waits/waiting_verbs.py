@@ -1,4 +1,4 @@
-"""`WaitingVerbs`: notices when all of a run's *verbs*, such as `run.sleep`, are only waiting.
+"""`WaitingVerbs`: notices when all steps and waits in progress in a run are only waiting.
 
 A host runs a limited number of tasks at once, and each has a *place* in its `TaskRoom`. A task
 that only waits gives its place up. After `SETTLED` seconds it may be parked, which unloads it
@@ -27,14 +27,14 @@ is needed because a branch that is between two steps takes a moment to begin the
 
 
 class WaitingVerbs:
-    """The verbs of one run that wait.
+    """Tracks which of a run's steps and waits are only waiting.
 
     Args:
-        verbs: All verbs that are in progress.
+        verbs: All steps and waits that are in progress.
         slots: The steps that wait for a slot, or hold one.
 
     Attributes:
-        waiting: The verbs that are waiting, for example for a retry, a deadline or a
+        waiting: The steps and waits that are waiting, for example for a retry, a deadline or a
             condition.
     """
 
@@ -53,7 +53,7 @@ class WaitingVerbs:
 
     @property
     def is_waiting(self) -> bool:
-        """Whether the task is in a verb, and each of its verbs only waits."""
+        """Whether the task has steps or waits in progress, and all of them are only waiting."""
         return (
             self._commits.is_alive
             and bool(self._open)
@@ -67,14 +67,15 @@ class WaitingVerbs:
         return self.is_waiting and waited >= SETTLED * SECOND
 
     def are_all_in(self, names: Collection[str]) -> bool:
-        """Return whether `names` covers all verbs in progress.
+        """Return whether `names` covers all steps and waits in progress.
 
-        Verbs do not count if they are queued behind a stored result that cannot be decoded.
+        Steps and waits do not count if they are queued behind a stored result that cannot
+        be decoded.
         """
         return len(names) + self._order.count_behind(names) == len(self._open)
 
     def resume(self, name: str) -> None:
-        """Note that a verb is not waiting.
+        """Record that a step or wait is active, and not waiting.
 
         If the task has given up its place in the `TaskRoom`, it takes a place again.
         """
@@ -90,7 +91,7 @@ class WaitingVerbs:
         self._tasks.note_activity()
 
     def note_change(self) -> None:
-        """Note that a verb has begun to wait, or has ended while others are still in progress."""
+        """Record that a step or wait has started waiting, or has ended while others go on."""
         self._changed_at = changed_at = self._now()
         self._had_loss = False
         if self.is_waiting:
