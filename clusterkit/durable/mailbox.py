@@ -38,7 +38,7 @@ class DurableMailbox(Mailbox):
         self._repeats: set[tuple[bytes, int]] | None = None
 
     def put(self, item: Item) -> None:
-        """Queue an item, and note it if it is a post or a repeat."""
+        """Queue an item, and record the item if it is a post or a repeat."""
         if not self.queue:
             self.posts = self._repeats = None
         super().put(item)

@@ -83,7 +83,7 @@ class Versions:
         return version is not None and not self._host.directory.may_read(kind, version)
 
     def check_loaded(self, kind: str, key: str, row: bytes | None) -> None:
-        """Note a loaded row; raise a final `NewerState` if no host can read it."""
+        """Record a loaded row; raise a final `NewerState` if no host can read it."""
         if (version := version_of(row)) == self.own[kind] or not version:
             return
         if version < self.own[kind]:

@@ -76,7 +76,7 @@ class AnswerPages:
             self._index(page, numbers)
 
     def note_read(self, page: AnswerPage, numbers: Iterable[int]) -> None:
-        """Note the numbers that a read has found in a page."""
+        """Record the numbers that a read has found in a page."""
         if self._unread.pop(page.id, None) is not None:
             self._index(page, numbers)
 
@@ -130,7 +130,7 @@ class CallerRow:
         self.expires = expires
 
     def add_page(self, page: AnswerPage, numbers: Iterable[int] | None = None) -> None:
-        """Note a page of this caller; see `AnswerPages.add`."""
+        """Record a page of this caller; see `AnswerPages.add`."""
         if self.pages is None:
             self.pages = AnswerPages()
         self.pages.add(page, numbers)

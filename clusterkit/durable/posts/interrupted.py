@@ -1,6 +1,6 @@
 """Repeats a post whose try was interrupted after it had stored an intent.
 
-An intent notes that the handler is about to run SQL under `ExactlyOnce`. The commit of a
+An intent records that the handler is about to run SQL under `ExactlyOnce`. The commit of a
 try removes the intent, even if the handler has failed. So a post that waits for its next
 try, or has failed for good, has no intent and does not delay any call.
 """

@@ -105,7 +105,7 @@ class OtherHosts:
             self.by_key[key] = other
 
     def note_write(self, *, has_asked: bool) -> None:
-        """Note that this host has changed its own row."""
+        """Record that this host has changed its own row."""
         self.owes_answer = False
         for other in self.by_key.values():
             other.questions += has_asked

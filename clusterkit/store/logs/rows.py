@@ -164,7 +164,7 @@ ANCHORED: Final = CommitStatement(
 """Writes the anchor and the control row of a new head."""
 
 TRIMMED: Final = CommitStatement("log_trimmed", _RANGE, f"{_QUEUE} from given")
-"""Notes a range of entries for removal."""
+"""Records a range of entries for removal."""
 
 # The entries' numbers have no gaps, so a page is a range of numbers, and needs no `limit`.
 _LOW: Final = "{most}(wanted.low, first)"
