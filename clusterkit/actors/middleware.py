@@ -110,10 +110,11 @@ class Middleware:
     `inspect:result:send`.
 
     If middleware refuses any of these names, the whole request is refused. Only
-    `entity export`, `import`, `check` and `rewrite` report a refused key and go on. For the
-    name that the operator has asked about, the `yield` lasts until the answer is ready. For
-    the other names it ends at once, and sampled middleware and tracing do not see those
-    names.
+    `entity export`, `import`, `check` and `rewrite` report a refused key and go on.
+    One of the names is the target of the request, such as `payments/ann` in
+    `show payments/ann`. For the target, the `yield` lasts until the answer is ready. For
+    the other names the `yield` ends at once, and sampled middleware and tracing do not see
+    those names.
 
     Before all that, the node to which the tool is connected sees `show`, `entity`,
     `reminders drop`, `jobs run` and `jobs reset` as the event `call` of the actor

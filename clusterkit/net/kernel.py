@@ -91,8 +91,10 @@ class Kernel:
         ended: Whether `run` has ended.
         remembered_incarnation: Returns the latest incarnation of a node that the ring
             remembers, 0 for none.
-        find_member: Returns a member of the ring, None for other names. The ring lists
-            a member before `set_address`, at a restart and while a change is saved.
+        find_member: Looks a node's name up in the ring. Returns the member's `NodeInfo`,
+            or None if the node is not a member. The kernel uses this to find an address
+            that `set_address` has not given it yet, as after a restart, or while a change
+            of the ring is still being saved.
         piggyback: Adds fields to the Pings and Pongs of links. Set it before they are up.
         cookie_source: Updates the cookies of a client that has a cookie file.
         assembly: Memory that all peers share for incomplete large messages.

@@ -292,9 +292,11 @@ class TaskRoom:
         self._review_timer = self._runtime.timers.call_after(REVIEW, self._review)
 
     def _review(self) -> None:
-        """Log that tasks are still queued, and raise the bounds.
+        """Log that tasks are still queued, and let more tasks work at once.
 
-        If no task is queued, reset the bounds instead.
+        The cap that was set after deaths of hosts grows at each review. The share of
+        `max_entities` that tasks may fill grows only if it has stalled the queue. If no
+        task is queued, both bounds are reset instead.
         """
         if not self._queue:
             self._reset_bounds()

@@ -44,8 +44,10 @@ def lagging_id(transaction: Transaction, table: str, *, dry_run: bool) -> int | 
     """Return a table's next id if the table already has rows at or above it; otherwise None.
 
     Only some rows are compared, so that a long backlog does not delay the node's start.
-    Drawing an id advances the sequence, and so hides some of the lag. Therefore this
-    function draws an id only if it may not read the sequence.
+    The next id is read from the table's sequence. If the database role lacks the privilege
+    for that, or the sequence has no value yet, this function inserts a dummy row to draw
+    an id instead. That is only a fallback, because drawing an id advances the sequence,
+    and so hides some of the lag.
     """
     execute = transaction.execute
     [(seen,)] = execute(

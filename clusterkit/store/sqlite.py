@@ -48,7 +48,8 @@ OLDEST: Final = (3, 37)
 """The first SQLite with strict tables."""
 
 BUSY_WAIT: Final = 0.5
-"""Seconds that one attempt waits for a program that writes without the write lock."""
+"""SQLite's busy timeout, in seconds. Nodes take turns through their own write lock, so this
+is how long a statement waits when another program, such as your app, has locked the file."""
 
 _FULL: Final = ("SQLITE_FULL", "SQLITE_IOERR_SHMSIZE", "ENOSPC", "EDQUOT")
 _READ_ONLY: Final = ("SQLITE_READONLY", "SQLITE_PERM", "EROFS", "EACCES", "EPERM")

@@ -165,7 +165,11 @@ class MemoryStore:
         self._trace("the store is healed")
 
     def execute(self, sql: str, /, **parameters: object) -> list[Row]:
-        """Return the rows of SQLite's `sql` with `parameters`, at once, without faults."""
+        """Run an SQL statement directly on the store's SQLite database; return its rows.
+
+        `parameters` fill the statement's named placeholders, such as `:key`. The statement
+        runs at once: the store's simulated latency and faults do not apply to it.
+        """
         return self._connection.execute(sql, parameters).fetchall()
 
     def engine(self) -> AsyncEngine:

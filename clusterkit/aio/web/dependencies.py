@@ -149,7 +149,9 @@ def idempotent(
     per: KeySource | None = None,
     required: bool = True,
 ) -> Dependency[IdempotentRef[D] | ActorRef[D]]:
-    """Return a dependency like `entity`, with the key of the header `Idempotency-Key`.
+    """Return a dependency like `entity`, whose reference makes calls idempotent.
+
+    The idempotency key is the value of the request's `Idempotency-Key` header.
 
     A request that is repeated with the same header takes effect once, and gets the first
     answer; see `ActorRef.idempotent`. The header has 1 to 512 bytes, with or without

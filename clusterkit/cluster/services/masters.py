@@ -172,11 +172,13 @@ class Masters:
         eligible: bool = True,
         patience: Duration = ELECTION_TIMEOUT,
     ) -> None:
-        """Become a candidate, or change this candidate's settings.
+        """Make this node a candidate for master, or change its settings as a candidate.
 
-        A node that is not a candidate only sees who is a master. If the latest call of
-        `stand` came from an actor, the node retires when that actor or its supervisor is
-        given up, and so is no longer restarted.
+        A node that is not a candidate only sees who is a master.
+
+        Say the latest call of `stand` came from an actor. If that actor or its supervisor
+        crashes so often that it is no longer restarted, the node calls `retire`, and so stops
+        being a candidate and a master.
 
         Args:
             weight: The candidate with the greatest weight is chosen first; at a tie, the

@@ -55,7 +55,11 @@ class NodeState(StateKeys, MemberActor):
         return f"<NodeState {self._store!r}>"
 
     def peers(self) -> tuple[str, ...]:
-        """Return the members of the ring, this node first, without forgotten ones."""
+        """Return the names of the ring's members, this node first.
+
+        A member is left out once it has been dead for so long that this node has stopped
+        trying to connect to it; see `forget_after`.
+        """
         return (self._name, *self._neighbourhood.active())
 
     @call

@@ -56,8 +56,9 @@ class StepQuota:
         record = self._record
         if name not in record.steps and name not in record.open_steps:
             if not self._has_room(self._counts[is_child]):
-                # Yield first, so that branches that begin at the same time are refused,
-                # too, and do not use up the reserve.
+                # Once `was_refused` is set, the run may begin `RESERVE` more steps to clean
+                # up. Let the other branches run before setting it. Steps that they begin at
+                # this moment are then refused, too, instead of using up that reserve.
                 try:
                     await self._ask(trio.lowlevel.cancel_shielded_checkpoint)
                 finally:
