@@ -92,7 +92,7 @@ def test_the_page_states_the_bounds_of_a_line():
     text = PAGE.read_text("utf-8")
     assert f"When {lines.MAX_WAITING:,} runs wait, `start`" in text
     reference = (ROOT / "docs/reference/queues.md").read_text("utf-8")
-    assert f"are {MAX_BACKLOG:,} together" in reference
+    assert f"add up to {MAX_BACKLOG:,}" in reference
 
 
 @once

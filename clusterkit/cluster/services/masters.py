@@ -177,8 +177,8 @@ class Masters:
         A node that is not a candidate only sees who is a master.
 
         Say the latest call of `stand` came from an actor. If that actor or its supervisor
-        crashes so often that it is no longer restarted, the node calls `retire`, and so stops
-        being a candidate and a master.
+        crashes so often that it is no longer restarted, the node calls `retire`, and so
+        stops being a candidate and a master.
 
         Args:
             weight: The candidate with the greatest weight is chosen first; at a tie, the
