@@ -55,7 +55,6 @@ ESSENTIAL = (
 
 TRIED_FIRST = (
     "tests/docs/test_tutorial.py",
-    "tests/fronts/django_app/test_contract.py",
     "tests/fronts/web/test_frameworks.py",
     "tests/operation/cli/test_entity_terminal.py::test_questions_and_the_editor_at_the_prompt",
     "tests/operation/cli/test_repl_pty.py",

@@ -56,7 +56,10 @@ class HttpState(StateKeys):
         return f"<HttpState {self._store!r}>"
 
     def peers(self) -> tuple[str, ...]:
-        """Return the names of the members, this node first, without forgotten ones."""
+        """Return the names of the members, this node first.
+
+        A member is left out once it has been dead for `forget_after`.
+        """
         return self._members.names()
 
 

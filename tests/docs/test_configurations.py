@@ -100,7 +100,11 @@ def test_a_unit_on_a_page_starts_a_node(block: Block, machine) -> None:
     line = line.replace("/etc/shop", str(machine))
     line = re.sub(r"postgresql://\S+", "shop.db", line)
     line = line.replace("shop:Order", f"{__name__}:Cart")
-    start(shlex.split(line)[1:], {})
+    words, environ = shlex.split(line.replace("/var/lib/shop", str(machine)))[1:], {}
+    if words[:2] == ["manage.py", "clusterkit"]:  # add what the app for Django adds
+        words = [*words[2:], "one", "--store=shop.db", f"--entity={__name__}:Cart"]
+        environ = {"CLUSTERKIT_COOKIE": "an invented cookie"}
+    start(words, environ)
 
 
 @pytest.mark.parametrize("block", PODS, ids=str)

@@ -32,7 +32,11 @@ def idle(tmp_path_factory):
         yield shop.migrate()
 
 
-@pytest.fixture(scope="module", params=["sqlite", "postgres"])
+# In random order, each change of the database starts a new host. So CI has only one.
+@pytest.fixture(
+    scope="module",
+    params=["sqlite", pytest.param("postgres", marks=pytest.mark.release)],
+)
 def shared_url(request, tmp_path_factory):
     """As `store_url`, for a project that the tests of a file share."""
     if request.param == "sqlite":
