@@ -165,7 +165,7 @@ class MemoryStore:
         self._trace("the store is healed")
 
     def execute(self, sql: str, /, **parameters: object) -> list[Row]:
-        """Run an SQL statement directly on the store's SQLite database; return its rows.
+        """Run `sql` directly on the store's SQLite database, and return its rows.
 
         `parameters` fill the statement's named placeholders, such as `:key`. The statement
         runs at once: the store's simulated latency and faults do not apply to it.
