@@ -176,7 +176,7 @@ SAGA = """
 
 
 @pytest.fixture
-def reader(monkeypatch):
+def reader(monkeypatch, own_names):
     module = ModuleType("docstring_examples")
     monkeypatch.setitem(sys.modules, module.__name__, module)
     return Reader(module)
@@ -297,7 +297,7 @@ async def test_rejected(sim, reader):
     reader.define(error)
     order = await reader.order(sim, indent(handler, "    "))
     await order.call(reader.Order.withdraw, 7)
-    with pytest.raises(reader.Overdrawn):
+    with pytest.raises(reader.NotEnoughMoney):
         await order.call(reader.Order.withdraw, 7)
     assert (await order.call(reader.Order.show)).cents == 3
 
