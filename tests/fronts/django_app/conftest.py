@@ -9,6 +9,15 @@ import pytest
 from tests.fronts.django_app.projects import Project
 
 
+@pytest.hookimpl(tryfirst=True)
+def pytest_collection_modifyitems(items):
+    """The tests of hosts and workers are slow, so CI runs them only on PostgreSQL."""
+    slow = tuple(f"tests/fronts/django_app/test_{it}.py" for it in ("hosts", "workers"))
+    for item in items:
+        if item.nodeid.startswith(slow) and item.nodeid.endswith("[sqlite]"):
+            item.add_marker("release")
+
+
 @pytest.fixture(scope="session", autouse=True)
 def _supported_django():
     if django.VERSION < (5, 2):  # the lowest version is there for the tests of posts
