@@ -56,10 +56,9 @@ class TaskWorker:
         os.register_at_fork(after_in_child=self._after_fork)
         os.set_inheritable(pipe.fileno(), False)  # noqa: FBT003
         restore_import_path()
+        # Each worker would otherwise fill a pool of connections of its own.
         for entry in settings.DATABASES.values():
-            entry.get("OPTIONS", {}).pop(
-                "pool", None
-            )  # or each worker would fill a pool
+            entry.get("OPTIONS", {}).pop("pool", None)
         django.setup()
         if getattr(settings, "ROOT_URLCONF", None):
             _ = get_resolver().url_patterns  # the views' modules may connect receivers
@@ -121,9 +120,8 @@ class TaskWorker:
                 return_value = json.dumps(normalize_json(value))
             except BaseException as error:  # noqa: BLE001 - `sys.exit` fails only its task
                 failure = error
-            if (
-                self._pipe.closed
-            ):  # this is a child of `os.fork`; it must write no outcome
+            # Only a child of `os.fork` has closed the pipe. It must write no outcome.
+            if self._pipe.closed:
                 code = failure.code if isinstance(failure, SystemExit) else failure
                 os._exit(code if isinstance(code, int) else int(code is not None))
         answer = None
