@@ -35,18 +35,14 @@ def release_for_change(activation: DurableActivation, turn: Turn) -> None:
     """Commit the first turn together with `turn`, if `turn` has changed the entity."""
     if turn.deleted is not None:  # the posts of `init` must not survive the deletion
         discard(activation)
-    elif (
-        turn.changes_value
-        or activation.tasks in turn.sources
-        or _changes_reminders(turn)
-    ):
+    elif turn.changes_value or activation.tasks in turn.sources or _sets_reminder(turn):
         release(activation)
     elif turn.pauses and activation.withheld and activation.withheld.pauses:
         # Otherwise a pause by `init` would commit later, and override this turn's resume.
         release(activation)
 
 
-def _changes_reminders(turn: Turn) -> bool:
+def _sets_reminder(turn: Turn) -> bool:
     """Return whether a turn sets a reminder, or cancels a reminder that `init` has set."""
     first = turn.activation.withheld
     planned = first.reminders.schedules if first and first.reminders else {}

@@ -89,21 +89,19 @@ def retired_of(cls: Any, history: bytes | None) -> Retired:
     """Return the fields that would be retired after recording `cls` in this history."""
     if history is None:
         return {}
-    entries = _updated_history(cls, history)
+    entries = _next_history(cls, history)
     return {each: entries[_name(each)]["retired"] for each in _declared(cls)}
 
 
 def _record(kind: str, cls: Any, transaction: Transaction) -> bytes:
     old = read_history(kind, transaction)
-    new = json.dumps(_updated_history(cls, old), sort_keys=True).encode()
+    new = json.dumps(_next_history(cls, old), sort_keys=True).encode()
     if new != old:
         transaction.execute(_WRITE, kind=kind, value=new)
     return new
 
 
-def _updated_history(
-    cls: Any, history: bytes | None
-) -> dict[str, dict[str, list[str]]]:
+def _next_history(cls: Any, history: bytes | None) -> dict[str, dict[str, list[str]]]:
     old = json.loads(history or b"{}")
     declared: dict[str, set[str]] = {}
     for each, names in _declared(cls).items():

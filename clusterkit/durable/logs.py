@@ -181,9 +181,7 @@ class Logs:
             stored = await turn.ask_store(what, read)
             is_cut = after is not None and len(stored) < missing
             rows = stored if is_cut else stored + rows
-        return (
-            _first_page_of(rows[::-1])[::-1] if after is None else _first_page_of(rows)
-        )
+        return _first_page(rows[::-1])[::-1] if after is None else _first_page(rows)
 
     def _head_for_turn_and_watch(self, name: str) -> Head:
         """Return the head of a log, as the open turn may see it."""
@@ -243,7 +241,7 @@ def require_room(entity: str, entries: int, size: int) -> None:
         )
 
 
-def _first_page_of(rows: list[Row]) -> list[Row]:
+def _first_page(rows: list[Row]) -> list[Row]:
     """Return the first rows, up to and including the row that reaches `PAGE_BYTES`."""
     size = 0
     for n, row in enumerate(rows, 1):

@@ -46,7 +46,7 @@ def begin(tasks: DurableTasks, record: TaskRecord, status: TaskStatus) -> Run:
                 _report_restart(tasks, record, status)
             if status.is_new:
                 tasks.activation.runtime.spawn(attempts.note_begun, tasks, record)
-            spec = spec._replace(function=partial(_call_method, spec.function))
+            spec = spec._replace(function=partial(_invoke, spec.function))
             run = tasks.launch(spec, record.key, args, kwargs, attempt)
             if spec.durable:
                 run.steps = StepRunner(StepCommits(tasks, record, run), _policy(record))
@@ -71,7 +71,7 @@ def _policy(record: TaskRecord) -> type[EndPolicy]:
 def _report_restart(
     tasks: DurableTasks, record: TaskRecord, status: TaskStatus
 ) -> None:
-    restarts = tasks.recovery.ensure_restarts(tasks.activation.name, record)
+    restarts = tasks.recovery.restarts_for(tasks.activation.name, record)
     if restarts and restarts.is_due:
         return
     level, reason = logging.INFO, "its entity has moved or started anew"
@@ -87,9 +87,7 @@ def _report_restart(
     )
 
 
-def _call_method(
-    method: Any, server: object, run: Run, /, *args: Any, **kwargs: Any
-) -> Any:
+def _invoke(method: Any, server: object, run: Run, /, *args: Any, **kwargs: Any) -> Any:
     """Call a task's method. For a durable task, also check that it follows its stored steps."""
     start, runner = partial(method, server, run, *args, **kwargs), runner_of(run)
     if runner is None:

@@ -64,7 +64,7 @@ class ClockGuard(StoreClock):
         self._offset = (database.wall_clock() - self._jumped_at) * 1e6
         self._jump = 0.0  # the estimate minus the last steady time
         # The sum of the recent jumps whose new time has since been accepted as steady.
-        self._recent_forward_jumps = 0.0
+        self._forward_jumps = 0.0
         self._is_watching = self._was_steady = self._has_jumped = False
         database.add_clock_user(self)
 
@@ -103,9 +103,7 @@ class ClockGuard(StoreClock):
         """
         is_doubted = self._local_time() < self._jumped_at + DOUBT
         wall = self._database.wall_clock() * 1e6
-        return round(
-            min(self.at_least() - self._recent_forward_jumps * is_doubted, wall)
-        )
+        return round(min(self.at_least() - self._forward_jumps * is_doubted, wall))
 
     def see(self, reading: int, asked_at: float) -> None:
         """Update the estimate with a reading from a request that began at `asked_at`."""
@@ -114,13 +112,11 @@ class ClockGuard(StoreClock):
         self._jump += change
         if abs(change) > JUMP:
             if self._local_time() >= self._jumped_at + DOUBT:
-                self._recent_forward_jumps = 0.0
+                self._forward_jumps = 0.0
             self._jumped_at, self._has_jumped = self._local_time(), True
         if abs(self._jump) <= JUMP or asked_at >= self._jumped_at + PROBATION:
             if abs(self._jump) > JUMP:
-                self._recent_forward_jumps = max(
-                    self._recent_forward_jumps + self._jump, 0.0
-                )
+                self._forward_jumps = max(self._forward_jumps + self._jump, 0.0)
             self._jump, self._was_steady = 0.0, True
         elif not self._is_watching:
             self._is_watching = True

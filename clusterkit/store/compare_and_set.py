@@ -222,8 +222,7 @@ def save_with(
     # On SQLite, `SaveBatch` also returns the saves that an earlier attempt has written.
     if transaction.dialect.engine == "sqlite":
         earlier = {
-            stamp
-            for _, stamp in _read_versions_in_sqlite(saves, transaction)[1].values()
+            stamp for _, stamp in _versions_in_sqlite(saves, transaction)[1].values()
         }
     saved = SaveBatch(saves)(transaction)
     if new := [s.stamp for s in saves if s.stamp in saved and s.stamp not in earlier]:
@@ -272,7 +271,7 @@ def _postgres_save(statements: tuple[CommitStatement, ...], *, is_alone: bool) -
     return ",\n".join([save, *clauses]) + f"\n{query}"
 
 
-def _read_versions_in_sqlite(
+def _versions_in_sqlite(
     saves: Sequence[Save], transaction: Transaction
 ) -> tuple[int, dict[int, Any]]:
     """Return the store's time, and each existing row's version and stamp by its save's index."""
@@ -283,7 +282,7 @@ def _read_versions_in_sqlite(
 
 def _save_in_sqlite(saves: Sequence[Save], transaction: Transaction) -> dict[int, int]:
     """Compare the versions, and then write. That is safe because SQLite has a single writer."""
-    wall, kept = _read_versions_in_sqlite(saves, transaction)
+    wall, kept = _versions_in_sqlite(saves, transaction)
     saved, won = {}, []
     for n, save in enumerate(saves):
         version, stamp = kept.get(n, (None, None))

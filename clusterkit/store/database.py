@@ -131,7 +131,7 @@ class Database:
         self._tasks_before_run: list[Callable[[], Awaitable[object]]] = []
         self._requests: dict[TimeLimit, None] = {}
         self._stop_exchanges = getattr(engine, "stop_exchanges", None)
-        self._tasks_to_drain = 0
+        self._to_drain = 0
         self._drained = trio.lowlevel.ParkingLot()
         self._listeners: dict[str, list[Callable[[str], object]]] = {}
         self._listen_until = -inf
@@ -265,18 +265,12 @@ class Database:
             in_doubt = in_doubt or attempt.in_doubt
             attempt = Attempt(follows_doubt=in_doubt)
         failure = attempt.delay or failure
-        if (
-            mode in BACKGROUND
-            and failure is None
-            and await self._probe_unless_answered(began)
-        ):
+        if mode in BACKGROUND and failure is None and await self._is_reachable(began):
             text = f"a read in the store {self.location} took over {seconds:g} s"
             raise StoreDown(text, "not done")
         self._begin_probes("read" if mode in READS else mode)
         failure = failure or Unavailable("no answer")
-        raise self._mark_down_and_make_error(
-            seconds, failure, in_doubt=in_doubt or attempt.in_doubt
-        )
+        raise self._mark_down(seconds, failure, in_doubt=in_doubt or attempt.in_doubt)
 
     async def run_alone(self, work: Callable[[Transaction], object]) -> None:
         """Make one attempt at work that may take hours, such as the build of an index.
@@ -340,7 +334,7 @@ class Database:
         self, function: Callable[..., Awaitable[object]], *args: object
     ) -> None:
         """Start a task as `spawn` does, but let the node's shutdown wait a while for it."""
-        self._tasks_to_drain += 1
+        self._to_drain += 1
         self.spawn(self._run_awaited, partial(function, *args))
 
     def closed_error(self, *, in_doubt: bool) -> StoreDown:
@@ -366,12 +360,10 @@ class Database:
     async def drain(self, timeout: float) -> None:
         """Wait up to `timeout` seconds for the tasks of `spawn_awaited`."""
         with trio.move_on_after(timeout) as scope:
-            while self._tasks_to_drain and not self.is_closed:
+            while self._to_drain and not self.is_closed:
                 await self._drained.park()
         if scope.cancelled_caught:
-            log(
-                logger, logging.WARNING, "store_not_drained", tasks=self._tasks_to_drain
-            )
+            log(logger, logging.WARNING, "store_not_drained", tasks=self._to_drain)
 
     def add_clock_user(self, user: ClockUser) -> None:
         """Register `user` to be told when a simulated store's clock skips ahead.
@@ -443,10 +435,10 @@ class Database:
         try:
             await function()
         finally:
-            self._tasks_to_drain -= 1
+            self._to_drain -= 1
             self._drained.unpark_all()
 
-    async def _probe_unless_answered(self, since: float) -> bool:
+    async def _is_reachable(self, since: float) -> bool:
         """Return whether the store has answered a request since a time, or does so now."""
         return self.answered_at > since or await self.probe()
 
@@ -512,7 +504,7 @@ class Database:
                 log(logger, logging.INFO, "store_up", store=str(self.location))
             self._outage_requests, self._outage_logged = None, False
 
-    def _mark_down_and_make_error(
+    def _mark_down(
         self, seconds: float, failure: Unavailable, *, in_doubt: bool
     ) -> StoreError:
         if self.is_closed:

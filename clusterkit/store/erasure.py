@@ -70,9 +70,9 @@ class Erasure:
         self.remove_work(transaction)
         if exists(transaction, "answer"):
             self.counts["answers"] = erase_answers(kind, key, self.now, transaction)
-        if self._check_rights_or_skip(INTENTS, transaction):
+        if self._check_rights(INTENTS, transaction):
             transaction.execute(_INTENTS, kind=kind, key=key)
-        if self._check_rights_or_skip(OUTCOMES, transaction) and (
+        if self._check_rights(OUTCOMES, transaction) and (
             outcomes := transaction.execute(_OUTCOMES, kind=kind, key=key)
         ):
             self.counts["outcomes"] = sum(id_ != COPY for (id_,) in outcomes)
@@ -82,13 +82,11 @@ class Erasure:
         low, high = extra_range(key)
         extras = {"cron": kind + CRON, "next": kind + NEXT}
         transaction.execute(_EXTRA_REMINDERS, **extras, low=low, high=high)
-        if self._check_rights_or_skip(LIMITS, transaction):
+        if self._check_rights(LIMITS, transaction):
             erase_waits(kind, key, transaction)
         transaction.erases, self._transaction = True, transaction
 
-    def _check_rights_or_skip(
-        self, addition: Addition, transaction: Transaction
-    ) -> bool:
+    def _check_rights(self, addition: Addition, transaction: Transaction) -> bool:
         is_allowed = may_write(addition, transaction)
         if not is_allowed and exists(transaction, addition.tables[0]):
             self.skipped.update(transaction.dialect.prefix + t for t in addition.tables)

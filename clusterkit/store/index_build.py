@@ -139,7 +139,7 @@ def warn_not_built(
 async def _try_build(index: TableIndex, database: Database, stamp: int) -> bool:
     """Return whether the index was built; False if another host is building."""
     began = trio.current_time()
-    plan = await database.transact(partial(_claim_and_plan, index, stamp))
+    plan = await database.transact(partial(_claim, index, stamp))
     if plan is None:
         return False
     if plan:
@@ -153,9 +153,7 @@ async def _try_build(index: TableIndex, database: Database, stamp: int) -> bool:
     return bool(is_valid)
 
 
-def _claim_and_plan(
-    index: TableIndex, stamp: int, transaction: Transaction
-) -> list[str] | None:
+def _claim(index: TableIndex, stamp: int, transaction: Transaction) -> list[str] | None:
     """Return the statements that are left to run; None if another host is building."""
     dialect = transaction.dialect
     create, table = index.create(dialect.engine), dialect.qualified(index.table)

@@ -110,10 +110,8 @@ def read_keys(
 
     The texts must have passed `check_text`.
     """
-    start, end = (
-        max(prefix, "" if after is None else key_after(after)),
-        _prefix_upper_bound(prefix),
-    )
+    start = max(prefix, "" if after is None else key_after(after))
+    end = _prefix_upper_bound(prefix)
     rows = transaction.execute_by_index(
         _BY_KEY.format("" if end is None else "and key < :end"),
         kind=kind,

@@ -150,14 +150,14 @@ class Pool:
                 if exchange is not None:
                     self._exchanges[attempt] = exchange
                     if await exchange.run():
-                        return self._run_and_give_back(work, mode, attempt, exchange)
+                        return self._run_work(work, mode, attempt, exchange)
             # Start the thread even after a cancellation. An exchange may already have sent
             # its statement, and a thread must then wait for the answer.
             finally:
                 self._exchanges.pop(attempt, None)
                 if attempt in self._busy and self._process == os.getpid():
                     thread = self._start_thread(work, mode, attempt, exchange)
-            assert thread is not None  # noqa: S101 - only `_run_and_give_back` ends an attempt
+            assert thread is not None  # noqa: S101 - only `_run_work` ends an attempt
             attempt.before_wait()
             result: R = await thread()
             return result
@@ -224,9 +224,7 @@ class Pool:
             await ended.wait()
             return outcomes.pop().unwrap()
 
-        use = partial(
-            copy_context().run, self._run_and_give_back, work, mode, attempt, exchange
-        )
+        use = partial(copy_context().run, self._run_work, work, mode, attempt, exchange)
         try:
             trio.lowlevel.start_thread_soon(use, deliver, "clusterkit store")
         except RuntimeError:  # no thread is left
@@ -236,7 +234,7 @@ class Pool:
             raise
         return result
 
-    def _run_and_give_back(
+    def _run_work(
         self,
         work: Callable[[Transaction], R],
         mode: Mode,

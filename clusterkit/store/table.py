@@ -147,18 +147,14 @@ class Table:
 
     async def add(self, key: str | int | UUID, member: Hashable) -> bool:
         """Add `member` to the set under `key`; return whether it is new."""
-        return await self._update_container(
-            "add", key, _SET, lambda old: old | {member}
-        )
+        return await self._edit_items("add", key, _SET, lambda old: old | {member})
 
     async def discard(self, key: str | int | UUID, member: Hashable) -> bool:
         """Remove `member` from the set under `key`; return whether it was there.
 
         The key is deleted with its last member.
         """
-        return await self._update_container(
-            "discard", key, _SET, lambda old: old - {member}
-        )
+        return await self._edit_items("discard", key, _SET, lambda old: old - {member})
 
     async def is_member(self, key: str | int | UUID, member: Hashable) -> bool:
         """Return whether the set under `key` has `member`."""
@@ -177,7 +173,7 @@ class Table:
         self, key: str | int | UUID, field: str | bytes | int, value: Any
     ) -> bool:
         """Set `field` of the hash under `key` to `value`; return whether it is new."""
-        return await self._update_container(
+        return await self._edit_items(
             "set_field", key, _HASH, lambda old: old | {field: value}
         )
 
@@ -192,7 +188,7 @@ class Table:
         def without(old: dict[Any, Any]) -> dict[Any, Any]:
             return {name: value for name, value in old.items() if name != field}
 
-        return await self._update_container("delete_field", key, _HASH, without)
+        return await self._edit_items("delete_field", key, _HASH, without)
 
     def keys(self, prefix: str = "") -> AsyncIterator[str]:
         """Iterate over the keys that begin with `prefix`, in the order of `sorted`.
@@ -247,7 +243,7 @@ class Table:
     ) -> T:
         return await self._store.updates().apply(self._kind, check_key(key), change)
 
-    async def _update_container(
+    async def _edit_items(
         self,
         operation: str,
         key: str | int | UUID,

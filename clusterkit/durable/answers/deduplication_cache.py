@@ -186,9 +186,7 @@ class DeduplicationCache:
                 if not header.is_repeat:
                     self._refuse_far_end(end, now)
                 if header.key is not None:
-                    attempt.found = await self._find_or_reserve_key(
-                        turn, attempt, handler
-                    )
+                    attempt.found = await self._find_or_reserve(turn, attempt, handler)
         except (StoreError, NotSaved) as error:  # the caller tries again
             raise Refusal(error) from None
         # From here on, the turn's answer may be stored for later attempts.
@@ -262,7 +260,7 @@ class DeduplicationCache:
         """
         self._pruned_at = max(self._pruned_at, page.expires)
 
-    async def _find_or_reserve_key(
+    async def _find_or_reserve(
         self, turn: Turn, attempt: CallAttempt, handler: Handler | None
     ) -> bytes | None:
         """Return the answer of the first call with the same idempotency key."""

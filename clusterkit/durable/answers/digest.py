@@ -205,13 +205,11 @@ class _Canonical:
         if type(content) is not dict:
             return b"i" + self.of(name, level) + self.of(content, level)
         cls: type = type(value)
-        own, unset = self._declared_fields(value, content), _unset(value, content)
+        own, unset = self._own_fields(value, content), _unset(value, content)
         form = self.fields(own, _field_defaults(cls), level, unset)
         return b"i" + self.of(name, level) + form
 
-    def _declared_fields(
-        self, instance: Any, content: dict[Any, Any]
-    ) -> dict[Any, Any]:
+    def _own_fields(self, instance: Any, content: dict[Any, Any]) -> dict[Any, Any]:
         """Return an instance's fields, without what its class sets, like private attributes."""
         cls: type = type(instance)
         defaults = _field_defaults(cls)
@@ -225,13 +223,8 @@ class _Canonical:
 class _WithoutDrawn(_Canonical):
     """A canonical form that also leaves out generated defaults, such as random ids."""
 
-    def _declared_fields(
-        self, instance: Any, content: dict[Any, Any]
-    ) -> dict[Any, Any]:
-        own, unset = (
-            super()._declared_fields(instance, content),
-            _unset(instance, content),
-        )
+    def _own_fields(self, instance: Any, content: dict[Any, Any]) -> dict[Any, Any]:
+        own, unset = super()._own_fields(instance, content), _unset(instance, content)
         return {
             name: value
             for name, value in own.items()
@@ -283,7 +276,7 @@ class _WithoutDrawn(_Canonical):
         if cls is set or cls is frozenset:
             return dict.fromkeys(value)
         content = value if cls is dict else (record_parts(value) or [None])[-1]
-        return self._declared_fields(value, content) if type(content) is dict else None
+        return self._own_fields(value, content) if type(content) is dict else None
 
 
 @lru_cache(maxsize=1024)

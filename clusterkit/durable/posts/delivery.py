@@ -136,9 +136,7 @@ class PostDelivery:
         """
         activation, post = self._activation, self._post
         is_withdrawn = activation.tasks and post.id in activation.tasks.withdrawn
-        if (is_withdrawn or post.tries >= MAX_TRIES) and (
-            turn := self._remove_or_hold()
-        ):
+        if (is_withdrawn or post.tries >= MAX_TRIES) and (turn := self._drop_or_hold()):
             return turn
         try:
             content, parent = self._read()
@@ -179,7 +177,7 @@ class PostDelivery:
             self._fail(turn, turn.error)
         return turn
 
-    def _remove_or_hold(self) -> Turn | None:
+    def _drop_or_hold(self) -> Turn | None:
         """Return a turn that removes or holds the post without running its handler.
 
         A post is held, or suspended, after it has crashed hosts. Return None if a held post

@@ -76,16 +76,14 @@ class StepCommits:
         self.ask = partial(self.loop.ask, tasks.server)
         self.runs_undoable_method = record.undoes and not record.is_undoing
         self.is_stopped = False
-        self._awaited_commits: dict[Latch, None] = {}
+        self._awaited: dict[Latch, None] = {}
         self._is_refused = False  # whether `begin_turn` has found the task ended
         self._confirmed_at = -inf  # when the last confirmed turn began
         # Until this time, that turn makes a `check` unnecessary.
         self._current_until = -inf
 
     def __repr__(self) -> str:
-        return (
-            f"<StepCommits of {self.record.label} awaited={len(self._awaited_commits)}>"
-        )
+        return f"<StepCommits of {self.record.label} awaited={len(self._awaited)}>"
 
     @property
     def is_alive(self) -> bool:
@@ -188,12 +186,12 @@ class StepCommits:
 
     async def wait_for(self, settled: Latch) -> None:
         """Wait for the event that was given to `begin_turn`; raise `NoTurn` if the task is over."""
-        self._awaited_commits[settled] = None
+        self._awaited[settled] = None
         try:
             if self.is_alive:
                 await settled.wait()
         finally:
-            del self._awaited_commits[settled]
+            del self._awaited[settled]
         self.require_alive()
 
     def note_current(self) -> None:
@@ -215,5 +213,5 @@ class StepCommits:
 
     def refuse(self) -> None:
         """End the waits for commits, since the run is over."""
-        for settled in self._awaited_commits:
+        for settled in self._awaited:
             settled.set()

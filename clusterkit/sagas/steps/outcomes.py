@@ -24,7 +24,7 @@ from clusterkit.errors import (
 )
 from clusterkit.runtime.crash_barrier import leaves
 from clusterkit.runtime.faults import ungrouped
-from clusterkit.sagas.steps.quota import quota_error_for
+from clusterkit.sagas.steps.quota import quota_error
 from clusterkit.sagas.steps.telemetry import report_changes, report_step
 from clusterkit.sagas.steps.time_arguments import requested_retry
 from clusterkit.sagas.task_result import stored_error, stored_line
@@ -100,7 +100,7 @@ class StepOutcomes:
     ) -> None:
         """Store the result or the error of a try; `call` has the options of a `run.step`."""
         result = outcome if isinstance(outcome, bytes) and step.verb == "step" else b""
-        refusal = quota_error_for(self._record, result)
+        refusal = quota_error(self._record, result)
         hold = self.holds.pop(name, refusal if self._commits.is_saga else None)
         # The step waits for an operator, and the task does not see the error.
         if hold is not None:
@@ -234,7 +234,7 @@ def codec_in(
     return ConditionCodec(codec, (("state", state_codec(cls)), *logs))
 
 
-def has_permanent_config_error(error: BaseException) -> bool:
+def has_config_error(error: BaseException) -> bool:
     """Return whether an error is a permanent `ConfigError`, or a group that contains one.
 
     In a task that is not a saga, such an error ends the tries of its step.

@@ -80,7 +80,7 @@ class StepQuota:
         return count < MAX_STEPS and self._record.result_bytes < MAX_RESULT
 
 
-def quota_error_for(record: TaskRecord, result: bytes) -> EncodeError | None:
+def quota_error(record: TaskRecord, result: bytes) -> EncodeError | None:
     """Return an error if the task is too full to store this result; otherwise None."""
     if len(result) <= SMALL_RESULT or record.result_bytes < MAX_RESULT:
         return None

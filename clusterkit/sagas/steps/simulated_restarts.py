@@ -57,14 +57,14 @@ class SimulatedRestarts:
         self._is_restart, self.is_due = self.is_due, False
         self._snapshot = ArgumentSnapshot()
         # The seconds of this run that a replay will skip, because their steps are stored.
-        self._skipped_seconds = 0.0
-        # The value of `_skipped_seconds` when each unfinished step began.
+        self._skipped_time = 0.0
+        # The value of `_skipped_time` when each unfinished step began.
         self._skipped_before: dict[str, float] = {}
 
     def enter(self, name: str, *, is_finished: bool) -> None:
         """Record that a step or wait begins."""
         if not is_finished:
-            self._skipped_before[name] = self._skipped_seconds
+            self._skipped_before[name] = self._skipped_time
         elif name == self.last:
             self.last = None
 
@@ -92,14 +92,12 @@ class SimulatedRestarts:
             return
         run, commits, waits = runner.run, runner.commits, runner.waits
         now = commits.now()
-        self._skipped_seconds = max(
-            self._skipped_seconds, before + now - waits.open[name]
-        )
+        self._skipped_time = max(self._skipped_time, before + now - waits.open[name])
         stored = self.timeouts & commits.record.open_steps.keys()
         if (
             self.left > 0
             and waits.open.keys() - stored == {name}
-            and now - run.began - self._skipped_seconds <= MAX_REPEATED
+            and now - run.began - self._skipped_time <= MAX_REPEATED
             # Otherwise the saga might restart for ever without advancing.
             and self.last not in runner.replay.unreached
             and commits.is_alive

@@ -61,7 +61,7 @@ class ThreadWaits:
         the task's `grace`, and the next host does not retry the step before that.
         """
         deadline = self._runtime.now() + WARN_AFTER
-        while self.keep_waiting_or_log(name, self.work[name], deadline):
+        while self.keep_waiting(name, self.work[name], deadline):
             await self._commits.ask(trio.sleep, EXECUTOR_POLL)
             self._commits.require_alive()
         del self.work[name]
@@ -71,7 +71,7 @@ class ThreadWaits:
         key, deadline = f"{name} (thread)", self._runtime.now() + WARN_AFTER
 
         def check() -> None:
-            if self.keep_waiting_or_log(name, work, deadline):
+            if self.keep_waiting(name, work, deadline):
                 self._runtime.timers.call_after(EXECUTOR_POLL, check)
             else:
                 self._tries.discard(key)
@@ -79,9 +79,7 @@ class ThreadWaits:
         self._tries.add_own_barrier(key)
         check()
 
-    def keep_waiting_or_log(
-        self, name: str, work: set[Future[Any]], deadline: float
-    ) -> bool:
+    def keep_waiting(self, name: str, work: set[Future[Any]], deadline: float) -> bool:
         """Return whether to keep waiting for threads. At the deadline, log them and stop."""
         # Iterate over a copy, because other threads change the set.
         if all(future.done() for future in work.copy()):

@@ -19,7 +19,7 @@ from clusterkit.runtime.faults import is_final_rejection
 from clusterkit.runtime.process.tasks.turn import TaskTurn
 from clusterkit.sagas.steps.arguments import copies_of
 from clusterkit.sagas.steps.function import with_function
-from clusterkit.sagas.steps.quota import quota_error_for
+from clusterkit.sagas.steps.quota import quota_error
 from clusterkit.sagas.steps.step_try import StepTry
 from clusterkit.sagas.waits.conditions import Condition, is_missing_fact
 from clusterkit.store.tasks.step_rows import TIMED_OUT, Step
@@ -132,9 +132,7 @@ class StepTurn(TaskTurn):
             if self._condition and not value:
                 return None
             result = codec.encode(value)
-            full = name in runner.quota.reserved and quota_error_for(
-                runner.record, result
-            )
+            full = name in runner.quota.reserved and quota_error(runner.record, result)
             if full:
                 raise full
         if not self._condition:
@@ -144,10 +142,8 @@ class StepTurn(TaskTurn):
                 self._volatile.hold_timers(name)
             return result
         is_branch = not runner.divergence.is_in_method
-        may_keep = await runner.taking.try_to_keep(
-            name, self._turn, is_branch=is_branch
-        )
-        return result if may_keep else None
+        is_kept = await runner.taking.try_to_keep(name, self._turn, is_branch=is_branch)
+        return result if is_kept else None
 
     def _conclude(self, turn: Turn, outcome: bytes | BaseException | None) -> None:
         """Store what `_call` has returned or raised. Call this after any rollback."""

@@ -83,7 +83,7 @@ class EarlierPosts:
         self._passed.discard(name)
         self._postponed.pop(name, None)
 
-    def must_wait_for_posts(self, name: str, step: Step) -> bool:
+    def delays(self, name: str, step: Step) -> bool:
         """Return whether a due deadline must wait for earlier posts. A timeout of 0 never waits."""
         return name in self._postponed or (
             bool(self._awaiting_posts)

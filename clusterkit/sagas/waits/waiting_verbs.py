@@ -54,11 +54,7 @@ class WaitingVerbs:
     @property
     def is_waiting(self) -> bool:
         """Whether the task has steps or waits in progress, and all of them are only waiting."""
-        return (
-            self._commits.is_alive
-            and bool(self._open)
-            and self.are_all_in(self.waiting)
-        )
+        return self._commits.is_alive and bool(self._open) and self.all_in(self.waiting)
 
     @property
     def is_settled(self) -> bool:
@@ -66,7 +62,7 @@ class WaitingVerbs:
         waited = abs(self._now() - self._changed_at)
         return self.is_waiting and waited >= SETTLED * SECOND
 
-    def are_all_in(self, names: Collection[str]) -> bool:
+    def all_in(self, names: Collection[str]) -> bool:
         """Return whether `names` covers all steps and waits in progress.
 
         Steps and waits do not count if they are queued behind a stored result that cannot

@@ -84,9 +84,8 @@ class Plans:
             pgconn.send_query_params(sql, values, None, formats, _BINARY)
         else:
             pgconn.send_query_prepared(name, values, formats, _BINARY)
-        result = _last_or_raise(
-            (yield from self._end_pipeline() if setup else self._results())
-        )
+        results = yield from self._end_pipeline() if setup else self._results()
+        result = _last_or_raise(results)
         self._loader.set_pgresult(result)
         rows = self._loader.load_rows(0, result.ntuples, tuple)
         result.clear()

@@ -169,7 +169,7 @@ RULES = {
         wrong_clock("wrong_clock", Node(2, "step", seconds=2, trouble="down"), seed=2),
     ),
     "a deadline from a clock that was ahead counts again": Rule(
-        returns(step_waits.StepWaits, "_began_in_future", False), "progress", AHEAD
+        returns(step_waits.StepWaits, "_is_postdated", False), "progress", AHEAD
     ),
     "an alarm from a clock that was ahead counts again": Rule(
         returns(ClockWatch, "see"), "progress", AHEAD
