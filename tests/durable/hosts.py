@@ -54,13 +54,16 @@ class Hosts:
             process.kill()
             process.communicate()
 
-    async def start(self, name, *entities, package=ROOT, module="clusterkit"):
+    async def start(
+        self, name, *entities, package=ROOT, module="clusterkit", has_seeds=True
+    ):
         """Start a host of these entities, with the clusterkit in the folder `package`."""
         port = self.addresses.get(name, ":0").rpartition(":")[2]
         words = ["run", name, "--host", "127.0.0.1", "--port", port]
         words += ["--store", self._store, "--state", f"{name}.state"]
         words += [word for entity in entities for word in ("--entity", entity)]
-        words += [word for at in self.addresses.values() for word in ("--meet", at)]
+        seeds = self.addresses.values() if has_seeds else ()
+        words += [word for at in seeds for word in ("--meet", at)]
         log = self._folder / f"{name}.log"
         with log.open("a") as file:
             process = self._processes[name] = subprocess.Popen(  # noqa: ASYNC220

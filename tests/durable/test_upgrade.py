@@ -33,7 +33,7 @@ ANSWERS = int(os.environ.get("CLUSTERKIT_TEST_UPGRADE") or 1000)
 pytestmark = pytest.mark.timeout(900)
 
 NEW = __version__
-FIXTURES = {"0.7.0": "previous_release", "0.6.0": "release_without_names"}
+FIXTURES = {"0.8.0": "previous_release", "0.6.0": "release_without_names"}
 FORMAT = "reference/store-format.md"
 UPGRADE = "how-to/upgrade.md"
 
@@ -181,7 +181,9 @@ class Deployment:
                     assert process.poll() is None, log.read_text()
                 await trio.sleep(0.1)
 
-    async def restart(self, names, package, load="all", entity="accounts:Account"):
+    async def restart(
+        self, names, package, load="all", entity="accounts:Account", **host
+    ):
         for name in names:
             if name in CALLERS:
                 await self.end_caller(name)
@@ -191,7 +193,7 @@ class Deployment:
                 await eventually(partial(self.query, IN_FLIGHT), 120)
                 await self.hosts.end(name)
                 await until_hosted_by(self.client, "account", PROBES, [other])
-                await self.hosts.start(name, entity, TALLY, package=package)
+                await self.hosts.start(name, entity, TALLY, package=package, **host)
                 await until_hosted_by(self.client, "account", PROBES, HOSTS)
             await self.go_on()
 
@@ -323,7 +325,7 @@ async def one_host(team, old, _):
 
 
 async def whole_cluster(team, old, present_schema):
-    """All processes go up, use `keep=`, and go back."""
+    """All processes go up, and back. In between, the hosts run new code without seeds."""
     assert team.query(SCHEMA) == present_schema()
     await team.begin(CALLERS, old)
 
@@ -336,14 +338,14 @@ async def whole_cluster(team, old, present_schema):
     team.report("the upgrade")
 
     assert not team.query(KEPT)
-    await team.restart(HOSTS, ROOT, entity="new_accounts:Account")
+    await team.restart(HOSTS, ROOT, entity="new_accounts:Account", has_seeds=False)
     await eventually(partial(team.query, KEPT), 120)
-    team.report("the new feature")
+    team.report("new code without seeds")
 
     await team.restart(HOSTS, ROOT, entity="accounts:RolledBack")
     kept = team.query(KEPT)
     assert kept
-    team.report("the old code")
+    team.report("the old code with seeds")
 
     await team.restart(["first"], old)
     await team.leave_failing_post(team.old_version)
@@ -401,7 +403,7 @@ async def migration(team, old, present_schema):
 @Promise("neighbouring-releases-cooperate")
 @pytest.mark.parametrize(
     ("steps", "version"),
-    [(one_host, "0.7.0"), (whole_cluster, "0.7.0"), (migration, "0.6.0")],
+    [(one_host, "0.8.0"), (whole_cluster, "0.8.0"), (migration, "0.6.0")],
     ids=["one_host", "whole_cluster", "migration"],
 )
 async def test_no_call_fails_and_each_takes_effect_once(

@@ -72,13 +72,6 @@ def memory_under_limit_keys(backlog, figure, _release):
     return figure.kind == "memory" and backlog.limit == "tenant keys"
 
 
-def priority_amid_a_backlog_without_limit_keys(backlog, figure, release):
-    """A priority orders only loaded jobs. 0.7.0 loaded them all, with unbounded memory."""
-    probe = figure.probe
-    is_amid = probe and (probe.role, probe.moment) == ("urgent", "amid")
-    return is_amid and backlog.limit == "no keys" and release == "0.7.0"
-
-
 def new_job_behind_its_own_limit_key(backlog, figure, release):
     """The steps of one limit key keep their order. 0.8.0 left most of them in the store."""
     is_new = figure.probe and figure.probe.role == "new"
@@ -87,7 +80,6 @@ def new_job_behind_its_own_limit_key(backlog, figure, release):
 
 MEANT = (
     memory_under_limit_keys,
-    priority_amid_a_backlog_without_limit_keys,
     new_job_behind_its_own_limit_key,
 )
 

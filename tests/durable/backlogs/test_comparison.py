@@ -23,9 +23,8 @@ def record_of(wait=1.0, **fields):
 @pytest.mark.parametrize(
     ("ours", "limit", "release", "kinds"),
     [
-        (record_of(2), "tenant keys", "0.7.0", []),
-        (record_of(90), "tenant keys", "0.7.0", ["wait"]),
-        (record_of(90), "no keys", "0.7.0", []),
+        (record_of(2), "tenant keys", "0.9.0", []),
+        (record_of(90), "tenant keys", "0.9.0", ["wait"]),
         (record_of(90), "no keys", "0.8.0", ["wait"]),
         (record_of(entities=99), "no keys", "0.8.0", ["memory"]),
         (record_of(tasks=99), "tenant keys", "0.8.0", []),

@@ -1,4 +1,4 @@
-"""The next release of `accounts`. It uses `keep=`, which the earlier clusterkit lacks."""
+"""The next release of `accounts`. It uses `keep=`, whose outcomes must outlast a rollback."""
 
 from datetime import timedelta
 
