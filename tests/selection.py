@@ -35,7 +35,7 @@ FULL_MS = 2000
 RELEASE_CASE_MS = 200
 """A slower case is left to a release, unless it is the quickest of its test."""
 
-RELEASE_TEST_MS = 2000
+RELEASE_TEST_MS = 1000
 """A slower case is left to a release even then, unless its test names a promise."""
 
 RELEASE_PROMISE_MS = 1000

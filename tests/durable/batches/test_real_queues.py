@@ -119,6 +119,7 @@ class RealWorld:
         await self.start(host)
 
 
+@pytest.mark.release  # its only case takes two minutes; CI has the simulated world
 async def test_pauses_and_priorities_hold_through_faults(
     tmp_path, postgres, release_without_names, sim_seed
 ):
