@@ -57,7 +57,7 @@ class EndPolicy:
         return self._outcomes.end_sleep(name, step)
 
     def end_block(self, name: str) -> None:
-        """Let a subclass replace the `TimeoutError` of an expired `run.timeout`."""
+        """A subclass may raise here, to replace the `TimeoutError` of an expired `run.timeout`."""
 
     def note_outcome(self, name: str, *, has_failed: bool) -> None:
         """Record that the task's method gets an outcome. A timeout counts as a failure."""

@@ -15,8 +15,8 @@ if TYPE_CHECKING:
     from clusterkit.sagas.task_record import TaskRecord
 
 MAX_STEPS: Final = 10_000
-"""The number of steps at which a task is full. It may also have this many children. The
-number is bounded because each load of the entity reads all steps."""
+"""The number of steps at which a task is full. Children are counted separately, up to
+the same number. The number is bounded because each load of the entity reads all steps."""
 
 RESERVE: Final = 1000
 """How many more steps a full task may begin after the first step that was refused."""

@@ -87,7 +87,7 @@ class SimulatedRestarts:
         return True
 
     async def restart_after(self, runner: StepRunner, name: str) -> None:
-        """End the run as a new step or wait returns, if a restart would lose nothing."""
+        """End the run when a new step or wait returns, if a restart would lose nothing."""
         if (before := self._skipped_before.pop(name, None)) is None:
             return
         run, commits, waits = runner.run, runner.commits, runner.waits

@@ -127,7 +127,7 @@ class StepTry:
         return isinstance(self._gate.failure, StoreDown)
 
     def keep_late_error(self, key: str, error: Exception) -> None:
-        """Keep an error in memory for the next attempt, since the entity has stopped."""
+        """Keep an error for the next attempt on this host; the stopped entity cannot count it."""
         tasks = self.runner.tasks
         errors = tasks.recovery.late_errors.setdefault(tasks.activation.name, {})
         errors[self.message_id, key] = error

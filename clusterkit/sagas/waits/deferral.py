@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 
 class MoveDeferral:
-    """Blocks new steps until their run is interrupted, or the entity's move is called off.
+    """Blocks steps and waits until their run is interrupted, or the move is called off.
 
     Attributes:
         has_deferred: Whether a step or wait is left to the next host.

@@ -1,9 +1,9 @@
 """`EarlierPosts`: makes a deadline wait for the posts that were written before it.
 
 Such a post may make a condition true, or carry the outcome of a child. So while a run
-awaits an `until` or a child, each deadline that becomes due first reads the store for
-earlier posts. A post that is being retried or is held delays the deadline. A post that is
-set aside (dead-lettered) does not.
+awaits an `until` or a child, the store is checked for earlier posts before a deadline
+expires. A post that is being retried or is held delays the deadline. A post that is set
+aside (dead-lettered) does not.
 
     due ──► read ──► no earlier post ──► the mailbox ──► the deadline passes
              ▲  │
@@ -38,7 +38,7 @@ LONGEST_PAUSE: Final = 60.0
 by which the deadline is overdue."""
 
 WARN_AFTER: Final = 60.0
-"""Once a deadline is overdue by this many seconds, each further read logs a warning."""
+"""Once a deadline is overdue by this many seconds, `deadline_waits` is logged (throttled)."""
 
 _POSTED: Final = "posted from ck_post where kind = wanted.kind and key = wanted.key"
 OLDEST_POSTS: Final = LoadSubquery(
@@ -84,7 +84,7 @@ class EarlierPosts:
         self._postponed.pop(name, None)
 
     def delays(self, name: str, step: Step) -> bool:
-        """Return whether a due deadline must wait for earlier posts. A timeout of 0 never waits."""
+        """Return whether a due deadline must wait for earlier posts. A duration of 0 never does."""
         return name in self._postponed or (
             bool(self._awaiting_posts)
             and name not in self._passed

@@ -95,7 +95,8 @@ class Parking:
     def keeps_entity(self) -> bool:
         """Return whether a task keeps the entity in memory.
 
-        A task does so unless it is parked, can be parked, or is queued for capacity.
+        A task does so unless it is parked or stuck, can be parked, or is queued for capacity.
+        A condition that has not seen the last change also keeps the entity in memory.
         """
         tasks = tasks_of(self._activation)
         return bool(self.conditions.unchecked) or not all(

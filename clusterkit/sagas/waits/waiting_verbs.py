@@ -108,7 +108,7 @@ class WaitingVerbs:
             if self._now() - self._changed_at >= idle:
                 volatile.report(*loss)
         elif self._had_loss:
-            # The state has just gone. Give the code that follows a timer a moment to run.
+            # The volatile state has just gone. Give the code after a timer a moment to run.
             self.note_change()
         else:
             return False
