@@ -137,8 +137,8 @@ class Database:
         self._listen_until = -inf
         self._listening: trio.CancelScope | None = None
         self._throttle = LogThrottle(trio.current_time)
-        # During an outage this is a set, which holds the requests from the outage that
-        # still run.
+        # During an outage this is a set. It is empty until the store answers again, and
+        # then holds the requests from the outage that still run.
         self._outage_requests: set[TimeLimit] | None = None
         self._outage_logged = False
         self._is_probing = False

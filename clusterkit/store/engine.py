@@ -34,7 +34,8 @@ Row: TypeAlias = "tuple[Any, ...]"
 _Execute: TypeAlias = "Callable[[str, dict[str, Any]], list[Row]]"
 
 Mode: TypeAlias = Literal["read", "background", "poll", "save", "transaction"]
-"""How a piece of work runs. Each mode has its own connections, so no mode delays another.
+"""How a piece of work runs. Each mode has its own quota of connections, so no mode waits
+for a connection that another mode is using.
 
 `read` only reads, and each statement sees the latest commit. `background` is a read that no
 actor call waits for. `poll` is a background read that looks for work to do. It has its own
@@ -119,8 +120,8 @@ class Attempt:
         follows_doubt: Whether an earlier attempt may have been committed. A transaction
             then waits for the standby, even if it writes nothing.
         replicated_epoch: The last epoch in which a write is known to have reached the
-            standby, or None; see `database`. If the current epoch is another one, a
-            transaction waits for the standby as with `follows_doubt`.
+            standby; see `database`. If the current epoch is another one, a transaction
+            waits for the standby as with `follows_doubt`. None turns this check off.
         delay: What the attempt waits for, if that is known.
         limit: The `TimeLimit` of the attempt's request, if that limit may still need to be
             armed.

@@ -42,10 +42,10 @@ select pg_has_role(relowner, 'usage') and has_schema_privilege(relnamespace, 'cr
 from pg_class where oid = :table::regclass"""
 
 # A running build is recognised by its lock on the table, even if its host has died.
-# Autovacuum takes the same lock, but it yields to a build, so it is ignored; it has no
-# user. The inserted row reserves the build for two seconds, which gives the build time to
-# take its lock. An advisory lock cannot do that, because no session could hold one behind a
-# pooler.
+# Autovacuum takes the same lock, but it yields to a build. So the query ignores backends
+# without a user, which leaves autovacuum out. The inserted row reserves the build for two
+# seconds, which gives the build time to take its lock. An advisory lock cannot do that,
+# because no session could hold one behind a pooler.
 _CLAIM_BUILD: Final = """
 insert into ck_state (kind, key, version, stamp) select '_index', '', {wall}, :stamp
 where not exists (select from pg_locks join pg_stat_activity using (pid)

@@ -46,8 +46,8 @@ def lagging_id(transaction: Transaction, table: str, *, dry_run: bool) -> int | 
     Only some rows are compared, so that a long backlog does not delay the node's start.
     The next id is read from the table's sequence. If the database role lacks the privilege
     for that, or the sequence has no value yet, this function inserts a dummy row to draw
-    an id instead. That is only a fallback, because drawing an id advances the sequence,
-    and so hides some of the lag.
+    an id instead, except in a dry run. That is only a fallback, because drawing an id
+    advances the sequence, and so hides some of the lag.
     """
     execute = transaction.execute
     [(seen,)] = execute(

@@ -48,8 +48,9 @@ OLDEST: Final = (3, 37)
 """The first SQLite with strict tables."""
 
 BUSY_WAIT: Final = 0.5
-"""SQLite's busy timeout, in seconds. Nodes take turns through their own write lock, so this
-is how long a statement waits when another program, such as your app, has locked the file."""
+"""SQLite's busy timeout, in seconds. Nodes queue for the write lock instead. So this is
+how long one attempt waits for another program that has locked the file without taking the
+write lock."""
 
 _FULL: Final = ("SQLITE_FULL", "SQLITE_IOERR_SHMSIZE", "ENOSPC", "EDQUOT")
 _READ_ONLY: Final = ("SQLITE_READONLY", "SQLITE_PERM", "EROFS", "EACCES", "EPERM")

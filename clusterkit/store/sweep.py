@@ -7,7 +7,8 @@ row.
 There is no index of the unneeded rows on PostgreSQL, because it would prevent in-place
 (HOT) updates of the other rows. So a sweep reads a table in steps, and stops when the steps
 find little to remove. The next sweep, on any node, continues from that position. Thus the
-cost of a sweep depends on how much it removes, and not on the size of the table.
+cost of a sweep depends on how much it removes, and not on the size of the table. Outcomes
+are the exception: the sweep finds them through their index on `expires`.
 """
 
 from __future__ import annotations

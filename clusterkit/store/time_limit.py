@@ -24,7 +24,8 @@ process has stalled, and the excess does not count against the limit."""
 class TimeLimit:
     """An `AwakeTimeout` that may put off entering its cancel scope until `arm` is called.
 
-    It does so if `is_lazy` is set and the limit is long. Until then, it interrupts no wait.
+    It does so if `is_lazy` is set and the limit is long. Such a limit interrupts no wait
+    before `arm`.
     """
 
     __slots__ = ("_began", "_is_cancelled", "_seconds", "_timeout")

@@ -59,7 +59,10 @@ class Head(NamedTuple):
 
 
 class PageRequest(NamedTuple):
-    """Asks for the first `limit` entries after `after`, or else for the last `limit`."""
+    """Asks for the first `limit` entries after the number `after`.
+
+    If `after` is None, it asks for the last `limit` entries.
+    """
 
     kind: str
     key: str

@@ -230,7 +230,8 @@ class _PgConnection:
         # Keep the session if an exchange has begun on it, because the exchange's statement
         # must not be sent again.
         if self._open is not None and not (self._open.begun or self._open.is_idle):
-            # The server may have crashed, since a crash of any backend ends all sessions.
+            # The session may have ended because some backend has crashed. That ends all
+            # sessions, including those that were waiting for the standby.
             self._primary.next_epoch()
             self.close()
         if self._open is None:

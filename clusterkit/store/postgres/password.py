@@ -59,7 +59,8 @@ class Password:
     def get(self, seconds: float) -> str:
         """Block for up to `seconds` and return a password, or raise `LoginFailed`.
 
-        If the call takes longer, it keeps running, and the next `get` uses its result.
+        If the call takes longer, it keeps running, and the next `get` uses its result,
+        unless the call is too old by then; see `STALE`.
         """
         with self._lock:
             is_running = (call := self._call) is not None and not call.done()
