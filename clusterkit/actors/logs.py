@@ -75,7 +75,7 @@ register_conversion(
 
 
 class Log(Generic[T]):
-    """Declares an append-only list for each `DurableEntity` of a class, of any length.
+    """Gives each entity of a `DurableEntity` class an append-only list of any length.
 
         class Chat(DurableEntity[Talk], kind="chat"):
             history = Log(Line)

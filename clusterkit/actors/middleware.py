@@ -87,9 +87,9 @@ class Middleware:
     failure as `NotSaved`. While the result of a public task is stored, `incoming` also sees
     a new post to that task before the post is stored; see `ActorRef.result`.
 
-    **Feeds.** `incoming` sees a watch before the entity is woken, and its `yield` does not
-    wait for the snapshot. A watch is the request for a feed. One watch serves all
-    subscriptions of a process, so `outgoing` has the context variables of none of them.
+    **Feeds.** The request for a feed is called a **watch**. `incoming` sees a watch before
+    the entity is woken, and its `yield` does not wait for the snapshot. One watch serves
+    all subscriptions of a process, so `outgoing` has the context variables of none of them.
 
     **Requests of operators.** `incoming` sees `show`, `entity`, `find`, `keys` and the page
     of a kind in `/ui` as calls without arguments. They run no handler, and start no entity.

@@ -97,9 +97,11 @@ class ClusterClient(Messaging):
 
     @property
     def ring(self) -> HashRing:
-        """The members of the ring, as the node that informs this client knows them.
+        """The members of the ring, as the connected node knows them.
 
-        While no node is connected, these are the members that were last known.
+        While no given node is connected, or the connected node is cut off in a partition,
+        the client asks another member instead. While it reaches no member at all, these are
+        the members that were last known.
         """
         return self._view.ring
 
