@@ -185,10 +185,11 @@ process_node.__doc__ = """Return a node that starts at its first use in a proces
     start anew. A repeated call that fails is logged as `setup_failed`. If the child makes
     the same call itself, that replaces the repeated one.
 
-    A child with such calls to repeat starts its node right after the fork. It waits for
-    the first use instead if the parent has called `close()`, or if `multiprocessing` has
-    forked it. It also waits if the node has a fixed port, a state file, or a name without
-    `{pid}` or `{random}`.
+    If the parent has made one of these calls, and its effect still lasts, the child starts
+    its node right after the fork. That way, a child that only listens to a channel gets its
+    messages. The child still waits for the first use if the parent has called `close()`, or
+    if `multiprocessing` has forked it. It also waits if the node has a fixed port, a state
+    file, or a name without `{pid}` or `{random}`.
 
     Open streams and held locks stay with the parent, and so does the parent's node. Call
     `close()` before the fork if the parent should not take part.
@@ -205,8 +206,11 @@ process_client.__doc__ = """Return a client that starts at its first use in a pr
     afterwards: each child process gets a client of its own, which has joined the same
     channels, and ends with the child.
 
-    The first use and a fork work as for `process_node`. But a child with calls to repeat
-    starts its client right after the fork, unless the parent has called `close()`.
+    The first use and a fork work as for `process_node`. So if the parent has set up
+    something that lasts, as with `channels.join`, the child starts its client right after
+    the fork, and sets up the same. Unlike a node, a client does that whatever its name is,
+    and also under `multiprocessing`. If the parent has called `close()`, the child waits
+    for the first use instead.
 
     See `clusterkit.create_client` for the arguments. If this process has a client with
     the same name and the same nodes already, that one ends first.
