@@ -42,9 +42,8 @@ class RequestPolicy(EndPolicy):
         self._interruptible: set[str] = set()
         # The steps that may have had a try which was interrupted.
         self._in_doubt: set[str] = set()
-        self._raised: set[str] = (
-            set()
-        )  # the steps and waits that the request has failed
+        # The steps and waits that the request to end has made fail.
+        self._raised: set[str] = set()
         self._has_failed = self._has_continued_after_request = False
 
     def __repr__(self) -> str:

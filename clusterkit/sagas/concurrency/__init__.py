@@ -12,8 +12,8 @@ first. A later run delays its steps as needed, so that events happen in that sam
     expired     began it after a timeout had expired     begins no new step before it expires
     after       began it on a timer, beside a slow step  holds the slow step's outcome back
 
-A deploy may remove the step or the timer that a note refers to. So every delay that a note
-causes has a time limit.
+A deploy may remove the step or the timer that a note refers to. So a run never waits without
+a time limit for such a step to begin, or for such a timer to fire.
 
 A compensation must not act before the step that it undoes. So after a failure, a new step waits
 for the tries that other branches have under way.

@@ -1,7 +1,9 @@
-"""Tracks the threads that a try with a slot or a timeout starts, since they may outlive the try.
+"""Tracks the threads that a try starts, since they may outlive the try.
+
+This applies to a try with a slot or a timeout, and to one whose `EndPolicy` asks for it.
 
 trio waits for a thread, unless the thread is started with `abandon_on_cancel`. To track those
-threads, the first step with a slot or a timeout wraps trio's function that starts threads.
+threads, the first such try wraps trio's function that starts threads.
 `aio/executor_work.py` does the same job for asyncio.
 """
 
