@@ -56,7 +56,7 @@ REVIEW: Final = 60.0
 raise a bound."""
 
 STALLED: Final = 0.01
-"""The queue has stalled if the tasks that left it between two reviews are fewer than this
+"""The queue has stalled if the queued tasks that began between two reviews are fewer than this
 share of the working tasks. The bound that blocks the queue is then raised, unless that
 bound is `max_tasks` or the quarantine."""
 

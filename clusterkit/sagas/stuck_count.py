@@ -36,7 +36,7 @@ class StuckCount(NamedTuple):
         total: The result of the last complete scan, or `so_far` if that is already higher.
         so_far: What the current scan has counted.
         after: The key and the id of the last row that was read.
-        keys: The entity keys on the last page that have a task which is stuck but not held.
+        keys: The entity keys on the page just read whose task is stuck but not held.
         held: The held steps among `total`.
         held_so_far: The held steps among `so_far`.
     """

@@ -126,7 +126,10 @@ class Takeover:
             self._end(name)
 
     def _end(self, name: str) -> None:
-        """Forget a conflict, and take the tasks over, or later tasks would be held back too."""
+        """Forget a conflict, and take the tasks over.
+
+        If the entity stayed on standby, the tasks that it starts later would not run either.
+        """
         self._take_over(name, self._conflicts.pop(name))
 
     def _tasks(self, name: str) -> DurableTasks | None:
