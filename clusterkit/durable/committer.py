@@ -138,7 +138,7 @@ class Committer:
         while True:
             await self._pausing.next_gates(1)
             async with self._tables.database.contended:
-                # While this task waited for the lock, gates may have been added or have
+                # While this task waited for `contended`, gates may have been added or have
                 # failed.
                 batch, _ = self._take_commits(self._pausing, [*self._pausing.gates])
                 if batch:

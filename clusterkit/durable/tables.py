@@ -147,10 +147,10 @@ class Tables:
     `has_logs`, it creates the tables of logs, and loads their heads. With
     `has_public_tasks`, the table of task outcomes is required instead of optional.
 
-    With tasks or reminders, it always loads intents. Without them, the table of intents may
-    not exist yet, and any host may create it later for a post. So the first load after each
-    change in the set of hosts also looks for that table. `host_changes` counts those
-    changes.
+    With tasks or reminders, it also creates the table of intents, and loads them. Otherwise
+    that table may not exist yet, and any host may create it later for a post. So the first
+    load after each change in the set of hosts also looks for that table. `host_changes`
+    counts those changes.
 
     Attributes:
         loads: The queue of loads.

@@ -177,8 +177,8 @@ class DeduplicationCache:
                 attempt.found = await self._earlier_answer(row, header.number)
                 attempt.is_duplicate = attempt.found is not None
                 if row.pages is not None:
-                    # Reading a page takes time, and may have found that the page has
-                    # expired.
+                    # Get the time again. Reading a page takes time, and a missing page may
+                    # move `_now` forward; see `_note_missing`.
                     now = self._now()
             if attempt.found is None:
                 end = _end_of(header)
@@ -373,8 +373,8 @@ class DeduplicationCache:
     def _may_have_other_attempt(self, header: CallHeader) -> bool:
         """Return whether another attempt of this call may be running or committing.
 
-        If so, even an error is stored. Storing it raises the entity's revision. So the
-        other attempt's commit fails, and the next attempt gets the stored answer.
+        If so, even an error is stored. Storing it raises the entity's revision, so a commit
+        of the other attempt fails. An attempt that arrives later gets the stored answer.
         """
         return header.is_repeat
 

@@ -262,9 +262,9 @@ class PostDelivery:
             poller.note_failed_commit(name, self._post)
         if isinstance(failure, Stale):
             # Another host has committed first, and may have just begun this post. So back
-            # off, and lengthen the pause by the duration of this try, which is about what
-            # the other host needs. Do not lengthen it if the set of hosts has changed
-            # meanwhile, since the conflict may come from a partition that has ended.
+            # off. That host needs about as long as this try took, so the pause grows with
+            # that time. Leave the time out if the set of hosts has changed meanwhile, since
+            # the conflict may come from a partition that has ended.
             is_racing = changes == activation.host.directory.changes
             poller.contention.lose(name, runtime.now() - began if is_racing else 0.0)
 

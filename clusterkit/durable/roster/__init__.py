@@ -19,8 +19,8 @@ For any other kind with durable tasks, the host *waits*.
   host with a copy of production's store never dials production.
 - A host begins to work only if it misses nobody. If a host that it has seen disappears,
   that is a *loss*. The remaining host then waits, dials the lost host again (`losses.py`),
-  and *votes*. If half of the working hosts are on its side, it deletes the rows of the lost
-  hosts, and goes on working.
+  and *votes*. If at least half of the working hosts are on its side, it deletes the rows of
+  the lost hosts, and goes on working.
 - `decision.py` has those rules as a pure function. `view.py` gathers its input, and
   `roster.py` runs it under a lock in the store.
 - A waiting host stays ready, takes keys and serves callers, because the other host may be

@@ -1,8 +1,14 @@
-"""`Losses`: the hosts that this host has lost sight of, until it has voted on them.
+"""`Losses`: tracks each host that has disappeared, until this host has voted on that loss.
 
-A host that has lost its whole network takes all others for dead. When the network returns,
-the store often answers before the members do. So the host dials the lost members again
-before it votes.
+When another host disappears, either of the two may be the one that is cut off. So this host
+*votes*: it checks whether at least half of the working hosts are on its side (see
+`decision.py`). Until then it *waits*: it resumes no interrupted task of the kinds that the
+two hosts share.
+
+Before the vote, this host *redials* the lost hosts, that is, tries to connect to them
+again. The reason is that a host whose own network fails takes all others for dead. When its
+network returns, the store often answers before the other hosts do. A vote at that moment
+would count hosts as lost that are about to return.
 """
 
 from __future__ import annotations
@@ -21,13 +27,14 @@ if TYPE_CHECKING:
     from clusterkit.net.link import Link
 
 LONGEST_REDIAL: Final = 0.5
-"""The most seconds to wait for a lost host to answer a redial. Callers are blocked
-meanwhile, so this caps the wait even if `probe_timeout` is raised."""
+"""A redial waits `probe_timeout` for a lost host to answer, but at most this many seconds.
+The cap exists because entities of the waiting kinds cannot start during a redial, so their
+callers are blocked."""
 
 MAX_REDIALS: Final = 2
-"""After this many redials whose vote has failed, the host skips the redial, and votes as
-soon as the store answers. Otherwise it could never vote on a store that is up only for
-moments."""
+"""The most redials after each new loss. If a vote fails with a `StoreError`, the host
+redials and votes again. But a store that is up only for moments may be down again after
+every redial. So after this many redials, the host votes as soon as the store answers."""
 
 PAUSE: Final = 0.05
 """Seconds between two checks whether the store or a lost host answers."""
@@ -44,9 +51,9 @@ class Losses:
     """Collects the losses of one host.
 
     Attributes:
-        open: The losses on which it has not voted yet, by the lost host's name.
-        ready: The open losses whose hosts it has redialled without success. They are ready
-            for the vote.
+        open: The losses whose vote has not ended yet, by the name of the lost host.
+        ready: The open losses that can be voted on, because their redial is over or was
+            skipped. The lost host may have returned meanwhile.
     """
 
     def __init__(self, host: EntityHost) -> None:
@@ -84,10 +91,11 @@ class Losses:
         self.ready = {n: loss for n, loss in self.ready.items() if n in self.open}
 
     def away(self) -> list[str]:
-        """Return the members that this host has redialled in vain, and has not seen since.
+        """Return the lost hosts that may still return, for the field `lost` of this host's row.
 
-        A member that an operator has removed stays in the list until the vote ends, because
-        other hosts may need to find the loss in this host's row.
+        A host is listed from the end of its redial until it is seen again, or is known to
+        have stopped. If an operator removes it from the ring, it stays listed only until
+        this host's vote ends. Other hosts need the entry to count this host on their side.
         """
         removed = {
             node for node in self.ready if self._directory.state_of(node) is None
@@ -96,7 +104,11 @@ class Losses:
         return sorted(self._away)
 
     def has_ended(self, node: str) -> bool:
-        """Return whether a host has announced its shutdown, or its port is closed."""
+        """Return whether a host is known to have stopped.
+
+        That is so if it has announced its shutdown, or if its port is closed and
+        `trusts_closed_ports` accepts that as proof.
+        """
         link = self._runtime.kernel.peers.get(node)
         is_closed = link is not None and link.port_closed_at is not None
         return self._directory.state_of(node) == "left" or (
@@ -104,7 +116,10 @@ class Losses:
         )
 
     async def redial(self) -> None:
-        """Dial the lost hosts again; afterwards their losses are `ready` for the vote."""
+        """Wait until the store answers, dial the lost hosts, and mark the losses as `ready`.
+
+        The wait and the dial are skipped if none of the lost hosts can return.
+        """
         losses = dict(self.open)
         if any(map(self._may_return, losses)):
             while not await self._database.probe():
@@ -121,7 +136,8 @@ class Losses:
     async def _dial(self, losses: Mapping[str, Loss]) -> None:
         """Dial the lost hosts, and wait briefly for them.
 
-        If a host answers, wait longer, until it has refuted the report of its death.
+        A host that answers still counts as dead until it has told the ring that it is
+        alive. So wait longer for such a host, up to `dead_after`.
         """
         config, peers = self._runtime.config, self._runtime.kernel.peers
         links = [link for node in losses if (link := peers.get(node))]
@@ -135,8 +151,8 @@ class Losses:
                 return False
             session = link.connection and link.connection.session
             has_answered = session and session.last_received > losses[link.name].time
-            # A node that is alive but still not seen as a host has come back without
-            # entities, so do not wait for it.
+            # The node is not among the seen hosts. If the ring lists it as alive anyway, it
+            # has come back without hosting entities, so do not extend the wait for it.
             is_alive = self._directory.state_of(link.name) == "alive"
             return trio.current_time() < until or bool(has_answered and not is_alive)
 
