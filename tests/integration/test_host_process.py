@@ -76,6 +76,8 @@ PATCHES = {
         "hooks",
     },
 }
+if sys.version_info < (3, 12, 6):
+    PATCHES["loop"].add("asyncio.futures._convert_future_exc")
 
 
 @pytest.mark.parametrize("front", PATCHES)

@@ -44,8 +44,8 @@ async def test_a_kind_without_a_host_holds_up_no_other_and_goes_on_with_one(sim,
     assert (await jobs.drain(poller.POLL + 3)).replace("k", "") == "cabd"
 
 
-async def parked_behind_a_rate(sim, count, hosts=""):
-    jobs = Jobs(is_saga=False)
+async def parked_behind_a_rate(sim, count, hosts="", **options):
+    jobs = Jobs(is_saga=False, **options)
     jobs.limit, jobs.held = DAILY, set()
     await jobs.start(sim)
     for name in hosts:
@@ -68,7 +68,9 @@ async def test_all_steps_go_on_after_their_limit_is_gone(
         await run.step("t", jobs.act, entity.key)
 
     monkeypatch.setattr(poller, "PAGE", 4)
-    jobs = await parked_behind_a_rate(sim, 18, hosts)
+    # The entities move back when the host returns. Without a grace, that would cancel
+    # the tries that have just begun on the others, and repeat them.
+    jobs = await parked_behind_a_rate(sim, 18, hosts, grace=1)
     jobs.limit = Limit("fast", concurrency=3) if change == "renamed" else None
     jobs.script = other_step if "step" in change else jobs.step
     await sim.stop("a")
