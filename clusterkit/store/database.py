@@ -131,7 +131,7 @@ class Database:
         self._tasks_before_run: list[Callable[[], Awaitable[object]]] = []
         self._requests: dict[TimeLimit, None] = {}
         self._stop_exchanges = getattr(engine, "stop_exchanges", None)
-        self._to_drain = 0
+        self._to_drain = 0  # how many tasks a shutdown must wait for
         self._drained = trio.lowlevel.ParkingLot()
         self._listeners: dict[str, list[Callable[[str], object]]] = {}
         self._listen_until = -inf
@@ -507,6 +507,7 @@ class Database:
     def _mark_down(
         self, seconds: float, failure: Unavailable, *, in_doubt: bool
     ) -> StoreError:
+        """Mark an open store as down, and return the error for the failed request."""
         if self.is_closed:
             return self.closed_error(in_doubt=in_doubt)
         self.is_down, store, reason = True, str(self.location), str(failure)

@@ -87,6 +87,7 @@ class Erasure:
         transaction.erases, self._transaction = True, transaction
 
     def _check_rights(self, addition: Addition, transaction: Transaction) -> bool:
+        """Return whether we may write these tables. If not, note existing ones as skipped."""
         is_allowed = may_write(addition, transaction)
         if not is_allowed and exists(transaction, addition.tables[0]):
             self.skipped.update(transaction.dialect.prefix + t for t in addition.tables)

@@ -241,6 +241,7 @@ class Pool:
         attempt: Attempt,
         exchange: Exchange | None,
     ) -> R:
+        """Run the work on the attempt's connection, and give that back to the pool."""
         has_failed = False
         try:
             if exchange is None:
