@@ -26,9 +26,10 @@ class GenServer(server.GenServer):
                 async with asyncio.timeout(2):
                     return await self.pool.fetchval(PRICE, item)
 
-    Each run of an async handler or hook is a separate asyncio task, in the loop that runs
-    the node. Methods without `async` may use that loop, too. Methods from mixins and base
-    classes run in the same way. Context variables pass from one method to the next.
+    Each run of an async handler or hook is a separate asyncio task, in the asyncio loop of
+    the node's thread. Methods without `async` may use that loop, too. Methods from mixins
+    and base classes run in the same way. Context variables pass from one method to the
+    next.
 
     A task group or a timeout has to end in the method that began it, except that `init` may
     leave one open until `terminate`. Any method may leave a lock open. If such a block
@@ -43,8 +44,9 @@ class GenServer(server.GenServer):
         Wherever a handler on trio would be cancelled, a handler on asyncio gets
         `asyncio.CancelledError`, once. The actor waits for the handler to end, so a
         `finally` block may await. The handler is cancelled again only if the node has no
-        time left for its shutdown; a second later, the node stops without waiting for it.
-        Any other `CancelledError` that escapes from a handler crashes the actor.
+        time left for its shutdown, or if an operator ends or deletes the entity. After a
+        second, the node no longer waits for the handler. Any other `CancelledError` that
+        escapes from a handler crashes the actor.
     """
 
     _clusterkit_runner: ClassVar[Runner] = HandlerRunner()

@@ -62,18 +62,20 @@ class ExactlyOnce:
     Your SQL stays committed even if the entity's transaction is rolled back. So make your
     checks before you run the SQL, and never raise `Rejected` afterwards.
 
-    If the entity's transaction does not commit, the work is repeated as follows:
+    The entity's transaction may fail to commit, for example because its host dies. Whether
+    and when the work is then repeated depends on where you have used `ExactlyOnce`:
 
     - A reminder that has used `ExactlyOnce` is repeated before any other message, and
       cannot be cancelled until it succeeds.
     - A post is also repeated before other messages, unless its handler has raised.
-    - A step or a task's hook is repeated, but other messages may be handled first.
+    - A step or a task's hook is repeated, but other messages may be handled first. If the
+      task is cancelled first, its step may never run again.
     - A call is repeated only while its caller waits.
 
     Args:
         db: An engine or a sessionmaker of SQLAlchemy, a pool of asyncpg or psycopg, or
             `django.db.connection`; on PostgreSQL or SQLite. If this is the store's own
-            SQLite file, all entities have to wait while your function runs.
+            SQLite file, no entity can commit while your function runs.
         keep: How long an id is remembered after its last use. `ExactlyOnce` refuses a post
             that is older than this. A step, reminder or hook that may have run longer ago
             than this waits for an operator, unless its id is still in the table.

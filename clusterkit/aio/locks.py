@@ -48,8 +48,8 @@ class AioLock:
     The asyncio task that has entered the block holds the lock. If the lease cannot be
     renewed, that task is cancelled before the lease expires, even if the node's thread is
     blocked, and the block raises `LockLost`. If a method of an actor has left the block
-    open, the actor crashes with that error. The lock is released when the actor's instance
-    ends.
+    open, the actor crashes with that error. A lock that a method has left open is released
+    when the actor's instance ends.
     """
 
     def __init__(self, bridge: Bridge, options: LockOptions) -> None:

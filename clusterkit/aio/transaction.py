@@ -38,8 +38,8 @@ def using(
 
     The post commits or rolls back with the transaction, or with its savepoint. It is one
     insert into the store's table `ck_post`. So the store must be in this database, and the
-    program needs no node or client. On SQLite, all entities have to wait while your
-    transaction has uncommitted writes.
+    program needs no node or client. On SQLite, no entity can commit while your transaction
+    has uncommitted writes.
 
     Args:
         db: An `AsyncSession`, `async_scoped_session` or `AsyncConnection` of SQLAlchemy,
@@ -111,7 +111,7 @@ class AioTransactionRef(Generic[D_co]):
 
         Raises:
             ConfigError: The connection is in autocommit mode, its database has no
-                `ck_post`, or its user may not insert there. Or it was called in a
+                `ck_post`, or its user may not insert there. Or you have posted in a
                 transaction of a durable entity, outside of `ExactlyOnce`. The driver raises
                 other errors.
             TypeError: `handler` is not such a handler, or the arguments do not fit.
