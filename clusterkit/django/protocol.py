@@ -1,8 +1,8 @@
 """The messages on the pipe between a host and its worker.
 
-The host sends a request, `AttemptRequest` or `SignalRequest`. The worker may then send some `Mark`s, and
-ends with an `Answer`. It sends `CALLING` before it calls a task or the receivers of
-`task_finished`, and `RETURNED` afterwards. The queue's timeout covers only those calls, and
+The host sends a request, `AttemptRequest` or `SignalRequest`. The worker may then send some
+`Mark`s, and ends with an `Answer`. It sends `CALLING` before it calls a task or the receivers
+of `task_finished`, and `RETURNED` afterwards. The queue's timeout covers only those calls, and
 neither an import nor a wait for the database.
 """
 

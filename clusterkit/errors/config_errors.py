@@ -10,9 +10,9 @@ class ConfigError(ClusterError, ValueError):
 
     Attributes:
         may_pass: Whether a later start or try may succeed with the same program and
-            settings. It is True if the file of a cookie or certificate does not exist, if
-            the certificate is not valid yet, or if your database lacks a privilege or the
-            table for posts.
+            settings. For example, it is True if the file of a cookie or certificate does
+            not exist, if the certificate is not valid yet, if your database user lacks a
+            privilege, or if your database lacks the table for posts.
     """
 
     code = "config"
