@@ -172,8 +172,9 @@ async def watch(node, key, stop):
                 seen.append(update.value[1])
                 assert update.value[0] == len(seen)
 
+    # A node that knows no host yet would wait 5 s here, whereas its calls wait 30 s.
     async with (
-        account.subscribe(Account.lines) as updates,
+        account.within(30).subscribe(Account.lines) as updates,
         asyncio.TaskGroup() as group,
     ):
         following = group.create_task(follow(updates))
